@@ -75,6 +75,7 @@ mod listeners;
 mod login_backoff;
 mod mutex;
 mod outage;
+mod precompiled;
 #[cfg(feature = "records")]
 mod records;
 mod safe_name;
@@ -123,6 +124,7 @@ pub mod __private {
     pub use crate::duration::parse_duration;
     pub use crate::fetch_queue::FetchQueue;
     pub use crate::login_backoff::LoginBackoff;
+    pub use crate::precompiled::Precompiled;
     #[cfg(feature = "tls")]
     pub use crate::tls::{TlsVerification, server_verifier};
 }

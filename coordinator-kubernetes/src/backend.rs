@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::clockless::{ClocklessBackend, ClocklessStore as _, RecordName};
 use coordinator_backend_kit::lenient_timeout;
 use coordinator_core::{Backend, BoxError};
@@ -34,7 +35,7 @@ impl KubernetesBackend {
     pub async fn connect(config: KubernetesConfig) -> Result<Self, ConnectError> {
         config.check()?;
         let connection = Connection::open(config.clone()).await?;
-        Box::pin(Self::open(connection, config)).await
+        Self::open(connection, config).await
     }
 
     /// Like [`connect`](Self::connect), but uses your client and ignores the `kubeconfig`,
@@ -49,7 +50,7 @@ impl KubernetesBackend {
         config: KubernetesConfig,
     ) -> Result<Self, ConnectError> {
         config.check()?;
-        Box::pin(Self::open(Connection::with_client(client), config)).await
+        Self::open(Connection::with_client(client), config).await
     }
 
     /// Returns the namespace that holds the Leases.
@@ -64,29 +65,40 @@ impl KubernetesBackend {
 
     /// Fetches the API server's version, such as `v1.34.3`.
     pub async fn server_version(&self) -> Result<String, ConnectError> {
-        Ok(in_time(Box::pin(self.api.get::<Info>("/version")))
-            .await?
-            .git_version)
+        self.read_version().await
     }
 
-    async fn open(connection: Connection, config: KubernetesConfig) -> Result<Self, ConnectError> {
-        let namespace = (config.namespace.clone())
-            .unwrap_or_else(|| connection.client().default_namespace().to_owned());
-        check_label("namespace", &namespace)?;
-        let api = Arc::new(Api::new(connection, namespace));
-        let attempt = || Box::pin(Self::initialize(api.clone(), &config));
-        match attempt().await {
-            // A starting API server denies every request until it has loaded its Roles, so a denial
-            // is only final if the server was ready before the request.
-            Err(ConnectError::Forbidden(denial)) => match in_time(api.stream("/readyz")).await {
-                Ok(_) => attempt().await,
-                Err(_) => Err(ConnectError::Unreachable {
-                    server: api.connection.server.clone(),
-                    reason: format!("it is not ready; if this persists: {denial}"),
-                }),
-            },
-            outcome => outcome,
-        }
+    fn read_version(&self) -> Precompiled<'_, Result<String, ConnectError>> {
+        Precompiled::new(
+            async move { Ok(in_time(self.api.get::<Info>("/version")).await?.git_version) },
+        )
+    }
+
+    fn open(
+        connection: Connection,
+        config: KubernetesConfig,
+    ) -> Precompiled<'static, Result<Self, ConnectError>> {
+        Precompiled::new(async move {
+            let namespace = (config.namespace.clone())
+                .unwrap_or_else(|| connection.client().default_namespace().to_owned());
+            check_label("namespace", &namespace)?;
+            let api = Arc::new(Api::new(connection, namespace));
+            let attempt = || Box::pin(Self::initialize(api.clone(), &config));
+            match attempt().await {
+                // A starting API server denies every request until it has loaded its Roles, so a denial
+                // is only final if the server was ready before the request.
+                Err(ConnectError::Forbidden(denial)) => {
+                    match in_time(api.stream("/readyz")).await {
+                        Ok(_) => attempt().await,
+                        Err(_) => Err(ConnectError::Unreachable {
+                            server: api.connection.server.clone(),
+                            reason: format!("it is not ready; if this persists: {denial}"),
+                        }),
+                    }
+                }
+                outcome => outcome,
+            }
+        })
     }
 
     async fn initialize(api: Arc<Api>, config: &KubernetesConfig) -> Result<Self, ConnectError> {

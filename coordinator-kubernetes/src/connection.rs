@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::BoxError;
 use http::{Request, Response, StatusCode};
@@ -40,23 +41,27 @@ struct Rebuilder {
 }
 
 impl Connection {
-    pub(crate) async fn open(config: KubernetesConfig) -> Result<Self, ConnectError> {
-        let open = move || {
-            let (cluster, not_before) = (Cluster::discover(&config)?, Instant::now());
-            let mut connection = Self::with_client(cluster.client()?);
-            connection.server = format!("{SERVER} at {}", cluster.address());
-            connection.rebuilder = Some(Arc::new(
-                Rebuilder {
-                    cluster,
-                    not_before,
-                }
-                .into(),
-            ));
-            Ok(connection)
-        };
-        spawn_blocking(open)
-            .await
-            .map_err(ConnectError::from_request)?
+    pub(crate) fn open(
+        config: KubernetesConfig,
+    ) -> Precompiled<'static, Result<Self, ConnectError>> {
+        Precompiled::new(async move {
+            let open = move || {
+                let (cluster, not_before) = (Cluster::discover(&config)?, Instant::now());
+                let mut connection = Self::with_client(cluster.client()?);
+                connection.server = format!("{SERVER} at {}", cluster.address());
+                connection.rebuilder = Some(Arc::new(
+                    Rebuilder {
+                        cluster,
+                        not_before,
+                    }
+                    .into(),
+                ));
+                Ok(connection)
+            };
+            spawn_blocking(open)
+                .await
+                .map_err(ConnectError::from_request)?
+        })
     }
 
     pub(crate) fn with_client(client: Client) -> Self {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::{StoreAdapter, StoreInfo};
 use coordinator_core::{Backend, Guarantees, StoreId};
 
@@ -39,46 +40,52 @@ struct Store {
 impl MySqlBackend {
     /// Connects to the server, creating the tables if necessary.
     pub async fn connect(config: MySqlConfig) -> Result<Self, ConnectError> {
-        config.check()?;
-        let pool = Pool::new(config);
-        let config = pool.config();
-        let identity = Identity::open(pool.clone()).await;
-        let identity =
-            identity.map_err(|error| ConnectError::from_store(config.address(), &error))?;
-        let id = store_id(identity.known().store, config.database(), &config.prefix);
-        let records = Arc::new(Records {
-            pool: pool.clone(),
-            identity,
-            poller: Poller::new(pool.clone()),
-            announcing: tokio::sync::Mutex::default(),
-        });
-        let janitor = Arc::new(Task::default());
-        if config.cleanup {
-            janitor.keep_running(&pool.spawner, || janitor::run(records.clone()));
-        }
-        let store = Arc::new(Store {
-            id,
-            records: records.clone(),
-            _janitor: janitor.clone(),
-        });
-        let mut parts = Backend::from_locks(StoreAdapter::new(
-            Leases::new(records.clone()),
-            store.clone(),
-        ));
-        parts.members = Some(Arc::new(StoreAdapter::new(
-            Members(records.clone()),
-            store.clone(),
-        )));
-        parts.assignments = Some(Arc::new(StoreAdapter::new(
-            Assignments(records.clone()),
-            store.clone(),
-        )));
-        parts.checkpoints = Some(Arc::new(StoreAdapter::new(
-            Checkpoints(records.clone()),
-            store.clone(),
-        )));
-        parts.bus = Some(Arc::new(Bus::new(records, janitor)));
-        Ok(Self { store, parts })
+        Self::open(config).await
+    }
+
+    fn open(config: MySqlConfig) -> Precompiled<'static, Result<Self, ConnectError>> {
+        Precompiled::new(async move {
+            config.check()?;
+            let pool = Pool::new(config);
+            let config = pool.config();
+            let identity = Identity::open(pool.clone()).await;
+            let identity =
+                identity.map_err(|error| ConnectError::from_store(config.address(), &error))?;
+            let id = store_id(identity.known().store, config.database(), &config.prefix);
+            let records = Arc::new(Records {
+                pool: pool.clone(),
+                identity,
+                poller: Poller::new(pool.clone()),
+                announcing: tokio::sync::Mutex::default(),
+            });
+            let janitor = Arc::new(Task::default());
+            if config.cleanup {
+                janitor.keep_running(&pool.spawner, || janitor::run(records.clone()));
+            }
+            let store = Arc::new(Store {
+                id,
+                records: records.clone(),
+                _janitor: janitor.clone(),
+            });
+            let mut parts = Backend::from_locks(StoreAdapter::new(
+                Leases::new(records.clone()),
+                store.clone(),
+            ));
+            parts.members = Some(Arc::new(StoreAdapter::new(
+                Members(records.clone()),
+                store.clone(),
+            )));
+            parts.assignments = Some(Arc::new(StoreAdapter::new(
+                Assignments(records.clone()),
+                store.clone(),
+            )));
+            parts.checkpoints = Some(Arc::new(StoreAdapter::new(
+                Checkpoints(records.clone()),
+                store.clone(),
+            )));
+            parts.bus = Some(Arc::new(Bus::new(records, janitor)));
+            Ok(Self { store, parts })
+        })
     }
 
     /// Identifies the server's data, the database and the table prefix.
@@ -111,14 +118,17 @@ impl MySqlBackend {
     }
 
     /// Runs a statement on each data table, substituting its name for `{t}`.
-    async fn check(&self, sql: &str) -> Result<(), ConnectError> {
-        let pool = &self.store.records.pool;
-        for table in ["{p}_record", "{p}_counter", "{p}_message"] {
-            let sql = sql.replace("{t}", table) + " AND {writable}";
-            let checked = pool.write(Statement::new(sql)).await;
-            checked.map_err(|error| ConnectError::from_store(pool.config().address(), &error))?;
-        }
-        Ok(())
+    fn check<'f>(&'f self, sql: &'f str) -> Precompiled<'f, Result<(), ConnectError>> {
+        Precompiled::new(async move {
+            let pool = &self.store.records.pool;
+            for table in ["{p}_record", "{p}_counter", "{p}_message"] {
+                let sql = sql.replace("{t}", table) + " AND {writable}";
+                let checked = pool.write(Statement::new(sql)).await;
+                checked
+                    .map_err(|error| ConnectError::from_store(pool.config().address(), &error))?;
+            }
+            Ok(())
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::{StoreError, check_position};
 use coordinator_core::rules::{CheckpointRecord, Codec as _};
 use coordinator_core::{
@@ -203,37 +204,41 @@ pub trait SaveIn: ShardGuard {
 impl<H: ShardGuard + ?Sized> SaveIn for H {}
 
 /// Fences the transaction, or aborts it (F4). Returns a shard's previous position.
-async fn fence(
-    connection: &mut MySqlConnection,
-    lease: Result<&Lease, Lost>,
+fn fence<'f>(
+    connection: &'f mut MySqlConnection,
+    lease: Result<&'f Lease, Lost>,
     save: Option<Position>,
-) -> Result<Option<Position>, FenceError> {
-    let fenced = async {
-        let lease = lease?;
-        let (store, prefix) = parse_store_id(&lease.store).ok_or_else(|| other_store(lease))?;
-        let mut fencing = Fencing {
-            connection,
-            lease,
-            prefix,
+) -> Precompiled<'f, Result<Option<Position>, FenceError>> {
+    Precompiled::new(async move {
+        let fenced = async {
+            let lease = lease?;
+            let (store, prefix) = parse_store_id(&lease.store).ok_or_else(|| other_store(lease))?;
+            let mut fencing = Fencing {
+                connection,
+                lease,
+                prefix,
+            };
+            fencing.require_transaction().await?;
+            fencing.require_primary(store).await?;
+            match Address::of_shard_key(&lease.key) {
+                Some((assignment, address)) => {
+                    fencing.claim_shard(&assignment, &address, save).await
+                }
+                None if save.is_some() => Err(fencing.no_row()),
+                None => fencing.lock_fence().await.map(|()| None),
+            }
         };
-        fencing.require_transaction().await?;
-        fencing.require_primary(store).await?;
-        match Address::of_shard_key(&lease.key) {
-            Some((assignment, address)) => fencing.claim_shard(&assignment, &address, save).await,
-            None if save.is_some() => Err(fencing.no_row()),
-            None => fencing.lock_fence().await.map(|()| None),
+        let fenced = fenced.await;
+        if fenced.is_err() {
+            // If this fails, the connection is broken and can't commit either.
+            drop(
+                connection
+                    .execute("ROLLBACK; START TRANSACTION READ ONLY")
+                    .await,
+            );
         }
-    };
-    let fenced = fenced.await;
-    if fenced.is_err() {
-        // If this fails, the connection is broken and can't commit either.
-        drop(
-            connection
-                .execute("ROLLBACK; START TRANSACTION READ ONLY")
-                .await,
-        );
-    }
-    fenced
+        fenced
+    })
 }
 
 struct Fencing<'a> {

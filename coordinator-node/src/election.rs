@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::excerpt;
 use coordinator_core::machine::lease::Patience;
@@ -273,52 +274,57 @@ impl Election {
         self.acquire(Patience::Once).await
     }
 
-    async fn acquire(&self, patience: Patience) -> Result<Option<Leadership>, AcquireError> {
-        let timing = self.check()?;
-        let LeaseSource { locks, votes } = self.source(&timing)?;
-        if self.inner.config.priority > 0 && !self.node.bus.exists() {
-            return Err(AcquireError::missing_part(self.name(), "bus"));
-        }
-        self.node.context.failures.restarted(&self.name());
-        let candidate = (patience == Patience::Wait).then(|| self.accept_transfers());
-        match &candidate {
-            Some(candidate) => tokio::select! {
+    fn acquire(
+        &self,
+        patience: Patience,
+    ) -> Precompiled<'_, Result<Option<Leadership>, AcquireError>> {
+        Precompiled::new(async move {
+            let timing = self.check()?;
+            let LeaseSource { locks, votes } = self.source(&timing)?;
+            if self.inner.config.priority > 0 && !self.node.bus.exists() {
+                return Err(AcquireError::missing_part(self.name(), "bus"));
+            }
+            self.node.context.failures.restarted(&self.name());
+            let candidate = (patience == Patience::Wait).then(|| self.accept_transfers());
+            match &candidate {
+                Some(candidate) => tokio::select! {
+                    biased;
+                    cooled_down = self.cool_down() => cooled_down?,
+                    () = candidate.nominated.notified() => self.inner.history.lock().not_before = None,
+                },
+                None => self.cool_down().await?,
+            }
+            let config = CampaignConfig {
+                key: self.inner.key.clone(),
+                kind: WorkKind::Ownership,
+                role: Role::Work,
+                owner: None,
+                name: self.name(),
+                label: self.name(),
+                timing,
+                patience,
+                stall_limit: self.inner.config.stall_limit,
+                drain_timeout: self.drain_timeout(),
+                floor: self.inner.history.lock().floor,
+                changed: self.inner.changed.clone(),
+            };
+            // The voter stops campaigning when this call returns or is canceled.
+            let _candidacy = votes.map(|votes| votes.campaign(config.floor));
+            let elected = tokio::select! {
                 biased;
-                cooled_down = self.cool_down() => cooled_down?,
-                () = candidate.nominated.notified() => self.inner.history.lock().not_before = None,
-            },
-            None => self.cool_down().await?,
-        }
-        let config = CampaignConfig {
-            key: self.inner.key.clone(),
-            kind: WorkKind::Ownership,
-            role: Role::Work,
-            owner: None,
-            name: self.name(),
-            label: self.name(),
-            timing,
-            patience,
-            stall_limit: self.inner.config.stall_limit,
-            drain_timeout: self.drain_timeout(),
-            floor: self.inner.history.lock().floor,
-            changed: self.inner.changed.clone(),
-        };
-        // The voter stops campaigning when this call returns or is canceled.
-        let _candidacy = votes.map(|votes| votes.campaign(config.floor));
-        let elected = tokio::select! {
-            biased;
-            elected = campaign(&self.node.context, &locks, config) => elected?,
-            () = self.announce_candidacy() => None,
-        };
-        let Some(held) = elected else { return Ok(None) };
-        let (handovers, priority) = (&self.node.handovers, self.inner.config.priority);
-        let token = held.state.lease_info().token;
-        handovers.register(&self.inner.key, token, held.handle.clone(), priority);
-        let mut history = self.inner.history.lock();
-        history.floor = history.floor.max(Some(token));
-        history.last_term = self.inner.config.stall_limit.map(|_| held.state.clone());
-        let node = self.node.clone();
-        Ok(Some(Leadership { held, node }))
+                elected = campaign(&self.node.context, &locks, config) => elected?,
+                () = self.announce_candidacy() => None,
+            };
+            let Some(held) = elected else { return Ok(None) };
+            let (handovers, priority) = (&self.node.handovers, self.inner.config.priority);
+            let token = held.state.lease_info().token;
+            handovers.register(&self.inner.key, token, held.handle.clone(), priority);
+            let mut history = self.inner.history.lock();
+            history.floor = history.floor.max(Some(token));
+            history.last_term = self.inner.config.stall_limit.map(|_| held.state.clone());
+            let node = self.node.clone();
+            Ok(Some(Leadership { held, node }))
+        })
     }
 
     /// Returns an observer that tracks the leader without campaigning. A new observer reports no
@@ -357,16 +363,19 @@ impl Election {
 
     /// Waits until the store confirms the release or the driver gives up. If the guard outlived the
     /// work, this waits up to the drain timeout for the guard to be dropped.
-    async fn finish_term(&self, mut handle: LeaseHandle, lost: bool) {
-        handle.drain(None);
-        let max_wait = (self.drain_timeout()).saturating_add(LeaseTiming::with_drift(self.ttl()));
-        let finished = tokio::time::timeout(max_wait, handle.finished()).await;
-        if finished.is_err() {
-            warn!(key = %self.inner.key, "leadership guard outlived its term; leaving the lease to expire");
-        }
-        if lost {
-            self.start_cool_down();
-        }
+    fn finish_term(&self, mut handle: LeaseHandle, lost: bool) -> Precompiled<'_, ()> {
+        Precompiled::new(async move {
+            handle.drain(None);
+            let max_wait =
+                (self.drain_timeout()).saturating_add(LeaseTiming::with_drift(self.ttl()));
+            let finished = tokio::time::timeout(max_wait, handle.finished()).await;
+            if finished.is_err() {
+                warn!(key = %self.inner.key, "leadership guard outlived its term; leaving the lease to expire");
+            }
+            if lost {
+                self.start_cool_down();
+            }
+        })
     }
 
     fn start_cool_down(&self) {

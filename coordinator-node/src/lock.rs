@@ -11,15 +11,13 @@ mod semaphore;
 mod watch;
 
 use std::fmt;
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::excerpt;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::{BoxError, Key};
-use futures_util::{FutureExt, TryFutureExt};
+use futures_util::TryFutureExt;
 
 use crate::errors::{AcquireError, ReleaseError, RunError};
 use crate::lease::{HeldLease, LeaseState, Role, impl_lease_guard};
@@ -361,10 +359,10 @@ impl Lock {
                     .campaign(&self.key(keys::LOCK), Role::Work, patience)
                     .await
             }
-            Mode::Permit { limit } => boxed(semaphore::acquire(self, *limit, patience)).await,
-            Mode::Read => boxed(read_write::read(self, patience)).await,
-            Mode::Write => boxed(read_write::write(self, patience)).await,
-            Mode::All(configs) => boxed(multi::acquire(self, configs, patience)).await,
+            Mode::Permit { limit } => semaphore::acquire(self, *limit, patience).await,
+            Mode::Read => read_write::read(self, patience).await,
+            Mode::Write => read_write::write(self, patience).await,
+            Mode::All(configs) => multi::acquire(self, configs, patience).await,
         }?;
         Ok(held.map(|held| LockGuard {
             held,
@@ -395,13 +393,6 @@ impl Lock {
     fn name(&self) -> String {
         format!("{}/{}", self.mode.kind(), excerpt(&self.config.name))
     }
-}
-
-/// Boxes a large future, so that it doesn't add to the size of a plain lock's. The result is `Sync`
-/// because the future of [`Lock::acquire`] must be.
-fn boxed<T>(future: impl Future<Output = T> + Send) -> impl Future<Output = T> + Send + Sync {
-    let future = Mutex::new(Box::pin(future));
-    poll_fn(move |context| future.lock().poll_unpin(context))
 }
 
 impl LockKeys for Lock {

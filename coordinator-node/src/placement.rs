@@ -11,6 +11,7 @@ mod store;
 
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{Controls, Keyspace, MemberId, PinTarget, Work};
 
 pub use change::Change;
@@ -91,13 +92,19 @@ impl Placement {
     /// Pinning and freezing require an existing keyspace. Members and items don't have to exist
     /// yet. A group's controls are limited to 512 KiB.
     pub async fn apply(&self, change: Change) -> Result<bool> {
-        change.check(&self.store).await?;
-        let update = self.store.update_record(|stored| {
-            let mut record = change.base(stored)?;
-            change.apply_to(&mut record)?;
-            Ok(record)
-        });
-        update.await
+        self.update(change).await
+    }
+
+    fn update(&self, change: Change) -> Precompiled<'_, Result<bool>> {
+        Precompiled::new(async move {
+            change.check(&self.store).await?;
+            let update = self.store.update_record(|stored| {
+                let mut record = change.base(stored)?;
+                change.apply_to(&mut record)?;
+                Ok(record)
+            });
+            update.await
+        })
     }
 
     /// Moves all shards and items off a member, and assigns it no new ones. The member keeps

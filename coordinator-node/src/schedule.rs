@@ -323,6 +323,6 @@ async fn run_terms<Fut: Future<Output = WorkResult>>(
         }
         ended.map(drop)?;
     }
-    drop(timeout(context.timing.ttl(), Box::pin(standby.retire())).await);
+    drop(timeout(context.timing.ttl(), standby.retire()).await);
     Ok(())
 }

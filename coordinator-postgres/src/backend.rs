@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::StoreAdapter;
 use coordinator_core::{Backend, ClusterBus, Group, MemberId, StoreId};
 
@@ -53,15 +54,21 @@ impl PostgresBackend {
     /// Dropping the future closes any connections it opened. Migrations run in a single
     /// transaction.
     pub async fn connect(config: impl Into<PostgresConfig>) -> Result<Self, ConnectError> {
-        let connections = Connections::connect(config.into()).await?;
-        let bus = PostgresBus::new(connections.clone()).await?.map(Arc::new);
-        let liveness = Liveness::start(&connections);
-        let leases = LeaseStore::new(connections.clone(), liveness.clone());
-        Ok(Self {
-            leases: Arc::new(StoreAdapter::new(leases, connections.clone())),
-            liveness,
-            connections,
-            bus,
+        Self::open(config.into()).await
+    }
+
+    fn open(config: PostgresConfig) -> Precompiled<'static, Result<Self, ConnectError>> {
+        Precompiled::new(async move {
+            let connections = Connections::connect(config).await?;
+            let bus = PostgresBus::new(connections.clone()).await?.map(Arc::new);
+            let liveness = Liveness::start(&connections);
+            let leases = LeaseStore::new(connections.clone(), liveness.clone());
+            Ok(Self {
+                leases: Arc::new(StoreAdapter::new(leases, connections.clone())),
+                liveness,
+                connections,
+                bus,
+            })
         })
     }
 

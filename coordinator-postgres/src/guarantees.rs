@@ -1,5 +1,6 @@
 //! Derives the store's guarantees from the server settings, which are reread on every reconnect.
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{Guarantee, Guarantees};
 
 use crate::error::ConnectError;
@@ -18,20 +19,22 @@ pub(crate) struct Settings {
     is_neon: bool,
 }
 
-pub(crate) async fn probe(session: &Session) -> Result<Settings, ConnectError> {
-    let settings = "select current_setting('fsync'), current_setting('full_page_writes'), \
+pub(crate) fn probe(session: &Session) -> Precompiled<'_, Result<Settings, ConnectError>> {
+    Precompiled::new(async move {
+        let settings = "select current_setting('fsync'), current_setting('full_page_writes'), \
         current_setting('synchronous_commit'), current_setting('synchronous_standby_names'), \
         current_setting('transaction_isolation'), current_setting('neon.timeline_id', true) is not null";
-    let failed = |error| ConnectError::failed("read the server's settings", error);
-    let response = session.client().query_typed_one(settings, &[]).await;
-    let row = response.map_err(failed)?;
-    Ok(Settings {
-        fsync: row.get(0),
-        full_page_writes: row.get(1),
-        synchronous_commit: row.get(2),
-        synchronous_standby_names: row.get(3),
-        isolation: row.get(4),
-        is_neon: row.get(5),
+        let failed = |error| ConnectError::failed("read the server's settings", error);
+        let response = session.client().query_typed_one(settings, &[]).await;
+        let row = response.map_err(failed)?;
+        Ok(Settings {
+            fsync: row.get(0),
+            full_page_writes: row.get(1),
+            synchronous_commit: row.get(2),
+            synchronous_standby_names: row.get(3),
+            isolation: row.get(4),
+            is_neon: row.get(5),
+        })
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::Guarantees;
 use futures_util::future::join_all;
 
@@ -64,18 +65,20 @@ impl Probe {
         Ok(join_all(probes).await)
     }
 
-    async fn dial(
+    fn dial(
         config: PostgresConfig,
         schema: Schema,
         target: Target,
-    ) -> Result<Self, ConnectError> {
-        let (session, options_refused) = dial_control(&target, &config).await?;
-        Ok(Self {
-            config,
-            schema,
-            target,
-            session,
-            options_refused,
+    ) -> Precompiled<'static, Result<Self, ConnectError>> {
+        Precompiled::new(async move {
+            let (session, options_refused) = dial_control(&target, &config).await?;
+            Ok(Self {
+                config,
+                schema,
+                target,
+                session,
+                options_refused,
+            })
         })
     }
 

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use tokio_postgres::Row;
 use tracing::warn;
 
@@ -50,28 +51,31 @@ impl ServerInfo {
 }
 
 /// Reads the session's details, and rejects servers that are too old or read-only.
-pub(crate) async fn handshake(
-    session: &Session,
-    target: &Target,
-) -> Result<ServerInfo, ConnectError> {
-    let result = session.client().query_typed(SERVER_INFO, &[]).await;
-    let rows = result.map_err(|error| ConnectError::failed("read the server's version", error))?;
-    let Some(row) = rows.first() else {
-        return Err(ConnectError::Unreachable {
-            host: target.hosts_for_display(),
-            source: "the query returned no rows".into(),
-        });
-    };
-    check_version(row.get(1), row.get(2))?;
-    if row.get::<_, bool>(3) {
-        return Err(ConnectError::ReadOnly {
-            host: target.hosts_for_display(),
-        });
-    }
-    Ok(ServerInfo {
-        pid: row.get(0),
-        client: address(row, 4),
-        server: address(row, 6),
+pub(crate) fn handshake<'f>(
+    session: &'f Session,
+    target: &'f Target,
+) -> Precompiled<'f, Result<ServerInfo, ConnectError>> {
+    Precompiled::new(async move {
+        let result = session.client().query_typed(SERVER_INFO, &[]).await;
+        let rows =
+            result.map_err(|error| ConnectError::failed("read the server's version", error))?;
+        let Some(row) = rows.first() else {
+            return Err(ConnectError::Unreachable {
+                host: target.hosts_for_display(),
+                source: "the query returned no rows".into(),
+            });
+        };
+        check_version(row.get(1), row.get(2))?;
+        if row.get::<_, bool>(3) {
+            return Err(ConnectError::ReadOnly {
+                host: target.hosts_for_display(),
+            });
+        }
+        Ok(ServerInfo {
+            pid: row.get(0),
+            client: address(row, 4),
+            server: address(row, 6),
+        })
     })
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::{DialOnce, Mutex, StoreError, StoreInfo};
 use coordinator_core::{Guarantees, KnownMembers, StoreId};
 use futures_util::future::BoxFuture;
@@ -104,54 +105,57 @@ impl Connections {
 
     /// Connects and runs the startup checks. `user` and `database` must match what `open_client`
     /// uses. An empty `user` means the default user.
-    pub(crate) async fn connect_with(
+    pub(crate) fn connect_with(
         open_client: ClientOpener,
         user: &str,
         database: i64,
         config: RedisConfig,
-    ) -> Result<Arc<Self>, ConnectError> {
-        check(&config)?;
-        let names = Names::new(&config.namespace)?;
-        let client = open_client().await?;
-        client.ensure_connected().await?;
-        let client = StoreClient::new(client, names.acl_command(user).into());
-        let settings = guarantees::probe(&client, &config).await?;
-        let own_channel = names.own_channel(rand::random());
-        let identity_check = IdentityCheck::new(&config, settings.lag());
-        let channels = [names.own_tag().channel(), own_channel.clone()];
-        let mode = pubsub_mode::preferred(&client, &config, &settings);
-        let info = server_info::query(&client, (&names, &config), &identity_check, mode, &channels);
-        let info = server_info::check(info.await, &client, &config)?;
-        identity_check.set_store(&info.store);
-        identity_check.set_limits(info.max_ttl, settings.lag());
-        pubsub_mode::check(info.pubsub_mode, &settings, &config)?;
-        let listener = listen(&client, &names, &own_channel).await?;
-        let notifier = Notifier::start(listener, own_channel);
-        log_quarantine(&config.namespace, &info);
-        let store = StoreId::new(format!("redis:{}#{}", config.namespace, info.store));
-        let is_settled = pubsub_mode::is_settled(info.pubsub_mode_age);
-        Ok(Arc::new(Self {
-            config,
-            names,
-            store,
-            database,
-            runtime: Handle::current(),
-            identity_check,
-            client,
-            bulk_client: DialOnce::default(),
-            open_client,
-            notifier,
-            known_members: KnownMembers::default(),
-            pubsub_mode: Sender::new(info.pubsub_mode),
-            server_state: Mutex::new(ServerState {
-                settings: Arc::new(settings),
-                identity: info.identity.into(),
-                refusal: None,
-                is_settled,
-            }),
-            indexed_tags: Mutex::default(),
-            active_tags: ActiveTags::default(),
-        }))
+    ) -> Precompiled<'_, Result<Arc<Self>, ConnectError>> {
+        Precompiled::new(async move {
+            check(&config)?;
+            let names = Names::new(&config.namespace)?;
+            let client = open_client().await?;
+            client.ensure_connected().await?;
+            let client = StoreClient::new(client, names.acl_command(user).into());
+            let settings = guarantees::probe(&client, &config).await?;
+            let own_channel = names.own_channel(rand::random());
+            let identity_check = IdentityCheck::new(&config, settings.lag());
+            let channels = [names.own_tag().channel(), own_channel.clone()];
+            let mode = pubsub_mode::preferred(&client, &config, &settings);
+            let info =
+                server_info::query(&client, (&names, &config), &identity_check, mode, &channels);
+            let info = server_info::check(info.await, &client, &config)?;
+            identity_check.set_store(&info.store);
+            identity_check.set_limits(info.max_ttl, settings.lag());
+            pubsub_mode::check(info.pubsub_mode, &settings, &config)?;
+            let listener = listen(&client, &names, &own_channel).await?;
+            let notifier = Notifier::start(listener, own_channel);
+            log_quarantine(&config.namespace, &info);
+            let store = StoreId::new(format!("redis:{}#{}", config.namespace, info.store));
+            let is_settled = pubsub_mode::is_settled(info.pubsub_mode_age);
+            Ok(Arc::new(Self {
+                config,
+                names,
+                store,
+                database,
+                runtime: Handle::current(),
+                identity_check,
+                client,
+                bulk_client: DialOnce::default(),
+                open_client,
+                notifier,
+                known_members: KnownMembers::default(),
+                pubsub_mode: Sender::new(info.pubsub_mode),
+                server_state: Mutex::new(ServerState {
+                    settings: Arc::new(settings),
+                    identity: info.identity.into(),
+                    refusal: None,
+                    is_settled,
+                }),
+                indexed_tags: Mutex::default(),
+                active_tags: ActiveTags::default(),
+            }))
+        })
     }
 
     /// Returns the cached server settings.

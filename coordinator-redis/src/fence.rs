@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::{StoreError, check_position};
 use coordinator_core::__private::checkpoint_item;
 use coordinator_core::{
@@ -228,45 +229,47 @@ impl FencedWrites<'_> {
         outcome.map_err(|error| error.into_lock_error("apply writes fenced by", &lease.key))?
     }
 
-    async fn run(&self, lease: &Lease) -> Result<Value, StoreError> {
-        if self.longest > MAX_COMMAND_ARGS {
-            return Err(StoreError::rejected(format!(
-                "a command has {} fields and values; the limit is {MAX_COMMAND_ARGS}",
-                self.longest
-            )));
-        }
-        if let Some(name) = self.without_fields {
-            return Err(StoreError::rejected(format!(
-                "{name} needs at least one field"
-            )));
-        }
-        if let Some(position) = &self.position {
-            check_position(position).map_err(StoreError::rejected)?;
-        }
-        let tag = self.connections.names.tag(&group_of(&lease.key));
-        let shard = shard_of(&lease.key);
-        // The script expects the key that stores the fence, followed by the assignment key. For
-        // leases other than shards, the second key is just a placeholder.
-        let mut keys = match shard {
-            Some((keyspace, _)) => vec![
-                checkpoints_key(&tag, keyspace),
-                match checkpoint_item(keyspace) {
-                    Some((set, _)) => assignment_key(&tag, set.as_str()),
-                    None => assignment_key(&tag, keyspace),
-                },
-            ],
-            None => vec![lease_key(&tag, &lease.key); 2],
-        };
-        keys.extend_from_slice(&self.keys);
-        let position = self.position.as_ref();
-        let position = position.map(|position| format!("+{position}"));
-        let mut args: Vec<Bytes> = vec![
-            lease.token.to_string().into(),
-            shard.map_or("", |(_, shard)| shard).to_owned().into(),
-            position.unwrap_or_default().into(),
-        ];
-        args.extend(self.commands.iter().flatten().cloned());
-        self.connections.run(&WRITE, &tag, &keys, args).await
+    fn run<'f>(&'f self, lease: &'f Lease) -> Precompiled<'f, Result<Value, StoreError>> {
+        Precompiled::new(async move {
+            if self.longest > MAX_COMMAND_ARGS {
+                return Err(StoreError::rejected(format!(
+                    "a command has {} fields and values; the limit is {MAX_COMMAND_ARGS}",
+                    self.longest
+                )));
+            }
+            if let Some(name) = self.without_fields {
+                return Err(StoreError::rejected(format!(
+                    "{name} needs at least one field"
+                )));
+            }
+            if let Some(position) = &self.position {
+                check_position(position).map_err(StoreError::rejected)?;
+            }
+            let tag = self.connections.names.tag(&group_of(&lease.key));
+            let shard = shard_of(&lease.key);
+            // The script expects the key that stores the fence, followed by the assignment key. For
+            // leases other than shards, the second key is just a placeholder.
+            let mut keys = match shard {
+                Some((keyspace, _)) => vec![
+                    checkpoints_key(&tag, keyspace),
+                    match checkpoint_item(keyspace) {
+                        Some((set, _)) => assignment_key(&tag, set.as_str()),
+                        None => assignment_key(&tag, keyspace),
+                    },
+                ],
+                None => vec![lease_key(&tag, &lease.key); 2],
+            };
+            keys.extend_from_slice(&self.keys);
+            let position = self.position.as_ref();
+            let position = position.map(|position| format!("+{position}"));
+            let mut args: Vec<Bytes> = vec![
+                lease.token.to_string().into(),
+                shard.map_or("", |(_, shard)| shard).to_owned().into(),
+                position.unwrap_or_default().into(),
+            ];
+            args.extend(self.commands.iter().flatten().cloned());
+            self.connections.run(&WRITE, &tag, &keys, args).await
+        })
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{Guarantee, Guarantees};
 
 use crate::client::{self, ServerReply, StoreClient};
@@ -132,27 +133,31 @@ impl Settings {
 }
 
 /// Reads the settings and rejects unsuitable servers.
-pub(crate) async fn probe(
-    client: &StoreClient,
-    config: &RedisConfig,
-) -> Result<Settings, ConnectError> {
-    let mut all = Settings::default();
-    for (host, settings) in read_each(client).await? {
-        check(&settings, &host, config)?;
-        all = all.merge(settings);
-    }
-    if all.is_cluster() && !client.is_cluster() {
-        return Err(ConnectError::cluster_node(client.address()));
-    }
-    Ok(all)
+pub(crate) fn probe<'f>(
+    client: &'f StoreClient,
+    config: &'f RedisConfig,
+) -> Precompiled<'f, Result<Settings, ConnectError>> {
+    Precompiled::new(async move {
+        let mut all = Settings::default();
+        for (host, settings) in read_each(client).await? {
+            check(&settings, &host, config)?;
+            all = all.merge(settings);
+        }
+        if all.is_cluster() && !client.is_cluster() {
+            return Err(ConnectError::cluster_node(client.address()));
+        }
+        Ok(all)
+    })
 }
 
 /// Reads the merged settings of all primaries.
-pub(crate) async fn read(client: &StoreClient) -> Result<Settings, ConnectError> {
-    let each = read_each(client).await?.into_iter();
-    Ok(each.fold(Settings::default(), |all, (_, settings)| {
-        all.merge(settings)
-    }))
+pub(crate) fn read(client: &StoreClient) -> Precompiled<'_, Result<Settings, ConnectError>> {
+    Precompiled::new(async move {
+        let each = read_each(client).await?.into_iter();
+        Ok(each.fold(Settings::default(), |all, (_, settings)| {
+            all.merge(settings)
+        }))
+    })
 }
 
 /// Reads the settings of each primary.

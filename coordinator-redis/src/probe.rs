@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::StoreError;
 use coordinator_core::{Group, Guarantees, KnownMembers, Snapshot};
 
@@ -34,20 +35,26 @@ pub struct Probe {
 impl Probe {
     /// Connects and reads the server settings.
     pub async fn connect(config: RedisConfig) -> Result<Self, ConnectError> {
-        let config = config.with_url_parameters()?;
-        connections::check(&config)?;
-        let endpoint = Endpoint::parse(&config.url)?;
-        let names = Names::new(&config.namespace)?;
-        let factory = client::factory(&endpoint, &config)?;
-        let client = client::connect(&endpoint, factory, config.listen_bytes).await?;
-        let user = endpoint.login.user.unwrap_or_default();
-        let client = StoreClient::new(client, names.acl_command(&user).into());
-        let settings = guarantees::read(&client).await?;
-        Ok(Self {
-            config,
-            names,
-            client,
-            settings,
+        Self::dial(config).await
+    }
+
+    fn dial(config: RedisConfig) -> Precompiled<'static, Result<Self, ConnectError>> {
+        Precompiled::new(async move {
+            let config = config.with_url_parameters()?;
+            connections::check(&config)?;
+            let endpoint = Endpoint::parse(&config.url)?;
+            let names = Names::new(&config.namespace)?;
+            let factory = client::factory(&endpoint, &config)?;
+            let client = client::connect(&endpoint, factory, config.listen_bytes).await?;
+            let user = endpoint.login.user.unwrap_or_default();
+            let client = StoreClient::new(client, names.acl_command(&user).into());
+            let settings = guarantees::read(&client).await?;
+            Ok(Self {
+                config,
+                names,
+                client,
+                settings,
+            })
         })
     }
 
@@ -133,13 +140,19 @@ impl Probe {
         Ok(all)
     }
 
-    async fn open(&self, tag: &Tag, mut args: Vec<Bytes>) -> Result<ServerInfo, ConnectError> {
-        let identity = IdentityCheck::new(&self.config, self.settings.lag());
-        args.extend(identity.args(&tag.identity(), MaxTtlStatus::Required));
-        let keys = vec![tag.identity(), tag.key("rights", "")];
-        let result = self.client.eval(&SERVER_INFO, keys, args).await;
-        let info = result.and_then(|result| server_info::parse(&result.value));
-        server_info::check(info, &self.client, &self.config)
+    fn open<'f>(
+        &'f self,
+        tag: &'f Tag,
+        mut args: Vec<Bytes>,
+    ) -> Precompiled<'f, Result<ServerInfo, ConnectError>> {
+        Precompiled::new(async move {
+            let identity = IdentityCheck::new(&self.config, self.settings.lag());
+            args.extend(identity.args(&tag.identity(), MaxTtlStatus::Required));
+            let keys = vec![tag.identity(), tag.key("rights", "")];
+            let result = self.client.eval(&SERVER_INFO, keys, args).await;
+            let info = result.and_then(|result| server_info::parse(&result.value));
+            server_info::check(info, &self.client, &self.config)
+        })
     }
 
     fn unusable(&self, error: StoreError) -> ConnectError {

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::{RecordBackend, StoreError};
 use coordinator_core::__private::excerpt;
 use coordinator_core::trust::MAX_TTL;
@@ -139,22 +140,28 @@ impl SqliteConfig {
 
     /// Opens the database, creating it if necessary. The backend implements all five traits.
     pub async fn connect(self) -> Result<Backend, ConnectError> {
-        let Self {
-            path,
-            max_ttl,
-            fast_takeover,
-            fast_death,
-        } = self;
-        let path = real_path(&path).map_err(|source| ConnectError::BadPath { path, source })?;
-        let records = RecordBackend::new(format!("sqlite:{}", path.display()))
-            .max_ttl(max_ttl)
-            .fast_takeover(fast_takeover)
-            .fast_death(fast_death);
-        let database =
-            Database::open(path, max_ttl, fast_takeover).map_err(StoreError::unavailable)?;
-        let is_trusted = database.run(|it| Ok(it.is_new())).await?;
-        let records = records.trust_empty_store(is_trusted);
-        Ok(records.connect(database.clone()).await?.with_bus(database))
+        self.open().await
+    }
+
+    fn open(self) -> Precompiled<'static, Result<Backend, ConnectError>> {
+        Precompiled::new(async move {
+            let Self {
+                path,
+                max_ttl,
+                fast_takeover,
+                fast_death,
+            } = self;
+            let path = real_path(&path).map_err(|source| ConnectError::BadPath { path, source })?;
+            let records = RecordBackend::new(format!("sqlite:{}", path.display()))
+                .max_ttl(max_ttl)
+                .fast_takeover(fast_takeover)
+                .fast_death(fast_death);
+            let database =
+                Database::open(path, max_ttl, fast_takeover).map_err(StoreError::unavailable)?;
+            let is_trusted = database.run(|it| Ok(it.is_new())).await?;
+            let records = records.trust_empty_store(is_trusted);
+            Ok(records.connect(database.clone()).await?.with_bus(database))
+        })
     }
 }
 

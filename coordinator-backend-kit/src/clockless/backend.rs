@@ -23,6 +23,7 @@ use super::store::ClocklessStore;
 use super::time::Clocks;
 use super::update::Records;
 use crate::mutex::Mutex;
+use crate::precompiled::Precompiled;
 use crate::store_adapter::StoreAdapter;
 use crate::store_error::StoreError;
 
@@ -126,48 +127,50 @@ impl ClocklessBackend {
             mirror: Mutex::default(),
             random: Mutex::new(StdRng::seed_from_u64(seed)),
         });
-        Box::pin(self.open(namespace)).await
+        self.open(namespace).await
     }
 
-    async fn open(self, namespace: Arc<Namespace>) -> Result<Backend, StoreError> {
-        probe::run(&namespace).await?;
-        let (listing, changes) = read(namespace.store.watch()).await?;
-        let is_empty = listing
-            .iter()
-            .all(|(name, entry)| name.kind() == Some(Kind::Probe) || entry.value.is_empty());
-        let if_empty = if self.trust_empty_store && is_empty {
-            IfEmpty::Trust
-        } else {
-            IfEmpty::Quarantine
-        };
-        let identity = IdentityTracker::open(namespace.clone(), self.max_ttl, if_empty).await?;
-        namespace
-            .refresh(listing, Ticket::default(), Scope::FirstWatch)
-            .await?;
-        if let Some(left) = identity.last().quarantine(namespace.clocks.now()) {
-            tracing::warn!(
-                store = %namespace.id,
-                "the store is new or may have lost data; no new leases for up to {left:.0?}"
+    fn open(self, namespace: Arc<Namespace>) -> Precompiled<'static, Result<Backend, StoreError>> {
+        Precompiled::new(async move {
+            probe::run(&namespace).await?;
+            let (listing, changes) = read(namespace.store.watch()).await?;
+            let is_empty = listing
+                .iter()
+                .all(|(name, entry)| name.kind() == Some(Kind::Probe) || entry.value.is_empty());
+            let if_empty = if self.trust_empty_store && is_empty {
+                IfEmpty::Trust
+            } else {
+                IfEmpty::Quarantine
+            };
+            let identity = IdentityTracker::open(namespace.clone(), self.max_ttl, if_empty).await?;
+            namespace
+                .refresh(listing, Ticket::default(), Scope::FirstWatch)
+                .await?;
+            if let Some(left) = identity.last().quarantine(namespace.clocks.now()) {
+                tracing::warn!(
+                    store = %namespace.id,
+                    "the store is new or may have lost data; no new leases for up to {left:.0?}"
+                );
+            }
+            let records = Arc::new(Records::new(namespace, identity));
+            let handle = Handle::start(
+                records.clone(),
+                changes,
+                self.base.executor.clone(),
+                self.cleanup,
             );
-        }
-        let records = Arc::new(Records::new(namespace, identity));
-        let handle = Handle::start(
-            records.clone(),
-            changes,
-            self.base.executor.clone(),
-            self.cleanup,
-        );
-        let (members, assignments) = (
-            Members::new(handle.clone()),
-            Assignments::new(handle.clone()),
-        );
-        let checkpoints = Checkpoints::new(handle.clone(), self.checkpoint_rate);
-        Ok(Backend {
-            locks: Some(Arc::new(StoreAdapter::new(Leases(handle), records.clone()))),
-            members: Some(Arc::new(StoreAdapter::new(members, records.clone()))),
-            assignments: Some(Arc::new(StoreAdapter::new(assignments, records.clone()))),
-            checkpoints: Some(Arc::new(StoreAdapter::new(checkpoints, records))),
-            ..self.base
+            let (members, assignments) = (
+                Members::new(handle.clone()),
+                Assignments::new(handle.clone()),
+            );
+            let checkpoints = Checkpoints::new(handle.clone(), self.checkpoint_rate);
+            Ok(Backend {
+                locks: Some(Arc::new(StoreAdapter::new(Leases(handle), records.clone()))),
+                members: Some(Arc::new(StoreAdapter::new(members, records.clone()))),
+                assignments: Some(Arc::new(StoreAdapter::new(assignments, records.clone()))),
+                checkpoints: Some(Arc::new(StoreAdapter::new(checkpoints, records))),
+                ..self.base
+            })
         })
     }
 }

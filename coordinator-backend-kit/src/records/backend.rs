@@ -10,6 +10,7 @@ use super::liveness::Liveness;
 use super::namespace::{Namespace, with_timeout};
 use super::requests::Tables;
 use super::store::RecordStore;
+use crate::precompiled::Precompiled;
 use crate::store_adapter::StoreAdapter;
 use crate::store_error::StoreError;
 
@@ -96,22 +97,31 @@ impl RecordBackend {
     /// Fails if `max_ttl` is out of range, or if the store is unreachable, uses a different
     /// `max_ttl`, or was written in a newer format.
     pub async fn connect(self, store: impl RecordStore) -> Result<Backend, StoreError> {
-        let Self { id, max_ttl, .. } = self;
-        if !(MIN_TTL..=Duration::from_hours(24)).contains(&max_ttl) {
-            return Err(StoreError::rejected(format!(
-                "max_ttl is {max_ttl:?}; it must be between {MIN_TTL:?} and 24h"
-            )));
-        }
-        let namespace = Arc::new(Namespace::new(store, id, max_ttl));
-        with_timeout(namespace.identity(self.trust_empty_store)).await?;
-        let liveness = Liveness {
-            namespace: namespace.clone(),
-            fast_takeover: self.fast_takeover,
-            fast_death: self.fast_death,
-        };
-        Ok(Backend::from_store(StoreAdapter::new(
-            Tables::new(&namespace, liveness),
-            namespace,
-        )))
+        self.open(Box::new(store)).await
+    }
+
+    fn open(
+        self,
+        store: Box<dyn RecordStore>,
+    ) -> Precompiled<'static, Result<Backend, StoreError>> {
+        Precompiled::new(async move {
+            let Self { id, max_ttl, .. } = self;
+            if !(MIN_TTL..=Duration::from_hours(24)).contains(&max_ttl) {
+                return Err(StoreError::rejected(format!(
+                    "max_ttl is {max_ttl:?}; it must be between {MIN_TTL:?} and 24h"
+                )));
+            }
+            let namespace = Arc::new(Namespace::new(store, id, max_ttl));
+            with_timeout(namespace.identity(self.trust_empty_store)).await?;
+            let liveness = Liveness {
+                namespace: namespace.clone(),
+                fast_takeover: self.fast_takeover,
+                fast_death: self.fast_death,
+            };
+            Ok(Backend::from_store(StoreAdapter::new(
+                Tables::new(&namespace, liveness),
+                namespace,
+            )))
+        })
     }
 }

@@ -33,9 +33,9 @@ pub(super) struct Namespace {
 }
 
 impl Namespace {
-    pub(super) fn new(store: impl RecordStore, id: StoreId, max_ttl: Duration) -> Self {
+    pub(super) fn new(store: Box<dyn RecordStore>, id: StoreId, max_ttl: Duration) -> Self {
         Self {
-            store: Box::new(store),
+            store,
             id,
             max_ttl,
             known: Mutex::default(),

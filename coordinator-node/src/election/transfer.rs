@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::MemberId;
 use coordinator_core::trust::MAX_TTL;
 
@@ -36,36 +37,45 @@ impl Election {
     /// Fails if there is no leader, `successor` is not a live candidate, the request can't be sent,
     /// or the successor doesn't take over in time.
     pub async fn transfer_to(&self, successor: &MemberId) -> Result<(), TransferError> {
-        let mut observer = self.observe();
-        let context = &self.node.context;
-        let ttl = self.ttl();
-        let known = tokio::time::timeout(ttl.min(MAX_TTL), observer.leader()).await;
-        if context.runtime_ended.is_cancelled() {
-            let (name, source) = (self.name(), RuntimeEnded.into());
-            return Err(TransferError::Unavailable { name, source });
-        }
-        let Ok(Some(term)) = known else {
-            return Err(TransferError::NoLeader { name: self.name() });
-        };
-        if term.leader == *successor {
-            return Ok(());
-        }
-        let leading = term.leader == context.member_id;
-        self.check_successor(successor, leading).await?;
-        let waited = self.drain_timeout().saturating_add(ttl);
-        let handed_over = tokio::time::timeout(waited, async {
-            tokio::select! {
-                biased;
-                () = wait_until_leader(&mut observer, successor) => Ok(()),
-                error = self.ask_to_hand_over(successor, leading) => Err(error),
+        self.transfer(successor).await
+    }
+
+    fn transfer<'f>(
+        &'f self,
+        successor: &'f MemberId,
+    ) -> Precompiled<'f, Result<(), TransferError>> {
+        Precompiled::new(async move {
+            let mut observer = self.observe();
+            let context = &self.node.context;
+            let ttl = self.ttl();
+            let known = tokio::time::timeout(ttl.min(MAX_TTL), observer.leader()).await;
+            if context.runtime_ended.is_cancelled() {
+                let (name, source) = (self.name(), RuntimeEnded.into());
+                return Err(TransferError::Unavailable { name, source });
             }
-        });
-        let timed_out = |_| TransferError::TimedOut {
-            name: self.name(),
-            successor: successor.clone(),
-            waited,
-        };
-        handed_over.await.map_err(timed_out)?
+            let Ok(Some(term)) = known else {
+                return Err(TransferError::NoLeader { name: self.name() });
+            };
+            if term.leader == *successor {
+                return Ok(());
+            }
+            let leading = term.leader == context.member_id;
+            self.check_successor(successor, leading).await?;
+            let waited = self.drain_timeout().saturating_add(ttl);
+            let handed_over = tokio::time::timeout(waited, async {
+                tokio::select! {
+                    biased;
+                    () = wait_until_leader(&mut observer, successor) => Ok(()),
+                    error = self.ask_to_hand_over(successor, leading) => Err(error),
+                }
+            });
+            let timed_out = |_| TransferError::TimedOut {
+                name: self.name(),
+                successor: successor.clone(),
+                waited,
+            };
+            handed_over.await.map_err(timed_out)?
+        })
     }
 
     async fn check_successor(&self, id: &MemberId, leading: bool) -> Result<(), TransferError> {

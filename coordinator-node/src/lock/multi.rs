@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::excerpt;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::{FencingToken, Key};
@@ -101,33 +102,35 @@ pub(super) fn keys(lock: &Lock, configs: &[LockConfig]) -> Vec<Key> {
     configs.iter().map(key).collect()
 }
 
-pub(super) async fn acquire(
-    lock: &Lock,
-    configs: &[LockConfig],
+pub(super) fn acquire<'f>(
+    lock: &'f Lock,
+    configs: &'f [LockConfig],
     patience: Patience,
-) -> CampaignResult {
-    let (count, max) = (configs.len(), MultiLock::MAX_LOCKS);
-    if !(1..=max).contains(&count) {
-        let error = format!("expected between 1 and {max} lock names, but got {count}");
-        return Err(AcquireError::rejected(lock.name(), error));
-    }
-    let requests = configs.iter().map(|config| Request::new(lock, config));
-    let requests = requests.collect::<Result<Vec<_>, _>>()?;
-    let keys = keys(lock, configs);
-    let attempt = || async {
-        let mut held = Vec::new();
-        for (request, key) in requests.iter().zip(&keys) {
-            // The work only starts with the last lock.
-            let is_last = held.len() + 1 == count;
-            let role = if is_last { Role::Work } else { Role::Part };
-            let next = request.campaign(key, role, patience);
-            let Some(next) = request.while_holding(&held, next).await? else {
-                request.release(held).await;
-                return Ok(None);
-            };
-            held.push(next);
+) -> Precompiled<'f, CampaignResult> {
+    Precompiled::new(async move {
+        let (count, max) = (configs.len(), MultiLock::MAX_LOCKS);
+        if !(1..=max).contains(&count) {
+            let error = format!("expected between 1 and {max} lock names, but got {count}");
+            return Err(AcquireError::rejected(lock.name(), error));
         }
-        Ok(held.pop().map(|last| last.join(held)))
-    };
-    requests[0].retry(patience, attempt).await
+        let requests = configs.iter().map(|config| Request::new(lock, config));
+        let requests = requests.collect::<Result<Vec<_>, _>>()?;
+        let keys = keys(lock, configs);
+        let attempt = || async {
+            let mut held = Vec::new();
+            for (request, key) in requests.iter().zip(&keys) {
+                // The work only starts with the last lock.
+                let is_last = held.len() + 1 == count;
+                let role = if is_last { Role::Work } else { Role::Part };
+                let next = request.campaign(key, role, patience);
+                let Some(next) = request.while_holding(&held, next).await? else {
+                    request.release(held).await;
+                    return Ok(None);
+                };
+                held.push(next);
+            }
+            Ok(held.pop().map(|last| last.join(held)))
+        };
+        requests[0].retry(patience, attempt).await
+    })
 }

@@ -7,6 +7,7 @@
 use std::slice;
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::Key;
 use coordinator_core::machine::lease::Patience;
 use futures_util::future::try_join_all;
@@ -97,20 +98,22 @@ fn reader_slots(lock: &Lock) -> Vec<Key> {
     lock.slots(READER, RwLock::MAX_READERS)
 }
 
-pub(super) async fn read(lock: &Lock, patience: Patience) -> CampaignResult {
-    let request = &Request::new(lock, &lock.config)?;
-    let attempt = || async {
-        let entered = match gate(lock).enter(request, patience).await? {
-            None => Box::pin(enter_behind_readers(request)).await?,
-            entered => entered,
+pub(super) fn read(lock: &Lock, patience: Patience) -> Precompiled<'_, CampaignResult> {
+    Precompiled::new(async move {
+        let request = &Request::new(lock, &lock.config)?;
+        let attempt = || async {
+            let entered = match gate(lock).enter(request, patience).await? {
+                None => Box::pin(enter_behind_readers(request)).await?,
+                entered => entered,
+            };
+            let Some(entered) = entered else {
+                return Ok(None);
+            };
+            let slot = request.retry(patience, || take_reader_slot(request, patience));
+            request.while_holding(&[entered], Box::pin(slot)).await
         };
-        let Some(entered) = entered else {
-            return Ok(None);
-        };
-        let slot = request.retry(patience, || take_reader_slot(request, patience));
-        request.while_holding(&[entered], Box::pin(slot)).await
-    };
-    request.retry(patience, attempt).await
+        request.retry(patience, attempt).await
+    })
 }
 
 /// Queues for the gate, but gives up as soon as a writer holds it.
@@ -149,32 +152,34 @@ async fn take_reader_slot(request: &Request<'_>, patience: Patience) -> Campaign
     }
 }
 
-pub(super) async fn write(lock: &Lock, patience: Patience) -> CampaignResult {
-    let request = &Request::new(lock, &lock.config)?;
-    let slots = reader_slots(lock);
-    // Don't block new readers for an attempt that is going to fail.
-    if patience == Patience::Once {
-        let readers = request.confirmed_holders(&slots).await?;
-        if readers.iter().any(Option::is_some) {
-            return Ok(None);
+pub(super) fn write(lock: &Lock, patience: Patience) -> Precompiled<'_, CampaignResult> {
+    Precompiled::new(async move {
+        let request = &Request::new(lock, &lock.config)?;
+        let slots = reader_slots(lock);
+        // Don't block new readers for an attempt that is going to fail.
+        if patience == Patience::Once {
+            let readers = request.confirmed_holders(&slots).await?;
+            if readers.iter().any(Option::is_some) {
+                return Ok(None);
+            }
         }
-    }
-    let attempt = || async {
-        let Some(gate) = gate(lock).enter(request, patience).await? else {
-            return Ok(None);
+        let attempt = || async {
+            let Some(gate) = gate(lock).enter(request, patience).await? else {
+                return Ok(None);
+            };
+            let writer = exclude_readers(request, &slots, patience);
+            let Some(writer) = request
+                .while_holding(slice::from_ref(&gate), writer)
+                .await?
+            else {
+                request.release(vec![gate]).await;
+                return Ok(None);
+            };
+            // The guard uses the gate's token, which the next reader or writer supersedes.
+            Ok(Some(writer.join(vec![gate])))
         };
-        let writer = exclude_readers(request, &slots, patience);
-        let Some(writer) = request
-            .while_holding(slice::from_ref(&gate), writer)
-            .await?
-        else {
-            request.release(vec![gate]).await;
-            return Ok(None);
-        };
-        // The guard uses the gate's token, which the next reader or writer supersedes.
-        Ok(Some(writer.join(vec![gate])))
-    };
-    request.retry(patience, attempt).await
+        request.retry(patience, attempt).await
+    })
 }
 
 /// Checks that every reader has left, then acquires the lease that marks the writer as running.

@@ -3,6 +3,7 @@
 use std::slice;
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::{Holder, Key};
 use futures_util::future::try_join;
@@ -79,28 +80,34 @@ fn gate(lock: &Lock) -> Gate {
     }
 }
 
-pub(super) async fn acquire(lock: &Lock, limit: u16, patience: Patience) -> CampaignResult {
-    let max = Semaphore::MAX_LIMIT;
-    if !(1..=max).contains(&limit) {
-        let error = format!("the limit must be between 1 and {max}, but is {limit}");
-        return Err(AcquireError::rejected(lock.name(), error));
-    }
-    let call = PermitRequest {
-        request: Request::new(lock, &lock.config)?,
-        gate: gate(lock),
-        // The keys don't include the limit, so callers that disagree still share slots (Q1).
-        slots: lock.slots(PERMIT, limit),
-        limit,
-    };
-    match patience {
-        Patience::Once => call.try_acquire().await,
-        Patience::Wait => {
-            // Include the limit, so that a caller with the wrong one is rejected without waiting.
-            let queue = format!("{}/{limit}", lock.name());
-            let wait = Box::pin(call.request.retry(patience, || call.wait()));
-            call.request.context.permit_waiters.run(queue, wait).await
+pub(super) fn acquire(
+    lock: &Lock,
+    limit: u16,
+    patience: Patience,
+) -> Precompiled<'_, CampaignResult> {
+    Precompiled::new(async move {
+        let max = Semaphore::MAX_LIMIT;
+        if !(1..=max).contains(&limit) {
+            let error = format!("the limit must be between 1 and {max}, but is {limit}");
+            return Err(AcquireError::rejected(lock.name(), error));
         }
-    }
+        let call = PermitRequest {
+            request: Request::new(lock, &lock.config)?,
+            gate: gate(lock),
+            // The keys don't include the limit, so callers that disagree still share slots (Q1).
+            slots: lock.slots(PERMIT, limit),
+            limit,
+        };
+        match patience {
+            Patience::Once => call.try_acquire().await,
+            Patience::Wait => {
+                // Include the limit, so that a caller with the wrong one is rejected without waiting.
+                let queue = format!("{}/{limit}", lock.name());
+                let wait = Box::pin(call.request.retry(patience, || call.wait()));
+                call.request.context.permit_waiters.run(queue, wait).await
+            }
+        }
+    })
 }
 
 struct PermitRequest<'a> {

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming, MAX_TTL, MIN_TTL};
 use coordinator_core::{
@@ -196,13 +197,19 @@ impl NodeBuilder {
     ///
     /// # Errors
     /// Fails if a setting is invalid or the connection fails.
-    pub async fn operator(mut self) -> Result<Operator, StartError> {
-        self.check()?;
-        let (backend, _) = self.take_backend().await?;
-        // An operator never holds a lease, so accept the default TTL even if it exceeds the store's
-        // limit.
-        let timing = self.timing(ttl_limit(&backend).max(MAX_TTL))?;
-        Ok(Operator::new(self.into_context(backend, timing)?))
+    pub async fn operator(self) -> Result<Operator, StartError> {
+        self.connect_operator().await
+    }
+
+    fn connect_operator(mut self) -> Precompiled<'static, Result<Operator, StartError>> {
+        Precompiled::new(async move {
+            self.check()?;
+            let (backend, _) = self.take_backend().await?;
+            // An operator never holds a lease, so accept the default TTL even if it exceeds the store's
+            // limit.
+            let timing = self.timing(ttl_limit(&backend).max(MAX_TTL))?;
+            Ok(Operator::new(self.into_context(backend, timing)?))
+        })
     }
 
     /// Validates the settings, connects to the backend and joins the group. Must be called within a
@@ -213,24 +220,30 @@ impl NodeBuilder {
     /// # Errors
     /// Fails if a setting is invalid, a required guarantee is missing, the member name is taken, or
     /// the store is unavailable.
-    pub async fn start(mut self) -> Result<Node, StartError> {
-        self.check()?;
-        let (backend, store) = self.take_backend().await?;
-        let timing = self.timing(ttl_limit(&backend))?;
-        self.check_parts(&backend)?;
-        let shutdown_on = self.shutdown_on.take();
-        let mut profile = std::mem::take(&mut self.profile);
-        profile.format = profile_format::advertised(&backend);
-        let context = self.into_context(backend, timing)?;
-        let inner = Arc::new(NodeInner::start(context, profile).await?);
-        let node = Node { inner, store };
-        if let Some(signal) = shutdown_on {
-            node.shut_down_on(signal);
-        }
-        if let Some(request) = node.inner.context.drain_requested.clone() {
-            node.shut_down_on(Box::pin(request.cancelled_owned()));
-        }
-        Ok(node)
+    pub async fn start(self) -> Result<Node, StartError> {
+        self.start_node().await
+    }
+
+    fn start_node(mut self) -> Precompiled<'static, Result<Node, StartError>> {
+        Precompiled::new(async move {
+            self.check()?;
+            let (backend, store) = self.take_backend().await?;
+            let timing = self.timing(ttl_limit(&backend))?;
+            self.check_parts(&backend)?;
+            let shutdown_on = self.shutdown_on.take();
+            let mut profile = std::mem::take(&mut self.profile);
+            profile.format = profile_format::advertised(&backend);
+            let context = self.into_context(backend, timing)?;
+            let inner = Arc::new(NodeInner::start(context, profile).await?);
+            let node = Node { inner, store };
+            if let Some(signal) = shutdown_on {
+                node.shut_down_on(signal);
+            }
+            if let Some(request) = node.inner.context.drain_requested.clone() {
+                node.shut_down_on(Box::pin(request.cancelled_owned()));
+            }
+            Ok(node)
+        })
     }
 
     /// Checks the settings that don't depend on the store.
@@ -384,8 +397,7 @@ async fn connect_within(
     let began = Instant::now();
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
     loop {
-        // Box this large future to keep it from inflating the one returned by `start`.
-        let error = match Box::pin(connect_store(url, credentials.clone())).await {
+        let error = match connect_store(url, credentials.clone()).await {
             Err(error @ ConnectError::Unavailable { .. }) => error,
             connected => return connected,
         };

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::CredentialProvider;
 use coordinator_core::{Backend, without_passwords};
 
@@ -43,92 +44,90 @@ macro_rules! with_credentials {
 /// The concrete backend, such as `PostgresBackend`, if it was opened by URL.
 pub(crate) type StoreHandle = Option<Arc<dyn Any + Send + Sync>>;
 
-#[allow(
-    clippy::unused_async,
-    unused_variables,
-    reason = "every store is feature-gated"
-)]
-pub(crate) async fn connect_store(
+#[allow(unused_variables, reason = "every store is feature-gated")]
+pub(crate) fn connect_store(
     url: &str,
     credentials: Option<CredentialProvider>,
-) -> Result<(Backend, StoreHandle), ConnectError> {
-    match url.split_once(':') {
-        #[cfg(feature = "memory")]
-        Some(("memory", name)) => Ok((memory(name), None)),
-        #[cfg(not(feature = "memory"))]
-        Some(("memory", _)) => Err(ConnectError::MissingFeature {
-            scheme: "memory".into(),
-            feature: "memory",
-        }),
-        #[cfg(feature = "sqlite")]
-        Some(("sqlite", _)) => {
-            use coordinator_sqlite::{ConnectError, SqliteConfig};
-            let store = async { SqliteConfig::from_url(url)?.connect().await };
-            connected(url, store.await, ConnectError::is_transient)
+) -> Precompiled<'_, Result<(Backend, StoreHandle), ConnectError>> {
+    Precompiled::new(async move {
+        match url.split_once(':') {
+            #[cfg(feature = "memory")]
+            Some(("memory", name)) => Ok((memory(name), None)),
+            #[cfg(not(feature = "memory"))]
+            Some(("memory", _)) => Err(ConnectError::MissingFeature {
+                scheme: "memory".into(),
+                feature: "memory",
+            }),
+            #[cfg(feature = "sqlite")]
+            Some(("sqlite", _)) => {
+                use coordinator_sqlite::{ConnectError, SqliteConfig};
+                let store = async { SqliteConfig::from_url(url)?.connect().await };
+                connected(url, store.await, ConnectError::is_transient)
+            }
+            #[cfg(not(feature = "sqlite"))]
+            Some(("sqlite", _)) => Err(ConnectError::MissingFeature {
+                scheme: "sqlite".into(),
+                feature: "sqlite",
+            }),
+            #[cfg(feature = "mysql")]
+            Some(("mysql" | "mariadb", _)) => {
+                use coordinator_mysql::{ConnectError, MySqlBackend, MySqlConfig};
+                let store = async {
+                    let config = with_credentials!(MySqlConfig::from_url(url)?, credentials);
+                    MySqlBackend::connect(config).await
+                };
+                connected(url, store.await, ConnectError::is_transient)
+            }
+            #[cfg(not(feature = "mysql"))]
+            Some((scheme @ ("mysql" | "mariadb"), _)) => Err(ConnectError::MissingFeature {
+                scheme: scheme.into(),
+                feature: "mysql",
+            }),
+            #[cfg(feature = "kubernetes-unversioned")]
+            Some(("kubernetes", _)) => {
+                use coordinator_kubernetes::{ConnectError, KubernetesBackend, KubernetesConfig};
+                let store =
+                    async { KubernetesBackend::connect(KubernetesConfig::from_url(url)?).await };
+                connected(url, store.await, ConnectError::is_transient)
+            }
+            #[cfg(not(feature = "kubernetes-unversioned"))]
+            Some(("kubernetes", _)) => Err(ConnectError::MissingFeature {
+                scheme: "kubernetes".into(),
+                feature: "kubernetes",
+            }),
+            #[cfg(feature = "postgres")]
+            _ if is_postgres(url) => {
+                use coordinator_postgres::{ConnectError, PostgresBackend, PostgresConfig};
+                let store = async {
+                    let config = with_credentials!(PostgresConfig::from_url(url)?, credentials);
+                    PostgresBackend::connect(config).await
+                };
+                connected(url, store.await, ConnectError::is_transient)
+            }
+            #[cfg(not(feature = "postgres"))]
+            _ if is_postgres(url) => Err(ConnectError::MissingFeature {
+                scheme: "postgres".into(),
+                feature: "postgres",
+            }),
+            #[cfg(feature = "redis")]
+            Some((scheme, _)) if is_redis(scheme) => {
+                use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
+                let store = async {
+                    let config = with_credentials!(RedisConfig::from_url(url)?, credentials);
+                    RedisBackend::connect(config).await
+                };
+                connected(url, store.await, ConnectError::is_transient)
+            }
+            #[cfg(not(feature = "redis"))]
+            Some((scheme, _)) if is_redis(scheme) => Err(ConnectError::MissingFeature {
+                scheme: "redis".into(),
+                feature: "redis",
+            }),
+            _ => Err(ConnectError::BadUrl {
+                url: without_passwords(url),
+            }),
         }
-        #[cfg(not(feature = "sqlite"))]
-        Some(("sqlite", _)) => Err(ConnectError::MissingFeature {
-            scheme: "sqlite".into(),
-            feature: "sqlite",
-        }),
-        #[cfg(feature = "mysql")]
-        Some(("mysql" | "mariadb", _)) => {
-            use coordinator_mysql::{ConnectError, MySqlBackend, MySqlConfig};
-            let store = async {
-                let config = with_credentials!(MySqlConfig::from_url(url)?, credentials);
-                MySqlBackend::connect(config).await
-            };
-            connected(url, boxed(store).await, ConnectError::is_transient)
-        }
-        #[cfg(not(feature = "mysql"))]
-        Some((scheme @ ("mysql" | "mariadb"), _)) => Err(ConnectError::MissingFeature {
-            scheme: scheme.into(),
-            feature: "mysql",
-        }),
-        #[cfg(feature = "kubernetes-unversioned")]
-        Some(("kubernetes", _)) => {
-            use coordinator_kubernetes::{ConnectError, KubernetesBackend, KubernetesConfig};
-            let store =
-                async { KubernetesBackend::connect(KubernetesConfig::from_url(url)?).await };
-            connected(url, boxed(store).await, ConnectError::is_transient)
-        }
-        #[cfg(not(feature = "kubernetes-unversioned"))]
-        Some(("kubernetes", _)) => Err(ConnectError::MissingFeature {
-            scheme: "kubernetes".into(),
-            feature: "kubernetes",
-        }),
-        #[cfg(feature = "postgres")]
-        _ if is_postgres(url) => {
-            use coordinator_postgres::{ConnectError, PostgresBackend, PostgresConfig};
-            let store = async {
-                let config = with_credentials!(PostgresConfig::from_url(url)?, credentials);
-                PostgresBackend::connect(config).await
-            };
-            connected(url, store.await, ConnectError::is_transient)
-        }
-        #[cfg(not(feature = "postgres"))]
-        _ if is_postgres(url) => Err(ConnectError::MissingFeature {
-            scheme: "postgres".into(),
-            feature: "postgres",
-        }),
-        #[cfg(feature = "redis")]
-        Some((scheme, _)) if is_redis(scheme) => {
-            use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
-            let store = async {
-                let config = with_credentials!(RedisConfig::from_url(url)?, credentials);
-                RedisBackend::connect(config).await
-            };
-            connected(url, store.await, ConnectError::is_transient)
-        }
-        #[cfg(not(feature = "redis"))]
-        Some((scheme, _)) if is_redis(scheme) => Err(ConnectError::MissingFeature {
-            scheme: "redis".into(),
-            feature: "redis",
-        }),
-        _ => Err(ConnectError::BadUrl {
-            url: without_passwords(url),
-        }),
-    }
+    })
 }
 
 /// Returns `true` for a Postgres URL, or a connection string such as `host=… dbname=…`.
@@ -145,14 +144,6 @@ fn is_postgres(text: &str) -> bool {
 /// sockets. The backend validates the exact scheme.
 fn is_redis(scheme: &str) -> bool {
     scheme.starts_with("redis") || scheme.starts_with("valkey") || scheme == "unix"
-}
-
-/// Erases a deeply nested future type, which would count toward the application's recursion limit.
-#[cfg(any(feature = "kubernetes-unversioned", feature = "mysql"))]
-fn boxed<'a, T>(
-    future: impl Future<Output = T> + Send + 'a,
-) -> futures_util::future::BoxFuture<'a, T> {
-    Box::pin(future)
 }
 
 #[cfg(any(

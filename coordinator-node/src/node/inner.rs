@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{Moment, Profile};
 use tokio::sync::OnceCell;
@@ -95,20 +96,22 @@ impl NodeInner {
     }
 
     /// Shuts the node down. Repeated calls wait for the same shutdown and return the same result.
-    pub(crate) async fn shut_down(&self) -> Result<(), ShutdownError> {
-        let outcome = self.begin_shutdown().await;
-        // Wait for the node's tasks to exit. This only times out if some work is blocking its
-        // thread.
-        drop(tokio::time::timeout(LAST_REPLIES_TIMEOUT, self.context.tasks.idle()).await);
-        match outcome {
-            Ended::Done(outcome) => outcome,
-            // The runtime is gone. Unless shutdown had already finished, the leases are left to
-            // expire.
-            Ended::Cancelled | Ended::Panicked(_) => {
-                let finished = self.outcome.get().cloned();
-                finished.unwrap_or_else(|| Err(self.unconfirmed()))
+    pub(crate) fn shut_down(&self) -> Precompiled<'_, Result<(), ShutdownError>> {
+        Precompiled::new(async move {
+            let outcome = self.begin_shutdown().await;
+            // Wait for the node's tasks to exit. This only times out if some work is blocking its
+            // thread.
+            drop(tokio::time::timeout(LAST_REPLIES_TIMEOUT, self.context.tasks.idle()).await);
+            match outcome {
+                Ended::Done(outcome) => outcome,
+                // The runtime is gone. Unless shutdown had already finished, the leases are left to
+                // expire.
+                Ended::Cancelled | Ended::Panicked(_) => {
+                    let finished = self.outcome.get().cloned();
+                    finished.unwrap_or_else(|| Err(self.unconfirmed()))
+                }
             }
-        }
+        })
     }
 
     /// Runs the shutdown on its own task, so cancellation can't leave it half done. The node's own

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{
     Backend, BusError, CheckpointError, FencingToken, Group, Instance, Key, MemberId, Topic,
 };
@@ -95,21 +96,27 @@ impl Operator {
     /// does. If it can't take over, the leader isn't asked, and the error is [`BusError::Rejected`]
     /// with a [`TransferError`] as its source.
     pub async fn ask_to_hand_over(&self, key: Key, to: MemberId) -> Result<(), BusError> {
-        let successor = Successor {
-            handovers: &self.handovers,
-            key: &key,
-            id: &to,
-        };
-        successor
-            .check(|| None)
-            .await
-            .map_err(|error| match error {
-                TransferError::Unavailable { source, .. } => {
-                    BusError::unavailable("publish to", TOPIC, source)
-                }
-                error => BusError::rejected("publish to", TOPIC, error),
-            })?;
-        self.send(ElectionMessage::HandOver { key, to }).await
+        self.hand_over(key, to).await
+    }
+
+    fn hand_over(&self, key: Key, to: MemberId) -> Precompiled<'_, Result<(), BusError>> {
+        Precompiled::new(async move {
+            let successor = Successor {
+                handovers: &self.handovers,
+                key: &key,
+                id: &to,
+            };
+            successor
+                .check(|| None)
+                .await
+                .map_err(|error| match error {
+                    TransferError::Unavailable { source, .. } => {
+                        BusError::unavailable("publish to", TOPIC, source)
+                    }
+                    error => BusError::rejected("publish to", TOPIC, error),
+                })?;
+            self.send(ElectionMessage::HandOver { key, to }).await
+        })
     }
 
     /// Asks a member to shut down. This has no effect unless the member enabled
@@ -118,11 +125,13 @@ impl Operator {
         self.send(ElectionMessage::Drain { instance }).await
     }
 
-    async fn send(&self, message: ElectionMessage) -> Result<(), BusError> {
-        if !self.bus.exists() {
-            return Err(BusError::rejected("publish to", TOPIC, Missing));
-        }
-        self.handovers.send(message).await
+    fn send(&self, message: ElectionMessage) -> Precompiled<'_, Result<(), BusError>> {
+        Precompiled::new(async move {
+            if !self.bus.exists() {
+                return Err(BusError::rejected("publish to", TOPIC, Missing));
+            }
+            self.handovers.send(message).await
+        })
     }
 }
 

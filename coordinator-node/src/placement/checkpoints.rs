@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::{item_checkpoint, work_in};
 use coordinator_core::{
     Checkpoint, CheckpointError, Epoch, FencingToken, Keyspace, Load, MAX_POSITION_BYTES, Position,
@@ -53,26 +54,28 @@ fn location(keyspace: &Keyspace, work: &Work) -> (Keyspace, ShardId) {
     }
 }
 
-async fn read(
-    store: &Store,
-    keyspace: &Keyspace,
+fn read<'f>(
+    store: &'f Store,
+    keyspace: &'f Keyspace,
     wanted: Vec<Work>,
-) -> Result<BTreeMap<Work, StoredCheckpoint>> {
-    let names: BTreeSet<_> = wanted
-        .iter()
-        .map(|work| location(keyspace, work).0)
-        .collect();
-    let lists = stream::iter(names).map(|name| async move {
-        let list = store.checkpoints()?.list(store.group(), &name);
-        let list = call(list, CheckpointError::kind).await;
-        list.map(|list| (name, list))
-    });
-    let mut lists: BTreeMap<_, _> = lists.buffered(CONCURRENCY).try_collect().await?;
-    let found = wanted.into_iter().filter_map(|work| {
-        let (name, shard) = location(keyspace, &work);
-        Some((work, lists.get_mut(&name)?.remove(&shard)?))
-    });
-    Ok(found.collect())
+) -> Precompiled<'f, Result<BTreeMap<Work, StoredCheckpoint>>> {
+    Precompiled::new(async move {
+        let names: BTreeSet<_> = wanted
+            .iter()
+            .map(|work| location(keyspace, work).0)
+            .collect();
+        let lists = stream::iter(names).map(|name| async move {
+            let list = store.checkpoints()?.list(store.group(), &name);
+            let list = call(list, CheckpointError::kind).await;
+            list.map(|list| (name, list))
+        });
+        let mut lists: BTreeMap<_, _> = lists.buffered(CONCURRENCY).try_collect().await?;
+        let found = wanted.into_iter().filter_map(|work| {
+            let (name, shard) = location(keyspace, &work);
+            Some((work, lists.get_mut(&name)?.remove(&shard)?))
+        });
+        Ok(found.collect())
+    })
 }
 
 pub(super) fn check_position(position: &Position) -> Result<()> {

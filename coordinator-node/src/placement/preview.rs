@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::{ControlRecord, Directives, Preview, work_in};
 use coordinator_core::{Keyspace, Layout, MemberId, ShardId, Sticky, Strategy, Work};
 
@@ -37,29 +38,39 @@ impl Placement {
         change: Change,
         strategy: &dyn Strategy,
     ) -> Result<BTreeMap<Keyspace, Vec<Move>>> {
-        change.check(&self.store).await?;
-        let before = self.store.record().await?;
-        let mut after = before.clone();
-        change.apply_to(&mut after)?;
-        let snapshot = Arc::new(self.store.snapshot().await?);
-        let served: BTreeSet<_> = snapshot
-            .live()
-            .flat_map(|it| &it.profile.keyspaces)
-            .collect();
-        let mut all = BTreeMap::new();
-        for keyspace in served {
-            if let Some(document) = &self.store.find_document(keyspace).await? {
-                let preview = Preview {
-                    keyspace,
-                    document,
-                    snapshot: &snapshot,
-                    strategy,
-                };
-                all.insert(keyspace.clone(), moves(&preview, &before, &after));
+        self.predict(change, strategy).await
+    }
+
+    fn predict<'f>(
+        &'f self,
+        change: Change,
+        strategy: &'f dyn Strategy,
+    ) -> Precompiled<'f, Result<BTreeMap<Keyspace, Vec<Move>>>> {
+        Precompiled::new(async move {
+            change.check(&self.store).await?;
+            let before = self.store.record().await?;
+            let mut after = before.clone();
+            change.apply_to(&mut after)?;
+            let snapshot = Arc::new(self.store.snapshot().await?);
+            let served: BTreeSet<_> = snapshot
+                .live()
+                .flat_map(|it| &it.profile.keyspaces)
+                .collect();
+            let mut all = BTreeMap::new();
+            for keyspace in served {
+                if let Some(document) = &self.store.find_document(keyspace).await? {
+                    let preview = Preview {
+                        keyspace,
+                        document,
+                        snapshot: &snapshot,
+                        strategy,
+                    };
+                    all.insert(keyspace.clone(), moves(&preview, &before, &after));
+                }
             }
-        }
-        all.retain(|_, moves| !moves.is_empty());
-        Ok(all)
+            all.retain(|_, moves| !moves.is_empty());
+            Ok(all)
+        })
     }
 }
 

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::{Restart, work_in};
 use coordinator_core::{
     Document, Epoch, Keyspace, Layout, Position, ShardId, Slot, Snapshot, Swapped, Work,
@@ -46,35 +47,46 @@ impl Placement {
         work: Option<Work>,
         position: Option<Position>,
     ) -> Result<BTreeMap<Work, Option<Position>>> {
-        let (store, keyspace) = (&self.store, &keyspace.into());
-        store.checkpoints()?;
-        position.iter().try_for_each(check_position)?;
-        let document = store.document(keyspace).await?;
-        if document.layout == Layout::Dense {
-            return Err(PlacementError::rejected(format!(
-                "`{keyspace}` has the dense layout, which has no checkpoints"
-            )));
-        }
-        let all = match work {
-            Some(work) => check_work(keyspace, &document, &work).map(|()| vec![work])?,
-            None => work_in(&document).map(|(_, work)| work).collect(),
-        };
-        let (edit, mut overwrite) = (Edit::from(position), Overwrite::default());
-        for batch in all.chunks(BATCH) {
-            overwrite.pending = batch
-                .iter()
-                .map(|work| (work.clone(), edit.clone()))
-                .collect();
-            let mut retries = store.retries();
-            loop {
-                attempt(store, keyspace, &mut overwrite).await?;
-                if overwrite.pending.is_empty() {
-                    break;
-                }
-                retries.wait().await?;
+        self.reset(&keyspace.into(), work, position).await
+    }
+
+    fn reset<'f>(
+        &'f self,
+        keyspace: &'f Keyspace,
+        work: Option<Work>,
+        position: Option<Position>,
+    ) -> Precompiled<'f, Result<BTreeMap<Work, Option<Position>>>> {
+        Precompiled::new(async move {
+            let store = &self.store;
+            store.checkpoints()?;
+            position.iter().try_for_each(check_position)?;
+            let document = store.document(keyspace).await?;
+            if document.layout == Layout::Dense {
+                return Err(PlacementError::rejected(format!(
+                    "`{keyspace}` has the dense layout, which has no checkpoints"
+                )));
             }
-        }
-        Ok(overwrite.previous)
+            let all = match work {
+                Some(work) => check_work(keyspace, &document, &work).map(|()| vec![work])?,
+                None => work_in(&document).map(|(_, work)| work).collect(),
+            };
+            let (edit, mut overwrite) = (Edit::from(position), Overwrite::default());
+            for batch in all.chunks(BATCH) {
+                overwrite.pending = batch
+                    .iter()
+                    .map(|work| (work.clone(), edit.clone()))
+                    .collect();
+                let mut retries = store.retries();
+                loop {
+                    attempt(store, keyspace, &mut overwrite).await?;
+                    if overwrite.pending.is_empty() {
+                        break;
+                    }
+                    retries.wait().await?;
+                }
+            }
+            Ok(overwrite.previous)
+        })
     }
 }
 

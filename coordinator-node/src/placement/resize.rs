@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::{resize_placeholder, resizing_from};
 use coordinator_core::{
     Document, Epoch, Keyspace, Layout, Member, MemberLife, MembershipError, Position, Swapped, Work,
@@ -78,45 +79,56 @@ impl Placement {
         count: u16,
         start: StartPositions,
     ) -> Result<BTreeMap<Work, Option<Position>>> {
-        let (store, keyspace) = (&self.store, &keyspace.into());
-        start.check(count)?;
-        let has_checkpoints = match start {
-            StartPositions::Beginning | StartPositions::Keep => store.checkpoints().is_ok(),
-            StartPositions::At(_) | StartPositions::PerShard(_) => {
-                store.checkpoints().map(|_| true)?
+        self.resize_keyspace(&keyspace.into(), count, start).await
+    }
+
+    fn resize_keyspace<'f>(
+        &'f self,
+        keyspace: &'f Keyspace,
+        count: u16,
+        start: StartPositions,
+    ) -> Precompiled<'f, Result<BTreeMap<Work, Option<Position>>>> {
+        Precompiled::new(async move {
+            let store = &self.store;
+            start.check(count)?;
+            let has_checkpoints = match start {
+                StartPositions::Beginning | StartPositions::Keep => store.checkpoints().is_ok(),
+                StartPositions::At(_) | StartPositions::PerShard(_) => {
+                    store.checkpoints().map(|_| true)?
+                }
+            };
+            let (mut placeholder, old_count) = close(store, keyspace).await?;
+            let mut overwrite = Overwrite::default();
+            if has_checkpoints {
+                let edits = (0..count.max(old_count)).map(|it| (it.into(), start.edit(it, count)));
+                overwrite.pending = edits.collect();
             }
-        };
-        let (mut placeholder, old_count) = close(store, keyspace).await?;
-        let mut overwrite = Overwrite::default();
-        if has_checkpoints {
-            let edits = (0..count.max(old_count)).map(|it| (it.into(), start.edit(it, count)));
-            overwrite.pending = edits.collect();
-        }
-        let mut retries = store.retries();
-        loop {
+            let mut retries = store.retries();
+            loop {
+                overwrite
+                    .attempt(store, keyspace, placeholder.epoch)
+                    .await?;
+                if overwrite.pending.is_empty() {
+                    break;
+                }
+                retries.wait().await?;
+                placeholder.epoch =
+                    replace_placeholder(store, keyspace, &placeholder, overwrite.floor).await?;
+            }
+            let layout = Layout::Fixed { shards: count };
+            let resized = Document::new(placeholder.planner, layout, placeholder.routing);
+            replace_placeholder(
+                store,
+                keyspace,
+                &resized.stamped(placeholder.epoch),
+                overwrite.floor,
+            )
+            .await?;
             overwrite
-                .attempt(store, keyspace, placeholder.epoch)
-                .await?;
-            if overwrite.pending.is_empty() {
-                break;
-            }
-            retries.wait().await?;
-            placeholder.epoch =
-                replace_placeholder(store, keyspace, &placeholder, overwrite.floor).await?;
-        }
-        let layout = Layout::Fixed { shards: count };
-        let resized = Document::new(placeholder.planner, layout, placeholder.routing);
-        replace_placeholder(
-            store,
-            keyspace,
-            &resized.stamped(placeholder.epoch),
-            overwrite.floor,
-        )
-        .await?;
-        overwrite
-            .previous
-            .retain(|work, _| *work < old_count.into());
-        Ok(overwrite.previous)
+                .previous
+                .retain(|work, _| *work < old_count.into());
+            Ok(overwrite.previous)
+        })
     }
 }
 

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::{
     ControlRecord, RESIZE_UNFINISHED, check_item, excerpt, resizing_from,
 };
@@ -52,12 +53,14 @@ impl Store {
         part(self.context.backend.members.as_deref(), "members")
     }
 
-    pub(super) async fn snapshot(&self) -> Result<Snapshot> {
-        call(
-            self.members()?.snapshot(self.group()),
-            MembershipError::kind,
-        )
-        .await
+    pub(super) fn snapshot(&self) -> Precompiled<'_, Result<Snapshot>> {
+        Precompiled::new(async move {
+            call(
+                self.members()?.snapshot(self.group()),
+                MembershipError::kind,
+            )
+            .await
+        })
     }
 
     /// Reads the members once each relevant one is known to be alive or has expired (Y8).
@@ -76,18 +79,29 @@ impl Store {
         }
     }
 
-    pub(super) async fn holder(&self, kind: &str, name: &str) -> Result<Option<Holder>> {
-        let locks = part(self.context.backend.locks.as_deref(), "locks")?;
-        let key = Key::scoped(self.group(), kind, name);
-        call(locks.holder(&key), LockError::kind).await
+    pub(super) fn holder<'f>(
+        &'f self,
+        kind: &'f str,
+        name: &'f str,
+    ) -> Precompiled<'f, Result<Option<Holder>>> {
+        Precompiled::new(async move {
+            let locks = part(self.context.backend.locks.as_deref(), "locks")?;
+            let key = Key::scoped(self.group(), kind, name);
+            call(locks.holder(&key), LockError::kind).await
+        })
     }
 
     /// Reads a keyspace's assignment, which may be the placeholder of an unfinished resize.
-    pub(super) async fn find_document(&self, keyspace: &Keyspace) -> Result<Option<Document>> {
-        keyspace.check()?;
-        let stored = self.load(self.group(), keyspace).await?;
-        let document = stored.map(|it| Document::decode(it.epoch, &it.document));
-        document.transpose().map_err(PlacementError::rejected)
+    pub(super) fn find_document<'f>(
+        &'f self,
+        keyspace: &'f Keyspace,
+    ) -> Precompiled<'f, Result<Option<Document>>> {
+        Precompiled::new(async move {
+            keyspace.check()?;
+            let stored = self.load(self.group(), keyspace).await?;
+            let document = stored.map(|it| Document::decode(it.epoch, &it.document));
+            document.transpose().map_err(PlacementError::rejected)
+        })
     }
 
     /// Reads the assignment of a keyspace that must exist and be usable.
@@ -138,9 +152,11 @@ impl Store {
         }
     }
 
-    pub(super) async fn record(&self) -> Result<ControlRecord> {
-        let (group, keyspace) = control_store::location(self.group());
-        decode(self.load(&group, &keyspace).await?.as_ref())
+    pub(super) fn record(&self) -> Precompiled<'_, Result<ControlRecord>> {
+        Precompiled::new(async move {
+            let (group, keyspace) = control_store::location(self.group());
+            decode(self.load(&group, &keyspace).await?.as_ref())
+        })
     }
 
     /// Edits the control record atomically, and returns whether it changed. `edit` receives an

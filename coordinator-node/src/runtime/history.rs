@@ -9,6 +9,7 @@ mod entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
     Backoff, CheckpointError, CheckpointStore, ErrorKind, FencingToken, Group, Keyspace,
@@ -133,22 +134,24 @@ fn keyspace(kind: &str) -> Keyspace {
 }
 
 /// Reads all entries, oldest first.
-pub(crate) async fn read(
-    store: &dyn CheckpointStore,
-    group: &Group,
-) -> Result<Vec<HistoryEntry>, CheckpointError> {
-    let mut entries = Vec::new();
-    for (kind, _) in LEDGERS {
-        let (_, text) = load(store, group, kind).await?;
-        entries.extend(
-            text.as_str()
-                .split('\n')
-                .filter_map(HistoryEntry::from_line),
-        );
-    }
-    entries.sort();
-    explain_grants(&mut entries);
-    Ok(entries)
+pub(crate) fn read<'f>(
+    store: &'f dyn CheckpointStore,
+    group: &'f Group,
+) -> Precompiled<'f, Result<Vec<HistoryEntry>, CheckpointError>> {
+    Precompiled::new(async move {
+        let mut entries = Vec::new();
+        for (kind, _) in LEDGERS {
+            let (_, text) = load(store, group, kind).await?;
+            entries.extend(
+                text.as_str()
+                    .split('\n')
+                    .filter_map(HistoryEntry::from_line),
+            );
+        }
+        entries.sort();
+        explain_grants(&mut entries);
+        Ok(entries)
+    })
 }
 
 /// Fills in each grant's cause from the previous term's last entry, since a new holder can't know

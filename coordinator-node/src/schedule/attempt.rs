@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{LostCause, with_causes};
 use jiff::Timestamp;
@@ -162,24 +163,30 @@ async fn time_out(settings: &Settings, lease: &LeaseState, flags: &Mutex<Flags>)
     sleep(settings.timeout_grace).await;
 }
 
-async fn warn_while_blocking(scheduler: &Scheduler, due: Timestamp, next: Option<Timestamp>) {
-    let Some(next) = next else {
-        return;
-    };
-    let mut warn_at = scheduler.definition.start_time(next);
-    loop {
-        let view = scheduler.views.latest().await;
-        if view.now >= warn_at {
-            warn_at = later(view.now, WARNING_INTERVAL);
-            if !view.requests.is_paused() {
-                let text = format!(
-                    "the run due at {due} is still in progress and is delaying the run due at {next}"
-                );
-                warn!("schedule `{}`: {text}", scheduler.definition.name);
-                let failures = &scheduler.node.context.failures;
-                failures.list(&scheduler.election.name(), &text, Listed::UntilRestart);
+fn warn_while_blocking(
+    scheduler: &Scheduler,
+    due: Timestamp,
+    next: Option<Timestamp>,
+) -> Precompiled<'_, ()> {
+    Precompiled::new(async move {
+        let Some(next) = next else {
+            return;
+        };
+        let mut warn_at = scheduler.definition.start_time(next);
+        loop {
+            let view = scheduler.views.latest().await;
+            if view.now >= warn_at {
+                warn_at = later(view.now, WARNING_INTERVAL);
+                if !view.requests.is_paused() {
+                    let text = format!(
+                        "the run due at {due} is still in progress and is delaying the run due at {next}"
+                    );
+                    warn!("schedule `{}`: {text}", scheduler.definition.name);
+                    let failures = &scheduler.node.context.failures;
+                    failures.list(&scheduler.election.name(), &text, Listed::UntilRestart);
+                }
             }
+            scheduler.views.wait(Some(warn_at), &view).await;
         }
-        scheduler.views.wait(Some(warn_at), &view).await;
-    }
+    })
 }

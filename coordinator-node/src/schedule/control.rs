@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::excerpt;
 use coordinator_core::{
     Backoff, BoxError, CheckpointStore, FencingToken, Holder, Key, Keyspace, LockBackend, MemberId,
@@ -76,33 +77,39 @@ impl Operator {
     /// Returns a report for each of the group's schedules, sorted by name. A schedule is listed until
     /// it is [removed](ScheduleControl::remove). This makes one request per schedule.
     pub async fn schedules(&self) -> Result<Vec<ScheduleReport>, ScheduleError> {
-        let (context, group) = (self.context(), self.group());
-        let (store, locks) = parts(context)?;
-        let prefix = Key::scoped(group, "election", PREFIX);
-        let mut leaders = BTreeMap::new();
-        for (key, holder) in locks.holders(&prefix).await.map_err(store_error)? {
-            let name = key.as_str().strip_prefix(prefix.as_str());
-            leaders.extend(name.map(|name| (name.to_owned(), holder)));
-        }
-        let catalog = Table::<Listing>::read(store, group).await;
-        let mut names: BTreeSet<_> = catalog.map_err(store_error)?.rows.into_keys().collect();
-        // Members running 0.1.1 don't add their schedules to the catalog.
-        names.extend(leaders.keys().cloned());
-        for entry in self.history().await.map_err(store_error)? {
-            names.extend(entry.name.strip_prefix(PREFIX).map(str::to_owned));
-        }
-        let reading = Reading::read(context, store).await.map_err(store_error)?;
-        let reports = stream::iter(names).map(|name| {
-            let (leader, view) = (leaders.remove(&name), reading.view(&name));
-            async move {
-                match self.schedule(name).report_with(leader, &view).await {
-                    Err(ScheduleError::NotFound { .. }) => Ok(None),
-                    report => report.map(Some),
-                }
+        self.report_all().await
+    }
+
+    fn report_all(&self) -> Precompiled<'_, Result<Vec<ScheduleReport>, ScheduleError>> {
+        Precompiled::new(async move {
+            let (context, group) = (self.context(), self.group());
+            let (store, locks) = parts(context)?;
+            let prefix = Key::scoped(group, "election", PREFIX);
+            let mut leaders = BTreeMap::new();
+            for (key, holder) in locks.holders(&prefix).await.map_err(store_error)? {
+                let name = key.as_str().strip_prefix(prefix.as_str());
+                leaders.extend(name.map(|name| (name.to_owned(), holder)));
             }
-        });
-        let reports: Vec<_> = reports.buffered(CONCURRENT_READS).try_collect().await?;
-        Ok(reports.into_iter().flatten().collect())
+            let catalog = Table::<Listing>::read(store, group).await;
+            let mut names: BTreeSet<_> = catalog.map_err(store_error)?.rows.into_keys().collect();
+            // Members running 0.1.1 don't add their schedules to the catalog.
+            names.extend(leaders.keys().cloned());
+            for entry in self.history().await.map_err(store_error)? {
+                names.extend(entry.name.strip_prefix(PREFIX).map(str::to_owned));
+            }
+            let reading = Reading::read(context, store).await.map_err(store_error)?;
+            let reports = stream::iter(names).map(|name| {
+                let (leader, view) = (leaders.remove(&name), reading.view(&name));
+                async move {
+                    match self.schedule(name).report_with(leader, &view).await {
+                        Err(ScheduleError::NotFound { .. }) => Ok(None),
+                        report => report.map(Some),
+                    }
+                }
+            });
+            let reports: Vec<_> = reports.buffered(CONCURRENT_READS).try_collect().await?;
+            Ok(reports.into_iter().flatten().collect())
+        })
     }
 }
 
@@ -180,70 +187,78 @@ impl ScheduleControl {
     /// Deletes the schedule and its history. Stop the schedule on every member first: this fails
     /// while there is a leader, and any member that still runs the schedule restores it.
     pub async fn remove(&self) -> Result<(), ScheduleError> {
-        let (store, group) = (parts(&self.context)?.0, &self.context.group);
-        loop {
-            let fence = FencingToken::new(self.read().await?.1.get() + 1);
-            if let Some(Holder {
-                owner: leader,
-                unconfirmed,
-                ..
-            }) = self.leader().await?
-            {
-                if unconfirmed {
-                    // The lease is renewed or expires within one TTL (Y8).
-                    sleep(CONFIRM_INTERVAL).await;
-                    continue;
-                }
-                let name = self.name.clone();
-                return Err(ScheduleError::InUse { name, leader });
-            }
-            let cleared = StoredCheckpoint {
-                fence,
-                position: None,
-            };
-            // This only fails if a new leader has loaded the record in the meantime.
-            let replaced = store
-                .replace(group, &self.keyspace(), SHARD, &cleared)
-                .await;
-            if replaced.map_err(store_error)? {
-                break;
-            }
-        }
-        self.edit::<Listing, _>(|rows| rows.remove(&self.name))
-            .await?;
-        let now = self.view().await?.now;
-        self.edit::<Requests, _>(|rows| {
-            let removal = |remove| Requests {
-                remove,
-                ..Requests::default()
-            };
-            rows.retain(|_, row| {
-                let is_recent = row
-                    .remove
-                    .is_some_and(|at| now < later(at, REMOVAL_RETENTION));
-                is_recent || *row != removal(row.remove)
-            });
-            rows.insert(self.name.clone(), removal(Some(now)));
-        })
-        .await
+        self.clear().await
     }
 
-    async fn report_with(
-        &self,
-        mut leader: Option<Holder>,
-        view: &View,
-    ) -> Result<ScheduleReport, ScheduleError> {
-        let mut record = self.read().await?.0;
-        // The lease and the record aren't read atomically. An attempt was only abandoned if it is
-        // in progress both before and after we see that its term has ended.
-        while is_abandoned(&record, leader.as_ref()) {
-            leader = self.leader().await?;
-            let before = std::mem::replace(&mut record, self.read().await?.0);
-            if before == record {
-                break;
+    fn clear(&self) -> Precompiled<'_, Result<(), ScheduleError>> {
+        Precompiled::new(async move {
+            let (store, group) = (parts(&self.context)?.0, &self.context.group);
+            loop {
+                let fence = FencingToken::new(self.read().await?.1.get() + 1);
+                if let Some(Holder {
+                    owner: leader,
+                    unconfirmed,
+                    ..
+                }) = self.leader().await?
+                {
+                    if unconfirmed {
+                        // The lease is renewed or expires within one TTL (Y8).
+                        sleep(CONFIRM_INTERVAL).await;
+                        continue;
+                    }
+                    let name = self.name.clone();
+                    return Err(ScheduleError::InUse { name, leader });
+                }
+                let cleared = StoredCheckpoint {
+                    fence,
+                    position: None,
+                };
+                // This only fails if a new leader has loaded the record in the meantime.
+                let replaced = store
+                    .replace(group, &self.keyspace(), SHARD, &cleared)
+                    .await;
+                if replaced.map_err(store_error)? {
+                    break;
+                }
             }
-        }
-        Ok(ScheduleReport::new(&self.name, record, leader, view))
+            self.edit::<Listing, _>(|rows| rows.remove(&self.name))
+                .await?;
+            let now = self.view().await?.now;
+            self.edit::<Requests, _>(|rows| {
+                let removal = |remove| Requests {
+                    remove,
+                    ..Requests::default()
+                };
+                rows.retain(|_, row| {
+                    let is_recent = row
+                        .remove
+                        .is_some_and(|at| now < later(at, REMOVAL_RETENTION));
+                    is_recent || *row != removal(row.remove)
+                });
+                rows.insert(self.name.clone(), removal(Some(now)));
+            })
+            .await
+        })
+    }
+
+    fn report_with<'f>(
+        &'f self,
+        mut leader: Option<Holder>,
+        view: &'f View,
+    ) -> Precompiled<'f, Result<ScheduleReport, ScheduleError>> {
+        Precompiled::new(async move {
+            let mut record = self.read().await?.0;
+            // The lease and the record aren't read atomically. An attempt was only abandoned if it is
+            // in progress both before and after we see that its term has ended.
+            while is_abandoned(&record, leader.as_ref()) {
+                leader = self.leader().await?;
+                let before = std::mem::replace(&mut record, self.read().await?.0);
+                if before == record {
+                    break;
+                }
+            }
+            Ok(ScheduleReport::new(&self.name, record, leader, view))
+        })
     }
 
     async fn request<T>(
@@ -282,15 +297,17 @@ impl ScheduleControl {
     }
 
     /// Returns the record and its fence.
-    async fn read(&self) -> Result<(Record, FencingToken), ScheduleError> {
-        let (store, group) = (parts(&self.context)?.0, &self.context.group);
-        let stored = store.list(group, &self.keyspace()).await;
-        let stored = stored.map_err(store_error)?.remove(&SHARD);
-        stored
-            .and_then(|stored| Some((Record::decode(&stored.position?).ok()?, stored.fence)))
-            .ok_or_else(|| ScheduleError::NotFound {
-                name: excerpt(&self.name).into_owned(),
-            })
+    fn read(&self) -> Precompiled<'_, Result<(Record, FencingToken), ScheduleError>> {
+        Precompiled::new(async move {
+            let (store, group) = (parts(&self.context)?.0, &self.context.group);
+            let stored = store.list(group, &self.keyspace()).await;
+            let stored = stored.map_err(store_error)?.remove(&SHARD);
+            stored
+                .and_then(|stored| Some((Record::decode(&stored.position?).ok()?, stored.fence)))
+                .ok_or_else(|| ScheduleError::NotFound {
+                    name: excerpt(&self.name).into_owned(),
+                })
+        })
     }
 
     async fn leader(&self) -> Result<Option<Holder>, ScheduleError> {
@@ -299,10 +316,12 @@ impl ScheduleControl {
         locks.holder(&key).await.map_err(store_error)
     }
 
-    async fn view(&self) -> Result<View, ScheduleError> {
-        let store = parts(&self.context)?.0;
-        let reading = Reading::read(&self.context, store).await;
-        Ok(reading.map_err(store_error)?.view(&self.name))
+    fn view(&self) -> Precompiled<'_, Result<View, ScheduleError>> {
+        Precompiled::new(async move {
+            let store = parts(&self.context)?.0;
+            let reading = Reading::read(&self.context, store).await;
+            Ok(reading.map_err(store_error)?.view(&self.name))
+        })
     }
 
     fn keyspace(&self) -> Keyspace {

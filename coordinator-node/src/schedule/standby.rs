@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{BoxError, Key, Member, MemberId};
 use rand::RngExt;
 use tokio::time::sleep;
@@ -54,41 +55,47 @@ impl<'a> Standby<'a> {
     }
 
     /// Waits for the next term.
-    pub(super) async fn acquire(&mut self) -> Result<(Leadership, Tenure<'a>), AcquireError> {
-        let scheduler = self.scheduler;
-        let context = &scheduler.node.context;
-        let is_alone = context.backend.members.is_some() && self.peers().is_empty();
-        if std::mem::take(&mut self.must_yield) && !is_alone {
-            sleep(context.timing.ttl()).await;
-        }
-        if scheduler.definition.settings.spread
-            && let Some(won) = self.race().await?
-        {
-            return Ok(won);
-        }
-        tokio::select! {
-            biased;
-            leadership = scheduler.election.campaign() => Ok((leadership?, Tenure::Standing)),
-            never = self.follow() => match never {},
-        }
+    pub(super) fn acquire(
+        &mut self,
+    ) -> Precompiled<'_, Result<(Leadership, Tenure<'a>), AcquireError>> {
+        Precompiled::new(async move {
+            let scheduler = self.scheduler;
+            let context = &scheduler.node.context;
+            let is_alone = context.backend.members.is_some() && self.peers().is_empty();
+            if std::mem::take(&mut self.must_yield) && !is_alone {
+                sleep(context.timing.ttl()).await;
+            }
+            if scheduler.definition.settings.spread
+                && let Some(won) = self.race().await?
+            {
+                return Ok(won);
+            }
+            tokio::select! {
+                biased;
+                leadership = scheduler.election.campaign() => Ok((leadership?, Tenure::Standing)),
+                never = self.follow() => match never {},
+            }
+        })
     }
 
     /// Records that this member has stopped a spread schedule, so that others no longer defer to its
     /// expression. If this fails, they take over once the schedule is overdue.
-    pub(super) async fn retire(&self) -> Option<()> {
-        let scheduler = self.scheduler;
-        let mut record = scheduler.known.lock().record.clone()?;
-        if !record.ledger.spread || record.ledger.writer != scheduler.definition.instance {
-            return None;
-        }
-        let _permit = scheduler.node.run_starts.acquire().await;
-        let leadership = self.try_campaign().await.ok()??;
-        let mut writer = Writer::new(scheduler, leadership.state());
-        if writer.load().await.ok()?? == record {
-            record.ledger.writer.clear();
-            writer.flush(record).await;
-        }
-        leadership.resign().await.ok()
+    pub(super) fn retire(&self) -> Precompiled<'_, Option<()>> {
+        Precompiled::new(async move {
+            let scheduler = self.scheduler;
+            let mut record = scheduler.known.lock().record.clone()?;
+            if !record.ledger.spread || record.ledger.writer != scheduler.definition.instance {
+                return None;
+            }
+            let _permit = scheduler.node.run_starts.acquire().await;
+            let leadership = self.try_campaign().await.ok()??;
+            let mut writer = Writer::new(scheduler, leadership.state());
+            if writer.load().await.ok()?? == record {
+                record.ledger.writer.clear();
+                writer.flush(record).await;
+            }
+            leadership.resign().await.ok()
+        })
     }
 
     /// Waits until a leader would have something to do, and then competes for the lease. Returns

@@ -5,6 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{BoxError, LostCause};
 use futures_util::future::try_join;
 use jiff::Timestamp;
@@ -115,13 +116,19 @@ impl<'a> Term<'a> {
         self.fitness
     }
 
-    async fn wait(&mut self, deadline: Option<Timestamp>, seen: View) -> Result<View, BoxError> {
-        let views = &self.scheduler.views;
-        views.wait(deadline, &seen).await;
-        // The load checks that the store is responding. Otherwise, an unconfirmed save could record
-        // a run that never starts.
-        let view = async { Ok(views.fresh().await) };
-        Ok(try_join(self.writer.load(), view).await?.1)
+    fn wait(
+        &mut self,
+        deadline: Option<Timestamp>,
+        seen: View,
+    ) -> Precompiled<'_, Result<View, BoxError>> {
+        Precompiled::new(async move {
+            let views = &self.scheduler.views;
+            views.wait(deadline, &seen).await;
+            // The load checks that the store is responding. Otherwise, an unconfirmed save could record
+            // a run that never starts.
+            let view = async { Ok(views.fresh().await) };
+            Ok(try_join(self.writer.load(), view).await?.1)
+        })
     }
 
     async fn run<Fut: Future<Output = WorkResult>>(

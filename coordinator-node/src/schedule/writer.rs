@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{BoxError, Checkpoint, FencingToken, Load, LostCause, Save};
 use tracing::warn;
 
@@ -38,39 +39,45 @@ impl<'a> Writer<'a> {
     }
 
     /// Reads the record and fences off earlier leaders.
-    pub(super) async fn load(&mut self) -> Result<Option<Record>, BoxError> {
-        let (scheduler, token) = (self.scheduler, self.token());
-        let group = &scheduler.node.context.group;
-        let load = || (scheduler.store).load(group, &scheduler.keyspace, SHARD, token);
-        self.stored = match scheduler.retry(load).await? {
-            Load::Loaded(position) => scheduler.decode(position.as_ref())?,
-            Load::Fenced { by } => return Err(self.fenced(by)),
-        };
-        Ok(self.stored.clone())
+    pub(super) fn load(&mut self) -> Precompiled<'_, Result<Option<Record>, BoxError>> {
+        Precompiled::new(async move {
+            let (scheduler, token) = (self.scheduler, self.token());
+            let group = &scheduler.node.context.group;
+            let load = || (scheduler.store).load(group, &scheduler.keyspace, SHARD, token);
+            self.stored = match scheduler.retry(load).await? {
+                Load::Loaded(position) => scheduler.decode(position.as_ref())?,
+                Load::Fenced { by } => return Err(self.fenced(by)),
+            };
+            Ok(self.stored.clone())
+        })
     }
 
     /// Saves the record if it has changed.
-    pub(super) async fn save(&mut self, record: &mut Record) -> WorkResult {
-        self.describe(record);
-        if self.stored.as_ref() == Some(record) {
-            return Ok(());
-        }
-        let checkpoint = self.revise(record)?;
-        self.remember(record);
-        self.write(&checkpoint, record).await
+    pub(super) fn save<'f>(&'f mut self, record: &'f mut Record) -> Precompiled<'f, WorkResult> {
+        Precompiled::new(async move {
+            self.describe(record);
+            if self.stored.as_ref() == Some(record) {
+                return Ok(());
+            }
+            let checkpoint = self.revise(record)?;
+            self.remember(record);
+            self.write(&checkpoint, record).await
+        })
     }
 
     /// Saves the start of an attempt. If the term ends before [`Self::remember`] is called, the
     /// attempt never started, so `undo` supersedes the record.
-    pub(super) async fn save_start(
-        &mut self,
-        record: &mut Record,
-        undo: &mut Record,
-    ) -> WorkResult {
-        let checkpoint = self.revise(record)?;
-        undo.ledger.revision = self.next_revision();
-        self.remember(undo);
-        self.write(&checkpoint, record).await
+    pub(super) fn save_start<'f>(
+        &'f mut self,
+        record: &'f mut Record,
+        undo: &'f mut Record,
+    ) -> Precompiled<'f, WorkResult> {
+        Precompiled::new(async move {
+            let checkpoint = self.revise(record)?;
+            undo.ledger.revision = self.next_revision();
+            self.remember(undo);
+            self.write(&checkpoint, record).await
+        })
     }
 
     pub(super) fn remember(&self, record: &Record) {
@@ -79,13 +86,15 @@ impl<'a> Writer<'a> {
 
     /// Makes one attempt to save a record after the term has ended. This is safe without the lease
     /// because the store rejects it if a later leader has loaded the record.
-    pub(super) async fn flush(&mut self, mut record: Record) {
-        if self.stored.as_ref() != Some(&record)
-            && let Ok(checkpoint) = self.revise(&mut record)
-        {
-            self.remember(&record);
-            drop(call_within(FLUSH_TIMEOUT, self.scheduler.store.save(&checkpoint)).await);
-        }
+    pub(super) fn flush(&mut self, mut record: Record) -> Precompiled<'_, ()> {
+        Precompiled::new(async move {
+            if self.stored.as_ref() != Some(&record)
+                && let Ok(checkpoint) = self.revise(&mut record)
+            {
+                self.remember(&record);
+                drop(call_within(FLUSH_TIMEOUT, self.scheduler.store.save(&checkpoint)).await);
+            }
+        })
     }
 
     /// Fills in the fields that depend on this member's settings.

@@ -19,7 +19,7 @@ use super::OwnedShard;
 use crate::errors::SaveError;
 use crate::runtime::backend_call::CALL_TIMEOUT;
 use crate::runtime::logins::Request;
-use crate::runtime::tasks::Ended;
+use crate::runtime::tasks::{Ended, Handle};
 use crate::shards::keyspace::ShardLease;
 use crate::telemetry;
 
@@ -40,15 +40,7 @@ impl OwnedShard {
         P: FromStr,
         P::Err: Into<BoxError>,
     {
-        let lease = self.lease.clone();
-        let tasks = &self.lease.served.context.tasks;
-        let purpose = if lease.claimed.load(Ordering::Acquire) {
-            Purpose::Progress
-        } else {
-            Purpose::Startup
-        };
-        let claim = tasks.spawn(async move { claim(&lease, purpose).await });
-        let position = outcome(&self.lease, claim.await)?;
+        let position = outcome(&self.lease, spawn_claim(self.lease.clone()).await)?;
         let parse = |position: Position| {
             position
                 .as_str()
@@ -78,12 +70,31 @@ impl OwnedShard {
         let position = Position::new(position.to_string());
         let (lease, number) = (self.lease.clone(), self.lease.served.next_save());
         async move {
-            let saving = lease.clone();
-            let tasks = &lease.served.context.tasks;
-            let saved = tasks.spawn(async move { save(&saving, number, position).await });
+            let saved = spawn_save(lease.clone(), number, position);
             outcome(&lease, saved.await)
         }
     }
+}
+
+// These two aren't generic or async, so that the application's crate doesn't compile the tasks.
+
+fn spawn_claim(lease: Arc<ShardLease>) -> Handle<Result<Option<Position>, SaveError>> {
+    let purpose = if lease.claimed.load(Ordering::Acquire) {
+        Purpose::Progress
+    } else {
+        Purpose::Startup
+    };
+    let tasks = lease.served.context.tasks.clone();
+    tasks.spawn(async move { claim(&lease, purpose).await })
+}
+
+fn spawn_save(
+    lease: Arc<ShardLease>,
+    number: u64,
+    position: Position,
+) -> Handle<Result<(), SaveError>> {
+    let tasks = lease.served.context.tasks.clone();
+    tasks.spawn(async move { save(&lease, number, position).await })
 }
 
 /// Why the work makes a checkpoint request.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
     AssignmentError, AssignmentStore, Backoff, BoxError, Document, Keyspace, Layout, check_ttl,
@@ -69,35 +70,37 @@ pub(crate) struct Service {
 impl Service {
     /// Validates the configuration against the backend and the stored document, then starts
     /// serving. Retries through outages.
-    pub(crate) async fn begin(
+    pub(crate) fn begin(
         keyspaces: &Keyspaces,
         node: KeepAlive,
         config: ShardConfig,
         layout: Layout,
         handler: Arc<dyn ShardHandler>,
         on_drop: Stop,
-    ) -> Result<Self, AcquireError> {
-        let name = config.name.as_str();
-        let rejected = |error: String| AcquireError::rejected(name, error);
-        config.check(layout).map_err(rejected)?;
-        let store = check_parts(&keyspaces.context, name)?;
-        let served = keyspaces.served_keyspace(&config.name, store);
-        if !served.reserve() {
-            return Err(rejected("this node already serves the keyspace".into()));
-        }
-        let service = Self {
-            state: served.state.subscribe(),
-            served,
-            on_drop,
-        };
-        service.check_document(&config, layout).await?;
-        service.served.serve(ServeRequest {
-            config: Arc::new(config),
-            layout,
-            handler,
-            node,
-        });
-        Ok(service)
+    ) -> Precompiled<'_, Result<Self, AcquireError>> {
+        Precompiled::new(async move {
+            let name = config.name.as_str();
+            let rejected = |error: String| AcquireError::rejected(name, error);
+            config.check(layout).map_err(rejected)?;
+            let store = check_parts(&keyspaces.context, name)?;
+            let served = keyspaces.served_keyspace(&config.name, store);
+            if !served.reserve() {
+                return Err(rejected("this node already serves the keyspace".into()));
+            }
+            let service = Self {
+                state: served.state.subscribe(),
+                served,
+                on_drop,
+            };
+            service.check_document(&config, layout).await?;
+            service.served.serve(ServeRequest {
+                config: Arc::new(config),
+                layout,
+                handler,
+                node,
+            });
+            Ok(service)
+        })
     }
 
     /// Checks that the configuration matches the stored document. On a mismatch, the error includes
@@ -162,19 +165,21 @@ impl Service {
     }
 
     /// Drains all shards, and waits for their work to finish or the node to stop.
-    pub(crate) async fn finish(mut self) -> Result<(), AcquireError> {
-        let context = self.served.context.clone();
-        if !context.draining.is_cancelled() {
-            self.served.stop(Stop::Drain);
-        }
-        self.on_drop = Stop::Drain;
-        let mut state = self.state.clone();
-        tokio::select! {
-            biased;
-            _ = state.wait_for(|state| !state.serving && !state.busy) => Ok(()),
-            () = context.stopping.cancelled() => Ok(()),
-            () = context.runtime_ended.cancelled() => Err(self.runtime_ended()),
-        }
+    pub(crate) fn finish(mut self) -> Precompiled<'static, Result<(), AcquireError>> {
+        Precompiled::new(async move {
+            let context = self.served.context.clone();
+            if !context.draining.is_cancelled() {
+                self.served.stop(Stop::Drain);
+            }
+            self.on_drop = Stop::Drain;
+            let mut state = self.state.clone();
+            tokio::select! {
+                biased;
+                _ = state.wait_for(|state| !state.serving && !state.busy) => Ok(()),
+                () = context.stopping.cancelled() => Ok(()),
+                () = context.runtime_ended.cancelled() => Err(self.runtime_ended()),
+            }
+        })
     }
 
     fn runtime_ended(&self) -> AcquireError {
