@@ -250,7 +250,7 @@ pub(crate) async fn operator(backend: &Backend, group: &str) -> Operator {
     operator.await.expect("the operator should connect")
 }
 
-fn claim(name: &str) -> Claim {
+pub(crate) fn claim(name: &str) -> Claim {
     let key = Key::scoped(&FLEET.into(), "lock", name);
     Claim::new(
         key,

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::checks;
 use crate::recording::{MAX_TTL, Recording, Server, Store};
-use crate::scenarios::a_damaged_copy_is_misread;
+use crate::scenarios::{a_damaged_copy_is_misread, fails};
 
 const IDENTITY: &str = "coordinator-identity";
 /// The annotation that holds a record.
@@ -28,16 +28,25 @@ pub(crate) struct Kubernetes {
     leases: Api<DynamicObject>,
 }
 
+impl Kubernetes {
+    fn empty() -> Option<Self> {
+        let control_plane = ControlPlane::shared()?;
+        let namespace = control_plane.create_namespace();
+        let namespace = namespace.expect("failed to create the namespace");
+        Some(Self {
+            url: control_plane.url_of(&namespace),
+            leases: leases(control_plane, &namespace),
+        })
+    }
+}
+
 impl Store for Kubernetes {
     const NAME: &str = "kubernetes";
     const HAS_CLOCK: bool = false;
 
     async fn load(recording: &Recording, server: Server) -> Option<Self> {
-        let control_plane = ControlPlane::shared()?;
-        let namespace = control_plane.create_namespace();
-        let namespace = namespace.expect("failed to create the namespace");
-        let leases = leases(control_plane, &namespace);
-        let dump = String::from_utf8(recording.read("kubernetes.jsonl")).expect("UTF-8");
+        let store = Self::empty()?;
+        let (leases, dump) = (&store.leases, dump(recording));
         let create = async |line| {
             let lease = translate(recording, line);
             let created = leases.create(&PostParams::default(), &lease).await;
@@ -50,8 +59,7 @@ impl Store for Kubernetes {
             let deleted = leases.delete(IDENTITY, &DeleteParams::default()).await;
             deleted.expect("failed to delete the identity");
         }
-        let url = control_plane.url_of(&namespace);
-        Some(Self { url, leases })
+        Some(store)
     }
 
     async fn connect(&self) -> Backend {
@@ -91,6 +99,10 @@ fn leases(control_plane: &ControlPlane, namespace: &str) -> Api<DynamicObject> {
     Api::namespaced_with(client, namespace, &ApiResource::from_gvk(&kind))
 }
 
+fn dump(recording: &Recording) -> String {
+    String::from_utf8(recording.read("kubernetes.jsonl")).expect("UTF-8")
+}
+
 /// Returns an adjusted Lease. Times only move in its record, because the backend doesn't read those
 /// in `spec`, except to compare them with the annotation `coordinator/stamp`.
 fn translate(recording: &Recording, line: &str) -> DynamicObject {
@@ -108,6 +120,42 @@ fn translate(recording: &Recording, line: &str) -> DynamicObject {
     let mut lease: DynamicObject = serde_json::from_slice(&json).expect("invalid edited Lease");
     lease.annotations_mut().insert(VALUE.into(), value);
     lease
+}
+
+/// Acquires a recorded lock in an empty store, and compares the Leases. This covers the labels that
+/// only watches use, which is how a process notices another version's writes.
+async fn writes_the_recorded_metadata(mut store: Kubernetes, recording: &Recording) {
+    store.url += "&trust_empty_store=true";
+    let locks = store.connect().await.locks.expect("locks");
+    let acquired = locks.acquire(&checks::claim("held")).await;
+    acquired.expect("acquire failed");
+    let dump = dump(recording);
+    let line = dump.lines().find(|line| line.contains("-fleet-lock-held-"));
+    let recorded = translate(recording, line.expect("the lock should be recorded"));
+    let new = store.leases.get(&recorded.name_any()).await;
+    let new = new.expect("the Lease should have the recorded name");
+    assert_eq!(new.labels(), recorded.labels(), "the labels differ");
+    for name in recorded.annotations().keys() {
+        assert!(new.annotations().contains_key(name), "`{name}` is missing");
+    }
+}
+
+#[tokio::test]
+async fn a_new_lease_has_the_metadata_of_39d64bfd() {
+    let recording = Recording::open::<Kubernetes>("39d64bfd");
+    if let Some(store) = Kubernetes::empty() {
+        writes_the_recorded_metadata(store, &recording).await;
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_label_fails_the_checks() {
+    let mut recording = Recording::open::<Kubernetes>("39d64bfd");
+    recording.damage("coordinator/watched", "coordinator/followed");
+    if let Some(store) = Kubernetes::empty() {
+        let check = writes_the_recorded_metadata(store, &recording);
+        fails(&["the labels differ"], check).await;
+    }
 }
 
 #[tokio::test]

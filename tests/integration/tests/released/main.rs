@@ -47,6 +47,7 @@
 //!   are based on the clock, so they would otherwise increase even if the store had lost the old
 //!   ones.
 //! - When opening in place, the recorded server identity is replaced with the test server's.
+//! - SQLite records lose their boot ID, so that the recording machine gets the same results.
 //!
 //! # 0.1.0 (`bcb5606`)
 //!

@@ -1,5 +1,6 @@
 //! Loads a dump into a new database.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,7 +13,7 @@ use sqlx::{AssertSqlSafe, Connection as _, Executor as _, MySqlConnection, Row a
 use crate::checks::{self, in_time};
 use crate::inventory::SHOP;
 use crate::recording::{MAX_TTL, Recording, Server, Store};
-use crate::scenarios::a_damaged_copy_is_misread;
+use crate::scenarios::{a_damaged_copy_is_misread, fails};
 
 /// Reads the uptime between two readings of the clock.
 const UPTIME: &str =
@@ -25,11 +26,33 @@ const ADOPT: &str = "UPDATE coordinator_identity SET boot = {boot},
         WHERE table_schema = DATABASE()
         AND table_name IN ('coordinator_alias', 'coordinator_record'))";
 
+const COLUMNS: &str = "SELECT CONCAT(table_name, '.', column_name, ' ', column_type)
+    FROM information_schema.columns WHERE table_schema = DATABASE()";
+
 pub(crate) struct MySql {
     url: String,
 }
 
 impl MySql {
+    async fn empty() -> Option<Self> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let url = MySqlServer::shared()?.url();
+        let suffix = NEXT.fetch_add(1, Ordering::Relaxed);
+        let create = format!("CREATE DATABASE app{suffix}");
+        run(&mut connect(&url).await, &create).await;
+        let url = format!("{url}{suffix}");
+        Some(Self { url })
+    }
+
+    /// Lets this build create or upgrade the tables, and then lists their columns.
+    async fn columns(&self) -> BTreeSet<String> {
+        self.connect().await;
+        let rows = self.session().await.fetch_all(COLUMNS).await;
+        let rows = rows.expect("the query failed").into_iter();
+        rows.map(|row| row.try_get_unchecked(0).expect("text"))
+            .collect()
+    }
+
     async fn session(&self) -> MySqlConnection {
         let mut session = connect(&self.url).await;
         run(&mut session, "SET time_zone = '+00:00'").await;
@@ -41,13 +64,7 @@ impl Store for MySql {
     const NAME: &str = "mysql";
 
     async fn load(recording: &Recording, server: Server) -> Option<Self> {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let url = MySqlServer::shared()?.url();
-        let suffix = NEXT.fetch_add(1, Ordering::Relaxed);
-        let create = format!("CREATE DATABASE app{suffix}");
-        run(&mut connect(&url).await, &create).await;
-        let url = format!("{url}{suffix}");
-        let store = Self { url };
+        let store = Self::empty().await?;
         let mut session = store.session().await;
         run(&mut session, &translate(recording)).await;
         if server == Server::Same {
@@ -139,6 +156,34 @@ async fn a_subscriber_decodes_the_messages_of_39d64bfd() {
             Some(Incoming::Message(message)) => assert_eq!(message.payload, expected),
             other => panic!("expected `{expected}`, but got {other:?}"),
         }
+    }
+}
+
+/// Covers the columns that only rare requests use, such as a claim that meets an open transaction.
+async fn has_the_columns_of_a_new_store(store: &MySql) {
+    let new = MySql::empty()
+        .await
+        .expect("the server should be available");
+    let (needed, found) = (new.columns().await, store.columns().await);
+    let missing: Vec<_> = needed.difference(&found).collect();
+    assert!(missing.is_empty(), "missing columns: {missing:?}");
+}
+
+#[tokio::test]
+async fn the_tables_of_39d64bfd_have_every_column() {
+    let recording = Recording::open::<MySql>("39d64bfd");
+    if let Some(store) = MySql::load(&recording, Server::Same).await {
+        has_the_columns_of_a_new_store(&store).await;
+    }
+}
+
+#[tokio::test]
+async fn a_missing_rarely_used_column_fails_the_checks() {
+    let mut recording = Recording::open::<MySql>("39d64bfd");
+    recording.damage("`announced`", "`claimed`");
+    if let Some(store) = MySql::load(&recording, Server::Same).await {
+        let check = has_the_columns_of_a_new_store(&store);
+        fails(&["coordinator_record.announced"], check).await;
     }
 }
 

@@ -192,7 +192,7 @@ pub(crate) async fn a_damaged_copy_is_misread<S: Store>(
 }
 
 /// Asserts that a check panics, with a message that contains all of `reasons`.
-async fn fails(reasons: &[impl AsRef<str>], check: impl Future<Output = ()>) {
+pub(crate) async fn fails(reasons: &[impl AsRef<str>], check: impl Future<Output = ()>) {
     let outcome = AssertUnwindSafe(Box::pin(check)).catch_unwind().await;
     let panic = outcome.expect_err("the check should detect the damage");
     let message = panic

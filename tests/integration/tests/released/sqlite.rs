@@ -6,9 +6,10 @@ use std::path::Path;
 use coordinator_core::{Backend, Cursor};
 use coordinator_node::sqlite::SqliteConfig;
 use rusqlite::Connection;
+use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::recording::{MAX_TTL, Recording, Server, Store};
+use crate::recording::{MAX_TTL, Recording, Server, Store, replace};
 
 const FILE: &str = "sqlite.db";
 const SIDECAR: &str = "sqlite.db-run";
@@ -65,8 +66,19 @@ fn edit(file: &Path, recording: &Recording) -> rusqlite::Result<()> {
         .query_map((), |row| row.try_into())?
         .collect::<Result<_, _>>()?;
     for (name, value) in records {
-        let value = recording.move_times(&recording.edit(&value));
+        let value = recording.move_times(&recording.edit(&forget_boot(value)));
         transaction.execute("UPDATE record SET value = ? WHERE name = ?", (value, name))?;
     }
     transaction.commit()
+}
+
+/// Makes a record look as if it was written before a reboot. Otherwise, on the machine that made
+/// the recording, the backend would measure the record's real age with the system's uptime.
+fn forget_boot(record: Vec<u8>) -> Vec<u8> {
+    let header = record.split(|byte| *byte == b'\n').next();
+    let header: Option<Value> = header.and_then(|it| serde_json::from_slice(it).ok());
+    match header.and_then(|header| header["clock"][1].as_u64()) {
+        Some(boot) => replace(&record, &boot.to_string(), "0"),
+        None => record,
+    }
 }
