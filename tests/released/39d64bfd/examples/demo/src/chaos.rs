@@ -1,0 +1,193 @@
+//! Injects the scheduled faults into the fleet.
+
+use std::time::Duration;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::faults::{Fault, Planned, Target};
+use crate::fleet::Fleet;
+use crate::observer::Hit;
+use crate::state::{Phase, Tone, counted};
+use crate::world::World;
+
+/// How long to wait for a node to become busy before injecting a fault anyway.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A scheduled repair.
+struct Repair {
+    at: Instant,
+    name: String,
+    fault: Fault,
+}
+
+/// Injects and repairs faults.
+pub(crate) struct Chaos<F> {
+    world: World,
+    fleet: F,
+    random: StdRng,
+    repairs: Vec<Repair>,
+}
+
+impl<F: Fleet> Chaos<F> {
+    pub(crate) fn new(world: World, fleet: F, seed: u64) -> Self {
+        Self {
+            world,
+            fleet,
+            random: StdRng::seed_from_u64(seed),
+            repairs: Vec::new(),
+        }
+    }
+
+    /// Injects and repairs the faults on schedule, then returns the fleet.
+    pub(crate) async fn inject(mut self, faults: Vec<Planned>) -> F {
+        for planned in faults {
+            self.repair_until(self.world.moment(planned.at)).await;
+            self.inject_one(&planned).await;
+        }
+        while let Some(last) = self.repairs.iter().map(|repair| repair.at).max() {
+            self.repair_until(last).await;
+        }
+        self.fleet
+    }
+
+    async fn repair_until(&mut self, deadline: Instant) {
+        loop {
+            let due = |repair: &Repair| repair.at <= deadline;
+            let next = self.repairs.iter().filter(|repair| due(repair));
+            let Some(at) = next.map(|repair| repair.at).min() else {
+                return sleep_until(deadline).await;
+            };
+            sleep_until(at).await;
+            for repair in self.repairs.extract_if(.., |repair| repair.at <= at) {
+                apply_repair(&self.world, &mut self.fleet, &repair);
+            }
+        }
+    }
+
+    async fn inject_one(&mut self, planned: &Planned) {
+        let fault = planned.fault;
+        if fault == Fault::Join {
+            self.fleet.start_new();
+            self.count(fault, Hit::default());
+            return;
+        }
+        self.ensure_two_nodes().await;
+        let Some(name) = self.find_victim(planned.target).await else {
+            let text = format!("skipped {fault:?} fault: no live nodes");
+            return self.world.log(Tone::Bad, text);
+        };
+        let hit = self.hit(fault, &name);
+        self.count(fault, hit);
+        let (action, needs_repair) = describe(fault);
+        let (shards, events) = (
+            counted(hit.shards, "shard"),
+            counted(hit.unsaved, "unsaved event"),
+        );
+        let text = format!("{name} {action}: {shards}, {events}");
+        self.world.log(Tone::Bad, text);
+        if needs_repair {
+            let at = Instant::now() + planned.outage;
+            self.repairs.push(Repair { at, name, fault });
+        }
+    }
+
+    /// Starts another node if needed, so that a fault never takes down the last one.
+    async fn ensure_two_nodes(&mut self) {
+        let live = |world: &World| world.record().nodes_in(Phase::Live).len();
+        if live(&self.world) >= 2 {
+            return;
+        }
+        self.fleet.start_new();
+        let deadline = Instant::now() + MAX_WAIT;
+        while live(&self.world) < 2 && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Picks a node with unsaved events if possible, then a node with shards, then any node.
+    async fn find_victim(&mut self, target: Target) -> Option<String> {
+        let deadline = Instant::now() + MAX_WAIT;
+        loop {
+            let (busy, owning, live) = self.candidates(target);
+            if let Some(name) = busy.choose(&mut self.random) {
+                return Some(name.clone());
+            }
+            if Instant::now() >= deadline {
+                let owning = owning.choose(&mut self.random);
+                return owning.or(live.choose(&mut self.random)).cloned();
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the nodes with unsaved events, the nodes with shards, and all live nodes.
+    fn candidates(&self, target: Target) -> (Vec<String>, Vec<String>, Vec<String>) {
+        let record = self.world.record();
+        let mut live = record.nodes_in(Phase::Live);
+        let planner = record.planner.as_ref().map(|(name, _)| name);
+        if target == Target::Planner && planner.is_some_and(|name| live.contains(name)) {
+            live.retain(|name| Some(name) == planner);
+        }
+        let with = |wanted: fn(Hit) -> usize| {
+            let works = |name: &&String| wanted(record.observer.at_work(name)) > 0;
+            live.iter().filter(works).cloned().collect()
+        };
+        (
+            with(|hit| hit.unsaved),
+            with(|hit| hit.shards),
+            live.clone(),
+        )
+    }
+
+    fn hit(&mut self, fault: Fault, name: &str) -> Hit {
+        let hit = self.world.record().observer.at_work(name);
+        let phase = match fault {
+            Fault::Join => return hit,
+            Fault::Leave => Phase::Leaving,
+            Fault::Crash => Phase::Crashed,
+            Fault::Pause => Phase::Paused,
+            Fault::Cut => Phase::Cut,
+        };
+        self.world.set_phase(name, phase);
+        self.fleet.inject(name, fault);
+        hit
+    }
+
+    fn count(&self, fault: Fault, hit: Hit) {
+        let mut record = self.world.record();
+        let hits = record.faults.entry(fault).or_default();
+        hits.times += 1;
+        hits.at_work += usize::from(hit.shards > 0);
+    }
+}
+
+/// Returns a description of the fault, and whether it needs repair.
+fn describe(fault: Fault) -> (&'static str, bool) {
+    match fault {
+        Fault::Join => ("started", false),
+        Fault::Leave => ("is leaving", false),
+        Fault::Crash => ("crashed", true),
+        Fault::Pause => ("paused", true),
+        Fault::Cut => ("disconnected", true),
+    }
+}
+
+fn apply_repair(world: &World, fleet: &mut impl Fleet, repair: &Repair) {
+    let name = &repair.name;
+    let what = match repair.fault {
+        Fault::Join | Fault::Leave => return,
+        Fault::Crash => "restarted",
+        Fault::Pause => "resumed",
+        Fault::Cut => "reconnected",
+    };
+    if repair.fault != Fault::Crash {
+        world.set_phase(name, Phase::Live);
+    }
+    world.log(Tone::Good, format!("{name} {what}"));
+    fleet.repair(name, repair.fault);
+}

@@ -1,0 +1,148 @@
+//! Monitors the planner and the shard assignment, and simulates late writes from stopped members.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use coordinator_node::core::{Document, Slot, StoredDocument};
+use coordinator_node::{Backend, Group, Key, Keyspace, ShardId};
+use tokio::time::sleep;
+
+use crate::fleet::{GROUP, KEYSPACE};
+use crate::ledger::Ledger;
+use crate::observer::LateWrite;
+use crate::state::{Tone, counted};
+use crate::world::World;
+
+/// The fallback polling interval for state that has change notifications.
+const POLL: Duration = Duration::from_secs(1);
+
+/// The store that the fleet writes to.
+pub(crate) trait Store: Send + Sync + 'static {
+    /// Returns the observer's own connection.
+    fn backend(&self) -> &Backend;
+
+    /// Simulates a delayed write from a stopped member. Returns whether the store accepted it,
+    /// which would be a violation.
+    fn write_late(
+        &self,
+        late_write: &LateWrite,
+    ) -> impl Future<Output = anyhow::Result<bool>> + Send;
+
+    /// Reads each shard's final ledger and fences out any further writes.
+    fn ledgers(&self, shards: usize) -> impl Future<Output = anyhow::Result<Vec<Ledger>>> + Send;
+}
+
+/// Monitors the store.
+pub(crate) struct Watch<S> {
+    world: World,
+    store: S,
+    /// The polling interval for state that has no change notification.
+    interval: Duration,
+    group: Group,
+    keyspace: Keyspace,
+}
+
+impl<S: Store> Watch<S> {
+    pub(crate) fn new(world: World, store: S, interval: Duration) -> Self {
+        Self {
+            world,
+            store,
+            interval,
+            group: GROUP.into(),
+            keyspace: KEYSPACE.into(),
+        }
+    }
+
+    /// Runs until it is canceled or fails.
+    pub(crate) async fn run(&self) -> anyhow::Result<()> {
+        tokio::try_join!(self.follow_documents(), self.poll_store()).map(drop)
+    }
+
+    async fn poll_store(&self) -> anyhow::Result<()> {
+        loop {
+            self.see_planner().await?;
+            self.send_late_writes().await?;
+            sleep(self.interval).await;
+        }
+    }
+
+    /// Follows the assignment, reloading it on every change notification.
+    async fn follow_documents(&self) -> anyhow::Result<()> {
+        let store = self.store.backend().assignments.as_ref();
+        let store = store.context("the backend does not support assignments")?;
+        let mut known = None;
+        loop {
+            if let Some(stored) = store.load(&self.group, &self.keyspace).await?
+                && known != Some(stored.epoch)
+            {
+                known = Some(stored.epoch);
+                self.see_document(&stored)?;
+            }
+            tokio::select! {
+                biased;
+                changed = store.changed(&self.group, &self.keyspace, known) => changed?,
+                () = sleep(POLL) => {}
+            }
+        }
+    }
+
+    fn see_document(&self, stored: &StoredDocument) -> anyhow::Result<()> {
+        let document = Document::decode(stored.epoch, &stored.document)?;
+        let mut record = self.world.record();
+        let before = record.moves.moved();
+        record.moves.see(&document);
+        let moved = record.moves.moved() - before;
+        let draining = |slot: &Slot| matches!(slot, Slot::Revoking { .. });
+        record.draining = document.slots.iter().map(draining).collect();
+        drop(record);
+        if moved > 0 {
+            let text = format!("new plan: {} to move", counted(moved, "shard"));
+            self.world.log(Tone::Plain, text);
+        }
+        Ok(())
+    }
+
+    async fn see_planner(&self) -> anyhow::Result<()> {
+        let Some(locks) = &self.store.backend().locks else {
+            return Ok(());
+        };
+        let key = Key::scoped(&self.group, "planner", KEYSPACE);
+        let holder = locks.holder(&key).await?;
+        let planner = holder.map(|holder| (holder.owner.to_string(), holder.token.get()));
+        let mut record = self.world.record();
+        if record.planner == planner {
+            return Ok(());
+        }
+        record.planner.clone_from(&planner);
+        let Some((name, _)) = planner else {
+            return Ok(());
+        };
+        record.terms.push(name.clone());
+        drop(record);
+        self.world
+            .log(Tone::Plain, format!("{name} became planner"));
+        Ok(())
+    }
+
+    /// Attempts delayed writes from stopped members. Each carries a stale token and would overwrite
+    /// newer progress if accepted.
+    async fn send_late_writes(&self) -> anyhow::Result<()> {
+        let late_writes = self.world.record().observer.late_writes();
+        for late_write in late_writes {
+            let accepted = self.store.write_late(&late_write).await?;
+            let mut record = self.world.record();
+            record.observer.record_late_write(&late_write, !accepted);
+        }
+        Ok(())
+    }
+
+    /// Reads the final ledger of each shard from the store.
+    pub(crate) async fn ledgers(&self) -> anyhow::Result<Vec<Ledger>> {
+        let shards = self.world.record().draining.len();
+        self.store.ledgers(shards).await
+    }
+}
+
+pub(crate) fn shard_id(shard: usize) -> anyhow::Result<ShardId> {
+    Ok(ShardId::new(u16::try_from(shard)?))
+}
