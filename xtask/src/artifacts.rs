@@ -3,6 +3,7 @@
 //! Running the executables directly lets us give each one a timeout, and pass benchmark arguments
 //! only to benchmarks.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +13,7 @@ use crate::error::Error;
 use crate::process;
 
 /// An executable built by cargo.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Artifact {
     /// The target name.
     pub(crate) name: String,
@@ -54,17 +55,38 @@ pub(crate) fn build_tests(command: &mut Command) -> Result<Vec<Artifact>, Error>
     collect(command, test_program)
 }
 
-fn collect(
+/// Runs a cargo command, and returns the newest version of each library that it uses, by crate name.
+pub(crate) fn build_libraries(command: &mut Command) -> Result<BTreeMap<String, PathBuf>, Error> {
+    let libraries = collect(command, library)?.into_iter();
+    Ok(libraries.map(|(name, _, file)| (name, file)).collect())
+}
+
+fn collect<T: Ord>(
     command: &mut Command,
-    read: impl Fn(&str) -> Option<Artifact>,
-) -> Result<Vec<Artifact>, Error> {
+    read: impl Fn(&str) -> Option<T>,
+) -> Result<Vec<T>, Error> {
     process::announce(command);
     command.arg("--message-format=json-render-diagnostics");
     let mut found = Vec::new();
     let status = process::read_lines(command, |line| found.extend(read(line)))?;
     process::succeeded(command, status)?;
-    found.sort_by(|a, b| a.name.cmp(&b.name));
+    found.sort();
     Ok(found)
+}
+
+/// Parses a cargo message if it describes a library. Returns its name, version and `.rlib` file.
+fn library(message: &str) -> Option<(String, Vec<u64>, PathBuf)> {
+    let id = string(message, "package_id")?;
+    let version = id.rsplit(['@', '#']).next()?.split('.');
+    let (_, files) = message.split_once(r#""filenames":["#)?;
+    let file = files
+        .split('"')
+        .find(|it| Path::new(it).extension() == Some("rlib".as_ref()))?;
+    Some((
+        string(&message[message.find(r#""target":"#)?..], "name")?,
+        version.map_while(|it| it.parse().ok()).collect(),
+        file.replace(r"\\", r"\").into(),
+    ))
 }
 
 /// Parses a cargo message if it describes an executable of the given kind.
@@ -133,6 +155,17 @@ mod tests {
             r#""executable":null"#,
         );
         assert_eq!(artifact("example", &library), None);
+    }
+
+    #[test]
+    fn libraries_are_ordered_by_version() {
+        let rand = |version: &str| {
+            let message = MESSAGE.replace(r#""p""#, &format!(r#""index#rand@{version}""#));
+            library(&message.replace(r#"["x"]"#, r#"["x.rlib","x.rmeta"]"#)).unwrap()
+        };
+        assert!(rand("0.9.5") < rand("0.10.3"));
+        assert_eq!(rand("0.9.5").2, Path::new("x.rlib"));
+        assert_eq!(library(MESSAGE), None);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! `cargo xtask bench`: runs the benchmarks and prints the results in one table.
 
+mod rebuild;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -54,6 +56,11 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         && suite == "bindings"
     {
         return bindings::bench(rest);
+    }
+    if let [suite, rest @ ..] = arguments
+        && suite == "rebuild"
+    {
+        return rebuild::run(rest);
     }
     if let [suite, ..] = arguments
         && SUITES.contains(&suite.as_str())

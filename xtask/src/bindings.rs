@@ -12,14 +12,14 @@ mod tools;
 
 pub(crate) use self::bench::run as bench;
 use self::build::Profile;
-pub(crate) use self::lint::run as lint;
+pub(crate) use self::lint::{clippy, scripts as lint_scripts};
 pub(crate) use self::suites::{build_for_ci, test_for_ci};
 use crate::error::Error;
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     match arguments {
         [] => release(),
-        [command] if command == "lint" => lint(),
+        [command] if command == "lint" => lint::run(),
         [command, names @ ..] if command == "test" => suites::run(names),
         _ => Err(Error::Usage(
             "usage: cargo xtask bindings [lint | test [python|node|fleet]..]".to_owned(),

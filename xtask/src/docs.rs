@@ -49,9 +49,19 @@ fn document(flags: &str) -> Result<(), Error> {
 /// Runs rustdoc with unstable options enabled. Setting `RUSTC_BOOTSTRAP` on cargo itself would
 /// recompile every dependency.
 pub(crate) fn rustdoc(arguments: &[String]) -> Result<(), Error> {
+    // Cargo can only select the whole workspace without changing the dependencies' features, but
+    // the API check doesn't read the test crates or the examples.
+    let has = |text: &str| arguments.iter().any(|it| it == text);
+    if has("json") && !arguments.iter().any(|it| is_published_library(it)) {
+        return Ok(());
+    }
     process::run_silently(
         Command::new("rustdoc")
             .args(arguments)
             .env("RUSTC_BOOTSTRAP", "1"),
     )
+}
+
+fn is_published_library(source: &str) -> bool {
+    source.starts_with("coordinator-") && source.ends_with("lib.rs")
 }

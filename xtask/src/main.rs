@@ -22,6 +22,7 @@ mod packages;
 mod process;
 mod provision;
 mod release_check;
+mod released;
 mod report;
 mod script_lints;
 mod sim;
@@ -44,9 +45,11 @@ Usage: cargo xtask <command> [arguments]
                          a short simulation, and the conformance suite on SQLite, Postgres and Redis.
                          Starts temporary servers, installing them if allowed (see TESTING.md)
   test --slow [PROGRAM..]
-                         Run all remaining tests, or only those in the named test programs. Only
-                         this tier builds and tests the MySQL and Kubernetes backends
-  test --all             Run both tiers and check that each test ran exactly once
+                         Run the other tests that CI requires, including those for MySQL and
+                         Kubernetes. PROGRAM is a test binary's name or a package's directory
+  test --extended [PROGRAM..]
+                         Run the load tests and repeated modes
+  test --all             Run all three tiers and check that each test ran exactly once
   test ARGS              Run `cargo test ARGS` with servers and timeouts, ignoring tiers:
                            cargo xtask test -p coordinator-node
                            cargo xtask test resign
@@ -66,6 +69,9 @@ Usage: cargo xtask <command> [arguments]
   bench bindings [GROUP..]
                          Compare the Python and Node packages with the Rust library, redis-py, Tooz
                          and redlock. Takes the same options, and --debug for unoptimized builds
+  bench rebuild [REVISION]
+                         Time a release rebuild of the README's program after a one-word edit, and
+                         compare it with another revision of Coordinator
   bindings               Build the Python wheel and the npm tarball in target/bindings/dist. Requires
                          Python 3.10+ and Node 20+
   bindings test [python|node|fleet]
@@ -102,11 +108,23 @@ Usage: cargo xtask <command> [arguments]
   api                    Check that no released public item was removed or changed
                            --added           List new public items
                            --release NAME    Record them as release NAME
-  packages               Outside the checkout, build the README's programs against a git dependency
-                         and the released programs against the packaged crates
-  ci                     Run every check required to land a change: formatting, lints, docs, tests,
-                         models, 14,000 simulation seeds, a one-minute soak, examples, the demo,
-                         the API check, the package check and the bindings
+  released               Type-check the released programs against the workspace, and run a few
+  packages               Outside the checkout, build the README's programs against a git dependency,
+                         and build and run all released programs against the packaged crates
+  ci                     Run every check required to land a change: lints, the API check, the demo, the
+                         quick and slow tiers, examples, fresh simulation seeds, the bindings and the
+                         released programs. Stops early if a lint fails
+                           --lints           Stop after the lints and the API check
+  ci --full [PART..]     Run all of these parts, or only the named ones:
+                           required          Everything that `ci` runs
+                           extended          The load tests and repeated modes
+                           soak              A one-minute soak each on Postgres and Redis
+                           demo              The demo with more seeds, and on each server
+                           simulation        The large models and 14,000 seeds, in release mode
+                           packages          The `packages` command
+                           docs              The `docs` command
+                           mysql             The MySQL tests on MySQL 8.4 instead of MariaDB
+                           msrv              `cargo check` with the oldest supported Rust
   release-check          Run the pre-release checks, which take hours: tests with both Redis clients,
                          a release build of the demo, other platforms, an hour of simulation, 100,000
                          clockless seeds, all mutants, and a 30-minute soak each on Postgres, Redis and
@@ -148,13 +166,14 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
         "models" => models::run(&arguments),
         "mutants" => mutants::run(&arguments),
         "check-targets" => targets::run(&arguments),
-        "docs" | "packages" if !arguments.is_empty() => {
+        "docs" | "packages" | "released" if !arguments.is_empty() => {
             Err(Error::Usage(format!("`{command}` takes no arguments")))
         }
         "docs" => docs::build(),
         "citations" => docs::citations(&arguments),
         "api" => docs::api(&arguments),
         "packages" => packages::run(),
+        "released" => released::compile().and_then(|()| released::run_linked()),
         "ci" => ci::run(&arguments),
         "release-check" => release_check::run(&arguments),
         "help" | "-h" | "--help" => {

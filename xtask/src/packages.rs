@@ -1,8 +1,6 @@
 //! `cargo xtask packages`: builds programs outside the checkout against the packaged crates and a
 //! git dependency, as users would.
 
-mod released;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,6 +12,7 @@ use crate::error::Error;
 use crate::examples::LIMIT;
 use crate::process::{self, cargo};
 use crate::provision::{Servers, Store};
+use crate::released;
 
 /// The published library crates.
 const CRATES: [&str; 10] = [
@@ -61,7 +60,7 @@ fn package() -> Command {
 }
 
 /// Creates a git repository from the working tree, including uncommitted changes.
-fn snapshot() -> Result<PathBuf, Error> {
+pub(crate) fn snapshot() -> Result<PathBuf, Error> {
     // Reuse the same path because cargo keeps a cache per repository.
     let repository = process::target_dir().join("snapshot.git");
     process::run(
@@ -89,23 +88,30 @@ fn snapshot() -> Result<PathBuf, Error> {
     Ok(repository)
 }
 
-/// Copies the README's dependencies and programs into a new crate, and runs the first program on
-/// Postgres.
-fn readme_from_git(outside: &Path, repository: &Path) -> Result<(), Error> {
+/// Copies the README's dependencies and programs into a new crate. `git` is the TOML value that
+/// replaces the placeholder for the repository's URL.
+pub(crate) fn write_readme_project(project: &Path, git: &str) -> Result<(), Error> {
     let readme = fs::read_to_string(process::root().join("README.md"));
     let readme = readme.map_err(Error::io("read README.md"))?;
-    let url = format!("\"file://{}\"", repository.display());
-    let dependencies = blocks(&readme, "toml")
-        .next()
-        .unwrap_or_default()
-        .replace("\"…\"", &url);
-    let project = outside.join("readme");
-    let manifest = format!("[package]\nname = \"readme\"\nedition = \"2024\"\n{dependencies}");
-    write(&project.join("Cargo.toml"), &manifest)?;
+    let dependencies = blocks(&readme, "toml").next().unwrap_or_default();
+    let dependencies = dependencies.replace("\"…\"", git);
+    // The empty table keeps the crate out of any enclosing workspace.
+    let package = "[workspace]\n[package]\nname = \"readme\"\nedition = \"2024\"\n";
+    write(
+        &project.join("Cargo.toml"),
+        &format!("{package}{dependencies}"),
+    )?;
     let programs = blocks(&readme, "rust,no_run").filter(|code| code.contains("fn main"));
     for (number, code) in programs.enumerate() {
         write(&project.join(format!("src/bin/readme_{number}.rs")), code)?;
     }
+    copy_lock_file(project)
+}
+
+/// Builds the README's programs, and runs the first one on Postgres.
+fn readme_from_git(outside: &Path, repository: &Path) -> Result<(), Error> {
+    let project = outside.join("readme");
+    write_readme_project(&project, &format!("\"file://{}\"", repository.display()))?;
     let built = build(&project, &[])?;
     let first = built.iter().find(|program| program.name == "readme_0");
     let first = first.ok_or_else(|| Error::Unexpected("the README has no program".to_owned()))?;
@@ -131,7 +137,9 @@ fn released_from_packages(outside: &Path, repository: &Path) -> Result<(), Error
         .env("GIT_DIR", repository)
         .env("GIT_WORK_TREE", ".");
     process::run(git.args(["restore", "--source=HEAD", "tests/released"]))?;
-    let programs = build(&outside.join("tests/released"), &patches?)?;
+    let project = outside.join("tests/released");
+    copy_lock_file(&project)?;
+    let programs = build(&project, &patches?)?;
     released::run(&programs, outside)
 }
 
@@ -156,14 +164,17 @@ fn unpack(name: &str, outside: &Path) -> Result<String, Error> {
     ))
 }
 
-/// Builds a crate with the workspace's lockfile and target directory, to reuse compiled
-/// dependencies.
-fn build(project: &Path, arguments: &[String]) -> Result<Vec<Artifact>, Error> {
+/// Gives a crate the workspace's versions of all dependencies.
+fn copy_lock_file(project: &Path) -> Result<(), Error> {
     let copied = fs::copy(
         process::root().join("Cargo.lock"),
         project.join("Cargo.lock"),
     );
-    copied.map_err(Error::io("copy Cargo.lock"))?;
+    copied.map(drop).map_err(Error::io("copy Cargo.lock"))
+}
+
+/// Builds a crate in the workspace's target directory, to reuse compiled dependencies.
+fn build(project: &Path, arguments: &[String]) -> Result<Vec<Artifact>, Error> {
     let mut build = cargo([
         "build",
         "--bins",

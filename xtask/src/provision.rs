@@ -3,6 +3,7 @@
 //! If a backend needs a server, add a [`Server`] implementation here. The backend's tests read the
 //! server's address from the environment.
 
+mod conda;
 mod container;
 mod fallback;
 mod install;
@@ -11,6 +12,7 @@ pub(crate) mod languages;
 pub(crate) mod mysql;
 mod postgres;
 mod redis;
+pub(crate) mod rust;
 mod tools;
 
 use std::env;

@@ -1,13 +1,21 @@
 //! Runs timed steps, summarizes them, and formats tables.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use crate::error::Error;
 
-/// The steps run so far, with their durations and results.
+/// The steps run so far.
 #[derive(Default)]
 pub(crate) struct Steps {
-    done: Vec<(&'static str, Duration, Result<(), Error>)>,
+    done: Vec<Step>,
+}
+
+struct Step {
+    name: &'static str,
+    took: Duration,
+    cpu: Option<Duration>,
+    outcome: Result<(), Error>,
 }
 
 impl Steps {
@@ -15,35 +23,49 @@ impl Steps {
     /// failures.
     pub(crate) fn step(&mut self, name: &'static str, work: impl FnOnce() -> Result<(), Error>) {
         println!("\n==> {name}");
-        let started = Instant::now();
+        let (started, cpu_before) = (Instant::now(), children_cpu_time());
         let outcome = work();
-        if let Err(error) = &outcome {
-            println!("==> {name}: {error}");
+        let took = started.elapsed();
+        let cpu = children_cpu_time().zip(cpu_before);
+        match &outcome {
+            Ok(()) => println!("==> {name} took {}", seconds(took)),
+            Err(error) => println!("==> {name}: {error}"),
         }
-        self.done.push((name, started.elapsed(), outcome));
+        self.done.push(Step {
+            name,
+            took,
+            cpu: cpu.map(|(after, before)| after.saturating_sub(before)),
+            outcome,
+        });
+    }
+
+    pub(crate) fn all_passed(&self) -> bool {
+        self.done.iter().all(|step| step.outcome.is_ok())
     }
 
     /// Prints the summary table. Returns an error listing any failed steps.
     pub(crate) fn finish(self) -> Result<(), Error> {
-        let total: Duration = self.done.iter().map(|(_, took, _)| *took).sum();
+        let row = |name: &str, took, cpu: Option<Duration>, outcome: &str| {
+            let cpu = cpu.map(seconds).unwrap_or_default();
+            vec![name.to_owned(), seconds(took), cpu, outcome.to_owned()]
+        };
         let mut rows = vec![];
-        for (name, took, outcome) in &self.done {
-            let outcome = if outcome.is_ok() { "ok" } else { "FAILED" };
-            rows.push(vec![(*name).to_owned(), seconds(*took), outcome.to_owned()]);
+        for step in &self.done {
+            let outcome = if step.outcome.is_ok() { "ok" } else { "FAILED" };
+            rows.push(row(step.name, step.took, step.cpu, outcome));
         }
-        rows.push(vec!["all".to_owned(), seconds(total), String::new()]);
-        println!("\n{}", table(&["step", "time", "outcome"], &rows));
+        let took = self.done.iter().map(|step| step.took).sum();
+        let cpu = self.done.iter().map(|step| step.cpu).sum();
+        rows.push(row("all", took, cpu, ""));
+        println!("\n{}", table(&["step", "time", "CPU", "outcome"], &rows));
         // Errors are printed outside the table because they may be long.
-        for (name, _, outcome) in &self.done {
+        let mut failed = Vec::new();
+        for Step { name, outcome, .. } in self.done {
             if let Err(error) = outcome {
                 println!("{name}: {error}");
+                failed.push(name);
             }
         }
-        let failed = self
-            .done
-            .into_iter()
-            .filter(|(_, _, outcome)| outcome.is_err());
-        let failed: Vec<_> = failed.map(|(name, _, _)| name).collect();
         if failed.is_empty() {
             Ok(())
         } else {
@@ -52,7 +74,16 @@ impl Steps {
     }
 }
 
-fn seconds(duration: Duration) -> String {
+/// Returns the CPU time of the child processes that have been waited for. Only Linux reports it.
+pub(crate) fn children_cpu_time() -> Option<Duration> {
+    let status = fs::read_to_string("/proc/self/stat").ok()?;
+    // `cutime` and `cstime` are in hundredths of a second. The program's name may contain spaces.
+    let fields = status.rsplit_once(')')?.1.split_whitespace();
+    let ticks = fields.skip(13).take(2).map(|it| it.parse::<u64>().ok());
+    Some(Duration::from_millis(10 * ticks.sum::<Option<u64>>()?))
+}
+
+pub(crate) fn seconds(duration: Duration) -> String {
     format!("{:.1} s", duration.as_secs_f64())
 }
 
@@ -103,8 +134,10 @@ mod tests {
     fn one_failed_step_fails_the_run_and_is_named() {
         let mut steps = Steps::default();
         steps.step("good", || Ok(()));
+        assert!(steps.all_passed());
         steps.step("bad", || Err(Error::Unexpected("no".to_owned())));
         steps.step("after", || Ok(()));
+        assert!(!steps.all_passed());
         assert!(matches!(steps.finish(), Err(Error::Steps(names)) if names == ["bad"]));
     }
 }

@@ -1,15 +1,16 @@
-//! `cargo xtask test`: runs one or both test tiers, or the tests selected by cargo arguments.
+//! `cargo xtask test`: runs the test tiers, or the tests selected by cargo arguments.
 //!
 //! The runner prints each program's build time, run time and test count. A program's output is
 //! shown only if the program fails. Failures and skips are summarized at the end.
 //!
 //! Real-time tests run alongside CPU-bound ones, and load tests run last, one at a time. In CI,
-//! lints and the simulation may also be running at the lowest priority.
+//! the simulation and other checks may also be running at the lowest priority.
 //!
 //! A test that runs for five minutes is killed along with its program. `COORDINATOR_TEST_TIMEOUT`
-//! overrides the limit, in seconds. The slow tier's CPU-bound tests run at low priority and get
+//! overrides the limit, in seconds. The other tiers' CPU-bound tests run at low priority and get
 //! four times as long. Tests are never retried, and an `#[ignore]`d test fails its tier.
 
+mod build;
 mod coverage;
 #[cfg(test)]
 mod dependency_tests;
@@ -25,12 +26,10 @@ use std::process::Command;
 use std::thread;
 use std::time::Instant;
 
-pub(crate) use self::coverage::check as check_coverage;
 pub(crate) use self::tally::Totals;
 use self::tally::{FAILURES, Tally};
 use self::tiers::Tier;
 use self::watch::Limits;
-use crate::artifacts::{self, Artifact};
 use crate::error::Error;
 use crate::process;
 use crate::provision::Servers;
@@ -38,7 +37,6 @@ use crate::provision::Servers;
 /// The minimum thread count for real-time tests, which mostly wait for leases to expire.
 const THREADS: usize = 12;
 const THREADS_VARIABLE: &str = "RUST_TEST_THREADS";
-const INCREMENTAL_VARIABLE: &str = "CARGO_INCREMENTAL";
 
 const CARGO_TEST: [&str; 2] = ["test", "--no-fail-fast"];
 
@@ -56,7 +54,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => run_tier(Tier::Quick, &[], &mut tally),
         ["--slow", ref programs @ ..] => run_tier(Tier::Slow, programs, &mut tally),
-        ["--all"] => run_both_tiers(&mut tally),
+        ["--extended", ref programs @ ..] => run_tier(Tier::Extended, programs, &mut tally),
+        ["--all"] => run_every_tier(&mut tally),
         _ => run_selected(&arguments, &mut tally),
     };
     print!("{}", tally.summary(list_skips));
@@ -80,54 +79,49 @@ pub(crate) fn run_as_command(arguments: &[&str], totals: &mut Totals) -> Result<
         .map_err(|error| Error::Unexpected(format!("{error}\n{}", failures.join("\n"))))
 }
 
-/// Compiles every test binary in the workspace.
-pub(crate) fn build_all() -> Result<Vec<Artifact>, Error> {
-    build(Tier::Slow)
+/// Returns the cargo arguments that select every package and feature except MySQL and Kubernetes.
+pub(crate) fn quick_packages() -> Vec<&'static str> {
+    tiers::packages(Tier::Quick)
 }
 
-fn build(tier: Tier) -> Result<Vec<Artifact>, Error> {
-    artifacts::build_tests(cargo_test(tier).arg("--no-run").args(tiers::targets(tier)))
+pub(crate) fn build_slow_tier() -> Result<(), Error> {
+    build::programs(Tier::Slow).map(drop)
 }
 
-/// Creates the `cargo test` command for a tier. Incremental compilation slows down a clean build,
-/// so it is off unless the user enables it.
-fn cargo_test(tier: Tier) -> Command {
-    let mut command = process::cargo(CARGO_TEST);
-    command.args(tiers::packages(tier));
-    if env::var_os(INCREMENTAL_VARIABLE).is_none() {
-        command.env(INCREMENTAL_VARIABLE, "0");
-    }
-    command
+/// Checks that the quick and slow tiers ran every test that isn't in the extended tier.
+pub(crate) fn check_required_coverage() -> Result<(), Error> {
+    coverage::check(&build::programs(Tier::Slow)?, &[Tier::Quick, Tier::Slow])
 }
 
-fn run_both_tiers(tally: &mut Tally) -> Result<(), Error> {
-    let quick = run_tier(Tier::Quick, &[], tally);
-    let slow = run_tier(Tier::Slow, &[], tally);
-    quick.and(slow).and_then(|()| check_coverage())
+fn run_every_tier(tally: &mut Tally) -> Result<(), Error> {
+    let outcomes = Tier::ALL.map(|tier| run_tier(tier, &[], tally));
+    outcomes.into_iter().collect::<Result<(), _>>()?;
+    coverage::check(&build::with_all_features()?, &Tier::ALL)
 }
 
-/// Runs a tier. If `only` isn't empty, runs only the test binaries with these names.
+/// Runs a tier. If `only` isn't empty, runs only the test binaries with these names, or in these
+/// directories.
 fn run_tier(tier: Tier, only: &[&str], tally: &mut Tally) -> Result<(), Error> {
     let limits = Limits::from_env()?;
     coverage::forget(tier)?;
     let servers = match tier {
         Tier::Quick => Servers::for_quick_tier()?,
-        Tier::Slow => Servers::for_full_tier()?,
+        Tier::Slow | Tier::Extended => Servers::for_full_tier()?,
     };
     let started = Instant::now();
-    let mut programs = build(tier)?;
+    let mut programs = build::programs(tier)?;
     let built_in = started.elapsed();
     if let Some(unknown) = only
         .iter()
-        .find(|name| programs.iter().all(|it| it.name != **name))
+        .find(|name| programs.iter().all(|it| !plan::is_named(it, name)))
     {
         return Err(Error::Usage(format!(
-            "unknown test program `{unknown}`; to pass arguments to cargo, omit `--slow`"
+            "unknown test program `{unknown}`; to pass arguments to cargo, omit `--{tier}`"
         )));
     }
-    programs.retain(|program| only.is_empty() || only.contains(&program.name.as_str()));
+    programs.retain(|program| only.is_empty() || only.iter().any(|it| plan::is_named(program, it)));
     let mut jobs = plan::jobs(tier, &programs, limits)?;
-    if only.is_empty() {
+    if only.is_empty() && tier != Tier::Extended {
         // Start doctests first so that they don't run alone at the end.
         jobs.insert(0, plan::doctests(tier, limits));
     }
@@ -147,10 +141,11 @@ fn run_tier(tier: Tier, only: &[&str], tally: &mut Tally) -> Result<(), Error> {
 /// Runs `cargo test` with the given arguments, starting the servers it needs and enforcing the
 /// timeout.
 fn run_selected(arguments: &[String], tally: &mut Tally) -> Result<(), Error> {
-    if arguments.iter().any(|argument| argument == "--slow") {
-        return Err(Error::Usage(
-            "`--slow` must come first, and can't be combined with arguments for cargo".to_owned(),
-        ));
+    let is_tier = |it: &&String| ["--slow", "--extended"].contains(&it.as_str());
+    if let Some(flag) = arguments.iter().find(is_tier) {
+        return Err(Error::Usage(format!(
+            "`{flag}` must come first, and can't be combined with arguments for cargo"
+        )));
     }
     let servers = Servers::for_tests(arguments)?;
     let mut command = process::cargo(CARGO_TEST);

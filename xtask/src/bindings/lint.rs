@@ -10,19 +10,24 @@ const HARNESSES: [&str; 2] = ["tests/scenario.py", "bench/run.py"];
 
 pub(crate) fn run() -> Result<(), Error> {
     let mut steps = Steps::default();
-    steps.step("rustfmt", || process::run(&mut cargo(&["fmt", "--check"])));
+    steps.step("rustfmt, ruff, mypy, eslint and tsc", scripts);
     steps.step("clippy", clippy);
-    steps.step("ruff", ruff);
-    steps.step("mypy", mypy);
-    steps.step("eslint and tsc on the Node package", || {
-        tools::install_node_tools()?;
-        process::run(&mut npm(&source("node"), &["run", "lint"]))
-    });
     steps.step("eslint on other scripts", script_lints::eslint);
     steps.finish()
 }
 
-fn clippy() -> Result<(), Error> {
+/// Runs every check that doesn't compile Rust, and returns the first failure.
+pub(crate) fn scripts() -> Result<(), Error> {
+    let formatted = process::run(&mut cargo(&["fmt", "--check"]));
+    formatted.and(ruff()).and(mypy()).and(node_package())
+}
+
+fn node_package() -> Result<(), Error> {
+    tools::install_node_tools()?;
+    process::run(&mut npm(&source("node"), &["run", "lint"]))
+}
+
+pub(crate) fn clippy() -> Result<(), Error> {
     let mut clippy = cargo(&["clippy", "--locked", "--workspace", "--all-targets"]);
     process::run(clippy.args(["--", "-D", "warnings"]))
 }

@@ -3,16 +3,11 @@
 //! Debian doesn't package the API server, so micromamba installs conda-forge's build in the target
 //! directory.
 
-use std::io::stderr;
-use std::path::PathBuf;
-use std::process::Command;
-
 use coordinator_servers::{KUBERNETES_BIN, Kubernetes, KubernetesPrograms, find_program};
 
-use super::in_ci;
-use super::install::{LIMIT, Package, find_or_install, install, manual_command};
+use super::install::{Package, find_or_install, install, manual_command};
+use super::{conda, in_ci};
 use crate::error::Error;
-use crate::process;
 
 /// The packages whose tests start a server.
 pub(super) const NEEDED_BY: &[&str] = &[
@@ -24,6 +19,7 @@ pub(super) const NEEDED_BY: &[&str] = &[
 
 /// Pinned because new releases remove flags and drop support for older versions of etcd.
 const CONDA_PACKAGE: &str = "kubernetes-server=1.34";
+const CONDA_ENVIRONMENT: &str = "kubernetes";
 
 /// Starts a temporary server, if one can be [provided](provide).
 pub(crate) fn start() -> Result<Option<Kubernetes>, Error> {
@@ -41,11 +37,8 @@ pub(crate) fn provide() -> Result<Option<KubernetesPrograms>, Error> {
 }
 
 fn find() -> Result<KubernetesPrograms, coordinator_servers::Error> {
-    KubernetesPrograms::find().or_else(|_| KubernetesPrograms::in_directory(&prefix().join("bin")))
-}
-
-fn prefix() -> PathBuf {
-    process::target_dir().join("kubernetes")
+    KubernetesPrograms::find()
+        .or_else(|_| KubernetesPrograms::in_directory(&conda::programs(CONDA_ENVIRONMENT)))
 }
 
 fn install_missing() -> Result<(), Error> {
@@ -58,18 +51,8 @@ fn install_missing() -> Result<(), Error> {
             return Ok(());
         }
     }
-    let Some(micromamba) = find_program("micromamba", &[]).filter(|_| find().is_err()) else {
+    if find().is_ok() {
         return Ok(());
-    };
-    let mut create = Command::new(micromamba);
-    create
-        .args(["create", "--yes", "--quiet", "--prefix"])
-        .arg(prefix());
-    create.args([
-        "--override-channels",
-        "--channel",
-        "conda-forge",
-        CONDA_PACKAGE,
-    ]);
-    process::run_for(create.stdout(stderr()), LIMIT)
+    }
+    conda::install(CONDA_ENVIRONMENT, CONDA_PACKAGE)
 }

@@ -1,7 +1,7 @@
-//! Verifies that every test runs in exactly one of the two tiers.
+//! Verifies that every test runs in exactly one tier.
 //!
 //! Each tier records the tests for which the harness reported a result. The check compares these
-//! records with the tests that a plain `cargo test --workspace` would run.
+//! records with the tests that the binaries contain.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use super::plan;
 use super::tiers::Tier;
+use crate::artifacts::Artifact;
 use crate::error::Error;
 use crate::process;
 
@@ -30,15 +31,21 @@ pub(super) fn record(tier: Tier, ran: &[String]) -> Result<(), Error> {
         .map_err(Error::io(format!("write {}", path.display())))
 }
 
-/// Checks the most recent run of each tier.
-pub(crate) fn check() -> Result<(), Error> {
-    let mut existing = Vec::new();
-    for program in super::build_all()? {
-        let name = plan::name_of(&program);
-        existing.extend(plan::list(&program)?.iter().map(|test| id(&name, test)));
+/// Checks the most recent run of `tiers` against their tests in `programs`.
+pub(super) fn check(programs: &[Artifact], tiers: &[Tier]) -> Result<(), Error> {
+    let (mut existing, mut others) = (Vec::new(), 0);
+    for program in programs {
+        let name = plan::name_of(program);
+        for (test, tier, _) in plan::classified(program)? {
+            if tiers.contains(&tier) {
+                existing.push(id(&name, &test));
+            } else {
+                others += 1;
+            }
+        }
     }
     let mut ran = Vec::new();
-    for path in [Tier::Quick, Tier::Slow].map(path) {
+    for path in tiers.iter().copied().map(path) {
         let record = fs::read_to_string(&path);
         let record = record.map_err(Error::io(format!("read {}", path.display())))?;
         ran.extend(record.lines().map(str::to_owned));
@@ -53,6 +60,9 @@ pub(crate) fn check() -> Result<(), Error> {
         )));
     }
     println!("each of {} tests ran in exactly one tier", existing.len());
+    if others > 0 {
+        println!("`cargo xtask test --extended` runs the other {others}");
+    }
     Ok(())
 }
 

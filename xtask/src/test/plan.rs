@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use super::SHOW_OUTPUT;
+use super::build::cargo_test;
 use super::tiers::{self, Lane, Program, Tier};
 use super::watch::Limits;
-use super::{SHOW_OUTPUT, cargo_test};
 use crate::artifacts::Artifact;
 use crate::background;
 use crate::error::Error;
@@ -27,15 +28,8 @@ pub(super) struct Job {
 pub(super) fn jobs(tier: Tier, programs: &[Artifact], limits: Limits) -> Result<Vec<Job>, Error> {
     let mut jobs = Vec::new();
     for artifact in programs {
-        let package = package_of(artifact);
-        let program = Program {
-            package: &package,
-            name: &artifact.name,
-            is_library: artifact.is_library,
-        };
         let mut lanes = BTreeMap::<Lane, Vec<String>>::new();
-        for test in list(artifact)? {
-            let (its_tier, lane) = tiers::classify(program, &test);
+        for (test, its_tier, lane) in classified(artifact)? {
             if its_tier == tier {
                 lanes.entry(lane).or_default().push(test);
             }
@@ -67,8 +61,26 @@ pub(super) fn name_of(artifact: &Artifact) -> String {
     format!("{}: {name}", package_of(artifact))
 }
 
-/// Lists a program's tests.
-pub(super) fn list(artifact: &Artifact) -> Result<Vec<String>, Error> {
+/// Returns whether `name` is the program's name or its package's directory.
+pub(super) fn is_named(artifact: &Artifact, name: &str) -> bool {
+    artifact.name == name || package_of(artifact) == name
+}
+
+/// Lists a program's tests with their tiers and lanes.
+pub(super) fn classified(artifact: &Artifact) -> Result<Vec<(String, Tier, Lane)>, Error> {
+    let program = Program {
+        package: &package_of(artifact),
+        name: &artifact.name,
+        is_library: artifact.is_library,
+    };
+    let tests = list(artifact)?.into_iter().map(|test| {
+        let (tier, lane) = tiers::classify(program, &test);
+        (test, tier, lane)
+    });
+    Ok(tests.collect())
+}
+
+fn list(artifact: &Artifact) -> Result<Vec<String>, Error> {
     let mut command = in_package(Command::new(&artifact.executable), artifact);
     command.args(["--list", "--format=terse"]);
     let mut tests = Vec::new();
@@ -88,7 +100,7 @@ fn job(
     // Fault tests depend on short TTLs, so they get priority over CPU-bound tests. The quick tier
     // keeps its normal priority because it would otherwise starve on a busy machine.
     let (command, limits) = match (tier, lane) {
-        (Tier::Slow, Lane::Compute) => (
+        (Tier::Slow | Tier::Extended, Lane::Compute) => (
             background::with_niceness(10, &artifact.executable),
             limits.at_low_priority(),
         ),

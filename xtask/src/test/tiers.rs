@@ -1,13 +1,22 @@
 //! Assigns every test to a tier and a lane.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::{fmt, iter};
 
-/// `cargo xtask test` runs the quick tier, `--slow` the rest, and `--all` both.
+/// The tiers, from the most to the least frequently run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tier {
+    /// `cargo xtask test`.
     Quick,
+    /// The other tests that CI requires.
     Slow,
+    /// Load tests and repeated modes, for `cargo xtask ci --full`.
+    Extended,
+}
+
+impl Tier {
+    pub(super) const ALL: [Self; 3] = [Self::Quick, Self::Slow, Self::Extended];
 }
 
 impl fmt::Display for Tier {
@@ -15,6 +24,7 @@ impl fmt::Display for Tier {
         f.write_str(match self {
             Self::Quick => "quick",
             Self::Slow => "slow",
+            Self::Extended => "extended",
         })
     }
 }
@@ -36,7 +46,7 @@ pub(super) enum Lane {
 
 /// The integration test binaries in the quick tier, as (package directory, name). The tier also
 /// includes library unit tests and doctests, except for [`SLOW_LIBRARIES`]. Everything else is in
-/// the slow tier.
+/// the slow tier, unless it is a load test or listed in [`EXTENDED`].
 const QUICK: &[(&str, &str)] = &[
     ("coordinator-core", "handoff"),
     ("coordinator-core", "old_names"),
@@ -136,6 +146,36 @@ const LONG_RUNNING: &[&str] = &[
     "the_same_seed_gives_the_same_run",
 ];
 
+/// The tests in the extended tier besides load tests, as (package directory, program, start of the
+/// test's name).
+const EXTENDED: &[(&str, &str, &str)] = &[
+    // The conformance suite in further modes, and on the example backend.
+    ("tests/integration", "postgres", "bus::modes::"),
+    ("tests/integration", "postgres", "locks::wait_out::"),
+    ("tests/integration", "redis", "bus::durable_bus_by_fred::"),
+    (
+        "tests/integration",
+        "redis",
+        "members::assignment_store_by_fred::",
+    ),
+    (
+        "tests/integration",
+        "redis",
+        "members::checkpoint_store_by_fred::",
+    ),
+    (
+        "tests/integration",
+        "redis",
+        "members::membership_store_by_fred::",
+    ),
+    ("tests/integration", "redis_topologies", "cluster::plain_"),
+    ("examples/nats", "conformance", "nats::"),
+    // Further runs of the whole demo.
+    ("examples/demo", "coordinator_demo", "run::tests::"),
+    // Checks that the clockless model's scopes and assumptions aren't vacuous.
+    ("tests/models", "clockless", "every_"),
+];
+
 /// The properties of a test binary that determine tier and lane.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Program<'a> {
@@ -158,20 +198,22 @@ pub(super) fn packages(tier: Tier) -> Vec<&'static str> {
             let selected = ["--workspace", "--features", QUICK_FEATURES];
             selected.into_iter().chain(excluded).collect()
         }
-        Tier::Slow => vec!["--workspace", "--all-features"],
+        Tier::Slow | Tier::Extended => vec!["--workspace", "--all-features"],
     }
 }
 
-/// Returns the cargo arguments that select a tier's test binaries.
-pub(super) fn targets(tier: Tier) -> Vec<&'static str> {
-    match tier {
-        Tier::Quick => {
-            let names: BTreeSet<_> = QUICK.iter().map(|&(_, name)| name).collect();
-            let tests = names.into_iter().flat_map(|name| ["--test", name]);
-            iter::once("--lib").chain(tests).collect()
-        }
-        Tier::Slow => Vec::new(),
-    }
+/// Returns the cargo arguments that select the quick tier's test binaries.
+pub(super) fn quick_targets() -> Vec<&'static str> {
+    let names: BTreeSet<_> = QUICK.iter().map(|&(_, name)| name).collect();
+    let tests = names.into_iter().flat_map(|name| ["--test", name]);
+    iter::once("--lib").chain(tests).collect()
+}
+
+/// Returns whether the quick tier builds the integration test whose main file is `source`, relative
+/// to the workspace root.
+pub(super) fn is_quick_target(name: &str, source: &Path) -> bool {
+    let mut packages = QUICK.iter().filter(|(_, quick)| *quick == name);
+    packages.any(|(package, _)| source.starts_with(package))
 }
 
 pub(super) fn classify(program: Program<'_>, test: &str) -> (Tier, Lane) {
@@ -194,11 +236,15 @@ pub(super) fn classify(program: Program<'_>, test: &str) -> (Tier, Lane) {
     } else {
         QUICK.contains(&id)
     };
-    if is_quick && lane != Lane::Load && !LONG_RUNNING.contains(&test) {
-        (Tier::Quick, lane)
+    let is_listed = |&(package, name, start): &_| (package, name) == id && test.starts_with(start);
+    let tier = if lane == Lane::Load || EXTENDED.iter().any(is_listed) {
+        Tier::Extended
+    } else if is_quick && !LONG_RUNNING.contains(&test) {
+        Tier::Quick
     } else {
-        (Tier::Slow, lane)
-    }
+        Tier::Slow
+    };
+    (tier, lane)
 }
 
 fn is_load(test: &str) -> bool {
@@ -235,15 +281,22 @@ mod tests {
     }
 
     #[test]
-    fn load_tests_are_slow_even_in_a_quick_program() {
+    fn load_tests_are_extended_even_in_a_quick_program() {
         for test in ["bus::load::a", "sqlite::lock::thousands_of_leases_are_kept"] {
             let found = of("coordinator-sqlite", "conformance", test);
-            assert_eq!(found, (Tier::Slow, Lane::Load));
+            assert_eq!(found, (Tier::Extended, Lane::Load));
         }
         assert_eq!(
             of("coordinator-sqlite", "conformance", "a_load_fails").0,
             Tier::Quick
         );
+    }
+
+    #[test]
+    fn a_repeated_mode_is_extended_only_in_its_own_program() {
+        let test = "bus::modes::never_bus::a";
+        assert_eq!(of("tests/integration", "postgres", test).0, Tier::Extended);
+        assert_eq!(of("tests/integration", "redis", test).0, Tier::Slow);
     }
 
     #[test]

@@ -5,12 +5,6 @@ use coordinator_docs::citations::scan::{self, Citation};
 
 use crate::{TestResult, document, no_violations, root, uncovered};
 
-/// Released migrations can't be edited, so they may still cite retired rules.
-const RELEASED_MIGRATIONS: &[&str] = &[
-    "coordinator-postgres/sql/0001/",
-    "coordinator-postgres/sql/0002/",
-];
-
 /// Rules that have no dedicated implementation, with the reason for each.
 const NOT_IMPLEMENTED: &[(&str, &str)] =
     &[("R4", "states the guarantee that follows from R1 to R3")];
@@ -41,9 +35,15 @@ fn invalid(citations: &[Citation]) -> TestResult<Vec<String>> {
     let retired = index::retired_rules(&protocols);
     let mut defined = index::rules(&protocols);
     defined.extend(index::scenarios(&document("scenarios.md")?));
+    // Released migrations can't be edited, so they may still cite retired rules.
+    let released = std::fs::read_to_string(root().join("coordinator-postgres/sql/released.txt"))?;
+    let released = released.lines().filter_map(|line| line.split_once(' '));
+    let released: Vec<_> = released
+        .map(|(number, _)| format!("coordinator-postgres/sql/{number}/"))
+        .collect();
     let violation = |Citation { id, file, line, .. }: &Citation| {
         if retired.contains(&id.as_str()) {
-            let is_released = RELEASED_MIGRATIONS.iter().any(|it| file.starts_with(it));
+            let is_released = released.iter().any(|it| file.starts_with(it));
             (!is_released).then(|| format!("{file}:{line} cites {id}, which is retired"))
         } else {
             let is_defined = defined.iter().any(|defined| defined.id == *id);
@@ -66,7 +66,7 @@ fn planted_citations_of_unknown_and_retired_rules_are_found() -> TestResult {
     for (path, text) in [
         ("coordinator-new/src/lib.rs", "// T1, T99."),
         ("coordinator-postgres/sql/0001/locks.sql", "-- P9, P98."),
-        ("coordinator-postgres/sql/0003/locks.sql", "-- P9."),
+        ("coordinator-postgres/sql/9999/locks.sql", "-- P9."),
         ("coordinator-redis/lua/renew.lua", "return 1 -- D97."),
         ("target/debug/build/generated.rs", "// T96."),
         ("tests/released/old/example.rs", "// T95."),
@@ -78,7 +78,7 @@ fn planted_citations_of_unknown_and_retired_rules_are_found() -> TestResult {
     let expected = [
         "coordinator-new/src/lib.rs:1 cites T99, which no document defines",
         "coordinator-postgres/sql/0001/locks.sql:1 cites P98, which no document defines",
-        "coordinator-postgres/sql/0003/locks.sql:1 cites P9, which is retired",
+        "coordinator-postgres/sql/9999/locks.sql:1 cites P9, which is retired",
         "coordinator-redis/lua/renew.lua:1 cites D97, which no document defines",
     ];
     assert_eq!(invalid(&scan::citations(tree.path())?)?, expected);

@@ -1,13 +1,15 @@
 //! Runs the programs in `tests/released`, which are named `released_<release>_<program>`.
 //!
-//! The directory is copied out of the checkout and built against the output of `cargo package`. Each
-//! release has a typical user's `Cargo.toml`, with default features. All releases share one build,
-//! so cargo unifies their features. `futures.rs` omits `RedisBackend::connect_with_fred` to keep
-//! `fred` out of that build.
+//! Each release has a typical user's `Cargo.toml`. `cargo xtask released` type-checks the programs
+//! against the workspace and runs a few. `cargo xtask packages` copies the directory out of the
+//! checkout, builds it against the output of `cargo package`, and runs them all. All releases share
+//! that build, so cargo unifies their features.
 //!
 //! The programs use real Postgres and Redis servers where needed. Most must
-//! exit successfully, and [`Run::of`] lists the exceptions. The demos run in memory. The NATS
-//! backend and the README's vote-based election are only compiled.
+//! exit successfully, and [`Run::of`] lists the exceptions. The demos run in memory. The
+//! manifests' `example` entries are only compiled.
+
+mod compile;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -15,8 +17,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{env, panic, thread};
 
-use coordinator_servers::{Binaries, Postgres, Template};
+use coordinator_servers::{Binaries, Folder, Postgres, Template};
 
+pub(crate) use self::compile::all as compile;
 use crate::artifacts::Artifact;
 use crate::error::Error;
 use crate::examples::LIMIT;
@@ -26,8 +29,13 @@ use crate::provision::{Servers, Store};
 /// The demo input file, relative to the programs' working directory.
 const COMMITS: &str = "tests/released/855debd/examples/data/commits.csv";
 
-/// Runs all programs in the directory `outside`, which contains a copy of `tests/released`.
-pub(super) fn run(programs: &[Artifact], outside: &Path) -> Result<(), Error> {
+/// Runs the programs that [`compile`] linked.
+pub(crate) fn run_linked() -> Result<(), Error> {
+    run(&compile::linked()?, Folder::new(None)?.path())
+}
+
+/// Runs the programs in the directory `outside`. The demos need a copy of `tests/released` there.
+pub(crate) fn run(programs: &[Artifact], outside: &Path) -> Result<(), Error> {
     if programs.is_empty() {
         return Err(Error::Unexpected("no released program was built".into()));
     }
@@ -151,6 +159,10 @@ impl Run {
             "readme_election" => {
                 command.env("DATABASE_URL", format!("sqlite:{}.db", program.name));
                 Expected::Prints("run the jobs that are due")
+            }
+            "readme_leader" => {
+                command.env("DATABASE_URL", format!("sqlite:{}.db", program.name));
+                Expected::Prints("running due jobs")
             }
             "readme_bus" => Expected::Prints("4711 costs 999 cents"),
             "readme_shards" => Expected::KeepsRunning,

@@ -1,0 +1,156 @@
+//! `cargo xtask ci --full`: runs the checks that are too slow to run for every change.
+
+use std::process::Command;
+
+use coordinator_servers::MYSQL_BIN;
+
+use super::demo;
+use crate::background::Background;
+use crate::error::Error;
+use crate::process::{self, cargo};
+use crate::provision::{mysql, rust};
+use crate::report::Steps;
+use crate::{docs, models, packages, sim};
+
+type Part = (&'static str, fn(&mut Steps));
+
+const PARTS: [Part; 9] = [
+    ("required", required),
+    ("extended", extended),
+    ("soak", soak),
+    ("demo", demo::everywhere),
+    ("simulation", simulation),
+    ("packages", packaged),
+    ("docs", documentation),
+    ("mysql", on_mysql),
+    ("msrv", on_oldest_rust),
+];
+
+/// Soak arguments, to be followed by the store name. This seed covers most fault types, and
+/// `release-check` covers them all.
+const ONE_MINUTE: [&str; 5] = ["--minutes", "1", "--seed", "1", "--backend"];
+
+/// The test programs that start a MySQL server.
+const USES_MYSQL: [&str; 4] = [
+    "coordinator-mysql",
+    "mysql_faults",
+    "optional_stores",
+    "released",
+];
+
+/// Runs the named parts, or all of them.
+pub(super) fn run(names: &[String]) -> Result<(), Error> {
+    let mut steps = Steps::default();
+    for (_, part) in select(names)? {
+        part(&mut steps);
+    }
+    steps.finish()
+}
+
+fn select(names: &[String]) -> Result<Vec<Part>, Error> {
+    if names.is_empty() {
+        return Ok(PARTS.to_vec());
+    }
+    let find = |name: &String| {
+        let found = PARTS.into_iter().find(|(part, _)| part == name);
+        found.ok_or_else(|| {
+            let known = PARTS.map(|(part, _)| part).join(", ");
+            Error::Usage(format!("unknown part `{name}`; available parts: {known}"))
+        })
+    };
+    names.iter().map(find).collect()
+}
+
+fn required(steps: &mut Steps) {
+    steps.step("required checks", super::required_checks);
+}
+
+fn extended(steps: &mut Steps) {
+    steps.step("extended tests", || {
+        process::run(&mut cargo(["xtask", "test", "--extended"]))
+    });
+}
+
+fn soak(steps: &mut Steps) {
+    // Including an example makes cargo select the same features as for the tests.
+    steps.step("build soak", || {
+        let mut build = cargo(["build", "--workspace", "--all-features"]);
+        process::run(build.args(["--bin=soak", "--bin=test-node", "--example=leader"]))
+    });
+    let soak = |store| {
+        let mut soak = process::built("debug", "soak");
+        soak.args(ONE_MINUTE).arg(store);
+        soak
+    };
+    let redis = Background::start("soak-on-redis", &mut soak("redis"));
+    steps.step("soak on Postgres", || {
+        process::run_silently(&mut soak("postgres"))
+    });
+    steps.step("soak on Redis", || redis?.finish());
+}
+
+fn simulation(steps: &mut Steps) {
+    steps.step("release build", || {
+        process::build_release(&process::CHECKERS)
+    });
+    steps.step("models", || models::run(&[]));
+    steps.step("simulation", || sim::run(&["--seeds", "12000"]));
+    steps.step("clockless simulation", || {
+        sim::run(&[sim::CLOCKLESS, "--seeds", "2000"])
+    });
+}
+
+fn packaged(steps: &mut Steps) {
+    steps.step("packages", packages::run);
+}
+
+fn documentation(steps: &mut Steps) {
+    steps.step("docs", docs::build);
+}
+
+fn on_mysql(steps: &mut Steps) {
+    steps.step("tests on MySQL", || {
+        let mut test = cargo(["xtask", "test", "--slow"]);
+        process::run(
+            test.args(USES_MYSQL)
+                .env(MYSQL_BIN, mysql::provide_oracle()?),
+        )
+    });
+}
+
+fn on_oldest_rust(steps: &mut Steps) {
+    steps.step("oldest supported Rust", || {
+        let toolchain = rust::provide_oldest()?;
+        let check = |manifest: &str| {
+            let mut cargo = Command::new(toolchain.join("cargo"));
+            cargo.current_dir(process::root());
+            process::remove_package_variables(&mut cargo);
+            cargo.env("RUSTC", toolchain.join("rustc"));
+            cargo.env("CARGO_TARGET_DIR", process::target_dir().join("msrv"));
+            cargo.args(["check", "--locked", "--workspace", "--all-targets"]);
+            process::run(cargo.args(["--all-features", "--manifest-path", manifest]))
+        };
+        process::run(Command::new(toolchain.join("rustc")).arg("--version"))?;
+        check("Cargo.toml").and(check("bindings/Cargo.toml"))
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selects_the_named_parts_or_all_of_them() {
+        assert_eq!(select(&[]).unwrap().len(), PARTS.len());
+        let selected = select(&["msrv".to_owned()]).unwrap();
+        assert_eq!(selected.iter().map(|it| it.0).collect::<Vec<_>>(), ["msrv"]);
+        assert!(matches!(select(&["all".to_owned()]), Err(Error::Usage(_))));
+    }
+
+    #[test]
+    fn the_help_lists_every_part() {
+        for (part, _) in PARTS {
+            assert!(crate::HELP.contains(&format!("   {part}  ")), "{part}");
+        }
+    }
+}
