@@ -1,4 +1,4 @@
-"""The examples run their schedule once per due time, even when a worker is killed."""
+"""The current and released examples run each schedule once, even when a worker is killed."""
 
 import os
 import re
@@ -9,7 +9,8 @@ from http.client import HTTPConnection
 
 import pytest
 
-from support import DEADLINE, ROOT, on
+from compatibility.programs import example_versions
+from support import DEADLINE, on
 
 GUNICORN = "gunicorn flask_app:app --config gunicorn_config.py --bind fd://{fd}"
 SERVERS = {
@@ -21,8 +22,9 @@ REPORT = r"report due at (\S+) in worker (\d+)"
 
 
 @on("sqlite")
+@example_versions()
 @pytest.mark.parametrize("command", SERVERS.values(), ids=SERVERS)
-def test_the_schedule_runs_once_per_due_time(python, url, tmp_path, command):
+def test_the_schedule_runs_once_per_due_time(python, url, tmp_path, command, examples):
     env = {
         **os.environ,
         "COORDINATOR_URL": url,
@@ -32,7 +34,7 @@ def test_the_schedule_runs_once_per_due_time(python, url, tmp_path, command):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address, fd = listener.getsockname(), listener.fileno()
         args = command.format(fd=fd).split()
-        server = python("-m", *args, "--workers=3", cwd=ROOT / "examples", env=env, pass_fds=[fd])
+        server = python("-m", *args, "--workers=3", cwd=examples, env=env, pass_fds=[fd])
     for _ in range(3):
         server.expect("worker joined")
     for request in [("POST", "/accounts/42/settle"), ("GET", "/ready")]:

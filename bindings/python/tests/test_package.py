@@ -1,4 +1,4 @@
-"""The README's programs, and what importing the package loads."""
+"""The programs in the current and released READMEs, and what importing the package loads."""
 
 import ast
 import re
@@ -7,16 +7,22 @@ from importlib import metadata, resources
 import asyncpg
 
 import coordinator_fleet
-from support import ROOT, on, setting
+from compatibility.programs import readme_versions
+from compatibility.recordings import readme_programs
+from support import on, setting
 
-JOB, SHARDS, FENCE = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.S)
+
+def test_the_readme_programs_are_short():
+    programs = readme_programs()
+    assert len(programs["job"].splitlines()) < 10
+    assert len(programs["shards"].splitlines()) < 30
 
 
-def test_the_readme_job_runs_once_and_fails_over(python, tmp_path):
-    assert len(JOB.splitlines()) < 10
-    first = python("-c", JOB, cwd=tmp_path)
+@readme_versions("job")
+def test_the_readme_job_runs_once_and_fails_over(python, tmp_path, source):
+    first = python("-c", source, cwd=tmp_path)
     first.expect("^report due")
-    second = python("-c", JOB, cwd=tmp_path)
+    second = python("-c", source, cwd=tmp_path)
     for process in (first, second):
         process.expect("^report due")
         process.popen.terminate()
@@ -24,11 +30,11 @@ def test_the_readme_job_runs_once_and_fails_over(python, tmp_path):
     assert not set(first.lines) & set(second.lines)
 
 
-def test_the_readme_worker_hands_off_shards_with_their_checkpoints(python, tmp_path):
-    assert len(SHARDS.splitlines()) < 30
-    first = python("-c", SHARDS, cwd=tmp_path)
+@readme_versions("shards")
+def test_the_readme_worker_hands_off_shards_with_their_checkpoints(python, tmp_path, source):
+    first = python("-c", source, cwd=tmp_path)
     first.expect("at 2")
-    second = python("-c", SHARDS, cwd=tmp_path)
+    second = python("-c", source, cwd=tmp_path)
     shard, position = second.expect(r"^shard (\d) at (\d+)").groups()
     for process in (first, second):
         process.popen.terminate()
@@ -37,13 +43,14 @@ def test_the_readme_worker_hands_off_shards_with_their_checkpoints(python, tmp_p
 
 
 @on("postgres")
-async def test_the_readme_fenced_write_commits(node):
+@readme_versions("fence")
+async def test_the_readme_fenced_write_commits(node, source):
     async with (
         asyncpg.create_pool(setting("POSTGRES_URL"), min_size=1) as pool,
         pool.acquire() as db,
     ):
         await db.execute("create temporary table accounts as select 42 as id, 5 as due")
-        code = compile(FENCE, "README.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+        code = compile(source, "README.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
         await eval(code, {"node": node, "db": db})
         assert await db.fetchval("select due from accounts") == 0
 
