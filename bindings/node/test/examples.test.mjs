@@ -1,12 +1,10 @@
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
+import { exampleVersions, readmePrograms, readmeVersions } from './compatibility/recordings.mjs'
 import { ROOT, test, until } from './support/harness.mjs'
 import { POSTGRES, postgresClient, usePostgres, useSqlite } from './support/stores.mjs'
-
-const readme = readFileSync(join(ROOT, 'README.md'), 'utf8')
-const [job, worker, fenced] = [...readme.matchAll(/```js\n(.*?)\n```/gs)].map(match => match[1])
 
 const assertDistinct = values => assert.deepEqual(values, [...new Set(values)])
 
@@ -15,8 +13,23 @@ async function stop(child, signal) {
   assert.equal(await child.exited, 0)
 }
 
-test('the README job runs once per due time', async t => {
-  assert.ok(job.split('\n').length < 10)
+/** Declares a test for each version of a program. The body also receives the program's text. */
+function testEach(versions, name, ...rest) {
+  const body = rest.pop()
+  for (const { label, source } of versions)
+    test(`${name} (${label})`, ...rest, t => body(t, source))
+}
+
+const [JOB, SHARDS, FENCE] = ['job', 'shards', 'fence'].map(readmeVersions)
+const EXPRESS = exampleVersions('express-cluster.mjs')
+
+test('the README programs are short', () => {
+  const { job, shards } = readmePrograms()
+  assert.ok(job.trimEnd().split('\n').length < 10)
+  assert.ok(shards.trimEnd().split('\n').length < 30)
+})
+
+testEach(JOB, 'the README job runs once per due time', async (t, job) => {
   useSqlite(t)
   const children = [t.eval(job), t.eval(job)]
   const leader = await until(() => children.find(child => child.lines.length >= 2))
@@ -27,8 +40,7 @@ test('the README job runs once per due time', async t => {
   assertDistinct([...leader.lines, ...standby.lines])
 })
 
-test('the README worker shares its shards and resumes from checkpoints', async t => {
-  assert.ok(worker.split('\n').length < 30)
+testEach(SHARDS, 'the README worker shares shards and resumes checkpoints', async (t, worker) => {
   useSqlite(t)
   const first = t.eval(worker)
   await first.printed(/at 1$/)
@@ -40,7 +52,7 @@ test('the README worker shares its shards and resumes from checkpoints', async t
   assertDistinct([...first.lines, ...second.lines])
 })
 
-test('the README transaction commits', POSTGRES, async t => {
+testEach(FENCE, 'the README transaction commits', POSTGRES, async (t, fenced) => {
   await usePostgres(t)
   const [node, client] = [await t.connect(), await postgresClient(t)]
   await client.query('create temporary table accounts as select 42 as id, 9 as due')
@@ -48,18 +60,25 @@ test('the README transaction commits', POSTGRES, async t => {
   assert.deepEqual((await client.query('select due from accounts')).rows, [{ due: 0 }])
 })
 
-test('Express under cluster runs its schedule once per due time, through a crash', async t => {
-  useSqlite(t)
-  const app = t.spawn(['examples/express-cluster.mjs'], { PORT: '0', WORKERS: '3' })
-  const matches = pattern => app.lines.map(line => line.match(pattern)?.groups).filter(Boolean)
-  const servers = () => matches(/listening on (?<url>.*)/)
-  const runs = () => matches(/worker (?<pid>\d+) ran .* at (?<due>.*)/)
-  await until(() => servers().length === 3 && runs().length >= 3)
-  await until(async () => (await (await fetch(`${servers()[0].url}/health`)).json()).ready)
+testEach(
+  EXPRESS,
+  'Express under cluster runs each job once, through a crash',
+  async (t, source) => {
+    useSqlite(t)
+    // Inside the project, the example can import its dependencies.
+    const example = join(t.directory(ROOT), 'express-cluster.mjs')
+    writeFileSync(example, source)
+    const app = t.spawn([example], { PORT: '0', WORKERS: '3' })
+    const matches = pattern => app.lines.map(line => line.match(pattern)?.groups).filter(Boolean)
+    const servers = () => matches(/listening on (?<url>.*)/)
+    const runs = () => matches(/worker (?<pid>\d+) ran .* at (?<due>.*)/)
+    await until(() => servers().length === 3 && runs().length >= 3)
+    await until(async () => (await (await fetch(`${servers()[0].url}/health`)).json()).ready)
 
-  const { pid } = runs().at(-1)
-  process.kill(Number(pid), 'SIGKILL')
-  await until(() => runs().filter(run => run.pid !== pid).length >= 3)
-  await stop(app, 'SIGTERM')
-  assertDistinct(runs().map(run => run.due))
-})
+    const { pid } = runs().at(-1)
+    process.kill(Number(pid), 'SIGKILL')
+    await until(() => runs().filter(run => run.pid !== pid).length >= 3)
+    await stop(app, 'SIGTERM')
+    assertDistinct(runs().map(run => run.due))
+  },
+)

@@ -1,0 +1,15 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+export { ClosedError, CoordinatorError, InvalidError, LeaseLostError, TimeoutError, UnavailableError, } from './errors.js';
+export { connect } from './connect.js';
+export { Node } from './node.js';
+export type { Gap, Message } from './bus.js';
+export type { LossReason } from './errors.js';
+export type { PostgresClient } from './fence.js';
+export type { Lease, Work } from './lease.js';
+export type { Lock, Permit } from './locks.js';
+export type { Logger } from './logger.js';
+export type * from './options.js';
+export type { ScheduledRun, Service } from './service.js';
+export type { CheckpointedLease, Item, ItemSource, Shard } from './shards.js';
+export type { Health, Member, Term } from './status.js';
+export type { Stream } from './stream.js';
