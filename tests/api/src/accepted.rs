@@ -8,12 +8,22 @@ use crate::diff::Diff;
 /// The line that follows a `-` entry when the item was removed without a replacement.
 const REMOVED: &str = "removed";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Age {
+    Newest,
+    /// Impls that break type inference need no entry. Either the newest release reports them, or it
+    /// already has the ambiguity, which then can't be undone.
+    Superseded,
+}
+
 /// Checks that `text` lists exactly the breaking changes in `diff`, and returns how many there are.
-pub(crate) fn check(text: &str, diff: &Diff) -> Result<usize> {
+pub(crate) fn check(text: &str, diff: &Diff, age: Age) -> Result<usize> {
     let changes = parse(text)?;
     let mut problems = Vec::new();
     for Change { line, replacement } in &changes {
-        if !diff.breaking.iter().any(|it| it == line) {
+        let added = line.strip_prefix("+ ");
+        let is_ambiguous = added.is_some_and(|item| diff.ambiguous.contains_key(item));
+        if !is_ambiguous && !diff.breaking.iter().any(|it| it == line) {
             problems.push(format!("this entry is stale; delete it:\n{line}"));
         } else if let Some(item) = replacement.filter(|item| !diff.added.contains(*item)) {
             problems.push(format!(
@@ -30,6 +40,18 @@ pub(crate) fn check(text: &str, diff: &Diff) -> Result<usize> {
             unexplained.join("\n")
         ));
     }
+    if age == Age::Newest {
+        problems.extend(diff.ambiguous.iter().filter_map(|(item, bound)| {
+            let line = format!("+ {item}");
+            changes.iter().all(|change| change.line != line).then(|| {
+                format!(
+                    "released programs can infer a type from the only impl that matches `{bound}`, \
+                     and this impl also matches. Remove it, or accept it as \
+                     tests/released/README.md describes:\n{line}"
+                )
+            })
+        }));
+    }
     if problems.is_empty() {
         return Ok(changes.len());
     }
@@ -42,7 +64,7 @@ pub(crate) fn check(text: &str, diff: &Diff) -> Result<usize> {
 }
 
 struct Change<'a> {
-    /// A line of [`Diff::breaking`].
+    /// A line of [`Diff::breaking`], or `+` and an impl in [`Diff::ambiguous`].
     line: &'a str,
     /// The new signature of a changed item.
     replacement: Option<&'a str>,
@@ -83,7 +105,7 @@ mod tests {
 
     fn check_against(accepted: &str, current: &str) -> Result<usize, String> {
         let diff = Diff::of(&Api::new(OLD, ""), &Api::new(current, ""), "");
-        check(accepted, &diff).map_err(|error| error.to_string())
+        check(accepted, &diff, Age::Newest).map_err(|error| error.to_string())
     }
 
     fn pinned() -> String {

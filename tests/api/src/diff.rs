@@ -1,8 +1,9 @@
 //! Compares two versions of the API, ignoring renames that keep the old name as an alias.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::{Api, is_private};
+use crate::inference::ambiguities;
 
 /// Keywords that declare a name. A declared name must still exist after a rename.
 const DECLARATIONS: [&str; 7] = [
@@ -15,6 +16,8 @@ pub(crate) struct Diff {
     /// Items that were removed or changed (`-`), new variants and fields of exhaustive types (`+`),
     /// and trait items that implementations must now define (`+ required`).
     pub(crate) breaking: Vec<String>,
+    /// New impls that can break type inference, each with the bound that it makes ambiguous.
+    pub(crate) ambiguous: BTreeMap<String, String>,
 }
 
 impl Diff {
@@ -41,7 +44,16 @@ impl Diff {
             .chain(added.iter().filter(extends).map(|item| format!("+ {item}")))
             .chain(newly_required(released, current, &renames))
             .collect();
-        Self { added, breaking }
+        // Impls for `__private` types take part in inference too.
+        let impls = |api: &Api| -> BTreeSet<_> {
+            let impls = api.items.iter().filter(|item| item.starts_with("impl"));
+            impls.map(|item| short_paths(item, &renames)).collect()
+        };
+        Self {
+            added,
+            breaking,
+            ambiguous: ambiguities(&impls(released), &impls(current)),
+        }
     }
 }
 
@@ -93,7 +105,6 @@ pub(crate) fn trait_path(item: &str) -> Option<&str> {
 /// Applies `renames` to an item. The item's own path, or an `impl`'s target type, is kept in full.
 /// Other types are stripped of their modules, which may be private.
 fn normalized(item: &str, renames: &[(&str, &str)]) -> String {
-    let is_separator = |ch: char| !ch.is_alphanumeric() && !"_:".contains(ch);
     let mut before_own_path = !item.starts_with("impl");
     let mut text = String::new();
     for piece in item.split_inclusive(is_separator) {
@@ -113,6 +124,19 @@ fn normalized(item: &str, renames: &[(&str, &str)]) -> String {
         text += &piece[path.len()..];
     }
     text
+}
+
+/// Applies `renames` to an item, and strips the modules from all of its paths.
+fn short_paths(item: &str, renames: &[(&str, &str)]) -> String {
+    let pieces = item.split_inclusive(is_separator).map(|piece| {
+        let path = piece.trim_end_matches(is_separator).trim_end_matches(':');
+        without_modules(&with_renames(path, renames)) + &piece[path.len()..]
+    });
+    pieces.collect()
+}
+
+fn is_separator(ch: char) -> bool {
+    !ch.is_alphanumeric() && !"_:".contains(ch)
 }
 
 /// Strips the modules from a path. Our own types keep their crate name because names like

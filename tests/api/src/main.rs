@@ -4,13 +4,16 @@
 mod accepted;
 mod api;
 mod diff;
+mod inference;
 mod rustdoc;
+mod types;
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use accepted::Age;
 use api::Api;
 use diff::Diff;
 
@@ -46,16 +49,24 @@ fn check(releases: &Path, current: &Api) -> Result<Vec<String>> {
     let renamed = api::read(&releases.join("renamed.txt"))?;
     let mut unreleased: Option<Vec<String>> = None;
     let mut failures = Vec::new();
+    let mut recorded = Vec::new();
     for release in folders(releases)? {
-        let name = release.file_name().unwrap_or_default().display();
         let released = Api::read(&release.join("api"))?;
         let diff = Diff::of(&released, current, &renamed);
+        recorded.push((release, released.items.len(), diff));
+    }
+    // Names have no order, but the API only grows, so the newest release lacks the fewest items.
+    let fewest_added = recorded.iter().map(|(.., diff)| diff.added.len()).min();
+    for (release, items, diff) in recorded {
+        let name = release.file_name().unwrap_or_default().display();
+        let age = if Some(diff.added.len()) == fewest_added {
+            Age::Newest
+        } else {
+            Age::Superseded
+        };
         let accepted = api::read(&release.join("api/accepted.txt"))?;
-        match accepted::check(&accepted, &diff) {
-            Ok(count) => {
-                let items = released.items.len();
-                println!("{name}: {items} items checked, {count} accepted changes");
-            }
+        match accepted::check(&accepted, &diff, age) {
+            Ok(count) => println!("{name}: {items} items checked, {count} accepted changes"),
             Err(error) => failures.push(format!("tests/released/{name}/api/accepted.txt: {error}")),
         }
         let unreleased = unreleased.get_or_insert_with(|| diff.added.iter().cloned().collect());
@@ -100,6 +111,32 @@ mod tests {
         assert!(error("pub fn a::one()").contains("- pub fn a::two()"));
         let added = check("pub fn a::one()\npub fn a::two()\npub fn a::three()");
         assert_eq!(added.unwrap(), ["pub fn a::three()"]);
+    }
+
+    #[test]
+    fn an_ambiguous_impl_must_be_accepted_for_the_newest_release_only() {
+        let releases = tempfile::tempdir().unwrap();
+        let releases = releases.path();
+        fs::write(releases.join("renamed.txt"), "").unwrap();
+        let impls = ["&str", "u16", "&String", "u32"]
+            .map(|source| format!("impl From<{source}> for coordinator_node::Config"));
+        let first = |count: usize| Api::new(&impls[..count].join("\n"), "");
+        // The newer release sorts first, and has already made `From<&_>` ambiguous.
+        first(2).record(releases, "b").unwrap();
+        first(3).record(releases, "a").unwrap();
+        check(releases, &first(3)).unwrap();
+
+        let error = check(releases, &first(4)).unwrap_err().to_string();
+        assert!(error.starts_with("tests/released/a/"), "{error}");
+        assert!(error.contains("Config: From<{integer}>"), "{error}");
+        let entry = format!("# Why.\n{}", error.lines().last().unwrap());
+        fs::write(releases.join("a/api/accepted.txt"), entry).unwrap();
+        check(releases, &first(4)).unwrap();
+        let error = check(releases, &first(3)).unwrap_err().to_string();
+        assert!(error.contains("stale"), "{error}");
+
+        first(4).record(releases, "c").unwrap();
+        check(releases, &first(4)).unwrap();
     }
 
     #[test]
