@@ -15,7 +15,8 @@ use crate::facts::Facts;
 use crate::fleet::{Fleet, IDLE, lines_until, signal, with_timeout};
 
 /// These run in order, while `a` leads `scheduler`, `b` stands by, `worker` owns the shards of
-/// `orders`, and another process holds the lock `deploy`.
+/// `orders`, and other processes hold the lock `deploy`, the only permit of `gpu` and a read lock on
+/// `index`.
 const COMMANDS: &[&str] = &[
     "",
     "--help",
@@ -29,6 +30,9 @@ const COMMANDS: &[&str] = &[
     "members --backend memory:",
     "members --backend sqlite:no-such-folder/fleet.db",
     "--group other --backend sqlite:other.db members",
+    "members --wait-for-store 1m",
+    "members --wait-for-store soon",
+    "members --wait-for-store 1h --backend no-such-store:",
     "completions bash",
     "completions elvish",
     "completions fish",
@@ -63,6 +67,24 @@ const COMMANDS: &[&str] = &[
     "exec --ttl 30s --lock free -- ./no-such-program",
     "exec --lock deploy --try -- true",
     "exec --lock deploy --wait 100ms -- true",
+    "exec --ttl 30s --lock free --lock other --kill-after 1h -- true",
+    "exec --lock free --lock deploy --try -- true",
+    "exec --semaphore free -- true",
+    "exec --semaphore free --limit 257 -- true",
+    "exec --ttl 30s --semaphore free --limit 256 -- true",
+    "exec --semaphore gpu --limit 1 --try -- true",
+    "exec --semaphore gpu --limit 2 --try -- true",
+    "exec --ttl 30s --read-lock index --try -- true",
+    "exec --ttl 30s --write-lock deploy --try -- true",
+    "exec --write-lock index --wait 100ms -- true",
+    "exec --lock free --metadata disk=ssd -- true",
+    "exec --lock free --retries 1 -- true",
+    "exec --elect free --zone east -- true",
+    "exec --elect free --metadata version=1 -- true",
+    "exec --every @daily --name free --timeout 0 -- true",
+    "exec --every @daily --name free --keep-runs 251 -- true",
+    "exec --ttl 30s --shards big --count 1 --weight 2 --stall-limit 7d -- true",
+    "exec --ttl 30s --elect free --metadata a=1 --metadata b=2 -- true",
     "exec --ttl 30s --elect free -- sh -c 'exit 7'",
     "exec --ttl 30s --dense free --on-change restart -- sh -c 'exit 7'",
     "exec --ttl 30s --shards hup --count 1 --on-change SIGHUP -- true",
@@ -70,7 +92,12 @@ const COMMANDS: &[&str] = &[
     "exec --ttl 30s --shards usr2 --count 1 --on-change sigusr2 -- true",
     "exec --ttl 30s --shards orders --count 3 -- true",
     "exec --shards free --count 16385 -- true",
+    "status",
     "leaders",
+    "leader scheduler",
+    "leader no-such-election",
+    "leader scheduler --metadata program",
+    "leader scheduler --metadata no-such-key",
     "members",
     "locks",
     "locks no-such-prefix",
@@ -109,10 +136,19 @@ const COMMANDS: &[&str] = &[
 ];
 
 pub(crate) async fn observe(fleet: &Fleet) -> Facts {
+    // Losing a lock takes most of a TTL, so do the rest in the meantime.
+    let (mut facts, lost) = tokio::join!(commands(fleet), lost(fleet));
+    facts.insert(fact("exec, lock lost", lost));
+    facts
+}
+
+async fn commands(fleet: &Fleet) -> Facts {
     std::fs::write(fleet.home().join("not-a-database"), "text ".repeat(1000)).unwrap();
     let _a = fleet.started("--elect scheduler --member a").await;
     let _b = fleet.exec("--elect scheduler --member b", IDLE);
     let _holder = fleet.started("--lock deploy").await;
+    let _permit = fleet.started("--semaphore gpu --limit 1").await;
+    let _reader = fleet.started("--read-lock index").await;
     let mut worker = fleet
         .started("--shards orders --count 2 --member worker")
         .await;
@@ -128,7 +164,6 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
         with_timeout("drain", worker.wait()).await.unwrap(),
     );
     add("exec, after SIGTERM", terminated(fleet).await);
-    add("exec, lock lost", lost(fleet).await);
     facts
 }
 
@@ -146,7 +181,7 @@ pub(crate) async fn with_a_warning(fleet: &Fleet) -> Option<Facts> {
     Some(facts)
 }
 
-fn fact(what: &str, status: ExitStatus) -> String {
+pub(crate) fn fact(what: &str, status: ExitStatus) -> String {
     match status.signal() {
         Some(signal) => format!("coordinator {what}: signal {signal}"),
         None => format!("coordinator {what}: {}", status.code().unwrap()),

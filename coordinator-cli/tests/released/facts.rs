@@ -35,15 +35,21 @@ pub(crate) fn check(aspect: &str, observed: &Facts) {
 pub(crate) fn missing(aspect: &str, observed: &Facts) -> Vec<String> {
     let mut recorded = Facts::new();
     for release in releases().read_dir().unwrap() {
-        let folder = release.unwrap().path().join("cli");
-        // The first release had no CLI.
-        if folder.is_dir() {
-            let text = fs::read_to_string(folder.join(format!("{aspect}.txt"))).unwrap();
+        let file = release.unwrap().path().join(format!("cli/{aspect}.txt"));
+        // A release has no file for an area that was added later.
+        if file.exists() {
+            let text = fs::read_to_string(file).unwrap();
             recorded.extend(text.lines().map(str::to_owned));
         }
     }
     assert!(!recorded.is_empty(), "no release has recorded {aspect}");
     recorded.difference(observed).cloned().collect()
+}
+
+/// Returns the statements that are true.
+pub(crate) fn holding<'a>(statements: impl IntoIterator<Item = (bool, &'a str)>) -> Facts {
+    let facts = statements.into_iter().filter(|(holds, _)| *holds);
+    facts.map(|(_, fact)| fact.to_owned()).collect()
 }
 
 fn releases() -> PathBuf {

@@ -23,6 +23,9 @@ pub(crate) const GROUP: &str = "shop";
 /// A script that prints `started` and then sleeps until it receives a signal.
 pub(crate) const IDLE: &str = "echo started; exec sleep 600";
 
+/// A cron expression for jobs that should only run on request.
+pub(crate) const RARELY: &str = "0 0 29 2 *";
+
 /// Keeps a failing test from hanging.
 const DEADLINE: Duration = Duration::from_secs(90);
 
@@ -57,6 +60,7 @@ impl Fleet {
     }
 
     /// Prepares a command. Spaces separate the arguments in `line`, except inside single quotes.
+    /// Programs can run the binary as `$CLI`.
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.binary);
         if self.home().join(WRAPPER).exists() {
@@ -74,6 +78,7 @@ impl Fleet {
         command
             .current_dir(self.home())
             .env("PATH", env::var_os("PATH").unwrap_or_default())
+            .env("CLI", &self.binary)
             .env("TMPDIR", self.home());
         command
     }

@@ -2,16 +2,25 @@
 
 use std::time::Duration;
 
+use coordinator_core::{Frame, Instance, Topic, scoped};
 use coordinator_node::Node;
+use futures_util::future::join_all;
 use serde_json::Value;
 use tokio::process::Child;
 
 use crate::facts::Facts;
-use crate::fleet::{Fleet, GROUP, IDLE, lines_until, poll, with_timeout};
-use crate::serve::Server;
+use crate::fleet::{Fleet, GROUP, IDLE, RARELY, lines_until, with_timeout};
+use crate::serve::{LOADED, Server};
 
 /// Enum-like fields whose exact values scripts depend on.
-const ENUMS: [&str; 3] = [".state", ".outcome", ".kind"];
+const ENUMS: [&str; 6] = [
+    ".state",
+    ".outcome",
+    ".kind",
+    ".status",
+    ".last_outcome",
+    ".recent[]",
+];
 
 pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     let mut shapes = Shapes::default();
@@ -25,7 +34,9 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
         .metadata("http", "port 80");
     let node = node.start().await.unwrap();
     shapes.add("members", &fleet.until("members --json", &["east"]).await);
-    overview(fleet, &mut shapes).await;
+    for (source, json) in overviews(fleet).await {
+        shapes.add(source, &json);
+    }
     schedules(fleet, &mut shapes).await;
     bus(fleet, &mut shapes).await;
     node.shutdown().await.unwrap();
@@ -33,11 +44,11 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
 }
 
 #[derive(Default)]
-struct Shapes(Facts);
+pub(crate) struct Shapes(pub(crate) Facts);
 
 impl Shapes {
     /// Records the path and type of every value in a JSON document.
-    fn add(&mut self, command: &str, json: &str) {
+    pub(crate) fn add(&mut self, command: &str, json: &str) {
         if json.trim_end().lines().count() == 1 {
             self.0.insert(format!("{command}: one line"));
         }
@@ -47,7 +58,7 @@ impl Shapes {
         );
     }
 
-    fn walk(&mut self, path: &str, value: &Value) {
+    pub(crate) fn walk(&mut self, path: &str, value: &Value) {
         let kind = match value {
             Value::Null => "null",
             Value::Bool(_) => "boolean",
@@ -137,8 +148,11 @@ async fn shards(fleet: &Fleet, shapes: &mut Shapes) -> [Child; 2] {
     [first, second]
 }
 
-/// Sets up a held lock and an election in its second term.
-async fn leases(fleet: &Fleet, shapes: &mut Shapes) -> [Child; 2] {
+/// Sets up every kind of lock, and an election in its second term.
+async fn leases(fleet: &Fleet, shapes: &mut Shapes) -> [Child; 5] {
+    let permit = fleet.started("--semaphore gpu --limit 2").await;
+    let reader = fleet.started("--read-lock index").await;
+    let writer = fleet.started("--write-lock cache").await;
     let holder = fleet.started("--lock deploy --member holder").await;
     let _former = fleet.started("--elect scheduler --member former").await;
     fleet.stdout("drain former").await;
@@ -147,53 +161,62 @@ async fn leases(fleet: &Fleet, shapes: &mut Shapes) -> [Child; 2] {
     shapes.add("history", &ended.await);
     let leader = fleet.started("--elect scheduler --member leader").await;
     shapes.add("leaders", &fleet.stdout("leaders --json").await);
+    shapes.add("leader", &fleet.stdout("leader scheduler --json").await);
     shapes.add("locks", &fleet.stdout("locks --json").await);
     let history = fleet.until(
         "history --json",
         &["\"holder\"", "\"former\"", "\"leader\""],
     );
     shapes.add("history", &history.await);
-    [holder, leader]
+    [permit, reader, writer, holder, leader]
 }
 
-async fn overview(fleet: &Fleet, shapes: &mut Shapes) {
+/// Reads the group's state from each source that offers it.
+pub(crate) async fn overviews(fleet: &Fleet) -> [(&'static str, String); 3] {
+    let status = fleet.stdout("status --json").await;
     let mut watch = fleet.command("watch --json").spawn().unwrap();
-    shapes.add("watch", &lines_until(watch.stdout.as_mut(), "").await[0]);
-    let server = Server::start(fleet).await;
-    shapes.add("serve /state.json", &server.get("/state.json").await.body);
+    let mut lines = lines_until(watch.stdout.as_mut(), LOADED).await;
+    [
+        ("status", status),
+        ("watch", lines.pop().unwrap()),
+        (
+            "serve /state.json",
+            Server::start(fleet).await.state().await,
+        ),
+    ]
 }
 
+/// Sets up schedules that have a permanent leader. The `schedules` module covers the rest.
 async fn schedules(fleet: &Fleet, shapes: &mut Shapes) {
-    let every = |name: &str, script: &str| {
-        let options = format!("--ttl 30s --every '*/2 * * * * *' --name {name} --member {name}");
-        let line = format!("exec {options} -- sh -c '{script}'");
-        fleet.command(&line).spawn().unwrap()
+    let every = async |name: &str, script: &str| {
+        let options = format!("--ttl 30s --every '{RARELY}' --name {name} --member {name}");
+        let mut command = fleet.command(&format!("exec {options} -- sh -c '{script}'"));
+        let process = command.spawn().unwrap();
+        let leader = format!(r#""leader":"{name}""#);
+        fleet.until("schedules --json", &[&leader]).await;
+        process
     };
-    let _jobs = [
-        every("good", "true"),
-        every("bad", "false"),
-        every("slow", IDLE),
+    let jobs = [
+        ("good", "true", "succeeded"),
+        ("bad", "false", "failed"),
+        ("slow", IDLE, "running"),
     ];
-    for (name, outcome) in [
-        ("good", "succeeded"),
-        ("bad", "failed"),
-        ("slow", "running"),
-    ] {
-        // The command fails until the schedule has a leader.
+    let _jobs = join_all(jobs.map(async |(name, script, outcome)| {
+        let process = every(name, script).await;
+        fleet.stdout(&format!("schedule run {name}")).await;
         let line = format!("schedules {name} --json");
-        let read = async || String::from_utf8(fleet.run(&line).await.stdout).unwrap();
-        shapes.add("schedules", &poll(&line, &[outcome], read).await);
-    }
-    let _yearly = fleet.exec("--every '0 0 29 2 *' --name rare --member rare", "true");
-    let read = async || String::from_utf8(fleet.run("schedules rare --json").await.stdout).unwrap();
-    shapes.add("schedules", &poll("schedules", &["rare"], read).await);
+        fleet.until(&line, &[outcome]).await;
+        process
+    }))
+    .await;
+    let _rare = every("rare", "true").await;
     fleet.stdout("drain rare").await;
-    shapes.add("schedules", &read().await);
+    shapes.add("schedules", &fleet.stdout("schedules --json").await);
 }
 
 async fn bus(fleet: &Fleet, shapes: &mut Shapes) {
     let mut tail = fleet
-        .command("bus tail prices -n 2 --json")
+        .command("bus tail prices -n 4 --json")
         .spawn()
         .unwrap();
     // The command prints the topic once it has subscribed.
@@ -209,6 +232,7 @@ async fn bus(fleet: &Fleet, shapes: &mut Shapes) {
             .unwrap()
             .success()
     );
+    publish_with_a_gap(fleet).await;
     let output = with_timeout("bus tail", tail.wait_with_output())
         .await
         .unwrap();
@@ -217,13 +241,28 @@ async fn bus(fleet: &Fleet, shapes: &mut Shapes) {
     }
 }
 
+async fn publish_with_a_gap(fleet: &Fleet) {
+    let topic = Topic::named(scoped(&GROUP.into(), "topic", "prices"));
+    let frame = Frame::new(topic, "lossy".into(), Instance::from_random(1), "1".into());
+    let frames = [frame.clone(), frame.sequence(3)];
+    let backend = coordinator_node::connect(&fleet.url()).await.unwrap();
+    backend
+        .bus
+        .as_ref()
+        .unwrap()
+        .publish(&frames)
+        .await
+        .unwrap();
+}
+
 #[test]
 fn a_renamed_field_and_a_changed_type_are_detected() {
+    let fields = ["member", "name", "since", "token"].map(|it| format!("locks $[].{it}:"));
     let missing = |json| {
         let mut shapes = Shapes::default();
         shapes.add("locks", json);
         let mut missing = crate::facts::missing("json", &shapes.0);
-        missing.retain(|fact| fact.starts_with("locks"));
+        missing.retain(|fact| fields.iter().any(|field| fact.starts_with(field)));
         missing
     };
     let added = r#"[{"name":"n","member":"m","token":1,"since":"2030-01-31T03:00:00Z","new":1}]"#;

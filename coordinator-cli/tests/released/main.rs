@@ -11,25 +11,35 @@
 //! |---|---|---|
 //! | `usage.txt` | Subcommands, arguments, flags, variables, defaults and possible values | `--help`, so released flags must stay visible |
 //! | `*exit-codes.txt` | Exit codes for each command and kind of failure | A SQLite fleet, and `doctor --strict` on Redis |
-//! | `environment.txt` | Variables that the CLI reads or `exec` sets | A SQLite fleet |
+//! | `environment.txt` | Variables that the CLI reads or passes to programs | A SQLite fleet |
 //! | `json.txt` | JSON paths, types and enum values | A SQLite fleet |
 //! | `serve.txt` | Routes, status codes, content types, metrics and labels | A SQLite fleet |
-//! | `*-urls.txt` | URL schemes and parameters | Connecting to each store |
+//! | `checkpoints.txt`, `controls.txt`, `items.txt`, `schedules.txt` | The exit codes, JSON, routes and metrics of one feature | A SQLite fleet |
+//! | `crontab.txt` | Crontab syntax, default job names and what a job receives | `cron --check`, and a SQLite fleet |
+//! | `*-urls.txt` | URL schemes, parameters and sources of credentials | Connecting to SQLite, Postgres and Redis, or to a stub for MySQL, Kubernetes, TLS, Unix sockets, Sentinel and Cluster |
+//! | `library-metrics.txt` | The names, types and labels of a node's metrics | The linked library, regardless of `COORDINATOR_TEST_CLI` |
 //!
-//! The recordings don't cover table layouts, messages, the `gap` line of `bus tail --json`, `serve`
-//! during an outage, `doctor`'s Postgres and Redis checks, or the URL schemes for TLS, Unix sockets,
-//! Sentinel and Cluster.
+//! The recordings don't cover table layouts, messages, the values of the library's metric labels,
+//! proxy variables or `doctor`'s checks for stores other than SQLite. Nor do they cover output that
+//! takes an outage, data loss, a long wait or an older member: `unconfirmed`, `overdue`, `unknown`,
+//! and the contents of the `*error` and `*ignored_by` fields of controls and the group's state.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers may panic")]
 
 #[path = "../support/command.rs"]
 mod command;
+mod crontab;
 mod environment;
 mod exit_codes;
 mod facts;
 mod fleet;
 mod json;
+mod library_metrics;
+mod placement;
+mod schedules;
 mod serve;
+mod stub;
+mod transcript;
 mod urls;
 mod usage;
 
@@ -68,6 +78,36 @@ async fn routes_and_metrics_are_kept() {
 }
 
 #[tokio::test]
+async fn checkpoint_commands_are_kept() {
+    facts::check("checkpoints", &placement::checkpoints(&Fleet::new()).await);
+}
+
+#[tokio::test]
+async fn control_commands_are_kept() {
+    facts::check("controls", &placement::controls(&Fleet::new()).await);
+}
+
+#[tokio::test]
+async fn item_commands_are_kept() {
+    facts::check("items", &placement::items(&Fleet::new()).await);
+}
+
+#[tokio::test]
+async fn schedule_commands_are_kept() {
+    facts::check("schedules", &schedules::observe(&Fleet::new()).await);
+}
+
+#[tokio::test]
+async fn the_crontab_format_is_kept() {
+    facts::check("crontab", &crontab::observe(&Fleet::new()).await);
+}
+
+#[test]
+fn the_metrics_of_the_library_are_kept() {
+    facts::check("library-metrics", &library_metrics::observe());
+}
+
+#[tokio::test]
 async fn sqlite_urls_are_kept() {
     facts::check("sqlite-urls", &urls::sqlite(&Fleet::new()).await);
 }
@@ -84,6 +124,18 @@ async fn redis_urls_are_kept() {
     if let Some(observed) = urls::redis(&Fleet::new()).await {
         facts::check("redis-urls", &observed);
     }
+}
+
+#[cfg(feature = "mysql")]
+#[tokio::test]
+async fn mysql_urls_are_kept() {
+    facts::check("mysql-urls", &urls::mysql(&Fleet::new()).await);
+}
+
+#[cfg(feature = "kubernetes")]
+#[tokio::test]
+async fn kubernetes_urls_are_kept() {
+    facts::check("kubernetes-urls", &urls::kubernetes(&Fleet::new()).await);
 }
 
 #[tokio::test]
@@ -107,4 +159,14 @@ async fn a_dropped_url_parameter_is_detected() {
     );
     let missing = facts::missing("sqlite-urls", &urls::sqlite(&fleet).await);
     assert_eq!(missing, ["?max_ttl_seconds=30: accepted"]);
+}
+
+#[cfg(feature = "kubernetes")]
+#[tokio::test]
+async fn a_dropped_url_parameter_is_detected_without_a_server() {
+    let fleet = Fleet::wrapped(
+        r#"exec "$REAL" "$1" "$2" "$(echo "$3" | sed s/checkpoint_rate/no_such_parameter/)""#,
+    );
+    let missing = facts::missing("kubernetes-urls", &urls::kubernetes(&fleet).await);
+    assert_eq!(missing, ["?checkpoint_rate=9: accepted"]);
 }

@@ -5,12 +5,18 @@ use tokio::net::TcpStream;
 use tokio::process::Child;
 
 use crate::facts::Facts;
-use crate::fleet::{Fleet, lines_until, with_timeout};
+use crate::fleet::{Fleet, lines_until, poll, with_timeout};
 
-const ROUTES: [&str; 8] = [
+/// The group's state contains this once the schedules have been read.
+pub(crate) const LOADED: &str = r#""schedules":["#;
+
+const ROUTES: [&str; 11] = [
     "/",
     "/page.css",
     "/page.js",
+    "/dom.js",
+    "/items.js",
+    "/schedules.js",
     "/healthz",
     "/readyz",
     "/metrics",
@@ -22,22 +28,12 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     let _leader = fleet.started("--elect scheduler --member a").await;
     let _holder = fleet.started("--lock deploy").await;
     let _worker = fleet.started("--shards orders --count 2 --member b").await;
+    let _permit = fleet.started("--semaphore gpu --limit 2").await;
     let server = Server::start(fleet).await;
-    let mut facts = Facts::new();
+    server.state().await;
+    let mut facts = server.metrics().await;
     for route in ROUTES {
-        let head = server.get(route).await.head;
-        facts.insert(format!("GET {route}: {}", head.split(' ').nth(1).unwrap()));
-        let kind = head
-            .lines()
-            .find_map(|line| line.strip_prefix("content-type: "));
-        facts.extend(kind.map(|kind| format!("GET {route}: {}", kind.split(';').next().unwrap())));
-    }
-    for line in server.get("/metrics").await.body.lines() {
-        if let Some(declaration) = line.strip_prefix("# TYPE ") {
-            facts.insert(format!("metric {declaration}"));
-        } else if !line.starts_with('#') {
-            facts.extend(sample(line));
-        }
+        facts.extend(server.route(route).await);
     }
     facts
 }
@@ -73,6 +69,35 @@ impl Server {
             address: line.split('/').nth(2).unwrap().to_owned(),
             _process: process,
         }
+    }
+
+    /// Returns the group's state, once it includes the schedules.
+    pub(crate) async fn state(&self) -> String {
+        let read = async || self.get("/state.json").await.body;
+        poll("/state.json", &[LOADED], read).await
+    }
+
+    /// Returns a route's status code and content type.
+    pub(crate) async fn route(&self, route: &str) -> Facts {
+        let head = self.get(route).await.head;
+        let kind = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-type: ")?.split(';').next());
+        let facts = head.split(' ').nth(1).into_iter().chain(kind);
+        facts.map(|fact| format!("GET {route}: {fact}")).collect()
+    }
+
+    /// Returns each metric's type and labels.
+    pub(crate) async fn metrics(&self) -> Facts {
+        let mut facts = Facts::new();
+        for line in self.get("/metrics").await.body.lines() {
+            if let Some(declaration) = line.strip_prefix("# TYPE ") {
+                facts.insert(format!("metric {declaration}"));
+            } else if !line.starts_with('#') {
+                facts.extend(sample(line));
+            }
+        }
+        facts
     }
 
     pub(crate) async fn get(&self, route: &str) -> Response {
