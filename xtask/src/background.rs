@@ -66,11 +66,6 @@ fn failure_excerpt(output: &str) -> String {
     lines[end.saturating_sub(EXCERPT_LINES)..end].join("\n")
 }
 
-/// Creates a command that runs at the lowest priority, so it uses only idle CPU time.
-pub(crate) fn idle(program: impl AsRef<OsStr>) -> Command {
-    with_niceness(19, program)
-}
-
 /// Creates a command that runs under `nice` on Unix.
 pub(crate) fn with_niceness(niceness: u8, program: impl AsRef<OsStr>) -> Command {
     if !cfg!(unix) {

@@ -22,14 +22,14 @@ use crate::{bindings, docs, examples, released, script_lints, sql, test};
 const SIMULATED_SEEDS: &str = "300";
 const CLOCKLESS_SEEDS: &str = "200";
 
-/// The internal flag that selects the background checks.
-const BACKGROUND_CHECKS: &str = "--background-checks";
+/// The internal flag that runs one of the [background jobs](background_job).
+const BACKGROUND: &str = "--background";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     match arguments {
         [] => required_checks(),
         [flag] if flag == "--lints" => lints_only(),
-        [flag] if flag == BACKGROUND_CHECKS => background_checks(),
+        [flag, job] if flag == BACKGROUND => background_job(job),
         [flag, parts @ ..] if flag == "--full" => full::run(parts),
         [argument, ..] => Err(Error::Usage(format!(
             "unexpected argument `{argument}` for `ci`"
@@ -88,29 +88,43 @@ fn build_and_test(steps: &mut Steps, totals: &mut test::Totals) {
     steps.step("build examples", || {
         examples::build(&[]).map(|examples| built = examples)
     });
-    let checks = start_idle("background-checks", &["ci", BACKGROUND_CHECKS]);
+    let bindings = start("build-bindings", 15);
+    let checks = start("checks", 19);
     steps.step("slow tests", || test::run_as_command(&["--slow"], totals));
     steps.step("examples", || examples::run_each(&built));
-    steps.step("bindings tests", || {
-        languages::if_available(bindings::test_for_ci)
-    });
+    steps.step("build bindings", || bindings?.finish());
+    // Both suites mostly wait for leases to expire.
+    let node = start("node-tests", 0);
+    steps.step("Python tests", || test_package("python"));
+    steps.step("Node tests", || node?.finish());
     steps.step("background checks", || checks?.finish());
     // The released programs are frozen with 500 ms timeouts, so they need an idle machine.
     steps.step("released programs", released::run_linked);
     steps.step("every test in one tier", test::check_required_coverage);
 }
 
-/// Starts another xtask command at the lowest priority.
-fn start_idle(name: &'static str, arguments: &[&str]) -> Result<Background, Error> {
+/// Runs a [background job](background_job) in another process, at the given niceness.
+fn start(job: &'static str, niceness: u8) -> Result<Background, Error> {
     let ours = env::current_exe().map_err(Error::io("find the xtask executable"))?;
-    Background::start(name, background::idle(ours).args(arguments))
+    let mut command = background::with_niceness(niceness, ours);
+    Background::start(job, command.args(["ci", BACKGROUND, job]))
+}
+
+fn background_job(job: &str) -> Result<(), Error> {
+    match job {
+        "build-bindings" => languages::if_available(bindings::build_for_ci),
+        "checks" => background_checks(),
+        "node-tests" => test_package("node"),
+        _ => Err(Error::Usage(format!("unknown background job `{job}`"))),
+    }
+}
+
+fn test_package(name: &str) -> Result<(), Error> {
+    languages::if_available(|| bindings::test_for_ci(name))
 }
 
 fn background_checks() -> Result<(), Error> {
     let mut steps = Steps::default();
-    steps.step("build bindings", || {
-        languages::if_available(bindings::build_for_ci)
-    });
     steps.step("compile released programs", released::compile);
     steps.step(
         "clippy with fewer features",

@@ -119,6 +119,7 @@ Usage: cargo xtask <command> [arguments]
                            required          Everything that `ci` runs
                            extended          The load tests and repeated modes
                            soak              A one-minute soak each on Postgres and Redis
+                           fleet             Rust, Python, Node and `exec` in one fleet, under kills
                            demo              The demo with more seeds, and on each server
                            simulation        The large models and 14,000 seeds, in release mode
                            packages          The `packages` command

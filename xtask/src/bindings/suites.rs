@@ -45,12 +45,13 @@ pub(super) fn run(names: &[String]) -> Result<(), Error> {
 }
 
 pub(crate) fn build_for_ci() -> Result<(), Error> {
-    Profile::Debug.build_all()
+    Profile::Debug.build_wheel()?;
+    Profile::Debug.build_tarball()
 }
 
-/// Tests the output of [`build_for_ci`], using the CLI that the slow tier built.
-pub(crate) fn test_for_ci() -> Result<(), Error> {
-    test(&SUITES)
+/// Tests one package from [`build_for_ci`], using the CLI that the slow tier built.
+pub(crate) fn test_for_ci(name: &str) -> Result<(), Error> {
+    test(&select(&[name.to_owned()])?)
 }
 
 fn select(names: &[String]) -> Result<Vec<Suite>, Error> {

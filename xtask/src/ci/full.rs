@@ -10,14 +10,15 @@ use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::provision::{mysql, rust};
 use crate::report::Steps;
-use crate::{docs, models, packages, sim};
+use crate::{bindings, docs, models, packages, sim};
 
 type Part = (&'static str, fn(&mut Steps));
 
-const PARTS: [Part; 9] = [
+const PARTS: [Part; 10] = [
     ("required", required),
     ("extended", extended),
     ("soak", soak),
+    ("fleet", mixed_fleet),
     ("demo", demo::everywhere),
     ("simulation", simulation),
     ("packages", packaged),
@@ -87,6 +88,12 @@ fn soak(steps: &mut Steps) {
         process::run_silently(&mut soak("postgres"))
     });
     steps.step("soak on Redis", || redis?.finish());
+}
+
+fn mixed_fleet(steps: &mut Steps) {
+    steps.step("mixed fleet", || {
+        bindings::run(&["test", "fleet"].map(str::to_owned))
+    });
 }
 
 fn simulation(steps: &mut Steps) {
