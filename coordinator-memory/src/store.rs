@@ -75,11 +75,11 @@ impl MemoryStore {
     /// The backend includes all five traits, the member's clock, an executor and a random seed.
     /// Connecting again with the same name starts another process for that member.
     pub fn connect(&self, name: impl Into<MemberId>) -> Backend {
-        self.connect_as(name.into())
+        self.connect_as(&name.into())
     }
 
     // This isn't generic, so that the caller's crate doesn't compile the whole backend.
-    fn connect_as(&self, name: MemberId) -> Backend {
+    fn connect_as(&self, name: &MemberId) -> Backend {
         let link = self.server.link(name.clone());
         let (process, count) = link.start();
         let seed = derive_seed(self.server.settings.seed, name.as_str(), count);

@@ -47,9 +47,9 @@ pub(crate) fn missing(aspect: &str, observed: &Facts) -> Vec<String> {
 }
 
 /// Returns the statements that are true.
-pub(crate) fn holding<'a>(statements: impl IntoIterator<Item = (bool, &'a str)>) -> Facts {
+pub(crate) fn holding(statements: impl IntoIterator<Item = (bool, impl AsRef<str>)>) -> Facts {
     let facts = statements.into_iter().filter(|(holds, _)| *holds);
-    facts.map(|(_, fact)| fact.to_owned()).collect()
+    facts.map(|(_, fact)| fact.as_ref().to_owned()).collect()
 }
 
 fn releases() -> PathBuf {

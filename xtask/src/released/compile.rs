@@ -109,19 +109,16 @@ impl Release {
         releases.collect()
     }
 
-    /// Parses the manifest's `bin` and `example` arrays, which have one inline table per line.
+    /// Parses the inline tables in the manifest's `bin` and `example` arrays.
     fn programs(&self) -> impl Iterator<Item = Program<'_>> {
-        let lines = self.manifest.lines().map(str::trim_start);
-        lines
-            .filter(|it| it.starts_with("{ name"))
-            .filter_map(|line| {
-                let mut strings = quoted(line);
-                Some(Program {
-                    name: strings.next()?,
-                    source: strings.next()?,
-                    is_library: strings.next().is_some(),
-                })
+        self.manifest.split("{ name").skip(1).filter_map(|text| {
+            let mut strings = quoted(text.split_once('}')?.0);
+            Some(Program {
+                name: strings.next()?,
+                source: strings.next()?,
+                is_library: strings.next().is_some(),
             })
+        })
     }
 
     fn dependencies(&self) -> impl Iterator<Item = String> {

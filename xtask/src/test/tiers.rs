@@ -112,6 +112,7 @@ const HEAVY_SERVER: &[(&str, &str)] = &[
     ("examples/controller", "controller"),
     ("tests/integration", "kubernetes_faults"),
     ("tests/integration", "mysql_faults"),
+    ("tests/integration", "released"),
 ];
 
 /// Load tests live in a module with this name.

@@ -68,7 +68,7 @@ async fn a_schema_only_dump_starts_with_a_quarantine() {
             quarantine(&locks).await;
             assert_eq!(
                 store.scalar::<Vec<i32>>(HISTORY).await,
-                Vec::from_iter(1..=Probe::SCHEMA_VERSION)
+                (1..=Probe::SCHEMA_VERSION).collect::<Vec<_>>()
             );
             store
                 .run("update {schema}.identity set since = since - interval '1 minute'")
@@ -102,7 +102,7 @@ async fn truncated_tables_start_with_a_quarantine() {
     quarantine(&store.locks().await).await;
     assert_eq!(
         store.scalar::<Vec<i32>>(HISTORY).await,
-        Vec::from_iter(1..=Probe::SCHEMA_VERSION)
+        (1..=Probe::SCHEMA_VERSION).collect::<Vec<_>>()
     );
 
     let store = truncated().await;

@@ -32,7 +32,10 @@ async fn migration_sql_creates_and_upgrades_a_schema() {
     assert_eq!(steps().await, [1]);
     for _ in 0..2 {
         server.batch_execute(&statements).await.expect("applied");
-        assert_eq!(steps().await, Vec::from_iter(1..=Probe::SCHEMA_VERSION));
+        assert_eq!(
+            steps().await,
+            (1..=Probe::SCHEMA_VERSION).collect::<Vec<_>>()
+        );
     }
     PostgresBackend::connect(config)
         .await

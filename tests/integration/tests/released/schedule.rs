@@ -61,7 +61,11 @@ pub(crate) async fn the_requests_apply<S: Store>(
     let mut attempts: Vec<_> = lines.filter(is_attempt).collect();
     let new = attempts.pop().expect("the history should have an attempt");
     assert!(new.contains("on [dora]"), "{new}");
-    let recorded = manifest.inventory.iter().cloned().filter(is_attempt);
+    let recorded = manifest
+        .inventory
+        .iter()
+        .filter(|it| is_attempt(it))
+        .cloned();
     assert_eq!(attempts, recorded.collect::<Vec<_>>());
 
     backup.resume().await.expect("resume failed");
