@@ -9,6 +9,8 @@ mod full;
 mod lints;
 
 use std::env;
+use std::path::PathBuf;
+use std::process::Command;
 
 use crate::background::{self, Background};
 use crate::error::Error;
@@ -26,6 +28,17 @@ const CLOCKLESS_SEEDS: &str = "200";
 const BACKGROUND: &str = "--background";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
+    // With one setting for every step, no build replaces the programs that another step is running.
+    let mut variables = vec![("CARGO_INCREMENTAL", "0")];
+    if arguments.first().is_some_and(|it| it == "--full") {
+        // A part must fail if its server is missing, instead of being skipped.
+        variables.push(("CI", "true"));
+    }
+    variables.retain(|(name, _)| env::var_os(name).is_none());
+    if !variables.is_empty() {
+        let mut again = Command::new(xtask()?);
+        return process::run_silently(again.arg("ci").args(arguments).envs(variables));
+    }
     match arguments {
         [] => required_checks(),
         [flag] if flag == "--lints" => lints_only(),
@@ -88,6 +101,7 @@ fn build_and_test(steps: &mut Steps, totals: &mut test::Totals) {
     steps.step("build examples", || {
         examples::build(&[]).map(|examples| built = examples)
     });
+    steps.step("list the libraries", released::list_libraries);
     let bindings = start("build-bindings", 15);
     let checks = start("checks", 19);
     steps.step("slow tests", || test::run_as_command(&["--slow"], totals));
@@ -105,9 +119,12 @@ fn build_and_test(steps: &mut Steps, totals: &mut test::Totals) {
 
 /// Runs a [background job](background_job) in another process, at the given niceness.
 fn start(job: &'static str, niceness: u8) -> Result<Background, Error> {
-    let ours = env::current_exe().map_err(Error::io("find the xtask executable"))?;
-    let mut command = background::with_niceness(niceness, ours);
+    let mut command = background::with_niceness(niceness, xtask()?);
     Background::start(job, command.args(["ci", BACKGROUND, job]))
+}
+
+fn xtask() -> Result<PathBuf, Error> {
+    env::current_exe().map_err(Error::io("find the xtask executable"))
 }
 
 fn background_job(job: &str) -> Result<(), Error> {
@@ -126,10 +143,6 @@ fn test_package(name: &str) -> Result<(), Error> {
 fn background_checks() -> Result<(), Error> {
     let mut steps = Steps::default();
     steps.step("compile released programs", released::compile);
-    steps.step(
-        "clippy with fewer features",
-        lints::clippy_with_fewer_features,
-    );
     // A release build would take longer than these seeds do.
     steps.step("simulation", || {
         process::run(process::built("debug", "sim").args(["--seeds", SIMULATED_SEEDS]))
@@ -137,5 +150,10 @@ fn background_checks() -> Result<(), Error> {
     steps.step("clockless simulation", || {
         process::run(process::built("debug", "clockless-sim").args(["--seeds", CLOCKLESS_SEEDS]))
     });
+    // This holds cargo's lock, so it comes last, when the slow tier has no more use for cargo.
+    steps.step(
+        "clippy with fewer features",
+        lints::clippy_with_fewer_features,
+    );
     steps.finish()
 }

@@ -122,7 +122,7 @@ Usage: cargo xtask <command> [arguments]
                            fleet             Rust, Python, Node and `exec` in one fleet, under kills
                            demo              The demo with more seeds, and on each server
                            simulation        The large models and 14,000 seeds, in release mode
-                           packages          The `packages` command
+                           packages          The `packages` command, and Clippy on the CLI by itself
                            docs              The `docs` command
                            mysql             The MySQL tests on MySQL 8.4 instead of MariaDB
                            msrv              `cargo check` with the oldest supported Rust
@@ -174,7 +174,7 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
         "citations" => docs::citations(&arguments),
         "api" => docs::api(&arguments),
         "packages" => packages::run(),
-        "released" => released::compile().and_then(|()| released::run_linked()),
+        "released" => released::check(),
         "ci" => ci::run(&arguments),
         "release-check" => release_check::run(&arguments),
         "help" | "-h" | "--help" => {

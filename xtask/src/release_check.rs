@@ -39,8 +39,8 @@ fn tests() -> Result<(), Error> {
 }
 
 fn tests_with_fred() -> Result<(), Error> {
-    let programs = ["--slow", "redis_faults", "redis_topologies"];
-    let mut command = cargo(["xtask", "test"]);
-    command.env("COORDINATOR_TEST_REDIS_CLIENTS", "fred");
-    process::run(command.args(programs))
+    ["--slow", "--extended"].into_iter().try_for_each(|tier| {
+        let mut command = cargo(["xtask", "test", tier, "redis_faults", "redis_topologies"]);
+        process::run(command.env("COORDINATOR_TEST_REDIS_CLIENTS", "fred"))
+    })
 }

@@ -19,7 +19,7 @@ use std::{env, panic, thread};
 
 use coordinator_servers::{Binaries, Folder, Postgres, Template};
 
-pub(crate) use self::compile::all as compile;
+pub(crate) use self::compile::{all as compile, list_libraries};
 use crate::artifacts::Artifact;
 use crate::error::Error;
 use crate::examples::LIMIT;
@@ -28,6 +28,13 @@ use crate::provision::{Servers, Store};
 
 /// The demo input file, relative to the programs' working directory.
 const COMMITS: &str = "tests/released/855debd/examples/data/commits.csv";
+
+/// `cargo xtask released`.
+pub(crate) fn check() -> Result<(), Error> {
+    list_libraries()?;
+    compile()?;
+    run_linked()
+}
 
 /// Runs the programs that [`compile`] linked.
 pub(crate) fn run_linked() -> Result<(), Error> {

@@ -7,6 +7,7 @@
 mod catalog;
 mod lexer;
 mod migration;
+mod mistakes;
 #[cfg(test)]
 mod tests;
 
@@ -109,22 +110,27 @@ impl Sources {
 
     fn applied_plan(&self) -> Result<Plan, String> {
         let plan = self.plan()?;
-        match plan.stale.keys().next() {
-            None => Ok(plan),
-            Some(path) => Err(format!(
-                "sql/{path} is out of date or was edited by hand; make your changes in \
-                 `sql/current`, then run `cargo xtask sql`"
-            )),
+        if plan.stale.is_empty() {
+            return Ok(plan);
         }
+        let paths: Vec<_> = plan.stale.into_keys().collect();
+        Err(format!(
+            "generated files are out of date ({}); run `cargo xtask sql`, which overwrites any \
+             edits to them",
+            paths.join(", ")
+        ))
     }
 
     fn plan(&self) -> Result<Plan, String> {
         let mut steps = self.released()?;
         let version = steps.len() + 1;
-        let is_later = |name: &String| name.parse().is_ok_and(|it: usize| it > version);
-        if let Some(later) = self.names("")?.into_iter().find(is_later) {
+        let is_misplaced = |name: &String| {
+            let number = name.parse::<usize>();
+            number.is_ok_and(|it| it > version || *name != format!("{it:04}"))
+        };
+        if let Some(name) = self.names("")?.into_iter().find(is_misplaced) {
             return Err(format!(
-                "sql/{later} is ahead of the next migration; move its files to sql/{version:04}"
+                "sql/{name} is not a released migration or the next one; move its files to sql/{version:04}"
             ));
         }
         let (generated, hand_written): (Vec<_>, Vec<_>) = self
@@ -133,6 +139,7 @@ impl Sources {
             .partition(|file| file.path.ends_with(GENERATED));
         let current = self.files("current")?;
         let files = migration::generate(version, &steps.concat(), &current, &hand_written)?;
+        mistakes::check(&current, &hand_written)?;
         if !files.is_empty() {
             steps.push(files.clone());
         }

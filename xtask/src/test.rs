@@ -93,6 +93,14 @@ pub(crate) fn check_required_coverage() -> Result<(), Error> {
     coverage::check(&build::programs(Tier::Slow)?, &[Tier::Quick, Tier::Slow])
 }
 
+/// Checks the last run of the extended tier, and that no test needs a feature that its tier's build
+/// leaves out.
+pub(crate) fn check_extended_coverage() -> Result<(), Error> {
+    let built = build::programs(Tier::Extended)?;
+    coverage::check(&built, &[Tier::Extended])?;
+    coverage::check_contains(&built, &build::with_all_features()?)
+}
+
 fn run_every_tier(tally: &mut Tally) -> Result<(), Error> {
     let outcomes = Tier::ALL.map(|tier| run_tier(tier, &[], tally));
     outcomes.into_iter().collect::<Result<(), _>>()?;

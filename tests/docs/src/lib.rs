@@ -1,7 +1,7 @@
 //! Checks the documentation against the code.
 //!
 //! The Rust examples in the README and the manual are compiled as doctests. The tests in `tests/`
-//! check links, size budgets, rule citations and module layering.
+//! check links, rule citations and module layering.
 
 pub mod citations;
 pub mod tree;

@@ -4,13 +4,13 @@ use std::process::Command;
 
 use coordinator_servers::MYSQL_BIN;
 
-use super::demo;
+use super::{demo, lints};
 use crate::background::Background;
 use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::provision::{mysql, rust};
 use crate::report::Steps;
-use crate::{bindings, docs, models, packages, sim};
+use crate::{bindings, docs, models, packages, sim, test};
 
 type Part = (&'static str, fn(&mut Steps));
 
@@ -70,6 +70,7 @@ fn extended(steps: &mut Steps) {
     steps.step("extended tests", || {
         process::run(&mut cargo(["xtask", "test", "--extended"]))
     });
+    steps.step("every test in one tier", test::check_extended_coverage);
 }
 
 fn soak(steps: &mut Steps) {
@@ -109,6 +110,7 @@ fn simulation(steps: &mut Steps) {
 
 fn packaged(steps: &mut Steps) {
     steps.step("packages", packages::run);
+    steps.step("clippy on the CLI alone", lints::clippy_on_the_cli_alone);
 }
 
 fn documentation(steps: &mut Steps) {

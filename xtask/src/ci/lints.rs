@@ -32,3 +32,8 @@ pub(super) fn clippy_with_fewer_features() -> Result<(), Error> {
     let mut node = cargo(["clippy", "-p", "coordinator-node", "--no-default-features"]);
     process::run(node.args(DENY_WARNINGS))
 }
+
+/// Checks that the command doesn't rely on a feature that only another package enables.
+pub(super) fn clippy_on_the_cli_alone() -> Result<(), Error> {
+    process::run(cargo(["clippy", "-p", "coordinator-cli"]).args(DENY_WARNINGS))
+}

@@ -16,17 +16,26 @@ use crate::process;
 /// The name and source of the library that each release's examples share.
 const SUPPORT: (&str, &str) = ("coordinator_examples", "examples/src/lib.rs");
 
+/// Builds the workspace's libraries and saves their paths, so that [`all`] needn't run cargo.
+pub(crate) fn list_libraries() -> Result<(), Error> {
+    let mut build = process::cargo(["build", "--workspace", "--all-features"]);
+    let libraries = artifacts::build_libraries(build.args(["--lib", "--bins", "--examples"]))?;
+    let lines = libraries
+        .iter()
+        .map(|(name, path)| format!("{name}={}", path.display()));
+    let written = fs::write(library_list(), lines.collect::<Vec<_>>().join("\n"));
+    written.map_err(Error::io("save the list of libraries"))
+}
+
+fn library_list() -> PathBuf {
+    process::target_dir().join("libraries.txt")
+}
+
 /// Type-checks every program, and links those that [`linked`] returns.
 pub(crate) fn all() -> Result<(), Error> {
-    let arguments = [
-        "build",
-        "--workspace",
-        "--all-features",
-        "--lib",
-        "--bins",
-        "--examples",
-    ];
-    let libraries = artifacts::build_libraries(&mut process::cargo(arguments))?;
+    let list = fs::read_to_string(library_list());
+    let list = list.map_err(Error::io("read the list of libraries"))?;
+    let libraries = list.lines().filter_map(|it| it.split_once('=')).collect();
     let (mut count, mut failed) = (0, Vec::new());
     for release in Release::all()? {
         let created = fs::create_dir_all(&release.output);
@@ -142,7 +151,7 @@ impl Release {
     fn rustc(
         &self,
         (name, source): (&str, &str),
-        libraries: &BTreeMap<String, PathBuf>,
+        libraries: &BTreeMap<&str, &str>,
     ) -> Result<Command, Error> {
         let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
         rustc.env("CARGO_MANIFEST_DIR", &self.directory);
@@ -155,13 +164,13 @@ impl Release {
                 .map(|it| format!("--cfg=feature=\"{it}\"")),
         );
         for dependency in self.dependencies() {
-            let library = libraries.get(&dependency).ok_or_else(|| {
+            let library = libraries.get(&*dependency).ok_or_else(|| {
                 Error::Unexpected(format!(
                     "{} needs `{dependency}`, so add it to a package in the workspace",
                     self.directory.display()
                 ))
             })?;
-            rustc.arg(format!("--extern={dependency}={}", library.display()));
+            rustc.arg(format!("--extern={dependency}={library}"));
         }
         Ok(rustc)
     }

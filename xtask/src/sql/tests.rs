@@ -248,7 +248,40 @@ fn hand_written_files_run_in_order_around_the_generated_ones() {
     checkout.write(&checkout.in_next("views.sql"), "");
     assert_fails(checkout.sql.update(), "needs a two-digit prefix");
     checkout.write("9999/10_tables.sql", "");
-    assert_fails(checkout.sql.update(), "is ahead of the next migration");
+    assert_fails(checkout.sql.update(), "or the next one; move");
+}
+
+#[test]
+fn mistakes_that_would_only_fail_on_a_server_are_rejected() {
+    let checkout = Checkout::new();
+    for (name, text, expected) in [
+        ("10_a.sql", "create table t ();", "write `{schema}.t`"),
+        ("10_a.sql", "create table {SCHEMA}.t ();", "in lower case"),
+        (
+            "10_a.sql",
+            "create table {schema}.t ()",
+            "end the last statement",
+        ),
+        (
+            "10_a.sql",
+            "drop table {schema}.row_lease;",
+            "leave it in place",
+        ),
+        (
+            "95_a.sql",
+            "create table {schema}.t ();",
+            "a prefix below 90",
+        ),
+    ] {
+        let path = checkout.in_next(name);
+        checkout.write(&path, text);
+        assert_fails(checkout.sql.update(), expected);
+        fs::remove_file(checkout.sql.0.join(path)).unwrap();
+    }
+    checkout.define(&SAMPLE.replace("a=-1", "wall() is null"));
+    assert_fails(checkout.sql.update(), "write `{schema}.wall`");
+    checkout.write(&format!("{}/10_a.sql", checkout.next), "");
+    assert_fails(checkout.sql.update(), "or the next one; move");
 }
 
 #[test]
@@ -279,8 +312,8 @@ fn edits_to_generated_files_fail_the_check_and_the_release() {
     ] {
         checkout.sql.update().unwrap();
         checkout.write(&path, &(checkout.read(&path) + "\n"));
-        assert_fails(checkout.sql.check(), &format!("{path} is out of date"));
-        assert_fails(checkout.sql.release(), &format!("{path} is out of date"));
+        assert_fails(checkout.sql.check(), &format!("out of date ({path})"));
+        assert_fails(checkout.sql.release(), &format!("out of date ({path})"));
     }
 }
 

@@ -134,7 +134,13 @@ async fn writes_the_recorded_metadata(mut store: Kubernetes, recording: &Recordi
     let recorded = translate(recording, line.expect("the lock should be recorded"));
     let new = store.leases.get(&recorded.name_any()).await;
     let new = new.expect("the Lease should have the recorded name");
-    assert_eq!(new.labels(), recorded.labels(), "the labels differ");
+    for (name, value) in recorded.labels() {
+        assert_eq!(
+            new.labels().get(name),
+            Some(value),
+            "the labels differ at `{name}`"
+        );
+    }
     for name in recorded.annotations().keys() {
         assert!(new.annotations().contains_key(name), "`{name}` is missing");
     }

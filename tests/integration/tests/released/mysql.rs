@@ -44,9 +44,7 @@ impl MySql {
         Some(Self { url })
     }
 
-    /// Lets this build create or upgrade the tables, and then lists their columns.
     async fn columns(&self) -> BTreeSet<String> {
-        self.connect().await;
         let rows = self.session().await.fetch_all(COLUMNS).await;
         let rows = rows.expect("the query failed").into_iter();
         rows.map(|row| row.try_get_unchecked(0).expect("text"))
@@ -164,9 +162,17 @@ async fn has_the_columns_of_a_new_store(store: &MySql) {
     let new = MySql::empty()
         .await
         .expect("the server should be available");
-    let (needed, found) = (new.columns().await, store.columns().await);
-    let missing: Vec<_> = needed.difference(&found).collect();
-    assert!(missing.is_empty(), "missing columns: {missing:?}");
+    let recorded = store.columns().await;
+    // Connecting creates or upgrades the tables.
+    tokio::join!(new.connect(), store.connect());
+    let (created, upgraded) = (new.columns().await, store.columns().await);
+    let missing = &created - &upgraded;
+    // The release's processes may also join a store that this build created or upgraded.
+    let removed = &recorded - &(&created & &upgraded);
+    assert!(
+        missing.is_empty() && removed.is_empty(),
+        "missing columns: {missing:?}; removed columns: {removed:?}"
+    );
 }
 
 #[tokio::test]
@@ -183,7 +189,8 @@ async fn a_missing_rarely_used_column_fails_the_checks() {
     recording.damage("`announced`", "`claimed`");
     if let Some(store) = MySql::load(&recording, Server::Same).await {
         let check = has_the_columns_of_a_new_store(&store);
-        fails(&["coordinator_record.announced"], check).await;
+        let names = ["coordinator_record.announced", "coordinator_record.claimed"];
+        fails(&names, check).await;
     }
 }
 
