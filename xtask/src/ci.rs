@@ -150,10 +150,5 @@ fn background_checks() -> Result<(), Error> {
     steps.step("clockless simulation", || {
         process::run(process::built("debug", "clockless-sim").args(["--seeds", CLOCKLESS_SEEDS]))
     });
-    // This holds cargo's lock, so it comes last, when the slow tier has no more use for cargo.
-    steps.step(
-        "clippy with fewer features",
-        lints::clippy_with_fewer_features,
-    );
     steps.finish()
 }

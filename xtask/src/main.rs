@@ -48,7 +48,7 @@ Usage: cargo xtask <command> [arguments]
                          Run the other tests that CI requires, including those for MySQL and
                          Kubernetes. PROGRAM is a test binary's name or a package's directory
   test --extended [PROGRAM..]
-                         Run the load tests and repeated modes
+                         Run the load tests, large virtual fleets and repeated modes
   test --all             Run all three tiers and check that each test ran exactly once
   test ARGS              Run `cargo test ARGS` with servers and timeouts, ignoring tiers:
                            cargo xtask test -p coordinator-node
@@ -122,8 +122,8 @@ Usage: cargo xtask <command> [arguments]
                            fleet             Rust, Python, Node and `exec` in one fleet, under kills
                            demo              The demo with more seeds, and on each server
                            simulation        The large models and 14,000 seeds, in release mode
-                           packages          The `packages` command, and Clippy on the CLI by itself
-                           docs              The `docs` command
+                           packages          The `packages` command
+                           lints             Clippy with fewer features, and the `docs` command
                            mysql             The MySQL tests on MySQL 8.4 instead of MariaDB
                            msrv              `cargo check` with the oldest supported Rust
   release-check          Run the pre-release checks, which take hours: tests with both Redis clients,

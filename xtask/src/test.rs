@@ -79,18 +79,17 @@ pub(crate) fn run_as_command(arguments: &[&str], totals: &mut Totals) -> Result<
         .map_err(|error| Error::Unexpected(format!("{error}\n{}", failures.join("\n"))))
 }
 
-/// Returns the cargo arguments that select every package and feature except MySQL and Kubernetes.
-pub(crate) fn quick_packages() -> Vec<&'static str> {
-    tiers::packages(Tier::Quick)
-}
-
 pub(crate) fn build_slow_tier() -> Result<(), Error> {
     build::programs(Tier::Slow).map(drop)
 }
 
 /// Checks that the quick and slow tiers ran every test that isn't in the extended tier.
 pub(crate) fn check_required_coverage() -> Result<(), Error> {
-    coverage::check(&build::programs(Tier::Slow)?, &[Tier::Quick, Tier::Slow])
+    // The extended tier's programs include those of both other tiers.
+    coverage::check(
+        &build::programs(Tier::Extended)?,
+        &[Tier::Quick, Tier::Slow],
+    )
 }
 
 /// Checks the last run of the extended tier, and that no test needs a feature that its tier's build

@@ -22,7 +22,7 @@ const PARTS: [Part; 10] = [
     ("demo", demo::everywhere),
     ("simulation", simulation),
     ("packages", packaged),
-    ("docs", documentation),
+    ("lints", other_lints),
     ("mysql", on_mysql),
     ("msrv", on_oldest_rust),
 ];
@@ -110,10 +110,14 @@ fn simulation(steps: &mut Steps) {
 
 fn packaged(steps: &mut Steps) {
     steps.step("packages", packages::run);
-    steps.step("clippy on the CLI alone", lints::clippy_on_the_cli_alone);
 }
 
-fn documentation(steps: &mut Steps) {
+fn other_lints(steps: &mut Steps) {
+    steps.step(
+        "clippy with fewer features",
+        lints::clippy_with_fewer_features,
+    );
+    steps.step("clippy on the benchmarks' clients", lints::clippy_on_peers);
     steps.step("docs", docs::build);
 }
 

@@ -1,10 +1,13 @@
 //! Runs rustfmt and Clippy on the workspace and on the crates outside it.
 
+use std::fs;
+use std::process::Command;
+
 use crate::error::Error;
 use crate::process::{self, cargo};
-use crate::test;
 
 /// The benchmarks' third-party clients, which are outside the workspace.
+const PEERS_DIRECTORY: &str = "tests/peers";
 const PEERS: [&str; 2] = ["--manifest-path", "tests/peers/Cargo.toml"];
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
@@ -17,23 +20,37 @@ pub(super) fn format() -> Result<(), Error> {
 pub(super) fn clippy() -> Result<(), Error> {
     let mut workspace = cargo(["clippy", "--workspace", "--all-targets", "--all-features"]);
     process::run(workspace.arg("--keep-going").args(DENY_WARNINGS))?;
-    let mut peers = cargo(["clippy", "--locked", "--target-dir"]);
-    peers.arg(process::target_dir().join("peers"));
-    process::run(peers.args(PEERS).args(DENY_WARNINGS))
+    // Its dependencies take over a minute of CPU time to check, and it rarely changes.
+    if is_released(PEERS_DIRECTORY) {
+        println!("{PEERS_DIRECTORY} is unchanged since a release; `ci --full lints` checks it");
+        return Ok(());
+    }
+    clippy_on_peers()
 }
 
-/// Lints the code that `--all-features` leaves out.
+/// Lints the code that `--all-features` leaves out, and checks that no crate relies on a feature that
+/// only another package enables.
 pub(super) fn clippy_with_fewer_features() -> Result<(), Error> {
-    // The quick tier's selection has the command's default features, and shares most dependencies
-    // with the main run. Including a test gives them their dev-dependencies' features too.
-    let mut command = cargo(["clippy", "--bin=coordinator", "--test=layers"]);
-    process::run(command.args(test::quick_packages()).args(DENY_WARNINGS))?;
+    process::run(cargo(["clippy", "-p", "coordinator-cli"]).args(DENY_WARNINGS))?;
     // Features are additive, so the runtime must compile with none enabled.
     let mut node = cargo(["clippy", "-p", "coordinator-node", "--no-default-features"]);
     process::run(node.args(DENY_WARNINGS))
 }
 
-/// Checks that the command doesn't rely on a feature that only another package enables.
-pub(super) fn clippy_on_the_cli_alone() -> Result<(), Error> {
-    process::run(cargo(["clippy", "-p", "coordinator-cli"]).args(DENY_WARNINGS))
+pub(super) fn clippy_on_peers() -> Result<(), Error> {
+    let mut peers = cargo(["clippy", "--locked", "--target-dir"]);
+    peers.arg(process::target_dir().join("peers"));
+    process::run(peers.args(PEERS).args(DENY_WARNINGS))
+}
+
+/// Returns whether git confirms that `directory` is the same as in a recorded release.
+fn is_released(directory: &str) -> bool {
+    let releases = fs::read_dir(process::root().join("tests/released"));
+    let mut releases = releases.into_iter().flatten().flatten();
+    releases.any(|release| {
+        let mut git = Command::new("git");
+        git.current_dir(process::root()).args(["diff", "--quiet"]);
+        git.arg(release.file_name()).args(["--", directory]);
+        release.path().is_dir() && git.output().is_ok_and(|it| it.status.success())
+    })
 }

@@ -1,7 +1,7 @@
 //! Compiles the test binaries.
 //!
 //! The quick tier is built without MySQL and Kubernetes, and everything else with all features. The
-//! other tiers reuse the quick tier's integration test binaries, which take the longest to compile.
+//! extended tier reuses the quick tier's integration test binaries, which take the longest to compile.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -18,10 +18,11 @@ const INCREMENTAL_VARIABLE: &str = "CARGO_INCREMENTAL";
 
 /// Builds and returns the binaries that can contain a tier's tests.
 pub(super) fn programs(tier: Tier) -> Result<Vec<Artifact>, Error> {
-    let mut programs = build(Tier::Quick, tiers::quick_targets())?;
-    if tier == Tier::Quick {
-        return Ok(programs);
-    }
+    let mut programs = match tier {
+        Tier::Quick => return build(tier, tiers::quick_targets()),
+        Tier::Slow => Vec::new(),
+        Tier::Extended => build(Tier::Quick, tiers::quick_targets())?,
+    };
     // Both builds write programs such as `test-node` to the same path, so this one must be last.
     let others = build(tier, other_targets(&metadata()?, &process::root()))?;
     programs.retain(|quick| {

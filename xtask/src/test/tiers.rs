@@ -46,7 +46,7 @@ pub(super) enum Lane {
 
 /// The integration test binaries in the quick tier, as (package directory, name). The tier also
 /// includes library unit tests and doctests, except for [`SLOW_LIBRARIES`]. Everything else is in
-/// the slow tier, unless it is a load test or listed in [`EXTENDED`].
+/// the slow tier, unless it is a load test or in [`LONG_RUNNING`] or [`EXTENDED`].
 const QUICK: &[(&str, &str)] = &[
     ("coordinator-core", "handoff"),
     ("coordinator-core", "old_names"),
@@ -128,7 +128,7 @@ const LOAD_CHECKS: &[&str] = &[
 ];
 
 /// Virtual-time tests that simulate large fleets or many seeds. Each takes several seconds of CPU
-/// time, so they are in the slow tier.
+/// time, so they are in the extended tier.
 const LONG_RUNNING: &[&str] = &[
     "broken_calls::one_call_that_hangs_or_panics_costs_only_time",
     "changes::a_list_of_voters_that_changes_by_one_name_at_a_time_has_one_leader",
@@ -147,12 +147,14 @@ const LONG_RUNNING: &[&str] = &[
     "the_same_seed_gives_the_same_run",
 ];
 
-/// The tests in the extended tier besides load tests, as (package directory, program, start of the
+/// Further tests in the extended tier, as (package directory, program, start of the
 /// test's name).
 const EXTENDED: &[(&str, &str, &str)] = &[
     // The conformance suite in further modes, and on the example backend.
     ("tests/integration", "postgres", "bus::modes::"),
+    ("tests/integration", "postgres", "least_privilege::"),
     ("tests/integration", "postgres", "locks::wait_out::"),
+    ("tests/integration", "redis", "bus::live_bus_by_fred::"),
     ("tests/integration", "redis", "bus::durable_bus_by_fred::"),
     (
         "tests/integration",
@@ -171,6 +173,9 @@ const EXTENDED: &[(&str, &str, &str)] = &[
     ),
     ("tests/integration", "redis_topologies", "cluster::plain_"),
     ("examples/nats", "conformance", "nats::"),
+    // The faults that every store shares, on the two stores whose servers can't run beside others.
+    ("tests/integration", "kubernetes_faults", "common::"),
+    ("tests/integration", "mysql_faults", "common::"),
     // Further runs of the whole demo.
     ("examples/demo", "coordinator_demo", "run::tests::"),
     // Checks that the clockless model's scopes and assumptions aren't vacuous.
@@ -238,9 +243,10 @@ pub(super) fn classify(program: Program<'_>, test: &str) -> (Tier, Lane) {
         QUICK.contains(&id)
     };
     let is_listed = |&(package, name, start): &_| (package, name) == id && test.starts_with(start);
-    let tier = if lane == Lane::Load || EXTENDED.iter().any(is_listed) {
+    let is_long = lane == Lane::Load || LONG_RUNNING.contains(&test);
+    let tier = if is_long || EXTENDED.iter().any(is_listed) {
         Tier::Extended
-    } else if is_quick && !LONG_RUNNING.contains(&test) {
+    } else if is_quick {
         Tier::Quick
     } else {
         Tier::Slow
