@@ -44,7 +44,11 @@ macro_rules! with_credentials {
 /// The concrete backend, such as `PostgresBackend`, if it was opened by URL.
 pub(crate) type StoreHandle = Option<Arc<dyn Any + Send + Sync>>;
 
-#[allow(unused_variables, reason = "every store is feature-gated")]
+#[allow(
+    clippy::needless_pass_by_value,
+    unused_variables,
+    reason = "every store is feature-gated"
+)]
 pub(crate) fn connect_store(
     url: &str,
     credentials: Option<CredentialProvider>,
