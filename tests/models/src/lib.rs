@@ -13,6 +13,7 @@
 //! | [`takeover`] | none; its SQL and sessions are tested on a real server | 1/3 of the TTL |
 //! | [`file_lock`] | none; SQLite's liveness proofs are tested with real processes | the TTL |
 //! | [`clockless`] | none; the backend kit's implementation is simulated | 1/2 of the TTL |
+//! | [`quarantine`] | none; each store is tested on a real server | 1/2 of the TTL |
 //! | [`releaser`] | none; `exec` is tested with real processes | the TTL |
 //!
 //! The models supply the store, the network, the clock and the faults. Time advances one unit at a
@@ -58,6 +59,7 @@ pub mod file_lock;
 pub mod handoff;
 pub mod lease;
 mod outline;
+pub mod quarantine;
 pub mod releaser;
 pub mod scopes;
 pub mod takeover;
