@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_core::__private::STORE_KEY;
 use coordinator_core::{
     Acquisition, AssignmentError, AssignmentStore, BadRequest, BoxError, Checkpoint,
     CheckpointError, CheckpointStore, Claim, Epoch, Eviction, FencingToken, Group, Guarantees,
     Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
     LockBackend, LockCapabilities, LockError, MAX_POSITION_BYTES, MemberId, MembershipError,
-    MembershipStore, PlannerFence, Position, Release, Renewal, Save, ShardId, Snapshot, StoreId,
-    StoreTime, StoredCheckpoint, StoredDocument, Swap, Swapped, Versions, async_trait, check_key,
-    check_keyspace, check_member,
+    MembershipStore, MemoryId, PlannerFence, Position, Release, Renewal, Save, ShardId, Snapshot,
+    StoreChange, StoreId, StoreStatus, StoreTime, StoredCheckpoint, StoredDocument, Swap, Swapped,
+    Versions, async_trait, check_key, check_keyspace, check_member,
 };
 
 use crate::store_error::StoreError;
@@ -40,6 +41,14 @@ pub trait LeaseRequests: Send + Sync + 'static {
         claim: &Claim,
         token: FencingToken,
     ) -> impl Future<Output = Result<Renewal, StoreError>> + Send;
+    /// See [`LockBackend::renew_with_identity`]. By default, it returns no identity.
+    fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> impl Future<Output = Result<(Renewal, Option<MemoryId>), StoreError>> + Send {
+        async move { Ok((self.renew(claim, token).await?, None)) }
+    }
     /// See [`LockBackend::release`].
     fn release(
         &self,
@@ -64,6 +73,17 @@ pub trait LeaseRequests: Send + Sync + 'static {
         _token: FencingToken,
     ) -> impl Future<Output = Result<(), StoreError>> + Send {
         std::future::pending()
+    }
+    /// See [`LockBackend::store_status`]. Returns `None` (the default) if unsupported.
+    fn store_status(&self) -> impl Future<Output = Result<Option<StoreStatus>, StoreError>> + Send {
+        async { Ok(None) }
+    }
+    /// See [`LockBackend::change_store`]. Returns `None` (the default) if unsupported.
+    fn change_store(
+        &self,
+        _change: StoreChange,
+    ) -> impl Future<Output = Result<Option<()>, StoreError>> + Send {
+        async { Ok(None) }
     }
     /// See [`LockBackend::capabilities`].
     fn capabilities(&self) -> LockCapabilities {
@@ -260,6 +280,16 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
         renewal.map_err(|error| error.into_lock_error("renew", &claim.key))
     }
 
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(Renewal, Option<MemoryId>), LockError> {
+        let request = self.requests.renew_with_identity(claim, token);
+        let renewal = checked(self.check_claim(claim), request).await;
+        renewal.map_err(|error| error.into_lock_error("renew", &claim.key))
+    }
+
     async fn release(
         &self,
         claim: &Claim,
@@ -289,6 +319,16 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
     async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), LockError> {
         let alarm = checked(check_key(&claim.key), self.requests.alarm(claim, token)).await;
         alarm.map_err(|error| error.into_lock_error("watch", &claim.key))
+    }
+
+    async fn store_status(&self) -> Result<StoreStatus, LockError> {
+        let status = optional(Ok::<_, BadRequest>(()), self.requests.store_status()).await;
+        status.map_err(|error| error.into_lock_error("read", &STORE_KEY.into()))
+    }
+
+    async fn change_store(&self, change: StoreChange) -> Result<(), LockError> {
+        let changed = optional(Ok::<_, BadRequest>(()), self.requests.change_store(change)).await;
+        changed.map_err(|error| error.into_lock_error("change", &STORE_KEY.into()))
     }
 
     fn capabilities(&self) -> LockCapabilities {

@@ -59,6 +59,7 @@ mod renamed;
 mod requests;
 mod routing;
 pub mod rules;
+mod store_status;
 mod strategy;
 mod time;
 mod topic;
@@ -112,6 +113,9 @@ pub use numbers::{
 };
 pub use requests::{BadRequest, check_key, check_keyspace, check_member, check_ttl};
 pub use routing::{Routing, TEST_VECTORS, TestVector};
+pub use store_status::{
+    LOSSLESS_QUARANTINE, QuarantineCause, QuarantineStatus, StoreChange, StoreStatus,
+};
 pub use strategy::{Candidate, PlacementInput, Rendezvous, Sticky, Strategy};
 pub use time::{Clock, Moment};
 pub use topic::Topic;
@@ -138,6 +142,7 @@ pub mod __private {
         ITEM_SET_BYTES, ItemList, MAX_ITEM_NAME_BYTES, check_item, check_item_set, checkpoint_item,
         item_bytes, item_checkpoint,
     };
+    pub use crate::lock::STORE_KEY;
     pub use crate::machine::planner::directives::Directives;
     pub use crate::machine::planner::preview::Preview;
 }

@@ -9,9 +9,13 @@ use async_trait::async_trait;
 
 use crate::errors::{LockError, UNSUPPORTED};
 use crate::guarantees::Guarantees;
-use crate::names::{Key, MemberId, StoreId};
+use crate::names::{Key, MemberId, MemoryId, StoreId};
 use crate::numbers::{ClaimId, FencingToken, Instance};
+use crate::store_status::{StoreChange, StoreStatus};
 use crate::trust::MAX_TTL;
+
+/// Stands in for the key in errors about the namespace as a whole.
+pub const STORE_KEY: &str = "store settings";
 
 /// One attempt to acquire a lease, identified by `instance` and `id`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +38,16 @@ pub struct Claim {
     /// renewal can restore a lease after data loss. Defaults to `true`.
     // See I6.
     pub trusted: bool,
+    /// For a release, the store identity that [`LockBackend::renew_with_identity`] returned while
+    /// the caller's trust window was unbroken. It proves that no holder from before that identity
+    /// remains.
+    // See I9.
+    pub renewed_under: Option<MemoryId>,
+    /// Whether the lease must last until it expires, even if the holder's connections close. The
+    /// holder then never has to pause, but a dead holder blocks the key for up to one TTL. Only
+    /// backends with [`LockCapabilities::pauses`] use this. Defaults to `false`.
+    // See P17.
+    pub survives_restarts: bool,
 }
 
 impl Claim {
@@ -47,6 +61,8 @@ impl Claim {
             ttl,
             floor: None,
             trusted: true,
+            renewed_under: None,
+            survives_restarts: false,
         }
     }
 
@@ -207,7 +223,8 @@ impl LockCapabilities {
 ///     until every lease it may have lost has expired. During that time, a holder whose trust
 ///     window is still open can restore its lease by calling `renew` with its old token, unless the
 ///     store has seen a higher one. A renewal without [`Claim::trusted`] returns `Quarantined` or
-///     `Lost`.
+///     `Lost`. A backend may end the quarantine of a single key when its holder releases it with
+///     [`Claim::renewed_under`] equal to the current store identity.
 /// 11. A malformed key, or a TTL outside the namespace's limits, is `Rejected`.
 ///
 /// # Fencing
@@ -235,6 +252,23 @@ pub trait LockBackend: Send + Sync + 'static {
     ///
     /// Extends the lease to a full TTL from now.
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError>;
+
+    /// `async fn renew_with_identity(&self, claim, token) -> Result<(Renewal, Option<MemoryId>), LockError>`
+    ///
+    /// Like [`renew`](Self::renew), but during a quarantine also returns the store identity under
+    /// which the store applied this very request. Nodes call this method, and pass the identity
+    /// back in [`Claim::renewed_under`].
+    ///
+    /// The default implementation returns no identity, so a lease that is released during a
+    /// quarantine stays free until the quarantine ends.
+    // See I9.
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(Renewal, Option<MemoryId>), LockError> {
+        Ok((self.renew(claim, token).await?, None))
+    }
 
     /// `async fn release(&self, claim, token, next) -> Result<Release, LockError>`
     ///
@@ -303,6 +337,25 @@ pub trait LockBackend: Send + Sync + 'static {
     async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), LockError> {
         let _ = (claim, token);
         pending().await
+    }
+
+    /// `async fn store_status(&self) -> Result<StoreStatus, LockError>`
+    ///
+    /// Returns the namespace's settings and its quarantine, without acquiring a lease.
+    ///
+    /// This is meant for administrative tools. The default implementation returns `Rejected`.
+    async fn store_status(&self) -> Result<StoreStatus, LockError> {
+        Err(LockError::rejected("read", STORE_KEY, UNSUPPORTED))
+    }
+
+    /// `async fn change_store(&self, change: StoreChange) -> Result<(), LockError>`
+    ///
+    /// Changes the namespace for all of its processes.
+    ///
+    /// This is meant for administrative tools. The default implementation returns `Rejected`.
+    async fn change_store(&self, change: StoreChange) -> Result<(), LockError> {
+        let _ = change;
+        Err(LockError::rejected("change", STORE_KEY, UNSUPPORTED))
     }
 
     /// Returns the backend's optional features.

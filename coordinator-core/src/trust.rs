@@ -18,11 +18,20 @@ pub const MIN_MARGIN: Duration = Duration::from_millis(50);
 /// The assumed bound on clock drift: every clock runs at 1 ± 1/`RATE` times real time (A-RATE).
 pub const RATE: u32 = 1_000;
 
+/// The longest interval between renewals, so that a long TTL is available for riding out an outage.
+const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest delay before a failed renewal is retried.
+const MAX_RENEWAL_RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The longest delay before any other failed request is retried.
+pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// A lease's TTL and safety margin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LeaseTiming {
     ttl: Duration,
     margin: Duration,
+    /// Whether the holder stops its work before the trust window ends.
+    stops_early: bool,
 }
 
 #[deprecated(note = "renamed to `LeaseTiming`")]
@@ -70,7 +79,29 @@ impl LeaseTiming {
                 most,
             });
         }
-        Ok(Self { ttl, margin })
+        Ok(Self {
+            ttl,
+            margin,
+            stops_early: false,
+        })
+    }
+
+    /// Returns the timing for a holder that begins to stop its work 20% of the TTL before the trust
+    /// window ends, as `exec` does. Such a holder renews more often, so that it survives equally
+    /// long outages. The trust window is the same.
+    #[must_use]
+    pub const fn stopping_early(mut self) -> Self {
+        self.stops_early = true;
+        self
+    }
+
+    /// Returns how long before the end of the trust window the holder begins to stop its work.
+    pub fn stop_lead(&self) -> Duration {
+        if self.stops_early {
+            self.ttl / 5
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Returns how long the store keeps the lease.
@@ -94,22 +125,55 @@ impl LeaseTiming {
         sent_at + self.window()
     }
 
-    /// Returns the renewal interval, which is a third of the TTL so that the lease survives one
-    /// lost renewal (T6).
+    /// Returns the renewal interval, which is short enough that the work survives an outage of half
+    /// the TTL (T6).
     pub const fn renew_every(&self) -> Duration {
-        match self.ttl.checked_div(3) {
-            Some(third) => third,
-            None => self.ttl,
+        if self.stops_early {
+            self.fraction(10, Duration::from_secs(5))
+        } else {
+            self.request_timeout()
+        }
+    }
+
+    /// Returns how long to wait for the response to a lease request.
+    pub const fn request_timeout(&self) -> Duration {
+        self.fraction(3, MAX_RENEWAL_INTERVAL)
+    }
+
+    /// Returns the longest delay before retrying a failed renewal or heartbeat while the trust
+    /// window is open (T6).
+    pub const fn renewal_retry_delay(&self) -> Duration {
+        self.fraction(40, MAX_RENEWAL_RETRY_DELAY)
+    }
+
+    /// Returns the longest delay before retrying any other failed request. It stops growing with
+    /// the TTL, so that a long TTL doesn't slow down the recovery from an outage.
+    pub const fn max_retry_delay(&self) -> Duration {
+        self.fraction(3, MAX_RETRY_DELAY)
+    }
+
+    /// Returns when to repeat a renewal that was sent at `sent_at` and is still unanswered, given
+    /// that the trust window ends at `until` (T7).
+    ///
+    /// Each attempt gets half of the time that is left. A slow store therefore sees few extra
+    /// requests, and the last attempts come just before the work would stop.
+    pub fn repeat_at(&self, sent_at: Moment, until: Moment) -> Moment {
+        let left = until.since(sent_at).saturating_sub(self.stop_lead());
+        sent_at + (left / 2).max(self.renewal_retry_delay())
+    }
+
+    /// Returns `ttl / divisor`, but at most `limit`.
+    const fn fraction(&self, divisor: u32, limit: Duration) -> Duration {
+        match self.ttl.checked_div(divisor) {
+            Some(part) if part.as_nanos() < limit.as_nanos() => part,
+            Some(_) | None => limit,
         }
     }
 
     /// Returns how often a holder must check its clock. These checks are needed because async
     /// timers stop while the machine is suspended (T5).
     pub const fn clock_check_interval(&self) -> Duration {
-        match self.ttl.checked_div(10) {
-            Some(tenth) => tenth,
-            None => self.ttl,
-        }
+        self.fraction(10, Duration::from_secs(3))
     }
 
     /// The old name of [`Self::clock_check_interval`].
@@ -137,6 +201,7 @@ impl Default for LeaseTiming {
         Self {
             ttl: DEFAULT_TTL,
             margin: DEFAULT_TTL / 10,
+            stops_early: false,
         }
     }
 }

@@ -36,6 +36,9 @@
 //! regardless of any response that arrives later (T2). If a grant arrives after its window has
 //! already expired, the machine stays in `Confirming` until a renewal opens a new window (T3).
 //!
+//! A renewal that fails is retried promptly, and one that goes unanswered is repeated (T7). The
+//! earlier request stays valid, so a slow response still extends the window.
+//!
 //! # Unknown outcomes
 //!
 //! An acquire that times out may still have succeeded. Every retry uses the same claim, so the
@@ -73,7 +76,7 @@ use crate::guard::LostCause;
 use crate::names::MemberId;
 use crate::numbers::FencingToken;
 use crate::time::Moment;
-use crate::trust::LeaseTiming;
+use crate::trust::{LeaseTiming, MAX_RETRY_DELAY};
 
 /// Hints that arrive closer together than this are rate limited because they may be spurious.
 const HINT_SPACING: Duration = Duration::from_secs(1);
@@ -115,6 +118,8 @@ struct Leading {
     /// The end of the trust window.
     until: Moment,
     renewal: RenewalState,
+    /// The id and send time of each renewal that has been repeated but may still be answered (T7).
+    unanswered: Vec<(u64, Moment)>,
     /// When the work last reported progress.
     progress: Moment,
     draining: Option<Draining>,
@@ -175,7 +180,7 @@ impl LeaseMachine {
             requests: 0,
             intent: Intent::Wanted { last_sent_at: now },
             unresolved: Unresolved::Nothing,
-            retry_backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(2)),
+            retry_backoff: Backoff::new(Duration::from_millis(50), MAX_RETRY_DELAY),
             hint_backoff: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)),
             last_hint_at: None,
             rapid_hints: 0,
@@ -232,7 +237,7 @@ impl LeaseMachine {
                 renewal: RenewalState::At(at),
                 ..
             } => Some(*at),
-            Phase::Leading(term) => Some(term.deadline()),
+            Phase::Leading(term) => Some(term.deadline(self.config.trust)),
             Phase::Waiting { retry_at }
             | Phase::Releasing(Releasing {
                 in_flight: None,
@@ -325,11 +330,13 @@ impl LeaseMachine {
         if term.draining.as_ref().is_some_and(overran) {
             return self.lose(LostCause::Overran);
         }
-        let RenewalState::At(at) = term.renewal else {
+        if now < term.renew_at(self.config.trust) {
             return;
-        };
-        if now < at {
-            return;
+        }
+        if let Phase::Leading(term) = &mut self.phase
+            && let RenewalState::InFlight { request, sent_at } = term.renewal
+        {
+            term.unanswered.push((request, sent_at));
         }
         let renewal = if stalled {
             // Check again soon, in case progress resumes within the trust window.
@@ -358,6 +365,7 @@ impl LeaseMachine {
             token,
             until,
             renewal,
+            unanswered: Vec::new(),
             progress: now,
             draining: None,
         });
@@ -407,9 +415,12 @@ impl LeaseMachine {
                 // expired.
                 let until = term.until.max(renewed_until);
                 term.until = until;
-                let renewal = self.renewal_after(until, now);
+                term.unanswered.retain(|(later, _)| *later > request);
+                if !term.has_repeated(request) {
+                    let renewal = self.renewal_after(until, now);
+                    self.set_renewal(renewal);
+                }
                 self.retry_backoff.reset();
-                self.set_renewal(renewal);
                 self.actions.push(Action::Trust { until });
             }
             Phase::Waiting { .. }
@@ -435,9 +446,14 @@ impl LeaseMachine {
         }
     }
 
-    /// Returns the send time of `request` if it is the in-flight renewal. No renewal is tracked
+    /// Returns the send time of `request` if it is an in-flight renewal. No renewal is tracked
     /// once the term has ended, so a late response can't revive the term (T2).
     fn renewal_sent_at(&self, request: u64) -> Option<Moment> {
+        if let Phase::Leading(term) = &self.phase
+            && let Some((_, sent_at)) = term.unanswered.iter().find(|it| it.0 == request)
+        {
+            return Some(*sent_at);
+        }
         let (Phase::Confirming { renewal, .. } | Phase::Leading(Leading { renewal, .. })) =
             &self.phase
         else {
@@ -464,6 +480,10 @@ impl LeaseMachine {
         if self.phase == (Phase::Acquiring { request }) {
             return self.acquire_failed(now, kind);
         }
+        if let Phase::Leading(term) = &mut self.phase {
+            // These have already been repeated.
+            term.unanswered.retain(|it| it.0 != request);
+        }
         if let Some(sent_at) = self.renewal_sent_at(request) {
             let is_confirming = matches!(self.phase, Phase::Confirming { .. });
             if is_confirming
@@ -478,9 +498,9 @@ impl LeaseMachine {
                 // A lease whose trust window has expired can't be renewed until the quarantine ends
                 // (I6).
                 (Phase::Confirming { .. }, ErrorKind::Quarantined { ends_within }) => {
-                    ends_within.saturating_add(delay)
+                    quarantine_delay(ends_within, delay)
                 }
-                _ => delay.min(self.config.trust.clock_check_interval()),
+                _ => delay.min(self.config.trust.renewal_retry_delay()),
             };
             return self.set_renewal(RenewalState::At(now + wait));
         }
@@ -563,7 +583,7 @@ impl LeaseMachine {
 
     fn send_release(&mut self, now: Moment) {
         let request = self.next_request();
-        let timeout = self.config.trust.renew_every();
+        let timeout = self.config.trust.request_timeout();
         let Phase::Releasing(releasing) = &mut self.phase else {
             return;
         };
@@ -584,11 +604,10 @@ impl LeaseMachine {
         }
     }
 
-    /// Sends a renewal that times out after a third of the TTL, or at `end` if that is sooner. This
-    /// leaves time to retry if the response is lost.
+    /// Sends a renewal that times out as usual, or at `end` if that is sooner.
     fn renew(&mut self, now: Moment, token: FencingToken, end: Moment) -> RenewalState {
         let request = self.next_request();
-        let deadline = (now + self.config.trust.renew_every()).min(end);
+        let deadline = (now + self.config.trust.request_timeout()).min(end);
         self.actions.push(Action::Renew {
             request,
             token,
@@ -611,12 +630,28 @@ impl LeaseMachine {
     }
 }
 
+/// Returns how long to wait after being refused by a quarantine. A key's quarantine can end early
+/// (I9), so this doesn't wait for all of it.
+fn quarantine_delay(ends_within: Duration, jitter: Duration) -> Duration {
+    ends_within.min(MAX_RETRY_DELAY * 3 / 4) + jitter / 4
+}
+
 impl Leading {
-    fn deadline(&self) -> Moment {
-        let renew_at = match self.renewal {
+    /// Returns when to send the next renewal, or to repeat the one in flight (T7).
+    fn renew_at(&self, timing: LeaseTiming) -> Moment {
+        match self.renewal {
             RenewalState::At(at) => at,
-            RenewalState::InFlight { .. } => self.until,
-        };
+            RenewalState::InFlight { sent_at, .. } => timing.repeat_at(sent_at, self.until),
+        }
+    }
+
+    /// Returns whether a renewal that was sent after `request` is in flight.
+    fn has_repeated(&self, request: u64) -> bool {
+        matches!(self.renewal, RenewalState::InFlight { request: latest, .. } if latest > request)
+    }
+
+    fn deadline(&self, timing: LeaseTiming) -> Moment {
+        let renew_at = self.renew_at(timing);
         let draining = self.draining.as_ref();
         let drained = draining.map_or(self.until, |draining| draining.deadline);
         renew_at.min(self.until).min(drained)

@@ -11,11 +11,11 @@ use crate::guard::LostCause;
 use crate::names::MemoryId;
 use crate::numbers::Incarnation;
 use crate::time::Moment;
-use crate::trust::LeaseTiming;
+use crate::trust::{DEFAULT_TTL, LeaseTiming};
 
 /// Changes within this interval are coalesced into one heartbeat.
 const COALESCE: Duration = Duration::from_millis(2);
-/// The initial retry delay. It doubles up to the heartbeat interval.
+/// The initial retry delay. It doubles up to [`LeaseTiming::max_retry_delay`].
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 
 /// An input to the membership machine.
@@ -417,15 +417,20 @@ impl Membership {
     /// Returns when to send the next heartbeat. Changes are normally sent almost immediately, but
     /// are delayed briefly if a heartbeat is in flight or the last one failed.
     fn next_beat(&self, joined: &JoinedState) -> Moment {
+        let mut due = joined.next_heartbeat_at;
+        if joined.awaits_latest() {
+            // Repeat an unanswered heartbeat (T7).
+            due = due.min(self.timing.repeat_at(joined.sent_at, joined.until));
+        }
         let Some(changed_at) = joined.changed_at else {
-            return joined.next_heartbeat_at;
+            return due;
         };
         let soon = if joined.in_flight.is_empty() && self.failures == 0 {
             changed_at + COALESCE
         } else {
             joined.sent_at + self.timing.clock_check_interval()
         };
-        joined.next_heartbeat_at.min(soon)
+        due.min(soon)
     }
 
     fn heartbeat_completed(&mut self, now: Moment, request: u64, answer: BeatAnswer) {
@@ -452,7 +457,11 @@ impl Membership {
             BeatAnswer::Failed(kind) => {
                 let wait = backoff(self.timing, self.failures, kind, &mut self.random);
                 self.failures += 1;
-                joined.next_heartbeat_at = joined.next_heartbeat_at.min(now + wait);
+                // If a later heartbeat is in flight, it already serves as the retry.
+                if !joined.awaits_latest() {
+                    let retry_at = now + wait.min(self.timing.renewal_retry_delay());
+                    joined.next_heartbeat_at = joined.next_heartbeat_at.min(retry_at);
+                }
             }
         }
     }
@@ -556,8 +565,15 @@ impl Membership {
 
     /// Returns a random delay, so that members don't all rejoin together after an outage (M7).
     fn jitter(&mut self) -> Duration {
-        let max = self.timing.clock_check_interval() / 2;
+        let max = self.timing.ttl().min(DEFAULT_TTL) / 20;
         self.random.random_range(Duration::ZERO..=max)
+    }
+}
+
+impl JoinedState {
+    /// Returns whether the most recent heartbeat is still in flight.
+    fn awaits_latest(&self) -> bool {
+        self.in_flight.values().next_back() == Some(&self.sent_at)
     }
 }
 
@@ -578,7 +594,7 @@ fn backoff(timing: LeaseTiming, failures: u32, kind: ErrorKind, random: &mut Std
         }
         ErrorKind::Quarantined { ends_within } => ends_within,
     };
-    let wait = wait.clamp(COALESCE, timing.renew_every());
+    let wait = wait.clamp(COALESCE, timing.max_retry_delay());
     random.random_range(wait / 2..=wait)
 }
 

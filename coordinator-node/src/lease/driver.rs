@@ -5,6 +5,8 @@
 //!
 //! - It pauses the work after an alarm until a new renewal succeeds (P17), and only marks a renewal
 //!   as trusted while the work may use the lease (T3).
+//! - It remembers the store identity of the last renewal that extended the trust window, and sends
+//!   it with the release (I9).
 //! - It delays a release until in-flight renewals have completed or timed out (W6).
 //! - It fails acquire requests locally while a required guarantee is missing.
 //! - It withdraws campaigns and shortens drain timeouts during shutdown (W8).
@@ -18,7 +20,7 @@ use std::sync::Arc;
 use coordinator_core::machine::lease::{Action, Config, Event, LeaseMachine, Outcome, Patience};
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
-    BoxError, Claim, ErrorKind, Holder, LockBackend, LockError, LostCause, MemberId,
+    BoxError, Claim, ErrorKind, Holder, LockBackend, LockError, LostCause, MemberId, MemoryId,
 };
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -76,7 +78,20 @@ pub(crate) fn campaign(
 }
 
 /// A request ID and its response. The response is `None` if the request timed out.
-type Reply = (u64, Option<Result<Event, LockError>>);
+type Reply = (u64, Option<Result<Response, LockError>>);
+
+struct Response {
+    event: Event,
+    /// For a renewal during a quarantine, the store identity that it was applied under.
+    identity: Option<MemoryId>,
+}
+
+impl From<Event> for Response {
+    fn from(event: Event) -> Self {
+        let identity = None;
+        Self { event, identity }
+    }
+}
 
 struct Driver {
     context: Arc<Context>,
@@ -101,8 +116,8 @@ struct Driver {
     /// renewal is in flight (W6). Renewals don't block each other, because one sent before an alarm
     /// may never complete.
     renewing: Arc<RwLock<()>>,
-    /// Request ID of the most recent renewal.
-    last_renewal: Option<u64>,
+    /// The request IDs of the renewals in flight, oldest first.
+    renewals: Vec<u64>,
 
     // Channels to the caller, and later to the guard.
     elected: Option<oneshot::Sender<CampaignResult>>,
@@ -139,7 +154,7 @@ impl Driver {
         let machine = LeaseMachine::new(
             Config {
                 claim: claim.clone(),
-                trust: config.timing,
+                trust: context.lease_timing(config.timing),
                 patience: config.patience,
                 wakes: locks.capabilities().wakes,
                 stall_limit: config.stall_limit,
@@ -169,7 +184,7 @@ impl Driver {
             alarm: CallSlot::new(),
             pauses_on_alarm: locks.capabilities().pauses,
             renewing: Arc::default(),
-            last_renewal: None,
+            renewals: Vec::new(),
             elected: Some(elected),
             withdraw,
             work_stopped,
@@ -255,10 +270,11 @@ impl Driver {
         if let Some(response) = &response {
             self.context.logins.observe(Request::Lease, response);
         }
-        let event = match response {
-            Some(Ok(event)) => event,
-            Some(Err(error)) => self.failed(request, Some(error)),
-            None => self.failed(request, None),
+        self.renewals.retain(|renewal| *renewal != request);
+        let Response { event, identity } = match response {
+            Some(Ok(response)) => response,
+            Some(Err(error)) => self.failed(request, Some(error)).into(),
+            None => self.failed(request, None).into(),
         };
         if let Event::Held { holder, .. } = &event {
             self.wait.blocker = Blocker::from(holder);
@@ -273,7 +289,13 @@ impl Driver {
             let labels = [("key", self.config.label.as_str()), ("outcome", outcome)];
             telemetry::count(telemetry::RENEWALS, 1, &labels);
         }
+        let is_renewed = matches!(event, Event::Renewed { .. });
         self.dispatch(event);
+        // Check the trust window after the response has arrived. If it is open now, then nobody
+        // held the lease under an earlier identity since our grant (I9).
+        if is_renewed && identity.is_some() && self.is_trusted() {
+            self.claim.renewed_under = identity;
+        }
     }
 
     /// Returns the event for a failed request. A timeout counts as an unknown outcome.
@@ -317,13 +339,18 @@ impl Driver {
         };
         state.pause();
         info!(key = %self.config.key, token = %state.lease_info().token, "work paused until the store confirms the lease");
-        if let Some(request) = self.last_renewal.take() {
-            // Ignore the response to any in-flight renewal, and send a new one now.
+        for request in std::mem::take(&mut self.renewals) {
+            // Ignore the responses to in-flight renewals, and send a new one now.
             let kind = ErrorKind::Indeterminate;
             self.dispatch(Event::Failed { request, kind });
         }
         let at = state.last_progress();
         self.dispatch(Event::Progress { at });
+    }
+
+    /// Returns whether the work may use the lease right now.
+    fn is_trusted(&self) -> bool {
+        self.state.as_ref().is_some_and(|it| it.token().is_ok())
     }
 
     fn tick(&mut self, warns: bool) {

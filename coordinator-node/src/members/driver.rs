@@ -80,7 +80,7 @@ impl Driver {
         let context = &shared.context;
         let now = context.now();
         Self {
-            machine: Machine::new(context.timing, context.fork_random(), now),
+            machine: Machine::new(context.heartbeat_timing(), context.fork_random(), now),
             store,
             requests: FuturesUnordered::new(),
             started: Some(started),

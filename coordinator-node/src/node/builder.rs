@@ -22,7 +22,7 @@ use crate::node::Node;
 use crate::node::connect::{StoreHandle, connect_store};
 use crate::node::inner::NodeInner;
 use crate::node::operator::Operator;
-use crate::runtime::context::{Context, DRAIN_TIMEOUT, guarantees};
+use crate::runtime::context::{Context, DRAIN_TIMEOUT, EarlyStop, guarantees};
 use crate::runtime::profile_format;
 
 type Shutdown = Pin<Box<dyn Future<Output = ()> + Send + 'static>>;
@@ -63,6 +63,7 @@ pub struct NodeBuilder {
     shutdown_on: Option<Shutdown>,
     keeps_history: bool,
     drains_on_request: bool,
+    pub(crate) early_stop: Option<EarlyStop>,
 }
 
 impl NodeBuilder {
@@ -81,6 +82,7 @@ impl NodeBuilder {
             shutdown_on: None,
             keeps_history: false,
             drains_on_request: false,
+            early_stop: None,
         }
     }
 
@@ -342,6 +344,7 @@ impl NodeBuilder {
         let context = Context::new(self.group.clone(), self.member.clone(), backend, timing);
         let mut context = context.map_err(|error| self.rejected("randomness", error))?;
         context.drain_timeout = self.drain_timeout;
+        context.early_stop = self.early_stop;
         context.required = self.required;
         context.history = self.keeps_history.then(Arc::default);
         context.drain_requested = self.drains_on_request.then(CancellationToken::new);

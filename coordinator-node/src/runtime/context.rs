@@ -36,6 +36,16 @@ const MAX_ITEM_CHECKPOINT_REQUESTS: usize = 32;
 /// Likewise, renewals must not queue behind a burst of callers that each read every slot.
 const MAX_SLOT_READS: usize = 128;
 
+/// Which of a node's leases cover work that is stopped before the trust window ends, and must
+/// therefore be renewed more often (T6).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EarlyStop {
+    /// Elections, locks and scheduled runs.
+    Leases,
+    /// Shards and items, which depend on the membership.
+    Membership,
+}
+
 /// State shared by every part of a node.
 pub(crate) struct Context {
     pub(crate) group: Group,
@@ -48,6 +58,8 @@ pub(crate) struct Context {
     pub(crate) tasks: Tasks,
     /// The membership's TTL and margin, which are also the defaults for elections and locks.
     pub(crate) timing: LeaseTiming,
+    /// The leases whose work stops before the trust window ends.
+    pub(crate) early_stop: Option<EarlyStop>,
     /// The default drain timeout for this node's work.
     pub(crate) drain_timeout: Duration,
     /// Guarantees the stores must provide. No new leases are acquired while one is missing.
@@ -115,6 +127,7 @@ impl Context {
             clock: Arc::new(WatchedClock::new(clock.clone())),
             tasks: Tasks::new(executor, failures.clone()),
             timing,
+            early_stop: None,
             drain_timeout: DRAIN_TIMEOUT,
             required: Vec::new(),
             draining: CancellationToken::new(),
@@ -141,6 +154,22 @@ impl Context {
         context.spawn_until_stopped(async move { clock.check_for_jumps().await });
         context.watch_runtime();
         Ok(context)
+    }
+
+    /// Adapts an election's or lock's timing to how this node stops its work.
+    pub(crate) fn lease_timing(&self, timing: LeaseTiming) -> LeaseTiming {
+        match self.early_stop {
+            Some(EarlyStop::Leases) => timing.stopping_early(),
+            Some(EarlyStop::Membership) | None => timing,
+        }
+    }
+
+    /// Returns the timing of the membership's heartbeats.
+    pub(crate) fn heartbeat_timing(&self) -> LeaseTiming {
+        match self.early_stop {
+            Some(EarlyStop::Membership) => self.timing.stopping_early(),
+            Some(EarlyStop::Leases) | None => self.timing,
+        }
     }
 
     fn watch_runtime(&self) {

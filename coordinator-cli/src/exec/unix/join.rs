@@ -8,6 +8,7 @@ use std::{fs, process};
 
 use anyhow::{Context as _, ensure};
 use coordinator_core::trust::{MAX_TTL, MIN_TTL};
+use coordinator_node::__private::{EarlyStop, stop_early};
 use coordinator_node::{Backend, Node, NodeBuilder, StartError};
 use tracing::info;
 
@@ -22,8 +23,8 @@ const HOST_PID_NAMESPACE: u64 = 0xEFFF_FFFC;
 /// What a member runs.
 #[derive(PartialEq, Eq)]
 pub(crate) enum Role {
-    /// One program with this name, for as long as the member is needed.
-    Program(String, ProfileOptions),
+    /// One program with this name, for as long as the member is needed, under these leases.
+    Program(String, ProfileOptions, EarlyStop),
     /// One program, once, without joining the group.
     Lock,
     /// The jobs of a crontab. Signals aren't forwarded to them.
@@ -39,7 +40,7 @@ pub(super) async fn join(
     let max_ttl = backend.locks.as_ref().map_or(MAX_TTL, |it| it.ttl_limit());
     check_ttl(options.ttl, max_ttl)?;
     let (command, program) = match role {
-        Role::Program(program, _) => ("exec", program.as_str()),
+        Role::Program(program, ..) => ("exec", program.as_str()),
         Role::Cron => ("cron", "cron"),
         Role::Lock => {
             // Locks are often taken in a loop, and each join leaves a record for an hour. Drop the
@@ -62,10 +63,12 @@ pub(super) async fn join(
             .drain_on_request()
             .ttl(options.ttl)
             .drain_timeout(options.stop_timeout());
-        if let Role::Program(_, profile) = role {
+        let mut leases = EarlyStop::Leases;
+        if let Role::Program(_, profile, held) = role {
             builder = profile.apply(builder);
+            leases = *held;
         }
-        start(builder, max_ttl)
+        start(stop_early(builder, leases), max_ttl)
     };
     let node = target.retry(attempt).await?;
     Ok((node, backend))

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use coordinator_core::__private::check_item_set;
 use coordinator_core::check_name;
+use coordinator_node::__private::EarlyStop;
 use coordinator_node::__private::forward_shards;
 use coordinator_node::{AcquireError, Calendar, DenseShard, RunError, ShardConfig};
 use futures_util::FutureExt as _;
@@ -83,6 +84,10 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
         Role::Program(
             options.program[0].to_string_lossy().into(),
             options.profile.clone(),
+            match mode {
+                Mode::Items(..) | Mode::Shards(_) => EarlyStop::Membership,
+                Mode::Elect(_) | Mode::Lock(_) | Mode::Every { .. } => EarlyStop::Leases,
+            },
         )
     };
     let work = async |supervisor: &Supervisor| match mode {

@@ -7,12 +7,13 @@ use rand::RngExt;
 
 use super::{
     Action, HINT_BURST, HINT_SPACING, LeaseMachine, Outcome, Patience, Phase, RenewalState,
+    quarantine_delay,
 };
 use crate::errors::ErrorKind;
 use crate::lock::Holder;
 use crate::numbers::FencingToken;
 use crate::time::Moment;
-use crate::trust::LeaseTiming;
+use crate::trust::{DEFAULT_TTL, LeaseTiming};
 
 /// Whether the caller still wants the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,7 +102,7 @@ impl LeaseMachine {
             *last_sent_at = now;
         }
         self.phase = Phase::Acquiring { request };
-        let deadline = now + self.config.trust.renew_every();
+        let deadline = now + self.config.trust.request_timeout();
         self.actions.push(Action::Acquire {
             request,
             floor: self.config.claim.floor,
@@ -229,7 +230,7 @@ impl LeaseMachine {
         }
         *unconfirmed_since = None;
         // The store may still apply the last renewal after the request has timed out on our side.
-        let delay = LeaseTiming::with_drift(ttl) + self.config.trust.renew_every();
+        let delay = LeaseTiming::with_drift(ttl) + self.config.trust.request_timeout();
         self.set_renewal(RenewalState::At(now + delay));
         true
     }
@@ -256,7 +257,8 @@ impl LeaseMachine {
     /// Returns how long to wait if no hint arrives: until the holder's lease expires, plus jitter
     /// to spread out the waiters.
     pub(super) fn poll_delay(&mut self, holder: &Holder) -> Duration {
-        let ttl = self.config.trust.ttl();
+        // A long TTL must not slow down a takeover once the lease is free.
+        let ttl = self.config.trust.ttl().min(DEFAULT_TTL);
         let spread = if self.config.wakes { ttl / 4 } else { ttl / 20 };
         let jitter = spread.mul_f64(self.random.random::<f64>());
         let free_in = holder
@@ -269,7 +271,7 @@ impl LeaseMachine {
         let delay = self.retry_backoff.next(&mut self.random);
         let wait = match kind {
             ErrorKind::Unavailable | ErrorKind::Indeterminate | ErrorKind::Rejected => delay,
-            ErrorKind::Quarantined { ends_within } => ends_within.saturating_add(delay),
+            ErrorKind::Quarantined { ends_within } => quarantine_delay(ends_within, delay),
         };
         if kind == ErrorKind::Indeterminate {
             self.unresolved.indeterminate();

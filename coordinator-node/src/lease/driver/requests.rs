@@ -9,7 +9,7 @@ use coordinator_core::{
 };
 use futures_util::FutureExt;
 
-use super::Driver;
+use super::{Driver, Response};
 use crate::runtime::backend_call::catch_backend_panic;
 use crate::telemetry;
 
@@ -38,23 +38,25 @@ impl Driver {
     }
 
     pub(super) fn renew(&mut self, request: u64, token: FencingToken, deadline: Moment) {
-        self.last_renewal = Some(request);
+        self.renewals.push(request);
         // After data loss, the store may only restore a lease that the work is currently allowed to
         // use (T3, P17).
-        let trusted = self.state.as_ref().is_some_and(|it| it.token().is_ok());
+        let trusted = self.is_trusted();
         let (context, label) = (self.context.clone(), self.config.label.clone());
         let renewing = self.renewing.clone();
         let renew = self.call(move |locks, mut claim| async move {
             claim.trusted = trusted;
             let _renewing = renewing.read().await;
             let sent_at = context.now();
-            let response = locks.renew(&claim, token).await;
+            let response = locks.renew_with_identity(&claim, token).await;
             let seconds = context.now().since(sent_at).as_secs_f64();
             telemetry::observe(telemetry::RENEW_SECONDS, seconds, &[("key", &label)]);
-            Ok(match response? {
+            let (renewal, identity) = response?;
+            let event = match renewal {
                 Renewal::Renewed => Event::Renewed { request },
                 Renewal::Lost => Event::Gone { request },
-            })
+            };
+            Ok(Response { event, identity })
         });
         self.send(request, deadline, renew);
     }
@@ -124,8 +126,9 @@ impl Driver {
         &self,
         request: u64,
         deadline: Moment,
-        call: impl Future<Output = Result<Event, LockError>> + Send + 'static,
+        call: impl Future<Output = Result<impl Into<Response>, LockError>> + Send + 'static,
     ) {
+        let call = call.map(|response| response.map(Into::into));
         let clock = self.context.clock.clone();
         let reply = async move { (request, clock.timeout_at(deadline, call).await) };
         self.in_flight.push(Box::pin(reply));
