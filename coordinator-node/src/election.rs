@@ -306,6 +306,7 @@ impl Election {
                 stall_limit: self.inner.config.stall_limit,
                 drain_timeout: self.drain_timeout(),
                 floor: self.inner.history.lock().floor,
+                survives_restarts: self.inner.config.survive_restarts,
                 changed: self.inner.changed.clone(),
             };
             // The voter stops campaigning when this call returns or is canceled.

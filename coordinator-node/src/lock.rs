@@ -56,6 +56,11 @@ pub struct LockConfig {
     /// If set, the lock is only renewed while the work reports progress at least this often.
     /// Disabled by default.
     pub stall_limit: Option<Duration>,
+    /// If set, the holder keeps working while Postgres restarts, as long as the server is back
+    /// before the trust window ends. In exchange, a crashed holder blocks the lock for up to one
+    /// TTL. By default, its lock is freed immediately, and the work pauses during a restart. This
+    /// has no effect on other stores, where work never pauses.
+    pub survive_restarts: bool,
 }
 
 impl LockConfig {
@@ -67,6 +72,7 @@ impl LockConfig {
             margin: None,
             drain_timeout: None,
             stall_limit: None,
+            survive_restarts: false,
         }
     }
 
@@ -91,6 +97,12 @@ impl LockConfig {
     /// Sets [`Self::stall_limit`].
     pub fn stall_limit(mut self, duration: Duration) -> Self {
         self.stall_limit = Some(duration);
+        self
+    }
+
+    /// Enables [`Self::survive_restarts`](#structfield.survive_restarts).
+    pub fn survive_restarts(mut self) -> Self {
+        self.survive_restarts = true;
         self
     }
 }

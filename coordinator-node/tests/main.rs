@@ -39,6 +39,7 @@ mod placement;
 mod planner;
 mod quiet;
 mod renamed;
+mod restarts;
 mod runtimes;
 #[cfg(feature = "schedule")]
 mod schedule;

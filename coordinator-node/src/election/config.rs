@@ -56,6 +56,11 @@ pub struct ElectionConfig {
     /// How long to wait before campaigning again after losing the lease, to give other members a
     /// chance. If you call `campaign` yourself, this only applies after a stall. Defaults to 1 s.
     pub cool_down: Duration,
+    /// If set, the leader keeps working while Postgres restarts, as long as the server is back
+    /// before the trust window ends. In exchange, a crashed leader is replaced only after up to one
+    /// TTL. By default, it is replaced immediately, and the work pauses during a restart. This has
+    /// no effect on other stores, where work never pauses.
+    pub survive_restarts: bool,
 }
 
 impl ElectionConfig {
@@ -70,6 +75,7 @@ impl ElectionConfig {
             stall_limit: None,
             by_vote: None,
             cool_down: Duration::from_secs(1),
+            survive_restarts: false,
         }
     }
 
@@ -112,6 +118,12 @@ impl ElectionConfig {
     /// Sets [`Self::cool_down`].
     pub fn cool_down(mut self, duration: Duration) -> Self {
         self.cool_down = duration;
+        self
+    }
+
+    /// Enables [`Self::survive_restarts`](#structfield.survive_restarts).
+    pub fn survive_restarts(mut self) -> Self {
+        self.survive_restarts = true;
         self
     }
 

@@ -143,7 +143,7 @@ impl Driver {
         withdraw: CancellationToken,
         elected: oneshot::Sender<CampaignResult>,
     ) -> Self {
-        let claim = Claim::new(
+        let mut claim = Claim::new(
             config.key.clone(),
             config.owner.as_ref().unwrap_or(&context.member_id).clone(),
             context.instance,
@@ -151,6 +151,7 @@ impl Driver {
             config.timing.ttl(),
         )
         .floor(config.floor);
+        claim.survives_restarts = config.survives_restarts;
         let machine = LeaseMachine::new(
             Config {
                 claim: claim.clone(),

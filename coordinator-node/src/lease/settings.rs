@@ -25,6 +25,8 @@ pub(crate) struct CampaignConfig {
     pub(crate) stall_limit: Option<Duration>,
     pub(crate) drain_timeout: Duration,
     pub(crate) floor: Option<FencingToken>,
+    /// Whether the lease outlasts the holder's connections, so that the work never pauses (P17).
+    pub(crate) survives_restarts: bool,
     /// Wakes local observers when a term starts or ends on this node.
     pub(crate) changed: Arc<Notify>,
 }

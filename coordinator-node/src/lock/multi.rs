@@ -22,7 +22,7 @@ use crate::node::inner::NodeInner;
 /// only its first occurrence is used.
 ///
 /// Each lock has its own TTL. The shortest stall limit and the longest drain timeout apply to all
-/// of them.
+/// of them. If one of them [survives restarts](LockConfig::survive_restarts), they all do.
 ///
 /// # Example
 /// ```
@@ -55,6 +55,7 @@ impl MultiLock {
                 .map(|it| it.drain_timeout.unwrap_or(drain))
                 .max(),
             stall_limit: locks.iter().filter_map(|it| it.stall_limit).min(),
+            survive_restarts: locks.iter().any(|it| it.survive_restarts),
             ..LockConfig::new(names.join(", "))
         };
         Self(Lock::with_mode(node, combined, Mode::All(locks.into())))

@@ -79,6 +79,8 @@ impl<'a> Request<'a> {
             stall_limit: lock.config.stall_limit.filter(|_| role.is_work()),
             drain_timeout: lock.drain_timeout(),
             floor: None,
+            // No work depends on a place in the queue, so a dead waiter should lose it immediately.
+            survives_restarts: lock.config.survive_restarts && role != Role::Queue,
             changed: Arc::default(),
         };
         campaign(self.context, self.store, config)
@@ -129,7 +131,7 @@ impl<'a> Request<'a> {
     pub(super) async fn holder(&self, key: &Key) -> Result<Option<Holder>, AcquireError> {
         let (context, name) = (self.context, self.lock.name());
         context.check_accepts(WorkKind::Lock, &name)?;
-        let timeout = self.timing.renew_every();
+        let timeout = self.timing.request_timeout();
         // Don't report a guard that this node has just dropped.
         for release in context.claims.being_released(key) {
             context
@@ -240,7 +242,7 @@ impl<'a> Request<'a> {
     /// Releases leases that no work has used. After one request timeout, the releases continue in
     /// the background.
     pub(super) async fn release(&self, leases: Vec<HeldLease>) {
-        let deadline = self.context.now() + self.timing.renew_every();
+        let deadline = self.context.now() + self.timing.request_timeout();
         let released = join_all(leases.into_iter().map(HeldLease::release));
         self.context.clock.timeout_at(deadline, released).await;
     }

@@ -6,7 +6,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::async_trait;
 use coordinator_core::{
     Acquisition, Claim, ClaimId, ErrorKind, FencingToken, Guarantees, Holder, Key, LockBackend,
-    LockCapabilities, LockError, MemberId, Moment, Release, Renewal, StoreId,
+    LockCapabilities, LockError, MemberId, MemoryId, Moment, Release, Renewal, StoreId,
 };
 
 use super::Votes;
@@ -128,20 +128,30 @@ impl LockBackend for LiveLocks {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
+        Ok(self.renew_with_identity(claim, token).await?.0)
+    }
+
+    /// The votes can only shorten the trust window, so the store's identity proves as much as it
+    /// does without them (I9).
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(Renewal, Option<MemoryId>), LockError> {
         let Some(term) = self.term_of(claim) else {
             self.state.lock().reported_lost = Some((claim.id, token));
-            return Ok(Renewal::Lost);
+            return Ok((Renewal::Lost, None));
         };
         let votes = self.votes.renew(claim, term);
-        let (votes, lease) = tokio::join!(votes, self.store.renew(claim, token));
+        let (votes, lease) = tokio::join!(votes, self.store.renew_with_identity(claim, token));
         match (votes, lease) {
-            (_, Ok(Renewal::Lost)) => Ok(Renewal::Lost),
+            (_, Ok((Renewal::Lost, _))) => Ok((Renewal::Lost, None)),
             (Ok(Renewal::Lost), _) => {
                 self.state.lock().reported_lost = Some((claim.id, token));
-                Ok(Renewal::Lost)
+                Ok((Renewal::Lost, None))
             }
             (Err(error), _) | (_, Err(error)) => Err(error),
-            (Ok(Renewal::Renewed), Ok(Renewal::Renewed)) => Ok(Renewal::Renewed),
+            (Ok(Renewal::Renewed), Ok(renewed @ (Renewal::Renewed, _))) => Ok(renewed),
         }
     }
 

@@ -200,6 +200,7 @@ impl Driver {
             stall_limit: None,
             drain_timeout: self.context.drain_timeout,
             floor: self.floor,
+            survives_restarts: false,
             changed: Arc::default(),
         };
         let elected = campaign(&self.context, &self.locks, config);

@@ -1,0 +1,137 @@
+//! Tests for what a node tells the store so that its leases outlast a restart.
+
+use std::sync::{Arc, Mutex};
+
+use coordinator_core::{
+    Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockError, MemberId, MemoryId,
+    Release, Renewal, StoreId, async_trait,
+};
+use coordinator_memory::MemoryStore;
+use coordinator_node::{ElectionConfig, LockConfig, Node, Quorum};
+
+use crate::support::{lead, pass};
+
+/// Records claims, and answers renewals like a store in quarantine.
+struct Recorder {
+    store: Arc<dyn LockBackend>,
+    acquired: Mutex<Vec<Claim>>,
+    released: Mutex<Vec<Claim>>,
+}
+
+impl Recorder {
+    async fn start() -> (Arc<Self>, Node) {
+        let mut backend = MemoryStore::new().connect("a");
+        let recorder = Arc::new(Self {
+            store: backend.locks.unwrap(),
+            acquired: Mutex::default(),
+            released: Mutex::default(),
+        });
+        backend.locks = Some(recorder.clone());
+        let node = Node::builder("test").member("a").backend(backend);
+        (recorder, node.start().await.unwrap())
+    }
+
+    /// Returns the claims since the last call, and forgets them.
+    fn take(&self) -> Vec<Claim> {
+        let claims = std::mem::take(&mut *self.acquired.lock().unwrap());
+        assert!(!claims.is_empty());
+        claims
+    }
+}
+
+#[async_trait]
+impl LockBackend for Recorder {
+    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
+        self.acquired.lock().unwrap().push(claim.clone());
+        self.store.acquire(claim).await
+    }
+
+    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
+        self.store.renew(claim, token).await
+    }
+
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(Renewal, Option<MemoryId>), LockError> {
+        Ok((self.renew(claim, token).await?, Some("new".into())))
+    }
+
+    async fn release(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+        next: Option<&MemberId>,
+    ) -> Result<Release, LockError> {
+        self.released.lock().unwrap().push(claim.clone());
+        self.store.release(claim, token, next).await
+    }
+
+    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
+        self.store.holder(key).await
+    }
+
+    fn store(&self) -> StoreId {
+        self.store.store()
+    }
+}
+
+/// P17.
+#[tokio::test(start_paused = true)]
+async fn every_lease_that_work_runs_under_survives_restarts_on_request() {
+    for survives in [false, true] {
+        let (recorder, node) = Recorder::start().await;
+        let (mut election, mut lock) = (ElectionConfig::new("e"), LockConfig::new("l"));
+        if survives {
+            (election, lock) = (election.survive_restarts(), lock.survive_restarts());
+        }
+        let check = |what| {
+            for claim in recorder.take() {
+                assert_eq!(claim.survives_restarts, survives, "{what}: {claim:?}");
+            }
+        };
+        drop(lead(&node.election(election)).await);
+        check("election");
+        drop(node.lock(lock.clone()).acquire().await.unwrap());
+        check("lock");
+        drop(node.semaphore(lock.clone(), 2).acquire().await.unwrap());
+        check("permit");
+        let shared = node.rw_lock(lock.clone());
+        let reader = shared.read().acquire().await.unwrap();
+        reader.release().await.unwrap();
+        check("reader");
+        drop(shared.write().acquire().await.unwrap());
+        check("writer");
+        drop(node.locks([lock, "m".into()]).acquire().await.unwrap());
+        check("multi-lock");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_place_in_the_queue_never_survives_restarts() {
+    let (recorder, node) = Recorder::start().await;
+    let semaphore = node.semaphore(LockConfig::new("s").survive_restarts(), 1);
+    let _permit = semaphore.acquire().await.unwrap();
+    recorder.take();
+    tokio::spawn(semaphore.acquire());
+    pass(1.0).await;
+    let mut claims = recorder.take();
+    claims.retain(|claim| !claim.key.as_str().starts_with("test/semaphore/"));
+    assert!(!claims.is_empty());
+    assert!(claims.iter().all(|claim| !claim.survives_restarts));
+}
+
+/// I9.
+#[tokio::test(start_paused = true)]
+async fn a_release_names_the_identity_of_the_last_renewal() {
+    let by_vote = ElectionConfig::new("e").by_vote(Quorum::Live);
+    for config in [ElectionConfig::new("e"), by_vote] {
+        let (recorder, node) = Recorder::start().await;
+        let term = lead(&node.election(config)).await;
+        pass(4.0).await;
+        term.resign().await.unwrap();
+        let released = recorder.released.lock().unwrap().pop().unwrap();
+        assert_eq!(released.renewed_under, Some("new".into()));
+    }
+}
