@@ -109,6 +109,8 @@ struct Channel {
     mode: watch::Sender<Mode>,
     /// The number of bytes forwarded.
     passed: AtomicU64,
+    /// The number of writes that forwarded them.
+    writes: AtomicU64,
 }
 
 /// The listen backlog.
@@ -188,6 +190,15 @@ impl Proxy {
             .sum()
     }
 
+    /// Returns the number of writes forwarded so far. Toward the server, this approximates the
+    /// number of round trips, because requests that arrive together count as one.
+    pub fn writes(&self, direction: Direction) -> u64 {
+        let channels = self.network.channels(direction).into_iter();
+        channels
+            .map(|channel| channel.writes.load(Ordering::Relaxed))
+            .sum()
+    }
+
     /// Resets all connections, and immediately closes new ones until you call [`Proxy::heal`].
     pub async fn cut(&self) {
         self.network.is_cut.store(true, Ordering::SeqCst);
@@ -235,6 +246,12 @@ impl Proxy {
     /// Closes only the client side of all connections. The server does not notice.
     pub async fn close_client_side(&self) {
         self.end_all(Cut::ClientSide).await;
+    }
+
+    /// Permanently stops forwarding on all existing connections, like a NAT gateway that has
+    /// forgotten them. Neither side sees a disconnect, and new connections work.
+    pub async fn silence(&self) {
+        self.end_all(Cut::Silence).await;
     }
 
     async fn send_command(

@@ -23,6 +23,7 @@ pub(super) enum Cut {
     Reset,
     ServerSide,
     ClientSide,
+    Silence,
 }
 
 /// A request to close a connection. Dropping it signals completion.
@@ -43,6 +44,7 @@ pub(super) struct Connection {
 struct Sides {
     client: Option<TcpStream>,
     server: Option<TcpStream>,
+    is_silent: bool,
 }
 
 impl Connection {
@@ -63,6 +65,7 @@ impl Connection {
         let mut sides = Sides {
             client: Some(client),
             server: None,
+            is_silent: false,
         };
         let reached = self.network.reach_server();
         tokio::pin!(reached);
@@ -116,8 +119,12 @@ impl Network {
 }
 
 impl Sides {
-    /// Forwards data until both directions are closed. Never returns if only one side is left.
+    /// Forwards data until both directions are closed. Never returns if only one side is left, or
+    /// the connection is silent.
     async fn forward(&mut self, network: &Network) -> Result<(), Broken> {
+        if self.is_silent {
+            return pending().await;
+        }
         let (Some(client), Some(server)) = (&mut self.client, &mut self.server) else {
             return pending().await;
         };
@@ -142,6 +149,7 @@ impl Sides {
             Cut::Reset => self.reset(),
             Cut::ServerSide => close(self.server.take()).await,
             Cut::ClientSide => close(self.client.take()).await,
+            Cut::Silence => self.is_silent = true,
         }
     }
 

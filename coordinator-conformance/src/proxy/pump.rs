@@ -85,6 +85,9 @@ pub(super) async fn pump(
                     channel
                         .passed
                         .fetch_add(piece.len() as u64, Ordering::Relaxed);
+                    channel
+                        .writes
+                        .fetch_add(u64::from(!piece.is_empty()), Ordering::Relaxed);
                 }
             }
         }

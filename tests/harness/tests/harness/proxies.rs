@@ -60,6 +60,22 @@ async fn end(stream: &mut TcpStream) -> Result<usize, ErrorKind> {
 }
 
 #[tokio::test]
+async fn silence_affects_only_existing_connections() -> TestResult {
+    let mut old = proxied().await?;
+    old.proxy.silence().await;
+    old.client.write_all(b"lost").await?;
+    drop(old.client);
+    assert!(is_silent(&mut old.server).await);
+
+    let mut client = TcpStream::connect(old.proxy.address()).await?;
+    let (mut server, _) = timeout(TIMEOUT, old.listener.accept()).await??;
+    client.write_all(b"new").await?;
+    assert_eq!(read(&mut server, 3).await?, "new");
+    assert_eq!(old.proxy.writes(Direction::ToServer), 1);
+    Ok(())
+}
+
+#[tokio::test]
 async fn forwards_and_counts_bytes_and_supports_half_close() -> TestResult {
     let mut link = proxied().await?;
     link.client.write_all(b"question").await?;
