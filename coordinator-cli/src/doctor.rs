@@ -32,7 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 
 const DETAILS: &str = "Checks:
   All stores  Version, privileges, max_ttl, quarantine, store guarantees,
-              group members, connected processes (not MySQL or Kubernetes)
+              settings that contradict `store lossless on`, group members,
+              connected processes (not MySQL or Kubernetes)
   Postgres    Single primary, pooler, schema, synchronous standbys, latency,
               clock skew, notification queue, long transactions, xmin horizon,
               autovacuum, connection limits

@@ -49,6 +49,9 @@ Recent runs of a schedule, oldest first:
   ✓  Succeeded    ✗  Failed or timed out    !  Interrupted
   ▸  Running      -  Skipped                ?  Unknown
 
+A QUARANTINE banner means that the store is new or may have lost data. It grants no new leases or
+shards until the time shown has passed. See `coordinator store --help`.
+
 Members show their number of shards and items; × marks a cordoned member.
 
 On Kubernetes, a holder or member whose record looks stale is `unconfirmed` (?) until it renews or

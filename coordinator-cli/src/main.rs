@@ -13,8 +13,11 @@ mod inspect;
 mod killed;
 mod log;
 mod migrate;
+mod promise;
 mod shell;
+mod store;
 mod store_kind;
+mod store_status;
 mod target;
 mod values;
 
@@ -54,6 +57,8 @@ enum Command {
     Cron(Box<cron::Options>),
     Doctor(doctor::Doctor),
     Migrate(migrate::Migrate),
+    Store(store::Store),
+    Restored(store::Restored),
     #[command(flatten)]
     Inspect(inspect::Command),
     #[command(flatten)]
@@ -86,6 +91,8 @@ async fn run(Arguments { target, command }: Arguments) -> anyhow::Result<ExitCod
         Command::Cron(options) => cron::run(&target, &options).await,
         Command::Doctor(doctor) => doctor.run(target.wait().await).await,
         Command::Migrate(migrate) => migrate.run(target.wait().await).await,
+        Command::Store(store) => store.run(&target).await,
+        Command::Restored(restored) => restored.run(&target).await,
         Command::Inspect(command) => command.run(&target).await,
         Command::Shell(command) => command.run(Arguments::command()),
     }

@@ -20,8 +20,8 @@ use crate::target::{Access, Target};
 ///
 /// Processes migrate automatically at startup if their role has the privileges. Use this command
 /// when a different role owns the schema. It is idempotent and safe to run while your application
-/// is running. A new schema permanently records the URL's max_ttl_seconds, so use the same value as
-/// your application.
+/// is running. A new schema records the URL's max_ttl_seconds, which can only be raised later, so
+/// use the same value as your application.
 ///
 /// On SQLite, this creates the database file. On Redis, it does nothing. On MySQL and Kubernetes, it
 /// initializes the store and waits until it grants leases, which takes max_ttl (30s by default).

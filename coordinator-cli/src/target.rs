@@ -144,6 +144,12 @@ impl Target {
             .with_context(|| format!("cannot open `{}`", without_passwords(url)))?;
         let path = config.path();
         let is_missing = path.try_exists().is_ok_and(|exists| !exists);
+        if access == Access::Administer && is_unused(path) {
+            bail!(
+                "`{}` has not been used as a store; check the URL, or run `coordinator migrate`",
+                path.display()
+            );
+        }
         // Creating the file would lock in its owner and `max_ttl` before the application can set
         // them.
         let reads_empty_store =
@@ -169,6 +175,8 @@ impl Target {
 pub(crate) enum Access {
     /// Acts on the current state and exits.
     Inspect,
+    /// Reads or changes the settings of a store that must already exist.
+    Administer,
     /// Runs continuously, so it must also pick up processes that start later.
     Follow,
     /// Sets up the store if necessary, and may hold leases.
@@ -209,7 +217,7 @@ async fn connect_to_postgres(url: &str, access: Access) -> anyhow::Result<Backen
     let config = match access {
         // Inspection commands must not create a schema if its name is mistyped, or upgrade one that
         // is in use.
-        Access::Inspect | Access::Follow => config.migrate(false),
+        Access::Inspect | Access::Administer | Access::Follow => config.migrate(false),
         // On a direct connection, a standby takes over as soon as the holder disconnects, which
         // would race with the watchdog. Make standbys wait for a release or the TTL instead.
         Access::Own => config.direct(false),
@@ -232,7 +240,7 @@ async fn connect_to_redis(url: &str, access: Access) -> anyhow::Result<Backend> 
     let config = cleanup::redis_config(url)?;
     let max_ttl = config.max_ttl;
     let config = match access {
-        Access::Inspect | Access::Follow => config,
+        Access::Inspect | Access::Administer | Access::Follow => config,
         // Require `max_ttl` to match the stored value when acquiring leases. After a flush there is
         // no stored value to adopt, and the default could shorten the quarantine.
         Access::Own | Access::Release => config.max_ttl(max_ttl),
@@ -245,7 +253,9 @@ async fn connect_to_kubernetes(url: &str, access: Access) -> anyhow::Result<Back
     let config = KubernetesConfig::from_url(url)?;
     let config = match access {
         Access::Own => config,
-        Access::Inspect | Access::Follow | Access::Release => config.migrate(false).cleanup(false),
+        Access::Inspect | Access::Administer | Access::Follow | Access::Release => {
+            config.migrate(false).cleanup(false)
+        }
     };
     Ok(KubernetesBackend::connect(config).await?.into())
 }
@@ -255,7 +265,9 @@ async fn connect_to_mysql(url: &str, access: Access) -> anyhow::Result<Backend> 
     let config = MySqlConfig::from_url(url)?;
     let config = match access {
         Access::Own => config,
-        Access::Inspect | Access::Follow | Access::Release => config.migrate(false).cleanup(false),
+        Access::Inspect | Access::Administer | Access::Follow | Access::Release => {
+            config.migrate(false).cleanup(false)
+        }
     };
     let store = MySqlBackend::connect(config).await?;
     if matches!(access, Access::Own) {

@@ -8,6 +8,7 @@ use coordinator_core::{Backend, Group, Key, LockBackend, with_causes};
 use super::common::{self, Member, SAMPLES};
 use super::report::Report;
 use crate::grant_probe::quarantine_left;
+use crate::store_status;
 
 pub(super) fn not_initialized(report: &mut Report) {
     report.reached = true;
@@ -22,9 +23,19 @@ pub(super) async fn examine(report: &mut Report, backend: Backend, group: &Group
     let members = backend
         .members
         .context("the store does not support members")?;
-    // Connecting fails if the URL has a different value.
+    // Connecting fails if the URL has a lower value.
     common::max_ttl(report, locks.ttl_limit(), locks.ttl_limit());
-    grants(report, &*locks).await;
+    let status = store_status::read(&*locks).await?;
+    if let Some(status) = &status {
+        common::store_status(report, status, &locks.guarantees());
+    }
+    // Only a grant shows that the store accepts writes, and a quarantined store grants nothing.
+    if status.as_ref().is_none_or(|it| it.quarantine.is_none()) && grants(report, &*locks).await {
+        report.ok("writes", "accepted");
+        if status.is_none() {
+            report.ok("quarantine", "none");
+        }
+    }
     common::guarantees(report, &locks.guarantees());
     let (key, mut trips) = (Key::scoped(group, "probe", "latency"), Vec::new());
     for _ in 0..SAMPLES {
@@ -47,12 +58,10 @@ pub(super) async fn examine(report: &mut Report, backend: Backend, group: &Group
     Ok(())
 }
 
-async fn grants(report: &mut Report, locks: &dyn LockBackend) {
+/// Returns whether the store grants a lease, and otherwise reports why it doesn't.
+async fn grants(report: &mut Report, locks: &dyn LockBackend) -> bool {
     match quarantine_left(locks).await {
-        Ok(left) if left.is_zero() => {
-            report.ok("writes", "accepted");
-            common::quarantine(report, left);
-        }
+        Ok(left) if left.is_zero() => return true,
         Ok(left) => report
             .note("quarantine", format!("no new leases for up to {left:.0?}"))
             .means("The store is new or may have lost data, so it waits for any lost leases to expire.")
@@ -63,4 +72,5 @@ async fn grants(report: &mut Report, locks: &dyn LockBackend) {
                 .means("New leases can't be granted, and existing ones may expire.");
         }
     }
+    false
 }

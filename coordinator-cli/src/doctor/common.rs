@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
-use coordinator_core::{Group, Guarantee, Guarantees, Snapshot};
+use coordinator_core::{Group, Guarantee, Guarantees, Snapshot, StoreStatus};
 
 use super::report::{Level, Report};
+use crate::promise;
+use crate::store_status::seconds;
 
 pub(super) const NO_START: &str = "Processes can't start.";
 
@@ -115,11 +117,20 @@ pub(super) fn max_ttl(report: &mut Report, stored: Duration, ours: Duration) {
     if stored == ours {
         return report.ok("settings", format!("max_ttl is {ours:?}"));
     }
+    let found = format!("max_ttl is {stored:?} in the store, but this URL uses {ours:?}");
+    if stored < ours {
+        return report
+            .note("settings", found)
+            .means(format!(
+                "TTLs are limited to {stored:?}, and releases before 0.1.3 can't start with this \
+                 URL."
+            ))
+            .fix(format!(
+                "once every process uses this value, run `coordinator store max-ttl {ours:?}`"
+            ));
+    }
     report
-        .problem(
-            "settings",
-            format!("max_ttl is {stored:?} in the store, but this URL uses {ours:?}"),
-        )
+        .problem("settings", found)
         .means("Processes can't start with this URL.")
         .fix(format!(
             "set `max_ttl_seconds={}` in the URL",
@@ -132,6 +143,42 @@ pub(super) fn trusts_empty_store(report: &mut Report) {
         .warning("settings", "the URL sets trust_empty_store=true")
         .means("If the store is ever wiped, it can grant leases that are still held.")
         .fix("remove the parameter after the first start");
+}
+
+/// Reports the quarantine, the lossless promise, and the settings that contradict the promise.
+pub(super) fn store_status(report: &mut Report, status: &StoreStatus, guarantees: &Guarantees) {
+    match &status.quarantine {
+        None => report.ok("quarantine", "none"),
+        Some(quarantine) => {
+            let (left, cause) = (seconds(quarantine.ends_within), quarantine.cause);
+            let found = format!("no new leases for up to {left}s, because {cause}");
+            report
+                .note("quarantine", found)
+                .means("The store waits for any lost leases to expire. Current holders continue.")
+                .fix("wait; if no process has connected yet, start one to begin the countdown");
+        }
+    }
+    if !status.lossless {
+        return report.ok("lossless", "off");
+    }
+    report.ok("lossless", format!("on: {}", promise::EFFECT));
+    for (found, remedy) in promise::contradictions(guarantees) {
+        contradicts_promise(report, found, remedy);
+    }
+    if let Some(found) = promise::failover_risk(guarantees) {
+        report
+            .note("lossless", found)
+            .means("The promise is only true if you never promote a replica that can lag.")
+            .fix("if a failover is possible, run `coordinator store lossless off`");
+    }
+}
+
+/// Reports a setting that can lose an acknowledged write on a store that is promised not to.
+pub(super) fn contradicts_promise(report: &mut Report, found: &str, fix: &str) {
+    report
+        .warning("lossless", format!("contradicted: {found}"))
+        .means("If the store loses a write, two processes can hold the same lease.")
+        .fix(format!("{fix}, or run `coordinator store lossless off`"));
 }
 
 pub(super) fn quarantine(report: &mut Report, rest: Duration) {

@@ -83,6 +83,7 @@ impl Display for Metrics<'_> {
             // Omit stale values, which would make the fleet look healthy.
             return Ok(());
         }
+        self.quarantine(f)?;
         self.gauge(f, "members", "Live members.", [(vec![], members.len())])?;
         let (semaphores, locks): (Vec<_>, Vec<_>) =
             locks::by_lock(locks).partition(|it| it[0].kind == locks::Kind::Permit);
@@ -128,6 +129,25 @@ impl Display for Metrics<'_> {
 }
 
 impl<'a> Metrics<'a> {
+    fn quarantine(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        if !self.0.is_quarantine_known {
+            return Ok(());
+        }
+        let quarantine = self.0.quarantine.as_ref();
+        self.gauge(
+            f,
+            "quarantine_remaining_seconds",
+            "Maximum time until the store's quarantine ends, or 0.",
+            [(vec![], quarantine.map_or(0, |it| it.seconds_left))],
+        )?;
+        self.gauge(
+            f,
+            "quarantine_cause",
+            "1 for the cause of the store's current quarantine.",
+            quarantine.map(|it| (vec![("cause", it.cause)], 1)),
+        )
+    }
+
     fn schedules(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let current = self
             .0

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use coordinator_core::with_causes;
+use coordinator_core::{StoreStatus, with_causes};
 use coordinator_node::{LoginRefused, Operator};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -17,6 +17,7 @@ use super::history::{self, Summary};
 use super::locks::{self, Lock};
 use super::marks::Marks;
 use super::schedule_summary::{ELECTION_PREFIX, ScheduleSummary, summarize};
+use crate::store_status::{self, Quarantine};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,6 +37,13 @@ pub(super) struct Overview {
     pub(super) error: Option<String>,
     /// Whether the last read failed with an authentication error.
     pub(super) login_refused: bool,
+    /// The store's quarantine, if it reports one.
+    pub(super) quarantine: Option<Quarantine>,
+    /// Why the quarantine could not be read. The other fields are still current.
+    pub(super) quarantine_error: Option<String>,
+    /// Whether the store reported its status, so that a missing `quarantine` means there is none.
+    #[serde(skip)]
+    pub(super) is_quarantine_known: bool,
     pub(super) members: Vec<Member>,
     /// Each member's color index, which stays stable as others join and leave.
     pub(super) marks: BTreeMap<String, usize>,
@@ -58,6 +66,15 @@ impl Overview {
             group: operator.group().to_string(),
             ..Self::default()
         }
+    }
+
+    /// An error doesn't fail the whole view, because a role that can read the group may lack the
+    /// privilege to read the status.
+    fn set_store_status(&mut self, status: Result<Option<StoreStatus>>) {
+        self.quarantine_error = status.as_ref().err().map(|it| with_causes(it.as_ref()));
+        let status = status.ok().flatten();
+        self.is_quarantine_known = status.is_some();
+        self.quarantine = status.as_ref().and_then(Quarantine::of);
     }
 
     /// Removes the leases of spread schedules, which only last for one run.
@@ -133,9 +150,10 @@ async fn refresh_fleet(
             fleet::leaders(operator),
             locks::read(operator, ""),
             history::summaries(operator, MAX_CHANGES),
+            async { Ok(read_store_status(operator).await) },
         )
     });
-    let ((fleet, controls), leaders, locks, mut changes) = parts
+    let ((fleet, controls), leaders, locks, mut changes, status) = parts
         .await
         .ok()
         .context("timed out reading from the store")??;
@@ -146,6 +164,7 @@ async fn refresh_fleet(
     state.send_modify(|it| {
         it.error = None;
         it.login_refused = false;
+        it.set_store_status(status);
         it.marks = marks.assign(&fleet.members.iter().map(|member| &*member.name).collect());
         it.members = fleet.members;
         it.leaders = leaders;
@@ -156,6 +175,10 @@ async fn refresh_fleet(
         it.hide_run_leases();
     });
     Ok(())
+}
+
+async fn read_store_status(operator: &Operator) -> Result<Option<StoreStatus>> {
+    store_status::read(&**fleet::part(operator.backend().locks.as_ref())?).await
 }
 
 async fn poll_schedules(operator: &Operator, state: &watch::Sender<Overview>) -> Infallible {

@@ -3,6 +3,7 @@
 mod controls;
 mod items;
 mod leases;
+mod quarantine;
 mod schedules;
 
 use std::collections::BTreeSet;
@@ -75,6 +76,7 @@ impl Screen<'_> {
         sections.extend(self.overview.keyspaces.iter().map(Section::Shards));
         sections.push(Section::Changes);
         let mut lines = vec![format!("group {}", readable(&self.overview.group)).into()];
+        lines.extend(self.quarantine());
         for section in sections {
             let (title, body) = self.section(section, SUMMARY_ROWS);
             lines.extend([Line::default(), self.heading(title)]);
@@ -113,6 +115,8 @@ impl Screen<'_> {
         let mut lines = vec![Line::from(vec![title.bold(), keys.into()]).reversed()];
         if let Some(error) = &self.overview.error {
             lines.push(self.out_of_date(error));
+        } else {
+            lines.extend(self.quarantine());
         }
         if hidden > 0 {
             let hidden = counted(hidden, "more keyspace");

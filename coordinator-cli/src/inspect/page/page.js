@@ -65,6 +65,14 @@ function leases() {
   return [element("h2", "", counts.join(", ")), ...capped([...leaders, ...semaphores, ...locks], MAX_LEASES, row)];
 }
 
+function quarantine() {
+  if (state.quarantine_error) return [small(`Quarantine unknown: ${state.quarantine_error}`)];
+  if (!state.quarantine) return [];
+  const { seconds_left, reason } = state.quarantine;
+  return [element("h2", "", `Quarantine for up to ${seconds_left}s, because ${reason}`),
+    element("p", "", "The store grants no new leases or shards until any that it lost have expired. Current holders continue.")];
+}
+
 function controls() {
   const older = short(state.controls_ignored_by.join(", "));
   const warning = state.controls_error
@@ -130,6 +138,8 @@ function draw() {
   if (!Object.hasOwn(state.marks, selected)) selected = null;
   document.title = `${state.group} · Coordinator`;
   fill("group", [state.group]);
+  byId("quarantine").hidden = !state.quarantine && !state.quarantine_error;
+  fill("quarantine", quarantine());
   byId("controls").hidden = !state.controls.length && !state.controls_error;
   fill("controls", controls());
   fill("leases", leases());
@@ -141,6 +151,7 @@ function draw() {
 
 function findProblems() {
   const problems = state.schedules_error ? ["Schedules out of date"] : statusCounts(["failing", "overdue"], "schedule");
+  if (state.quarantine) problems.unshift("Quarantined");
   for (const noun of ["shard", "item"]) {
     const keyspaces = state.keyspaces.filter(it => it.item_set === (noun === "item"));
     const unowned = inState(keyspaces.flatMap(it => it.shards), "unowned").length;
