@@ -77,7 +77,7 @@ impl Node {
 /// | Runs are missed because there is no leader or an earlier run is slow | The most recent one runs late, subject to [`Self::skip_after`]. The others are skipped. |
 /// | The work fails or panics | The error is logged, recorded, and listed in [`Health::failures`](crate::Health::failures). The schedule continues. See [`Self::retries`]. |
 /// | The leader fails during a run | The run is recorded as interrupted. See [`Self::retry_interrupted`]. |
-/// | The store loses data | Runs that another member may have started are recorded as unknown instead of being repeated. |
+/// | The store loses data | Runs that another member may have started are recorded as unknown instead of being repeated. See [`Self::retry_unknown`]. |
 /// | Members have different expressions | The leader's expression applies, and the other members log a warning. |
 ///
 /// # Example
@@ -171,10 +171,32 @@ impl Schedule {
     /// leader retries it immediately, up to [`Self::retries`] times but at least once.
     ///
     /// The earlier attempt may have done some or all of the job, so the work must be idempotent.
-    /// After data loss, only the latest run is retried, and its attempt number can repeat if the store
-    /// loses that attempt too.
+    /// This includes [`Self::retry_unknown`].
     pub fn retry_interrupted(mut self) -> Self {
         self.settings.retry_interrupted = true;
+        self
+    }
+
+    /// Retries a run that is recorded as unknown because the store may have lost its record, but not
+    /// one that is known to have been interrupted.
+    ///
+    /// Such a run was usually due during an outage and never started. After a restore from a backup,
+    /// though, it may have done some or all of the job, so use this if repeating a run is better than
+    /// missing one.
+    ///
+    /// Only the latest unknown run is retried, and only once, because the lost attempts may have used
+    /// up its [`Self::retries`]. Its attempt number is higher than theirs, but can repeat if the store
+    /// loses this attempt too.
+    pub fn retry_unknown(mut self) -> Self {
+        self.settings.retry_unknown = true;
+        self
+    }
+
+    /// Keeps a run going while Postgres restarts, instead of pausing it. In exchange, a member that
+    /// crashes blocks the schedule for up to one TTL. Use this if the work can't pause, as on another
+    /// thread. See [`ElectionConfig::survive_restarts`](ElectionConfig#structfield.survive_restarts).
+    pub fn survive_restarts(mut self) -> Self {
+        self.settings.survive_restarts = true;
         self
     }
 
@@ -226,7 +248,8 @@ impl Schedule {
         let name = format!("{}{}", record::PREFIX, self.name);
         let context = self.node.context.clone();
         let drain_timeout = (context.drain_timeout).saturating_add(self.settings.finish_timeout);
-        let config = ElectionConfig::new(&name).drain_timeout(drain_timeout);
+        let mut config = ElectionConfig::new(&name).drain_timeout(drain_timeout);
+        config.survive_restarts = self.settings.survive_restarts;
         let election = Election::new(&self.node, config);
         let label = election.name();
         let terms = Box::pin(async move {

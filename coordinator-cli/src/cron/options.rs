@@ -18,8 +18,9 @@ Example crontab:
   0 3 * * *    ./backup.sh
 
 A `# coordinator:` comment overrides the flags for the job below it. It accepts
-name, timeout, retries, retry-delay, retry-interrupted, jitter, skip-after,
-keep-runs and time-zone. Use `none` to turn off timeout, jitter or skip-after.";
+name, timeout, retries, retry-delay, retry-interrupted, retry-unknown, jitter,
+skip-after, keep-runs and time-zone. Use `none` to turn off timeout, jitter or
+skip-after.";
 
 /// Run the jobs in a crontab, each on one member at a time
 ///

@@ -89,8 +89,15 @@ pub(crate) struct ScheduleOptions {
     /// Also retry a run that was cut short by a shutdown or crash
     ///
     /// The program must be safe to repeat, because it may have done some or all of its work.
+    /// Includes --retry-unknown.
     #[arg(long)]
     pub(crate) retry_interrupted: bool,
+    /// Retry a run whose record the store may have lost, but not an interrupted run
+    ///
+    /// Such a run was usually due during an outage and never started. After a restore from a backup,
+    /// it may already have run.
+    #[arg(long)]
+    pub(crate) retry_unknown: bool,
     /// Delay each run by a random amount up to this long
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) jitter: Option<Duration>,
@@ -108,6 +115,7 @@ impl Default for ScheduleOptions {
             retries: 0,
             retry_delay: None,
             retry_interrupted: false,
+            retry_unknown: false,
             jitter: None,
             keep_runs: None,
         }
@@ -151,6 +159,9 @@ impl ScheduleOptions {
         }
         if self.retry_interrupted {
             schedule = schedule.retry_interrupted();
+        }
+        if self.retry_unknown {
+            schedule = schedule.retry_unknown();
         }
         if let Some(count) = self.keep_runs {
             schedule = schedule.keep_runs(count.into());

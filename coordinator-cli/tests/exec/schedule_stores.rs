@@ -83,6 +83,22 @@ fn a_run_is_not_repeated_after_redis_and_the_leader_crash_and_a_snapshot_is_load
 }
 
 #[test]
+fn an_unknown_run_is_retried_on_request() {
+    let Some((mut server, url)) = start_redis(SHORT_TTL) else {
+        return;
+    };
+    let (mut fleet, due) = Fleet::with_missed_daily_run(&url, SHORT_TTL);
+    server.ask(&["SAVE"]).unwrap();
+    server.crash().unwrap();
+    server.start_again().unwrap();
+    fleet.options = "--retry-unknown";
+    let mut member = fleet.member();
+    assert_eq!(next_run(&mut member), due);
+    stop(&mut member);
+    assert_eq!(outcome(&fleet.report(), due), Some("unknown"));
+}
+
+#[test]
 fn every_due_time_is_accounted_for_when_redis_restarts_empty_within_the_ttl() {
     redis_restarts_empty(20, 2);
 }
@@ -146,6 +162,7 @@ struct Fleet {
     url: String,
     expression: String,
     ttl: i64,
+    options: &'static str,
 }
 
 impl Fleet {
@@ -155,6 +172,7 @@ impl Fleet {
             url: url.into(),
             expression: expression.into(),
             ttl,
+            options: "",
         }
     }
 
@@ -190,6 +208,7 @@ impl Fleet {
         let mut command = self
             .lab
             .command(&format!("exec --name job --ttl {}s", self.ttl));
+        command.args(self.options.split_whitespace());
         let script = "date +clock=%s; echo job-due=$COORDINATOR_DUE";
         command.args(["--every", &self.expression, "--", "sh", "-c", script]);
         command.env("COORDINATOR_URL", &self.url).env("TZ", "UTC");

@@ -6,6 +6,7 @@ pub(super) const MAX_KEPT_RUNS: usize = 250;
 const MAX_RETRY_DELAY: Duration = Duration::from_hours(1);
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct Settings {
     pub(super) skip_after: Duration,
     pub(super) timeout: Option<Duration>,
@@ -14,6 +15,8 @@ pub(super) struct Settings {
     pub(super) retries: u32,
     pub(super) retry_delay: Duration,
     pub(super) retry_interrupted: bool,
+    pub(super) retry_unknown: bool,
+    pub(super) survive_restarts: bool,
     pub(super) jitter: Duration,
     pub(super) keep_runs: usize,
     pub(super) spread: bool,
@@ -29,6 +32,8 @@ impl Default for Settings {
             retries: 0,
             retry_delay: Duration::from_secs(10),
             retry_interrupted: false,
+            retry_unknown: false,
+            survive_restarts: false,
             jitter: Duration::ZERO,
             keep_runs: 50,
             spread: false,

@@ -95,6 +95,54 @@ async fn a_run_due_around_an_empty_restart_is_started_or_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_unknown_run_is_retried_once_on_request() {
+    for (retries, attempt) in [(0, 2), (3, 5)] {
+        for mode in BOTH_MODES {
+            let fleet = Fleet::at(MIDNIGHT);
+            let schedule = |node: &Node| {
+                let schedule = mode(node).retries(retries).retry_delay(secs(1));
+                schedule.retry_unknown()
+            };
+            for name in ["a", "b"] {
+                fleet
+                    .start_with(name, schedule, async |_| Err("no".into()))
+                    .await;
+            }
+            fleet.until(30.0).await;
+            fleet.store.stop();
+            fleet.until(70.0).await;
+            fleet.store.forget_everything();
+            fleet.until(119.0).await;
+            assert_eq!(fleet.history().await, ["1 unknown", "1 failed"]);
+            assert_eq!(fleet.starts(|it| it.attempt), [attempt]);
+        }
+    }
+}
+
+/// The successor learns of the start from the store, or from its own copy of the record.
+#[tokio::test(start_paused = true)]
+async fn retrying_unknown_runs_does_not_repeat_an_interrupted_one() {
+    for is_emptied in [false, true] {
+        for mode in BOTH_MODES {
+            let fleet = Fleet::at(MIDNIGHT);
+            let schedule = |node: &Node| mode(node).retries(3).retry_unknown();
+            fleet.start("a", schedule).await;
+            fleet.until(62.0).await;
+            fleet.start_with("b", schedule, succeed).await;
+            fleet.until(65.0).await;
+            fleet.store.link("a").crash();
+            if is_emptied {
+                fleet.store.forget_everything();
+            } else {
+                fleet.store.fail_over(fleet.store.replica());
+            }
+            fleet.until(119.0).await;
+            assert_eq!(fleet.history().await, ["1 interrupted"]);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outage_without_data_loss_only_delays_a_run() {
     for mode in BOTH_MODES {
         let fleet = Fleet::at(MIDNIGHT);

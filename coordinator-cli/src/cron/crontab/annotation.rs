@@ -53,14 +53,12 @@ impl Annotation {
                 let count = value.parse().ok().filter(|count| (1..=250).contains(count));
                 settings.keep_runs = Some(count.context("expected a number from 1 to 250")?);
             }
-            "retry-interrupted" => {
-                settings.retry_interrupted =
-                    value.is_empty() || value.parse().ok().context("expected true or false")?;
-            }
+            "retry-interrupted" => settings.retry_interrupted = flag(value)?,
+            "retry-unknown" => settings.retry_unknown = flag(value)?,
             "time-zone" => settings.time_zone = time_zone(value)?,
             _ => bail!(
                 "expected KEY=VALUE, where KEY is name, timeout, retries, retry-delay, \
-                 retry-interrupted, jitter, skip-after, keep-runs or time-zone"
+                 retry-interrupted, retry-unknown, jitter, skip-after, keep-runs or time-zone"
             ),
         }
         Ok(())
@@ -82,6 +80,10 @@ fn name(text: &str) -> Result<String> {
         "a name must start with a letter or digit, and may also contain - _ . / : +"
     );
     Ok(text.into())
+}
+
+fn flag(text: &str) -> Result<bool> {
+    Ok(text.is_empty() || text.parse().ok().context("expected true or false")?)
 }
 
 fn duration(text: &str) -> Result<Duration> {

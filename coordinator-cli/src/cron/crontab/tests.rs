@@ -101,7 +101,7 @@ fn annotations_override_the_flags_for_one_job() {
         timeout: seconds(9),
         ..ScheduleOptions::default()
     };
-    let text = "# coordinator: name=first timeout=none, retries = 2 retry-interrupted\n\
+    let text = "# coordinator: name=first timeout=none, retries = 2 retry-interrupted retry-unknown\n\
         #coordinator: retry-delay=1m jitter=5 skip-after=1d keep-runs=7 time-zone=Asia/Tokyo\n\
         # 3 copies are kept for 1 week\n@daily a\n\
         # coordinator: name=disabled retries=5\n# 0 3 * * * b\n@daily c";
@@ -113,6 +113,7 @@ fn annotations_override_the_flags_for_one_job() {
         retries: 2,
         retry_delay: seconds(60),
         retry_interrupted: true,
+        retry_unknown: true,
         jitter: seconds(5),
         keep_runs: Some(7),
     };

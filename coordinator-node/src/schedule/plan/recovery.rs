@@ -152,9 +152,8 @@ impl<'a> Plan<'a> {
     /// the retries that may have been lost.
     fn retry_after_data_loss(&self, entry: &Entry, now: Timestamp) -> Option<Attempt> {
         let (settings, due) = (&self.definition.settings, entry.last_due());
-
-        let retries = settings.interrupted_retries();
-        settings.retry_interrupted.then(|| Attempt {
+        let retries = settings.retries.max(settings.interrupted_retries());
+        (settings.retry_unknown || settings.retry_interrupted).then(|| Attempt {
             number: retries
                 .saturating_add(1)
                 .saturating_add(entry.attempt.max(1)),
