@@ -237,7 +237,7 @@ impl PostgresConfig {
     /// | `takeover` | `evidence`, `wait-out`, `immediate` |
     /// | `spill` | `overflow`, `always`, `never` |
     /// | `cursors` | `watermark`, `counter` |
-    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `quarantine_new_schema`, `cleanup` | `true`, `false` |
+    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `quarantine_new_schema`, `evict_writers`, `cleanup` | `true`, `false` |
     /// | `retention` | a duration, such as `90m`, `72h` or `7d` |
     /// | `max_ttl_seconds` | a whole number |
     /// | `connect_timeout` | a whole number of seconds, or 0 for no limit |

@@ -66,6 +66,8 @@ pub(crate) struct LeaseStore {
     connections: Arc<Connections>,
     liveness: Arc<Liveness>,
     acquisitions: RequestBatcher,
+    /// For claims that opt out of the liveness proof, which applies to a batch as a whole.
+    unproven_acquisitions: RequestBatcher,
     renewals: RequestBatcher,
     releases: RequestBatcher,
     waits: RequestBatcher,
@@ -84,6 +86,7 @@ impl LeaseStore {
         let canceled_waits = batches(Operation::Leave);
         Self {
             acquisitions: batches(Operation::Acquire),
+            unproven_acquisitions: batches(Operation::Acquire),
             renewals: batches(Operation::Renew),
             releases: batches(Operation::Release),
             waits: RequestBatcher::start(&connections, Operation::Wait, Some(&canceled_waits)),
@@ -111,6 +114,7 @@ impl LeaseStore {
             successor: None,
             notification_id: Uuid::nil(),
             trusted: claim.trusted,
+            survives_restarts: claim.survives_restarts,
             is_retry: false,
         }
     }
@@ -118,9 +122,14 @@ impl LeaseStore {
     async fn try_acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         check_texts(claim)?;
         self.liveness.cover(claim.instance);
+        let acquisitions = if claim.survives_restarts {
+            &self.unproven_acquisitions
+        } else {
+            &self.acquisitions
+        };
         loop {
             let id = lease_id(&claim.key);
-            let mut response = self.acquisitions.request(self.request_for(claim)).await?;
+            let mut response = acquisitions.request(self.request_for(claim)).await?;
             clock_step::shorten(&self.connections, id, &mut response).await;
             if matches!(response.verdict, Verdict::Granted | Verdict::FencePending) {
                 self.connections
@@ -157,7 +166,7 @@ impl LeaseStore {
     async fn raise_fence(&self, claim: &Claim, token: FencingToken) -> Result<bool, StoreError> {
         let has_proof = self.connections.can_prove_liveness().await;
         // The lease has already been granted, so any error is indeterminate.
-        let raise = if has_proof.map_err(StoreError::indeterminate)? {
+        let raise = if has_proof.map_err(StoreError::indeterminate)? && !claim.survives_restarts {
             RAISE_FENCE
         } else {
             RAISE_UNPROVEN_FENCE
@@ -249,6 +258,16 @@ impl LeaseStore {
         )))
     }
 
+    /// Returns whether another process may take over this lease once our sessions have closed (P17,
+    /// P18). This must be true whenever the SQL function `holder_is_dead` can be.
+    ///
+    /// Our own `takeover` setting is irrelevant, because the process that takes over decides.
+    fn is_freed_by_closed_sessions(&self, claim: &Claim) -> bool {
+        !claim.survives_restarts
+            && self.connections.reports.covers_lease(claim.ttl)
+            && !self.connections.schema_waits_for_ttl()
+    }
+
     /// Discards the response if both sessions closed while the request was in flight, because
     /// another process may have acquired the lease since (P17).
     async fn unless_sessions_lost<T>(
@@ -264,7 +283,7 @@ impl LeaseStore {
                 .lock()
                 .insert((claim.instance, claim.id), losses);
         }
-        if self.liveness.session_losses() != losses && !self.connections.schema_waits_for_ttl() {
+        if self.liveness.session_losses() != losses && self.is_freed_by_closed_sessions(claim) {
             let reason = "both liveness connections closed while the request was in flight";
             return Err(StoreError::indeterminate(reason));
         }
@@ -401,10 +420,9 @@ impl LeaseRequests for LeaseStore {
     }
 
     /// Completes if both sessions have closed since the last response, meaning that the lease may
-    /// be lost. Never completes if the schema makes all processes wait for leases to expire,
-    /// because a live holder can't be preempted in that mode.
+    /// be lost. Never completes for a lease that can only end by expiring.
     async fn alarm(&self, claim: &Claim, _: FencingToken) -> Result<(), StoreError> {
-        if self.connections.schema_waits_for_ttl() {
+        if !self.is_freed_by_closed_sessions(claim) {
             return std::future::pending().await;
         }
         let known = (claim.instance, claim.id);

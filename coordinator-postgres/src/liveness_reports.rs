@@ -19,7 +19,7 @@ use crate::config::PostgresConfig;
 use crate::names::Schema;
 use crate::query::{Param, ReadColumn as _};
 use crate::session::Session;
-use crate::store_error::{StoreError, milliseconds};
+use crate::store_error::{StoreError, microseconds, milliseconds};
 
 const REPORT: &str = "select run, was_dead from {schema}.process_report($1, $2, $3, $4, $5, $6)";
 /// The timeout for releasing the old lock on a surviving session, which may be hung.
@@ -183,6 +183,12 @@ impl LivenessReports {
     /// Returns whether crash detection covers leases and members with this TTL (P18).
     pub(crate) fn covers_ttl(&self, ttl: Duration) -> bool {
         ttl <= self.tolerated_silence
+    }
+
+    /// Like [`covers_ttl`](Self::covers_ttl), but rounds as the store does, which records a lease's
+    /// TTL in whole milliseconds.
+    pub(crate) fn covers_lease(&self, ttl: Duration) -> bool {
+        microseconds(ttl) / 1_000 <= milliseconds(self.tolerated_silence)
     }
 
     /// Records that an instance is in use, and returns whether it is new. New instances and joins

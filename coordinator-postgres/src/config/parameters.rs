@@ -108,6 +108,7 @@ impl PostgresConfig {
                 self.quarantine_new_schema = boolean("quarantine_new_schema")?;
             }
             "fast_death" => self.fast_death = boolean("fast_death")?,
+            "evict_writers" => self.evict_writers = boolean("evict_writers")?,
             "direct" => self.direct = Some(boolean("direct")?),
             "max_ttl_seconds" => self.max_ttl = seconds("max_ttl_seconds", value)?,
             "connect_timeout" => {

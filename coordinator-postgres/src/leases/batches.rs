@@ -78,6 +78,8 @@ pub(super) struct Request {
     pub(super) notification_id: Uuid,
     /// Whether the lease being renewed is still within its trust window.
     pub(super) trusted: bool,
+    /// Whether the lease opts out of the liveness proof. Such acquisitions have their own queue.
+    pub(super) survives_restarts: bool,
     /// Set when retrying after a row lock conflict. Retries skip the batching delay.
     pub(super) is_retry: bool,
 }
@@ -308,7 +310,7 @@ async fn acquire_one(connections: &Connections, request: &Request) -> Result<Vec
         &request.token,
         &request.old_lock,
         &connections.waits_for_ttl(),
-        &connections.can_prove_liveness().await?,
+        &(connections.can_prove_liveness().await? && !request.survives_restarts),
     ];
     connections.call_prepared(ACQUIRE_ONE, &parameters).await
 }
@@ -355,7 +357,8 @@ async fn execute(
                 &tokens(),
                 &old_locks(),
                 &connections.waits_for_ttl(),
-                &connections.can_prove_liveness().await?,
+                &(connections.can_prove_liveness().await?
+                    && !requests().any(|request| request.survives_restarts)),
             ],
         ),
         Operation::Renew => (RENEW, &[&ids, &instances, &tokens(), &ttls(), &trusted()]),

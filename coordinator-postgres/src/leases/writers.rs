@@ -112,7 +112,12 @@ async fn report_writers(connections: &Connections, key: &Key, fence: Uuid) -> Re
 
 async fn log_writers(connections: &Connections, key: &Key, writers: &[i32]) {
     let evicted = connections.config.evict_writers;
-    warn!(%key, ?writers, evicted, "fenced transactions are blocking a takeover");
+    let remedy = if evicted {
+        "terminating them"
+    } else {
+        "terminate them, or set `evict_writers=true` in the URL to do so automatically"
+    };
+    warn!(%key, ?writers, evicted, "fenced transactions are blocking a takeover; {remedy}");
     if evicted {
         evict(connections, writers).await;
     }
