@@ -187,6 +187,10 @@ fn takeovers() -> Vec<Scope> {
         two.faults(none.double_closes(1).closes(1).restarts(1).delays(1)),
         two.faults(none.crashes(1).closes(1).freezes(1)),
         two.faults(none.resigns(1).kills(1).delays(1).freezes(1)),
+        two.faults(none.silences(1).delays(1).cuts(1).closes(1)),
+        two.faults(none.silences(1).freezes(1).restarts(1)),
+        two.survivor()
+            .faults(none.double_closes(1).restarts(1).delays(1)),
         three.faults(none.kills(1).resigns(1).delays(1)),
         three.faults(none.kills(1).restarts(1).closes(1)),
         three.faults(none.exits(1).closes(1).freezes(1)),

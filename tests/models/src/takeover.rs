@@ -8,7 +8,7 @@
 //! Safety: two processes never work under the lease at the same time (ONE-LEADER), tokens strictly
 //! increase (TOKENS-RISE), no transaction commits after one with a higher token (FENCED), a
 //! connected holder renews in every unit (STEADY), and no waiter sleeps while the lease is free
-//! (IDLE). Liveness: a leader is eventually elected, even if a process dies or a notified waiter
+//! (IDLE). If sessions only go silent, no holder pauses (STEADY). Liveness: a leader is eventually elected, even if a process dies or a notified waiter
 //! never claims its turn.
 //!
 //! A watcher may mark a process as dead at any time or never, so it does not matter which process
@@ -55,7 +55,7 @@ pub struct State {
     committed: Token,
 }
 
-/// A control session that its client abandoned after a timeout.
+/// A session that its client abandoned because it didn't respond.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Abandoned {
     process: usize,
@@ -63,6 +63,8 @@ struct Abandoned {
     statement: Option<Statement>,
     /// The lock that the session holds until the client closes it.
     lock: Option<u8>,
+    /// Whether the session has gone silent, so that either end will eventually close it.
+    silent: bool,
 }
 
 impl Abandoned {
@@ -85,6 +87,7 @@ impl Model for Takeover {
             elected: 0,
             committed: 0,
         };
+        state.processes[0].survives = self.has_survivor;
         for process in 0..self.processes {
             // A new process only connects, which cannot violate a property.
             let settled = state.settle(self, process);
@@ -143,6 +146,14 @@ impl State {
     fn check_before_time(&self, model: &Takeover) -> Result<(), String> {
         for (number, process) in self.processes.iter().enumerate() {
             let is_slow = process.request.is_some_and(|request| request.slow);
+            let only_silences = Faults::NONE.silences(model.faults.silences);
+            if let Phase::Holding(term) = process.phase
+                && term.paused
+                && model.faults == only_silences
+            {
+                return Err("STEADY: a holder paused although the server is healthy".to_owned());
+            }
+            let is_slow = is_slow || process.has_silent_session();
             if !process.runs() || process.cut.is_some() || self.down.is_some() || is_slow {
                 continue;
             }

@@ -250,6 +250,46 @@ fn silently_closing_both_sessions_is_unsafe_only_with_the_evidence_policy() {
     }
 }
 
+/// T8, P14, P18: replacing silent sessions never looks like a crash, and doesn't pause the holder.
+#[test]
+fn a_takeover_is_safe_while_silent_sessions_are_replaced() {
+    let silence = NO_FAULTS.silences(1);
+    for faults in [
+        silence.silences(2),
+        silence.delays(1),
+        silence.cuts(1),
+        silence.closes(1),
+    ] {
+        assert_holds(&Takeover::of(2).faults(faults));
+    }
+}
+
+/// T8, P14, P18.
+#[test]
+fn detects_a_takeover_caused_by_replacing_silent_sessions() {
+    use takeover::Defect;
+
+    let silence = NO_FAULTS.silences(1);
+    for (defect, faults, property) in [
+        (Defect::ClosesSilentSession, silence, "ONE-LEADER"),
+        (Defect::ShortClientTimeout, silence, "ONE-LEADER"),
+        (Defect::RenewsBeforeReport, silence.delays(1), "ONE-LEADER"),
+        (Defect::PausesOnReplacement, silence.silences(2), "STEADY"),
+    ] {
+        assert_violates(&with_defect(defect, faults), property, 20);
+    }
+}
+
+/// P17: a holder may skip the pause only if the takeover skips its lease.
+#[test]
+fn a_lease_that_survives_restarts_is_safe_from_takeover_without_pausing() {
+    let faults = NO_FAULTS.double_closes(1).restarts(1);
+    let model = Takeover::of(2).survivor().faults(faults);
+    assert_holds(&model);
+    let defective = model.defect(takeover::Defect::SurvivorKeepsProof);
+    assert_violates(&defective, "ONE-LEADER", 9);
+}
+
 /// P12.
 #[test]
 fn detects_a_liveness_lock_held_by_only_one_session() {

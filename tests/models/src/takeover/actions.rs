@@ -57,6 +57,12 @@ pub enum Event {
     Reply,
     /// The client abandons an unresponsive control session and opens a new one.
     Abandon,
+    /// The client abandons a silent listener and opens a new one.
+    AbandonListener,
+    /// The process's open sessions go silent, but new ones work.
+    Silence,
+    /// One end closes the silent sessions after its timeout. The client may not notice.
+    CloseSilent,
     /// The client detects that the server has closed a session.
     Notice(Which),
     /// The server closes a session, which the client detects later.
@@ -96,6 +102,7 @@ impl State {
             if self.processes[process].run_state != RunState::Dead {
                 self.of_request(model, process, &mut events);
                 self.of_sessions(model, process, &mut events);
+                self.of_silence(model, process, &mut events);
                 self.of_process(process, &mut events);
             }
             if self.can_mark_dead(model, process) {
@@ -128,8 +135,15 @@ impl State {
             let it = &self.processes[process];
             let mut events = Vec::new();
             self.of_request(model, process, &mut events);
-            let may_wait = |request: Request| request.slow && request.age < TTL;
+            let may_wait = |request: Request| {
+                if it.is_silent(Which::Control) {
+                    it.silence == Some(0)
+                } else {
+                    request.slow && request.age < TTL
+                }
+            };
             (!events.is_empty() && !it.request.is_some_and(may_wait))
+                || (self.can_replace(process, Which::Listener) && it.silence > Some(0))
                 || it.can_notice(Which::Control)
                 || it.can_notice(Which::Listener)
                 || (it.run_state == RunState::Exited && !it.acts())
@@ -146,6 +160,13 @@ impl State {
         else {
             return;
         };
+        if control.silent {
+            events.extend(
+                self.can_replace(process, Which::Control)
+                    .then_some(Event::Abandon),
+            );
+            return;
+        }
         let waits = model.has(Defect::WaitsForFence)
             && matches!(request.statement, Statement::Raise { .. })
             && self.store.is_fence_held(model);
@@ -192,6 +213,34 @@ impl State {
         let is_open = it.sessions.iter().flatten().any(|session| session.open);
         if is_open && it.cut.is_some_and(|units| units >= silence) {
             events.push(Event::TimeOut);
+        }
+    }
+
+    /// Returns whether a new connection can show the client that this session is silent (T8).
+    fn can_replace(&self, process: usize, which: Which) -> bool {
+        let it = &self.processes[process];
+        it.is_silent(which) && it.runs() && it.cut.is_none() && self.down.is_none()
+    }
+
+    fn of_silence(&self, model: &Takeover, process: usize, events: &mut Vec<Event>) {
+        let it = &self.processes[process];
+        if self.faults.silences > 0 && it.silence.is_none() && self.down.is_none() {
+            events.push(Event::Silence);
+        }
+        if self.can_replace(process, Which::Listener) {
+            events.push(Event::AbandonListener);
+        }
+        // Both ends keep a silent connection open for at least the TTL (P18).
+        let timeout = if model.has(Defect::ShortClientTimeout) {
+            1
+        } else {
+            TTL
+        };
+        let mut sessions = it.sessions.iter().flatten();
+        let mut abandoned = self.abandoned.iter().filter(|it| it.process == process);
+        let is_open = sessions.any(|it| it.silent && it.open) || abandoned.any(|it| it.silent);
+        if is_open && it.silence >= Some(timeout) {
+            events.push(Event::CloseSilent);
         }
     }
 

@@ -127,6 +127,7 @@ impl State {
             it.unlock();
         }
         if !self.proves(process)
+            && !self.processes[process].survives
             && let Some(term) = self.processes[process].term()
         {
             term.paused |= !model.has(Defect::NeverPauses);

@@ -54,6 +54,12 @@ impl State {
                 self.committed = ended.token;
             }
         }
+        for (number, it) in self.processes.iter_mut().enumerate() {
+            let mut abandoned = self.abandoned.iter().filter(|it| it.process == number);
+            if !it.has_silent_session() && !abandoned.any(|it| it.silent) {
+                it.silence = None;
+            }
+        }
         Ok(())
     }
 
@@ -64,7 +70,21 @@ impl State {
             Event::Serve | Event::DelayReply | Event::Delay | Event::Reply => {
                 self.proceed(model, process, event);
             }
-            Event::Abandon => self.abandon(process, !model.has(Defect::ClosesSilentSession)),
+            Event::Abandon => self.replace(model, process, Which::Control),
+            Event::AbandonListener => self.replace(model, process, Which::Listener),
+            Event::Silence => {
+                it.silence = Some(0);
+                for session in it.sessions.iter_mut().flatten() {
+                    // A close that is already on its way still arrives.
+                    session.silent = session.open;
+                }
+            }
+            Event::CloseSilent => {
+                for session in it.sessions.iter_mut().flatten() {
+                    session.open &= !session.silent;
+                }
+                (self.abandoned).retain(|it| it.process != process || !it.silent);
+            }
             Event::Notice(which) => self.notice(model, process, which),
             Event::Close(which) => {
                 if let Some(session) = &mut it.sessions[which as usize] {
@@ -83,7 +103,7 @@ impl State {
                 it.retry_in(0);
             }
             Event::Kill | Event::Finish => {
-                self.abandon(process, false);
+                self.abandon(process, Which::Control, false);
                 self.close_abandoned(process);
                 self.processes[process] = Process {
                     run_state: RunState::Dead,
@@ -135,7 +155,14 @@ impl State {
         match statement {
             Statement::Withdraw { version } => store.report(model, process, version, None),
             Statement::Prove { version } => store.report(model, process, version, Some(version)),
-            Statement::Acquire { floor } => store.acquire(model, process, floor),
+            Statement::Acquire { floor } => {
+                let reply = store.acquire(model, process, floor);
+                if let (Reply::Granted(_), Some(lease)) = (reply, &mut store.lease) {
+                    lease.unproven =
+                        self.processes[process].survives && !model.has(Defect::SurvivorKeepsProof);
+                }
+                reply
+            }
             Statement::Enqueue => store.enqueue(model, process),
             Statement::Renew { token } => store.renew(process, token),
             Statement::Raise { token } => store.raise(model, token),
@@ -155,7 +182,7 @@ impl State {
         for (waiter, after) in waiters.iter().zip([0, TURN]) {
             let it = &mut self.processes[*waiter];
             let listener = it.session(Which::Listener);
-            if it.cut.is_none() && listener.is_some_and(|session| session.open) {
+            if it.cut.is_none() && listener.is_some_and(|it| it.open && !it.silent) {
                 it.retry_in(after);
             }
         }
@@ -190,18 +217,28 @@ impl State {
         }
     }
 
-    /// Abandons the control session. Its statement may still arrive. If `keep_open` is set, the
-    /// client leaves the session open until its liveness proof has been withdrawn.
-    fn abandon(&mut self, process: usize, keep_open: bool) {
+    /// Gives up on an unresponsive session, which stays open until the proof has been withdrawn.
+    fn replace(&mut self, model: &Takeover, process: usize, which: Which) {
+        self.abandon(process, which, !model.has(Defect::ClosesSilentSession));
         let it = &mut self.processes[process];
-        let request = it.request.take();
-        let control = it.sessions[Which::Control as usize].take();
-        if let Some(session) = control.filter(|session| session.open) {
-            let pending = request.filter(|request| request.slow && request.reply.is_none());
+        it.must_withdraw = true;
+        if let Some(term) = it.term() {
+            term.paused |= model.has(Defect::PausesOnReplacement);
+        }
+    }
+
+    /// Abandons a session. Its statement may still arrive. If `keep_open` is set, the client leaves
+    /// the session open until its liveness proof has been withdrawn.
+    fn abandon(&mut self, process: usize, which: Which, keep_open: bool) {
+        let it = &mut self.processes[process];
+        let request = it.request.take_if(|_| which == Which::Control);
+        if let Some(session) = it.sessions[which as usize].take().filter(|it| it.open) {
+            let pending = request.filter(|it| (it.slow || session.silent) && it.reply.is_none());
             self.abandoned.push(Abandoned {
                 process,
                 statement: pending.map(|request| request.statement),
                 lock: session.lock.filter(|_| keep_open),
+                silent: session.silent,
             });
             self.abandoned.retain(Abandoned::matters);
         }

@@ -22,12 +22,15 @@ pub(super) struct Session {
     pub(super) open: bool,
     /// The liveness lock that the session holds.
     pub(super) lock: Option<u8>,
+    /// Whether the network drops everything on this session.
+    pub(super) silent: bool,
 }
 
 impl Session {
     pub(super) const NEW: Self = Self {
         open: true,
         lock: None,
+        silent: false,
     };
 }
 
@@ -78,6 +81,10 @@ pub(super) struct Process {
     pub(super) run_state: RunState,
     /// How long the process has been partitioned, in units.
     pub(super) cut: Option<u8>,
+    /// How long ago the process's sessions went silent, in units, while any of them remain.
+    pub(super) silence: Option<u8>,
+    /// Whether the process's lease opts out of the liveness proof.
+    pub(super) survives: bool,
     /// The control session and the listener.
     pub(super) sessions: [Option<Session>; 2],
     pub(super) request: Option<Request>,
@@ -99,6 +106,8 @@ impl Process {
         Self {
             run_state: RunState::Running,
             cut: None,
+            silence: None,
+            survives: false,
             sessions: [None; 2],
             request: None,
             version: 0,
@@ -127,10 +136,18 @@ impl Process {
         self.sessions[which as usize]
     }
 
+    pub(super) fn is_silent(&self, which: Which) -> bool {
+        self.session(which).is_some_and(|session| session.silent)
+    }
+
+    pub(super) fn has_silent_session(&self) -> bool {
+        self.is_silent(Which::Control) || self.is_silent(Which::Listener)
+    }
+
     /// Returns whether the client can detect that the server has closed a session.
     pub(super) fn can_notice(&self, which: Which) -> bool {
         let ended = self.session(which).is_some_and(|session| !session.open);
-        self.runs() && self.cut.is_none() && ended
+        self.runs() && self.cut.is_none() && ended && !self.is_silent(which)
     }
 
     /// Releases the lock in every session.
@@ -189,7 +206,8 @@ impl Process {
         if renewal.is_some() {
             return renewal;
         }
-        if self.proof.is_none() && self.session(Which::Listener).is_some() {
+        let can_lock = self.session(Which::Listener).is_some() && !self.has_silent_session();
+        if self.proof.is_none() && can_lock {
             return Some(self.prove(model));
         }
         match self.phase {
@@ -258,6 +276,7 @@ impl Process {
             request.age = (request.age + 1).min(TTL);
         }
         self.cut = self.cut.map(|units| (units + 1).min(TTL));
+        self.silence = self.silence.map(|units| (units + 1).min(TTL));
         match &mut self.phase {
             Phase::Waiting(left) => *left = left.saturating_sub(1),
             Phase::Holding(term) => {

@@ -26,6 +26,8 @@ pub struct Faults {
     pub double_closes: u8,
     /// The number of temporary partitions.
     pub cuts: u8,
+    /// The number of times a process's open sessions go silent, while new ones still work.
+    pub silences: u8,
     /// The number of statements or replies that are delayed arbitrarily.
     pub delays: u8,
     /// The number of server restarts.
@@ -53,7 +55,7 @@ macro_rules! faults {
     };
 }
 
-faults! { kills freezes exits closes double_closes cuts delays restarts crashes resigns }
+faults! { kills freezes exits closes double_closes cuts silences delays restarts crashes resigns }
 
 impl Faults {
     /// Deducts `event` from the budget if it is a fault.
@@ -65,11 +67,14 @@ impl Faults {
             Event::Close(_) => &mut self.closes,
             Event::CloseBoth => &mut self.double_closes,
             Event::Cut => &mut self.cuts,
+            Event::Silence => &mut self.silences,
             Event::Delay | Event::DelayReply => &mut self.delays,
             Event::Resign => &mut self.resigns,
             Event::Serve
             | Event::Reply
             | Event::Abandon
+            | Event::AbandonListener
+            | Event::CloseSilent
             | Event::Notice(_)
             | Event::TimeOut
             | Event::Heal
@@ -111,6 +116,12 @@ pub enum Defect {
     ClosesSilentSession,
     /// A lease has a liveness proof even though its TTL exceeds the server's timeout.
     ShortServerTimeout,
+    /// The client's operating system closes a silent socket before the TTL has passed.
+    ShortClientTimeout,
+    /// A holder pauses when it replaces its sessions, although they are still open.
+    PausesOnReplacement,
+    /// A lease whose holder never pauses is still covered by the liveness proof.
+    SurvivorKeepsProof,
     /// A holder keeps working after losing both sessions.
     NeverPauses,
     /// A holder that lost both sessions resumes work as soon as it reconnects.
@@ -160,6 +171,8 @@ pub struct Takeover {
     pub writes: Option<u8>,
     /// Whether every claim shares a batch with other leases, and so skips the single-claim path.
     pub batched: bool,
+    /// Whether the first process's lease opts out of the liveness proof, and never pauses.
+    pub has_survivor: bool,
     /// The omitted rule, if any.
     pub defect: Option<Defect>,
 }
@@ -174,6 +187,7 @@ impl Takeover {
             faults: Faults::NONE,
             writes: None,
             batched: false,
+            has_survivor: false,
             defect: None,
         }
     }
@@ -200,6 +214,12 @@ impl Takeover {
     /// Sends every claim to the batch function.
     pub const fn batched(mut self) -> Self {
         self.batched = true;
+        self
+    }
+
+    /// Makes the first process's lease survive restarts.
+    pub const fn survivor(mut self) -> Self {
+        self.has_survivor = true;
         self
     }
 

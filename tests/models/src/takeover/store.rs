@@ -60,6 +60,8 @@ pub(super) struct Lease {
     pub(super) token: Token,
     pub(super) left: u8,
     pub(super) released: bool,
+    /// Whether the holder's liveness proof doesn't apply to this grant.
+    pub(super) unproven: bool,
     /// The notified waiter, and the time left on its reservation.
     pub(super) turn: Option<(usize, u8)>,
 }
@@ -139,7 +141,7 @@ impl Store {
             return lease.turn.is_none_or(|(notified, _)| notified == process);
         }
         let row = self.processes[lease.owner].filter(|row| !row.void);
-        let is_dead = row.is_some_and(|row| row.dead);
+        let is_dead = row.is_some_and(|row| row.dead) && !lease.unproven;
         lease.left == 0 || (is_dead && model.policy != Policy::WaitOut)
     }
 
@@ -210,6 +212,7 @@ impl Store {
             token,
             left: TTL,
             released: false,
+            unproven: false,
             turn: None,
         });
         self.queue.retain(|waiter| *waiter != process);
