@@ -3,6 +3,8 @@
 pub mod failure_detector;
 pub mod lease;
 pub mod membership;
+#[cfg(test)]
+mod outage_tests;
 pub mod planner;
 pub mod shard_runner;
 pub mod stream;

@@ -118,11 +118,17 @@ struct Leading {
     /// The end of the trust window.
     until: Moment,
     renewal: RenewalState,
-    /// The id and send time of each renewal that has been repeated but may still be answered (T7).
-    unanswered: Vec<(u64, Moment)>,
+    /// The renewals that have been repeated but may still be answered (T7).
+    unanswered: Vec<Unanswered>,
     /// When the work last reported progress.
     progress: Moment,
     draining: Option<Draining>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Unanswered {
+    request: u64,
+    sent_at: Moment,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -336,7 +342,7 @@ impl LeaseMachine {
         if let Phase::Leading(term) = &mut self.phase
             && let RenewalState::InFlight { request, sent_at } = term.renewal
         {
-            term.unanswered.push((request, sent_at));
+            term.unanswered.push(Unanswered { request, sent_at });
         }
         let renewal = if stalled {
             // Check again soon, in case progress resumes within the trust window.
@@ -415,7 +421,7 @@ impl LeaseMachine {
                 // expired.
                 let until = term.until.max(renewed_until);
                 term.until = until;
-                term.unanswered.retain(|(later, _)| *later > request);
+                term.unanswered.retain(|it| it.request > request);
                 if !term.has_repeated(request) {
                     let renewal = self.renewal_after(until, now);
                     self.set_renewal(renewal);
@@ -450,9 +456,9 @@ impl LeaseMachine {
     /// once the term has ended, so a late response can't revive the term (T2).
     fn renewal_sent_at(&self, request: u64) -> Option<Moment> {
         if let Phase::Leading(term) = &self.phase
-            && let Some((_, sent_at)) = term.unanswered.iter().find(|it| it.0 == request)
+            && let Some(earlier) = term.unanswered.iter().find(|it| it.request == request)
         {
-            return Some(*sent_at);
+            return Some(earlier.sent_at);
         }
         let (Phase::Confirming { renewal, .. } | Phase::Leading(Leading { renewal, .. })) =
             &self.phase
@@ -482,7 +488,7 @@ impl LeaseMachine {
         }
         if let Phase::Leading(term) = &mut self.phase {
             // These have already been repeated.
-            term.unanswered.retain(|it| it.0 != request);
+            term.unanswered.retain(|it| it.request != request);
         }
         if let Some(sent_at) = self.renewal_sent_at(request) {
             let is_confirming = matches!(self.phase, Phase::Confirming { .. });

@@ -108,6 +108,8 @@ pub enum Defect {
     /// The holder starts its trust window when the reply arrives, instead of when the request was
     /// sent (T1).
     TrustFromReply,
+    /// The reply to a renewal is credited to the request that repeated it (T7).
+    TrustFromRepeat,
     /// The store grants leases immediately after losing its data (I2).
     NoQuarantine,
     /// The token counter resets when the store loses its data (K1).

@@ -82,6 +82,14 @@ fn detects_a_trust_window_that_starts_at_the_reply() {
     );
 }
 
+/// T7.
+#[test]
+fn detects_a_reply_that_is_credited_to_a_repeated_renewal() {
+    let faults = Faults::NONE.delays(2);
+    let model = by_lease(Defect::TrustFromRepeat, faults).backed();
+    assert_violates(&model, "T1", 20);
+}
+
 /// I2.
 #[test]
 fn detects_a_missing_quarantine() {

@@ -257,7 +257,7 @@ fn a_grant_that_cannot_be_confirmed_is_left_to_expire() {
 
 /// T3, I6.
 #[test]
-fn an_untrusted_grant_is_not_renewed_during_quarantine() {
+fn an_untrusted_grant_starts_no_term_during_quarantine() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
     let token = TOKEN;
@@ -266,7 +266,7 @@ fn an_untrusted_grant_is_not_renewed_during_quarantine() {
     let ends_within = Duration::from_secs(15);
     let kind = ErrorKind::Quarantined { ends_within };
     assert_eq!(lease.step(at(20.0), Event::Failed { request, kind }), []);
-    assert!(lease.deadline() >= Some(at(35.0)), "{lease:?}");
+    assert!((at(20.5)..=at(21.0)).contains(&lease.deadline().unwrap()));
     let request = request_of(&lease.step(at(38.0), Event::Tick));
     let actions = lease.step(at(38.0), Event::Gone { request });
     assert_eq!(actions, [], "the campaign should resume");
@@ -311,15 +311,15 @@ fn a_timed_out_renewal_is_retried_and_does_not_extend_trust() {
         request: first,
         kind: ErrorKind::Indeterminate,
     };
-    assert_eq!(lease.step(at(7.0), unknown), []);
+    assert_eq!(lease.step(at(6.0), unknown), []);
     let second = request_of(&lease.step(lease.deadline().unwrap(), Event::Tick));
     assert_eq!(
-        lease.step(at(8.0), Event::Renewed { request: first }),
+        lease.step(at(7.0), Event::Renewed { request: first }),
         [],
         "an abandoned request should be ignored"
     );
     assert!(
-        matches!(lease.step(at(8.0), Event::Renewed { request: second })[..], [Action::Trust { until }] if until > at(16.0))
+        matches!(lease.step(at(7.0), Event::Renewed { request: second })[..], [Action::Trust { until }] if until > at(15.0))
     );
 }
 
@@ -627,9 +627,9 @@ fn a_single_attempt_waits_until_an_unconfirmed_holder_renews_or_expires() {
     );
 }
 
-/// I2: a campaign waits for the quarantine to end.
+/// I2, I9: a key's quarantine can end early.
 #[test]
-fn a_quarantine_is_waited_out() {
+fn a_campaign_polls_every_second_during_a_quarantine() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
     let kind = ErrorKind::Quarantined {
@@ -637,7 +637,7 @@ fn a_quarantine_is_waited_out() {
     };
     let failed = Event::Failed { request, kind };
     assert_eq!(lease.step(at(0.1), failed), [Action::WaitTurn]);
-    assert!(lease.deadline().unwrap() > at(30.1));
+    assert!((at(0.6)..=at(1.1)).contains(&lease.deadline().unwrap()));
 }
 
 /// K1.

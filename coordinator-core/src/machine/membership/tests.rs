@@ -114,7 +114,7 @@ fn a_late_response_does_not_extend_trust() {
     assert_eq!(membership.life(), None);
 }
 
-/// T6, M5: one lost heartbeat is tolerated and doesn't delay the next.
+/// T6, T7, M5: one lost heartbeat is tolerated and doesn't delay the next.
 #[test]
 fn an_unanswered_heartbeat_does_not_delay_the_next() {
     let mut membership = joined();
@@ -123,7 +123,7 @@ fn an_unanswered_heartbeat_does_not_delay_the_next() {
         [beat(2, 1)]
     );
     let next = membership.deadline().unwrap();
-    assert_eq!(next.since(at(4_000)), Duration::from_secs(10) / 3);
+    assert_eq!(next, at(6_500), "half of the remaining trust window");
     assert_eq!(membership.step(next, MembershipEvent::Tick), [beat(3, 2)]);
     assert_eq!(membership.step(at(7_400), alive(2, "a")), [trusted(13_000)]);
 }

@@ -196,6 +196,13 @@ impl Node {
         if self.process.is_none() || call.attempt != self.attempt {
             return Ok(());
         }
+        let event = match (event, &self.process) {
+            (Event::Renewed { .. }, Some(process)) if defect == Some(Defect::TrustFromRepeat) => {
+                let request = process.last_request;
+                Event::Renewed { request }
+            }
+            (event, _) => event,
+        };
         self.feed(now, event, defect, elected)
     }
 
@@ -243,7 +250,12 @@ impl Node {
                 request,
                 token,
                 deadline,
-            } => self.send(now, request, StoreRequest::Renew { token }, deadline),
+            } => {
+                // A renewal is repeated just before it times out (T7), which would be the same time
+                // unit. Delay the timeout, so that both requests can be answered.
+                let deadline = deadline + duration(u32::from(process.term.is_some()));
+                self.send(now, request, StoreRequest::Renew { token }, deadline);
+            }
             Action::Release {
                 request,
                 token,

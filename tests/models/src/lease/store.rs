@@ -154,9 +154,13 @@ fn ends(now: u32, defect: Option<Defect>) -> u32 {
     match defect {
         Some(Defect::ShortLease) => now + TTL - 2,
         Some(Defect::NeverExpires) => NEVER,
-        Some(Defect::TrustFromReply | Defect::NoQuarantine | Defect::TokensReset) | None => {
-            now + TTL
-        }
+        Some(
+            Defect::TrustFromReply
+            | Defect::TrustFromRepeat
+            | Defect::NoQuarantine
+            | Defect::TokensReset,
+        )
+        | None => now + TTL,
     }
 }
 
