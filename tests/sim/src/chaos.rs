@@ -85,7 +85,7 @@ impl Chaos {
             late_writer: fleet.store.connect("ghost").checkpoints,
         };
         if !latency.is_zero() {
-            (0..fleet.len()).for_each(|host| chaos.set_link(fleet, host));
+            chaos.set_links(fleet);
         }
         chaos
     }
@@ -182,6 +182,10 @@ impl Chaos {
             | Class::BusCut
             | Class::ReplyLost => {
                 self.set_link(fleet, host);
+                true
+            }
+            Class::StoreSilent => {
+                self.set_links(fleet);
                 true
             }
             Class::ClockRate => {
@@ -288,6 +292,7 @@ impl Chaos {
             Class::MemberWall => fleet.link(host).wall_step(-self.wall_offset(fault.degree)),
             Class::BusSplit if !self.is_on(class, host) => fleet.store.heal_partitions(),
             Class::StoreOutage if !self.is_on(class, host) => fleet.store.start(),
+            Class::StoreSilent => self.set_links(fleet),
             Class::FailOver => {
                 let replica = self.replicas.remove(&fault.number);
                 if let Some(replica) = replica.filter(|_| !self.is_on(Class::StoreOutage, 0)) {
@@ -323,6 +328,10 @@ impl Chaos {
         fleet.observer.observe(Observation::Healed(class, host));
     }
 
+    fn set_links(&mut self, fleet: &Fleet) {
+        (0..fleet.len()).for_each(|host| self.set_link(fleet, host));
+    }
+
     /// Applies the combined effect of all active faults to a member's link.
     fn set_link(&mut self, fleet: &Fleet, host: usize) {
         let link = fleet.link(host);
@@ -337,7 +346,7 @@ impl Chaos {
         let cut = cut(on);
         let max = self.delay(worst(Class::SlowMember), worst(Class::Delay));
         link.delay(Delay::from(Duration::ZERO..max));
-        link.lose_requests(on(Class::HalfOpen));
+        link.lose_requests(on(Class::HalfOpen) || on(Class::StoreSilent));
         link.lose_replies(on(Class::ReplyLost));
         link.request_loss(worst(Class::Loss) * 0.5);
         link.bus_loss(worst(Class::Loss) * 0.5);

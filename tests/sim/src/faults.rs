@@ -48,6 +48,8 @@ pub enum Class {
     ReplyLost,
     /// The store is down for a while.
     StoreOutage,
+    /// The store silently drops every request, from all members.
+    StoreSilent,
     /// The store restarts with its data.
     StoreRestart,
     /// The store restarts without its data.
@@ -88,7 +90,7 @@ pub enum Class {
 
 impl Class {
     /// All classes.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::Crash,
         Self::RestartSameId,
         Self::RestartNewId,
@@ -107,6 +109,7 @@ impl Class {
         Self::BusSplit,
         Self::ReplyLost,
         Self::StoreOutage,
+        Self::StoreSilent,
         Self::StoreRestart,
         Self::StoreDataLoss,
         Self::FailOver,
@@ -148,6 +151,7 @@ impl Class {
             Self::BusSplit => "bus split",
             Self::ReplyLost => "effect applied, reply lost",
             Self::StoreOutage => "store outage",
+            Self::StoreSilent => "silent store",
             Self::StoreRestart => "store restart",
             Self::StoreDataLoss => "store restart with data loss",
             Self::FailOver => "store failover, latest writes lost",
@@ -175,6 +179,7 @@ impl Class {
             self,
             Self::BusSplit
                 | Self::StoreOutage
+                | Self::StoreSilent
                 | Self::StoreRestart
                 | Self::StoreDataLoss
                 | Self::FailOver
@@ -202,7 +207,7 @@ impl Class {
     fn lasting(self) -> std::ops::Range<f64> {
         match self {
             Self::Crash | Self::Leave | Self::Pause | Self::Partition | Self::HalfOpen => 0.05..3.0,
-            Self::StoreOutage => 0.05..1.5,
+            Self::StoreOutage | Self::StoreSilent => 0.05..1.5,
             Self::FailOver => 0.02..0.6,
             Self::MassJoin | Self::MassLeave => 1.0..4.0,
             Self::ClockRate => 2.0..10.0,
@@ -326,6 +331,20 @@ pub fn schedule(
         fault.number = number;
     }
     faults
+}
+
+/// Generates an outage that the fleet must survive (T6). It starts within one TTL of `after`.
+pub fn short_outage(seed: u64, timing: &Timing, after: Duration) -> Fault {
+    let mut random = StdRng::seed_from_u64(seed ^ 0x5b1e_f0a7);
+    let classes = [(Class::StoreOutage, 1), (Class::StoreSilent, 1)];
+    Fault {
+        number: usize::MAX,
+        at: after + timing.ttl.mul_f64(random.random_range(0.0..1.0)),
+        lasting: timing.ttl.mul_f64(random.random_range(0.4..0.5)),
+        class: pick(&mut random, &classes),
+        host: 0,
+        degree: 0.0,
+    }
 }
 
 /// Enforces limits on the frequency and cumulative size of certain faults.

@@ -39,6 +39,7 @@ mod one_lost_per_term;
 mod one_owner;
 mod one_per_name;
 mod outage_grace;
+mod outage_survived;
 mod permits_bounded;
 mod plans_bounded;
 mod positions_never_go_back;
@@ -84,6 +85,7 @@ invariants! {
     lost_to_somebody::LostToSomebody,
     lost_together::LostTogether,
     outage_grace::OutageGrace,
+    outage_survived::OutageSurvived,
     names_removed::NamesRemoved,
     no_false_gap::NoFalseGap,
     no_orphan_lease::NoOrphanLease,

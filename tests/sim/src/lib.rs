@@ -13,8 +13,9 @@
 //! 1. Faults are injected for 90 to 130 seconds. The schedule is generated in advance and stays
 //!    within the assumptions in `docs/internals/protocols.md`.
 //! 2. All faults are healed. The fleet must recover within a computed [bound](bounds).
-//! 3. The fleet runs undisturbed, and no leader or shard owner may change. In most sharded worlds,
-//!    one member then leaves and rejoins, or the members go through a rolling restart.
+//! 3. The store goes down or silent for less than half the TTL, and the fleet then runs
+//!    undisturbed. No leader or shard owner may change. In most sharded worlds, one member then
+//!    leaves and rejoins, or the members go through a rolling restart.
 //! 4. All nodes shut down, and no tasks may remain.
 //!
 //! # Worlds

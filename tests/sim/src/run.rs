@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::bounds::{SAMPLE_INTERVAL, Timing};
 use super::chaos::Chaos;
-use super::faults::{Class, Fault, schedule};
+use super::faults::{Class, Fault, schedule, short_outage};
 use super::fleet::Fleet;
 use super::invariants::{self, Invariant};
 use super::observation::Observation;
@@ -163,6 +163,7 @@ fn check_membership(state: &WorldState) -> Result<(), String> {
 
 /// The state of one run.
 struct Stage {
+    plan: Plan,
     world: Arc<dyn World>,
     timing: Timing,
     fleet: Fleet,
@@ -193,6 +194,7 @@ impl Stage {
         let fleet = Fleet::new(plan.seed, world.clone(), store, observer);
         let chaos = Chaos::new(timing.clone(), world.latency(), &fleet);
         Self {
+            plan: plan.clone(),
             world,
             timing,
             fleet,
@@ -211,6 +213,7 @@ impl Stage {
         // The effects of the last data loss can take up to one TTL to appear.
         self.settle(self.timing.ttl + STEADY).await;
         self.fleet.observer.observe(Observation::Settles);
+        self.short_outage().await;
         let rest = MIN_RUN_TIME.saturating_sub(self.began.elapsed());
         self.pass(self.world.quiet_period().max(rest)).await;
         self.disturbance().await;
@@ -296,6 +299,28 @@ impl Stage {
                 self.fleet.observer.observe(Observation::Waits(why));
             }
         }
+    }
+
+    /// Takes the store away for less than half the TTL, and waits until every lease would have
+    /// noticed. A vote has its own, shorter window, and the bus has no leases.
+    async fn short_outage(&mut self) {
+        if self.timing.window.is_some() || self.plan.kind() == Kind::Bus || self.is_over() {
+            return;
+        }
+        let fault = short_outage(self.plan.seed, &self.timing, self.began.elapsed());
+        let (start, end) = (fault.at, fault.at + fault.lasting);
+        self.pass_until(start).await;
+        self.chaos.begin(&mut self.fleet, fault);
+        self.pass_until(end).await;
+        self.chaos.advance(&mut self.fleet, end);
+        self.pass(self.timing.ttl).await;
+    }
+
+    /// Like [`Self::pass`], but ends at an exact time since the start of the run.
+    async fn pass_until(&mut self, time: Duration) {
+        let left = time.saturating_sub(self.began.elapsed());
+        self.pass(left.saturating_sub(SAMPLE_INTERVAL)).await;
+        sleep_until(self.began + time).await;
     }
 
     async fn disturbance(&mut self) {

@@ -208,8 +208,17 @@ fn a_planted_violation_is_found_and_its_schedule_made_as_small_as_can_be() {
         .filter(|fault| shrunk.keep.contains(&fault.number))
         .map(|fault| fault.class.name())
         .collect();
-    assert_eq!(shrunk.keep.len(), 2, "{shrunk:?}");
-    assert_eq!(kept, BTreeSet::from(["crash", "pause"]));
+    assert!(kept.contains("crash") && kept.contains("pause"), "{kept:?}");
+    // Another fault may be needed to start the member that then crashes or pauses.
+    for number in &shrunk.keep {
+        let others = shrunk.keep.iter().copied().filter(|it| it != number);
+        let plan = Plan {
+            keep: Some(others.collect()),
+            ..plan.clone()
+        };
+        let result = run_with(&plan, planted()).unwrap();
+        assert!(result.violation.is_none(), "{number} of {shrunk:?}");
+    }
 }
 
 #[test]

@@ -190,6 +190,21 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
         "the memory backend is the server itself; tests promote a replica, or restart a server, under a running client",
     ),
     ("I8", "the memory backend has no standbys"),
+    (
+        "I9",
+        "the counterexample needs a renewal that is delayed for longer than a TTL; the quarantine \
+         model has planted defects for the rule",
+    ),
+    (
+        "I10",
+        "no simulated operator makes the promise; the quarantine model has planted defects for the \
+         rule",
+    ),
+    (
+        "T8",
+        "the memory backend has no connections to replace; tests silence the connections to real \
+         servers",
+    ),
     ("G5", SESSIONS),
     (
         "D2",

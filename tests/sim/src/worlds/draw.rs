@@ -71,7 +71,7 @@ impl Draw {
 }
 
 /// Faults that apply to any fleet.
-pub(super) const ANY: [(Class, u32); 26] = [
+pub(super) const ANY: [(Class, u32); 27] = [
     (Class::Crash, 6),
     (Class::RestartSameId, 4),
     (Class::RestartNewId, 3),
@@ -86,6 +86,7 @@ pub(super) const ANY: [(Class, u32); 26] = [
     (Class::HalfOpen, 3),
     (Class::ReplyLost, 3),
     (Class::StoreOutage, 2),
+    (Class::StoreSilent, 2),
     (Class::StoreRestart, 2),
     (Class::StoreDataLoss, 2),
     (Class::FailOver, 2),

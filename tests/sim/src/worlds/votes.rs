@@ -94,6 +94,7 @@ fn fits(class: Class, live: bool) -> bool {
         // Voters have static names, and other members do not vote.
         Class::RestartNewId | Class::MassJoin => false,
         Class::StoreOutage
+        | Class::StoreSilent
         | Class::StoreRestart
         | Class::StoreDataLoss
         | Class::FailOver

@@ -91,12 +91,24 @@ pub(super) const MUTANTS: &[Mutant] = &[
             ),
             expression(
                 LEASE,
-                "(now + self.config.trust.renew_every()).min(end)",
+                "(now + self.config.trust.request_timeout()).min(end)",
                 "now + self.config.trust.ttl()",
             ),
             NO_CLOCK_CHECK,
             NO_EXPIRY_TIMER,
         ],
+    },
+    Mutant {
+        name: "unanswered-renewal-not-repeated",
+        world: "leases",
+        rules: &["T7"],
+        description: "A renewal is only sent again once it has timed out.",
+        caught_by: &["OUTAGE-SURVIVED", "STEADY"],
+        edits: &[expression(
+            TRUST,
+            "sent_at + (left / 2).max(self.renewal_retry_delay())",
+            "until",
+        )],
     },
     Mutant {
         name: "late-grant-trusted-at-once",
