@@ -36,7 +36,7 @@ pub(crate) fn check() -> Result<(), Error> {
     run_linked()
 }
 
-/// Runs the programs that [`compile`] linked.
+/// Runs the programs that [`compile()`] linked.
 pub(crate) fn run_linked() -> Result<(), Error> {
     run(&compile::linked()?, Folder::new(None)?.path())
 }
