@@ -128,7 +128,7 @@ See `coordinator watch --help` for the symbols.")]
     ///
     /// A schedule stays listed until you remove it. Use `coordinator schedule` to see its history,
     /// or to run, pause or remove it. LEADER is `any` for a job that is spread over the fleet,
-    /// which only has a leader during a run.
+    /// which only has a leader shortly before and during a run.
     #[command(after_help = "Examples:
   coordinator schedules
   coordinator schedules backup --json

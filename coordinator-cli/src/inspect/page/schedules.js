@@ -87,7 +87,7 @@ function nextRun({ status, next, retry_at, leader, unconfirmed, spread }) {
   if (retry_at) when = `retry ${time(retry_at)}`;
   if (status === "overdue" && spread && !leader) return cell(when, element("small", "problem", "no member started it"));
   if (unconfirmed) return cell(when, element("small", "problem", "leader unconfirmed"));
-  if (spread) return cell(when, small("on any member"));
+  if (spread && !leader) return cell(when, small("on any member"));
   return cell(when, leader ? small("on ", member(leader)) : element("small", "problem", "no leader"));
 }
 
