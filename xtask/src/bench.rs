@@ -1,5 +1,6 @@
 //! `cargo xtask bench`: runs the benchmarks and prints the results in one table.
 
+mod availability;
 mod rebuild;
 
 use std::fs;
@@ -56,6 +57,11 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         && suite == "bindings"
     {
         return bindings::bench(rest);
+    }
+    if let [suite, rest @ ..] = arguments
+        && suite == "availability"
+    {
+        return availability::run(rest);
     }
     if let [suite, rest @ ..] = arguments
         && suite == "rebuild"

@@ -66,6 +66,14 @@ Usage: cargo xtask <command> [arguments]
                            --quick           Run fewer rounds, as a smoke test
   bench peers [GROUP..]  Compare with pg_advisory_lock, Redlock, etcd, etcdctl lock and flock, skipping
                          any that aren't installed. Takes the same options
+  bench availability     Print the seconds without work for each store and fault, compared with etcd,
+                         and the cost of an idle process. Takes about 15 minutes, and requires Linux
+                           --stores A,B      Measure only these stores, such as postgres,etcd
+                           --faults A,B      Inject only these faults, such as silence,failover
+                           --only TABLE      Print only the `faults` or the `idle` table
+                           --binary PATH     Measure this `coordinator` command, such as a past release
+                           --debug           Measure an unoptimized build
+                           --jobs N          Run this many scenarios at the same time (default: 6)
   bench bindings [GROUP..]
                          Compare the Python and Node packages with the Rust library, redis-py, Tooz
                          and redlock. Takes the same options, and --debug for unoptimized builds

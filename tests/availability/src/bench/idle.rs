@@ -1,0 +1,92 @@
+//! Measures what a process costs while nothing happens.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use jiff::{SignedDuration, Timestamp};
+
+use super::{Row, label_of};
+use crate::{Fleet, Kind, Member, Setup};
+
+pub(super) const LEGEND: &str = "Each row is one idle process, alone on its store for 30 s. \
+Requests are counted at a proxy, where a batch counts as one. CPU time includes the helper \
+processes.";
+
+pub(super) const HEADER: &str = "| Store | Process | Requests/s | Bytes/s | CPU ms/s |
+|---|---|--:|--:|--:|";
+
+const JOBS: usize = 1_000;
+/// Covers the work that follows startup, such as writing the history and releasing leases.
+const WARM_UP: Duration = Duration::from_secs(15);
+const WINDOW: Duration = Duration::from_secs(30);
+const CRON_TIMEOUT: Duration = Duration::from_secs(300);
+
+pub(super) fn measure(binary: &Path, kind: Kind) -> Result<Vec<Row>> {
+    let mut fleet = Fleet::start(binary, Setup::of(kind))?;
+    run(&mut fleet).map_err(|error| anyhow!("{error:#}\n{}", fleet.logs()))
+}
+
+fn run(fleet: &mut Fleet) -> Result<Vec<Row>> {
+    let leader = fleet.candidate("idle")?;
+    fleet.wait_for_holder("idle")?;
+    let leader = watch(fleet, leader, "`exec --elect`")?;
+
+    let owner = fleet.holder(&["--shards", "idle", "--count", "16"], "idle")?;
+    fleet.wait_for_holder("idle/0")?;
+    let owner = watch(fleet, owner, "`exec --shards`")?;
+
+    let due = Timestamp::now().checked_add(SignedDuration::from_hours(12))?;
+    let mut crontab = String::new();
+    for job in 0..JOBS {
+        writeln!(crontab, "{} true {job}", due.strftime("%-M %-H * * *"))?;
+    }
+    fleet.write("crontab", &crontab)?;
+    let cron = fleet.spawn("cron", &["crontab"])?;
+    fleet.wait_for_schedules(CRON_TIMEOUT, |all| all.len() == JOBS)?;
+    let cron = watch(fleet, cron, "`cron`, 1,000 daily jobs")?;
+    Ok(vec![leader, owner, cron])
+}
+
+/// Measures the fleet's only process, and then stops it.
+#[expect(clippy::cast_precision_loss, reason = "the counts are small")]
+fn watch(fleet: &mut Fleet, member: Member, label: &str) -> Result<Row> {
+    let counters = || -> Result<[u64; 3]> {
+        let (requests, bytes) = fleet.store.traffic();
+        Ok([requests, bytes, cpu_nanos(fleet.pid(member))?])
+    };
+    thread::sleep(WARM_UP);
+    let (began, before) = (Instant::now(), counters()?);
+    thread::sleep(WINDOW);
+    let (elapsed, after) = (began.elapsed().as_secs_f64(), counters()?);
+    ensure!(fleet.is_running(member), "{label} exited");
+    fleet.stop(member);
+    let [requests, bytes, nanos] =
+        [0, 1, 2].map(|at| after[at].saturating_sub(before[at]) as f64 / elapsed);
+    Ok(vec![
+        label_of(fleet.store.kind()),
+        label.to_owned(),
+        format!("{requests:.1}"),
+        format!("{bytes:.0}"),
+        format!("{:.2}", nanos / 1e6),
+    ])
+}
+
+/// Returns the CPU time of the running threads of a process and its descendants. The counters in
+/// `/proc/PID/stat` are too coarse for an idle process.
+fn cpu_nanos(pid: u32) -> Result<u64> {
+    let mut total = 0;
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let thread = thread?.path();
+        let stat = fs::read_to_string(thread.join("schedstat"))?;
+        let running = stat.split(' ').next().context("malformed schedstat")?;
+        total += running.parse::<u64>()?;
+        for child in fs::read_to_string(thread.join("children"))?.split_whitespace() {
+            total += cpu_nanos(child.parse()?)?;
+        }
+    }
+    Ok(total)
+}

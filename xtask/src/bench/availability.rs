@@ -1,0 +1,32 @@
+//! `cargo xtask bench availability`: measures how long work stops when a store fails.
+
+use coordinator_servers::KUBERNETES_BIN;
+
+use crate::error::Error;
+use crate::process;
+use crate::provision::kubernetes;
+
+pub(super) fn run(arguments: &[String]) -> Result<(), Error> {
+    let is_debug = arguments.iter().any(|it| it == "--debug");
+    let has_binary = arguments.iter().any(|it| it.starts_with("--binary"));
+    // The benchmark itself only waits, so it isn't optimized. Selecting an example enables the same
+    // features as in the slow tests, whose dependencies are then reused.
+    let mut build = process::cargo(["build", "--workspace", "--all-features"]);
+    build.args(["--example=leader", "--bin=availability"]);
+    process::run(build.args((is_debug && !has_binary).then_some("--bin=coordinator")))?;
+
+    let mut bench = process::built("debug", "availability");
+    bench.args(arguments.iter().filter(|it| *it != "--debug"));
+    if !has_binary {
+        if !is_debug {
+            let mut build = process::cargo(["build", "--release", "--all-features"]);
+            process::run(build.arg("--package=coordinator-cli"))?;
+        }
+        let cli = process::built(if is_debug { "debug" } else { "release" }, "coordinator");
+        bench.arg("--binary").arg(cli.get_program());
+    }
+    if let Some(programs) = kubernetes::provide()? {
+        bench.env(KUBERNETES_BIN, programs.directory());
+    }
+    process::run_silently(&mut bench)
+}
