@@ -14,6 +14,7 @@
 //! | [`file_lock`] | none; SQLite's liveness proofs are tested with real processes | the TTL |
 //! | [`clockless`] | none; the backend kit's implementation is simulated | 1/2 of the TTL |
 //! | [`quarantine`] | none; each store is tested on a real server | 1/2 of the TTL |
+//! | [`due_run`] | none; schedules are simulated | 1/2 of the TTL |
 //! | [`releaser`] | none; `exec` is tested with real processes | the TTL |
 //!
 //! The models supply the store, the network, the clock and the faults. Time advances one unit at a
@@ -54,6 +55,7 @@
 
 mod clock;
 pub mod clockless;
+pub mod due_run;
 mod explore;
 pub mod file_lock;
 pub mod handoff;
