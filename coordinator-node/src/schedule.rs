@@ -8,6 +8,7 @@ mod attempt;
 mod calendar;
 mod catalog;
 mod control;
+mod early;
 mod known;
 mod outcome;
 mod plan;
@@ -16,6 +17,7 @@ mod record;
 mod report;
 mod scheduler;
 mod settings;
+mod slots;
 mod standby;
 mod state;
 mod term;
@@ -218,8 +220,11 @@ impl Schedule {
     ///
     /// Use this if you have many schedules. By default, the first member to start becomes the leader
     /// of all of them and keeps renewing their leases. A spread schedule makes no requests while it
-    /// is idle, but its runs start up to 250 ms later. If many are due together, each member starts
+    /// is idle, but its runs can start up to 250 ms later. If many are due together, each member starts
     /// them in batches of 16, waiting up to a second between batches.
+    ///
+    /// The member acquires the lease about one TTL before the due time, so that a short restart or
+    /// failover of the store only delays the run. If that member dies, the run is up to one TTL late.
     pub fn spread(mut self) -> Self {
         self.settings.spread = true;
         self
@@ -304,7 +309,7 @@ impl Schedule {
                 settings: self.settings,
                 member: context.member_id.to_string(),
                 instance: context.instance.to_string(),
-                failover: 2 * context.timing.ttl(),
+                ttl: context.timing.ttl(),
             },
             node: self.node,
             store,

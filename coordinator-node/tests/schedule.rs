@@ -2,6 +2,7 @@
 
 mod clocks;
 mod data_loss;
+mod early;
 mod edits;
 mod fleet;
 mod minimal_store;

@@ -34,11 +34,15 @@ pub(super) struct Definition {
     pub(super) settings: Settings,
     pub(super) member: String,
     pub(super) instance: String,
-    /// How long it can take to replace a failed leader.
-    pub(super) failover: Duration,
+    pub(super) ttl: Duration,
 }
 
 impl Definition {
+    /// Returns how long it can take to replace a failed leader.
+    pub(super) fn failover(&self) -> Duration {
+        2 * self.ttl
+    }
+
     /// Returns `true` if the record has the same expression and time zone.
     pub(super) fn matches(&self, record: &Record) -> bool {
         let fields = self.calendar.expression().split_whitespace();
@@ -108,7 +112,7 @@ impl<'a> Plan<'a> {
     /// attempt to start now, if any.
     pub(super) fn advance(&mut self, view: &View) -> Option<Attempt> {
         let now = view.now;
-        // No other member can have started a run during this term, even if the store lost data.
+        // No other member can have started a run during this term, even if the store lost data (J6).
         self.record.ledger.intact_since = view.intact_since;
         self.undo_clock_jump(now);
         self.apply_requests(view);

@@ -19,6 +19,7 @@ use crate::runtime::backend_call::call_within;
 use crate::runtime::context::Context;
 use crate::runtime::watch;
 use crate::schedule::catalog::{Listing, Requests, Row as _, Table};
+use crate::schedule::slots::Slots;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How far timers may drift from the store's clock before they are recomputed.
@@ -114,6 +115,8 @@ pub(crate) struct Poller {
     latest: watch::Sender<Option<(u64, Arc<Reading>)>>,
     /// The latest reading that sleeping schedules needed to know about.
     announced: watch::Sender<Option<Arc<Reading>>>,
+    /// Kept here because the poller is what a node's schedules share.
+    pub(super) slots: Slots,
 }
 
 #[derive(Default)]
@@ -132,6 +135,7 @@ impl Poller {
             is_read_wanted: AtomicBool::new(false),
             latest: watch::Sender::new(None),
             announced: watch::Sender::new(None),
+            slots: Slots::new(),
         })
     }
 

@@ -39,8 +39,13 @@ pub(super) enum Fitness {
 pub(super) enum Tenure<'a> {
     /// Until it is asked to drain.
     Standing,
-    /// For at most one attempt. The permit is held while that attempt is starting.
-    OneAttempt(Option<SemaphorePermit<'a>>),
+    /// For at most one attempt.
+    OneAttempt {
+        /// Held while the leader is making requests, and while the attempt is starting.
+        permit: Option<SemaphorePermit<'a>>,
+        /// Lets the leader wait for an attempt that isn't due yet (J6).
+        slot: Option<SemaphorePermit<'a>>,
+    },
 }
 
 pub(super) struct Scheduler {

@@ -5,15 +5,20 @@ use std::future::pending;
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
+use coordinator_core::trust::DEFAULT_TTL;
 use coordinator_core::{BoxError, Key, Member, MemberId};
+use jiff::Timestamp;
 use rand::RngExt;
-use tokio::time::sleep;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
+use super::early::EarlyHold;
 use super::plan::later;
 use super::poller::View;
 use super::record::{Record, SHARD};
 use super::scheduler::{Fitness, Scheduler, Tenure};
+use super::slots::Frequency;
 use super::writer::Writer;
 use crate::election::Leadership;
 use crate::errors::AcquireError;
@@ -25,6 +30,12 @@ use crate::runtime::failures::Listed;
 const RACE_WINDOW: Duration = Duration::from_millis(250);
 /// How often a candidate rereads the record if no run is due.
 const FOLLOW_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Why a member didn't get the lease.
+enum Refusal {
+    Held,
+    Unavailable,
+}
 
 pub(super) struct Standby<'a> {
     scheduler: &'a Scheduler,
@@ -63,7 +74,7 @@ impl<'a> Standby<'a> {
             let context = &scheduler.node.context;
             let is_alone = context.backend.members.is_some() && self.peers().is_empty();
             if std::mem::take(&mut self.must_yield) && !is_alone {
-                sleep(context.timing.ttl()).await;
+                sleep(self.yield_time()).await;
             }
             if scheduler.definition.settings.spread
                 && let Some(won) = self.race().await?
@@ -88,7 +99,7 @@ impl<'a> Standby<'a> {
                 return None;
             }
             let _permit = scheduler.node.run_starts.acquire().await;
-            let leadership = self.try_campaign().await.ok()??;
+            let leadership = self.try_campaign().await.ok()?.ok()?;
             let mut writer = Writer::new(scheduler, leadership.state());
             if writer.load().await.ok()?? == record {
                 record.ledger.writer.clear();
@@ -98,59 +109,119 @@ impl<'a> Standby<'a> {
         })
     }
 
-    /// Waits until a leader would have something to do, and then competes for the lease. Returns
-    /// `None` if the record can't be read without the lease.
+    /// Waits until a leader would have something to do or a run is nearly due (J6), and then
+    /// competes for the lease. Returns `None` if the record can't be read without the lease.
     async fn race(&mut self) -> Result<Option<(Leadership, Tenure<'a>)>, AcquireError> {
         let scheduler = self.scheduler;
         let (context, definition) = (&scheduler.node.context, &scheduler.definition);
+        let is_fit = self.fitness == Fitness::Fit;
+        let mut slot = None;
         loop {
-            let handicap = if self.fitness == Fitness::Fit {
-                0.0
-            } else {
-                2.0
-            };
+            let handicap = if is_fit { 0.0 } else { 2.0 };
             sleep(RACE_WINDOW.mul_f64(handicap + context.fork_random().random::<f64>())).await;
             let permit = scheduler.node.run_starts.acquire().await.ok();
+            let asked = Instant::now();
             let Ok((stored, view)) = self.read().await else {
                 return Ok(None);
             };
+            // More leases to renew could cost the runs in progress theirs.
+            let is_overloaded = asked.elapsed() > context.timing.max_retry_delay();
             // Members with different expressions must not keep overwriting each other's (J5).
             let overdue_at = stored.as_ref().and_then(|it| it.ledger.overdue_at);
             let defers = self.has_rival(stored.as_ref()).await && Some(view.now) < overdue_at;
             let mut plan = scheduler.recover(stored.as_ref(), &view);
-            let has_work = plan.advance(&view).is_some() || Some(&plan.record) != stored.as_ref();
+            let has_attempt = plan.advance(&view).is_some();
+            let has_work = has_attempt || Some(&plan.record) != stored.as_ref();
+            let hold = EarlyHold::new(definition, &plan.record).filter(|_| !has_work);
+            let mut early = hold.map(|it| (it.acquire_at(definition, is_fit), it.frequency));
             let mut deadline = plan.deadline();
             if !has_work {
                 plan.log_warnings();
             }
             drop((plan, stored));
-            if has_work {
-                if !defers && let Some(leadership) = self.try_campaign().await? {
-                    return Ok(Some((leadership, Tenure::OneAttempt(permit))));
+
+            let is_early = slot.is_some() && early.is_some_and(|(at, _)| at <= view.now);
+            let mut refusal = None;
+            if has_work && !defers || is_early && !is_overloaded {
+                match self.try_campaign().await? {
+                    Ok(leadership) => {
+                        return Ok(Some((leadership, Tenure::OneAttempt { permit, slot })));
+                    }
+                    Err(refused) => refusal = Some(refused),
                 }
-                let again = later(view.now, context.timing.renew_every());
+            }
+            drop((permit, slot));
+            let delay = match (refusal, deadline) {
+                (Some(Refusal::Unavailable), _) if has_attempt => context.timing.max_retry_delay(),
+                // Check a few times during a long jitter, in case the holder is redeployed.
+                (Some(Refusal::Held), Some(start)) if !has_work => {
+                    (start.duration_since(view.now).unsigned_abs() / 2).max(definition.ttl)
+                }
+                _ => self.poll_interval(),
+            };
+            let again = later(view.now, delay);
+            if has_work {
                 let next = definition.calendar.next_after(view.now);
                 deadline = Some(next.map_or(again, |next| next.min(again)));
+            } else if is_early {
+                early = early.map(|(_, frequency)| (again, frequency));
             }
-            drop(permit);
-            scheduler.views.wait(deadline, &view).await;
+            slot = self.wait(deadline, early, &view).await;
         }
     }
 
-    async fn try_campaign(&self) -> Result<Option<Leadership>, AcquireError> {
+    /// Waits for `deadline` or a change. Returns sooner, with a slot, if one is free after the time
+    /// in `early`.
+    async fn wait(
+        &self,
+        deadline: Option<Timestamp>,
+        early: Option<(Timestamp, Frequency)>,
+        seen: &View,
+    ) -> Option<SemaphorePermit<'a>> {
+        let Scheduler { node, views, .. } = self.scheduler;
+        let Some((at, frequency)) = early.filter(|(at, _)| Some(*at) < deadline) else {
+            views.wait(deadline, seen).await;
+            return None;
+        };
+        views.wait(Some(at), seen).await;
+        tokio::select! {
+            biased;
+            () = views.wait(deadline, seen) => None,
+            slot = node.schedules.slots.acquire(frequency) => slot,
+        }
+    }
+
+    async fn try_campaign(&self) -> Result<Result<Leadership, Refusal>, AcquireError> {
         match self.scheduler.election.try_campaign().await {
             Err(error @ AcquireError::Unavailable { .. }) => {
                 debug!(name = %self.scheduler.keyspace, %error, "cannot acquire the schedule's lease");
-                Ok(None)
+                Ok(Err(Refusal::Unavailable))
             }
-            result => result,
+            result => Ok(result?.ok_or(Refusal::Held)),
         }
+    }
+
+    /// Returns how long other members need to notice that the lease is free.
+    fn yield_time(&self) -> Duration {
+        let (definition, context) = (&self.scheduler.definition, &self.scheduler.node.context);
+        let mut locks = context.backend.locks.iter();
+        if definition.settings.spread || locks.any(|it| it.capabilities().wakes) {
+            definition.ttl.min(DEFAULT_TTL)
+        } else {
+            // Candidates that aren't woken only poll when the lease would have expired.
+            definition.ttl
+        }
+    }
+
+    /// Returns how often to check on a lease or a run that another member may abandon.
+    fn poll_interval(&self) -> Duration {
+        self.scheduler.definition.ttl.min(DEFAULT_TTL) / 3
     }
 
     /// Rereads the record after each run starts, in case the leader and the store fail together.
     async fn follow(&mut self) -> Infallible {
         let scheduler = self.scheduler;
-        let interval = scheduler.node.context.timing.renew_every();
+        let interval = self.poll_interval();
         while let Ok((stored, view)) = self.read().await {
             self.has_rival(stored.as_ref()).await;
             (scheduler.known.lock()).observe(&scheduler.definition.name, stored.as_ref(), &view);

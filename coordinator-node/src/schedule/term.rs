@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::attempt::{self, ScheduledRun};
+use super::early::EarlyHold;
 use super::outcome::Outcome;
 use super::plan::{Ending, Plan, later};
 use super::poller::View;
@@ -63,7 +64,6 @@ impl<'a> Term<'a> {
     /// lease is lost.
     pub(super) async fn lead<Fut: Future<Output = WorkResult>>(
         &mut self,
-
         work: impl Fn(ScheduledRun) -> Fut,
     ) -> WorkResult {
         let (scheduler, lease) = (self.scheduler, self.lease);
@@ -81,13 +81,13 @@ impl<'a> Term<'a> {
                 self.run(&mut plan, attempt, view.now, &work).await?;
             }
             self.writer.save(&mut plan.record).await?;
-            let is_standing = matches!(self.tenure, Tenure::Standing);
-            if !is_standing || self.must_stop() || self.fitness.is_some_and(|it| it != Fitness::Fit)
-            {
+            if self.must_stop() || !self.keeps_lease(&plan, view.now) {
                 return Ok(());
             }
             let status = status_of(&plan);
-            if status != announced {
+            if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
+                *permit = None;
+            } else if status != announced {
                 info!("schedule `{}` {status}", scheduler.definition.name);
                 announced = status;
             }
@@ -116,6 +116,18 @@ impl<'a> Term<'a> {
         self.fitness
     }
 
+    /// Returns whether to wait for the next attempt instead of releasing the lease.
+    fn keeps_lease(&self, plan: &Plan<'_>, now: Timestamp) -> bool {
+        match &self.tenure {
+            Tenure::Standing => self.fitness.is_none_or(|it| it == Fitness::Fit),
+            // A pause or a reset can call off the attempt that the lease was acquired for (J6).
+            Tenure::OneAttempt { slot, .. } => {
+                let hold = || EarlyHold::new(&self.scheduler.definition, &plan.record);
+                slot.is_some() && hold().is_some_and(|hold| hold.has_begun(now))
+            }
+        }
+    }
+
     fn wait(
         &mut self,
         deadline: Option<Timestamp>,
@@ -124,6 +136,9 @@ impl<'a> Term<'a> {
         Precompiled::new(async move {
             let views = &self.scheduler.views;
             views.wait(deadline, &seen).await;
+            if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
+                *permit = self.scheduler.node.run_starts.acquire().await.ok();
+            }
             // The load checks that the store is responding. Otherwise, an unconfirmed save could record
             // a run that never starts.
             let view = async { Ok(views.fresh().await) };
@@ -138,6 +153,9 @@ impl<'a> Term<'a> {
         now: Timestamp,
         work: impl FnOnce(ScheduledRun) -> Fut,
     ) -> WorkResult {
+        if let Tenure::OneAttempt { slot, .. } = &mut self.tenure {
+            *slot = None;
+        }
         let (mut undo, began) = (plan.record.clone(), (now, Instant::now()));
         plan.start(attempt, self.writer.token().get(), now);
         // The store must confirm the start before the work begins (J1).
@@ -213,7 +231,7 @@ impl<'a> Term<'a> {
 }
 
 async fn release_permit(tenure: &mut Tenure<'_>) -> Infallible {
-    if let Tenure::OneAttempt(permit) = tenure {
+    if let Tenure::OneAttempt { permit, .. } = tenure {
         sleep(STARTUP_TIME).await;
         *permit = None;
     }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
+use coordinator_core::trust::{DEFAULT_TTL, MAX_TTL};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{
     Node, Operator, Schedule, ScheduleControl, ScheduleReport, ScheduledRun, WorkResult,
@@ -12,9 +13,11 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
 pub(super) const MIDNIGHT: &str = "2025-01-01T00:00Z";
+pub(super) const BEFORE_MIDNIGHT: &str = "2024-12-31T23:59Z";
 
 pub(super) struct Fleet {
     pub(super) store: MemoryStore,
+    ttl: Duration,
     origin: (Instant, Timestamp),
     starts: Arc<Mutex<Vec<Start>>>,
 }
@@ -30,18 +33,24 @@ pub(super) struct Start {
 
 impl Fleet {
     pub(super) fn at(time: &str) -> Self {
+        Self::with_ttl(time, DEFAULT_TTL)
+    }
+
+    pub(super) fn with_ttl(time: &str, ttl: Duration) -> Self {
         let time: Timestamp = time.parse().unwrap();
         Self {
             store: MemoryStore::builder()
                 .start_time(UNIX_EPOCH + secs(time.as_second().cast_unsigned()))
+                .max_ttl(ttl.max(MAX_TTL))
                 .build(),
+            ttl,
             origin: (Instant::now(), time),
             starts: Arc::default(),
         }
     }
 
     pub(super) async fn node(&self, name: &str) -> Node {
-        let builder = Node::builder("g").member(name);
+        let builder = Node::builder("g").member(name).ttl(self.ttl);
         builder
             .backend(self.store.connect(name))
             .start()
@@ -161,6 +170,10 @@ pub(super) fn minutely(node: &Node) -> Schedule {
 
 pub(super) fn spread(node: &Node) -> Schedule {
     minutely(node).spread()
+}
+
+pub(super) fn daily(node: &Node) -> Schedule {
+    node.schedule("job", "@daily").spread()
 }
 
 pub(super) const BOTH_MODES: [fn(&Node) -> Schedule; 2] = [minutely, spread];

@@ -1,10 +1,11 @@
-//! Schedules that hold their lease only during a run.
+//! Schedules that hold their lease only around a run.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::UNIX_EPOCH;
 
-use coordinator_memory::MemoryStore;
+use coordinator_memory::{Event, MemoryStore};
 use coordinator_node::Node;
 use tokio::time::sleep;
 
@@ -22,13 +23,17 @@ async fn runs_are_shared_among_the_members() {
     assert_eq!(fleet.report().await.leader, None);
 }
 
-/// Counts a node's writes over five idle minutes.
+/// Counts a node's writes over five idle minutes, and checks that none of them is for a lease.
 async fn idle_writes(schedules: usize) -> usize {
-    let writes = Arc::new(AtomicUsize::new(0));
-    let counter = writes.clone();
+    let counts = Arc::<[AtomicUsize; 2]>::default();
+    let (counters, [writes, leases]) = (counts.clone(), &*counts);
     let store = MemoryStore::builder()
-        .observer(move |_| {
-            counter.fetch_add(1, Ordering::Relaxed);
+        // The next run is due a minute after the count ends.
+        .start_time(UNIX_EPOCH + secs(20_000 * 86_400 - 560))
+        .observer(move |observed| {
+            let event = &observed.entry().event;
+            let is_lease = matches!(event, Event::Granted { .. } | Event::Renewed { .. });
+            counters[usize::from(is_lease)].fetch_add(1, Ordering::Relaxed);
         })
         .build();
     let node = Node::builder("g")
@@ -38,7 +43,7 @@ async fn idle_writes(schedules: usize) -> usize {
         .unwrap();
     for name in 0..schedules {
         tokio::spawn(
-            node.schedule(name.to_string(), "@yearly")
+            node.schedule(name.to_string(), "@daily")
                 .spread()
                 .run(succeed),
         );
@@ -52,12 +57,15 @@ async fn idle_writes(schedules: usize) -> usize {
         .unwrap();
     assert_eq!(operator.schedules().await.unwrap().len(), schedules);
     writes.store(0, Ordering::Relaxed);
+    leases.store(0, Ordering::Relaxed);
     sleep(secs(300)).await;
+    assert_eq!(leases.load(Ordering::Relaxed), 0);
     writes.load(Ordering::Relaxed)
 }
 
+/// J6
 #[tokio::test(start_paused = true)]
-async fn a_thousand_idle_schedules_make_as_few_writes_as_one() {
+async fn a_thousand_idle_schedules_renew_no_leases_and_make_as_few_writes_as_one() {
     let (one, thousand) = (idle_writes(1).await, idle_writes(1_000).await);
     assert!(one > 0 && thousand <= one * 11 / 10, "{one} and {thousand}");
 }

@@ -91,7 +91,7 @@ impl<'a> Plan<'a> {
     /// missed run is only caught up if it is due under both expressions.
     fn adopt_expression(&mut self, now: Timestamp, started: Timestamp, lost_at: Option<Timestamp>) {
         let new = &self.definition.calendar;
-        let mut after = started.max(earlier(now, self.definition.failover));
+        let mut after = started.max(earlier(now, self.definition.failover()));
         if let Some(first) = self.record.next.filter(|next| *next <= now) {
             let old = Calendar::new(&self.record.cron, &self.record.time_zone).ok();
             let last = old.as_ref().map_or(first, |old| old.latest(first, now));
@@ -190,7 +190,7 @@ impl<'a> Plan<'a> {
             self.warnings.push(format!(
                 "had advanced to {after}, but the store's clock was set back; continuing from {now}"
             ));
-        } else if after > later(now, self.definition.failover) {
+        } else if after > later(now, self.definition.failover()) {
             self.warnings.push(format!(
                 "has already advanced to {after}, but the store's clock reads {now}; if the clock \
                  is correct, run `coordinator schedule reset`"
