@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use crate::connections::Connections;
+use crate::connections::{Connections, Plan, first_row};
 use crate::members::{group_id, member_id};
 use crate::names::id_of;
 use crate::notifier::NotificationKind;
@@ -110,7 +110,8 @@ impl AssignmentRequests for Assignments {
             &column(&swap.ended, |(member, _)| member_id(member)),
             &column(&swap.ended, |(_, incarnation)| i64::from(*incarnation)),
         ];
-        let row = self.connections.call_row(SWAP, &parameters).await?;
+        let rows = self.connections.call_write(SWAP, &parameters, Plan::Fresh);
+        let row = first_row(rows.await?)?;
         let swapped = swapped(&row, swap)?;
         if let Swapped::NotEnded(_) = swapped {
             // Our cache may hold ended members that the store has since deleted (G7), so invalidate

@@ -138,7 +138,7 @@ pub struct PostgresConfig {
     /// Whether the network path to the server is direct. The default, `None`, detects this
     /// automatically.
     pub direct: Option<bool>, // P7
-    /// The maximum TTL for leases and members. It must be the same in all processes.
+    /// The maximum TTL for leases and members. It must not be lower than the schema's.
     pub max_ttl: Duration, // I4
     /// Whether this process's members are declared dead as soon as its connections close.
     pub fast_death: bool, // G5
@@ -328,8 +328,9 @@ setters! {
     /// Sets the maximum TTL for leases and members, which is also the length of a quarantine.
     ///
     /// Defaults to 30 s. It must be between 1 s and 24 h, and is rounded down to milliseconds. The
-    /// value is fixed when the schema is created, and processes with a different one fail to
-    /// connect.
+    /// schema records the value that it is created with. A process with a lower value fails to
+    /// connect, and one with a higher value is limited to the schema's until an operator raises
+    /// that with `coordinator store max-ttl`.
     max_ttl: Duration;
     /// Sets whether this process's members are declared dead as soon as the server sees its control
     /// and listener connections both close. Defaults to `true`.

@@ -8,6 +8,7 @@ mod listen_check;
 mod promotion;
 mod session_factory;
 
+use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use coordinator_backend_kit::{Mutex, NotificationWaiter, lenient_timeout};
 use coordinator_core::{KnownMembers, StoreId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_postgres::Row;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -30,14 +32,16 @@ use crate::liveness_reports::LivenessReports;
 use crate::names::Schema;
 use crate::notifier::{NotificationKind, Notifier};
 use crate::pool::Pool;
-use crate::query::Param;
+use crate::query::{Param, ReadColumn as _};
 use crate::reconnecting_session::ReconnectingSession;
 use crate::server_info::{ServerInfo, StoreIdentity};
 use crate::session::{Session, SessionOptions, Target};
 use crate::store_error::{StoreError, milliseconds, unsigned};
+use crate::verdict::Verdict;
 
-/// How long the control session can go without a response before it is replaced. A pooler can wait
-/// minutes for a dead server, even though a standby has already taken over.
+/// How long the control session can go without a response before it is replaced, even if no
+/// other connection works. A pooler can wait minutes for a dead server, even though a standby has
+/// already taken over.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// A backend's connections and shared state.
@@ -68,6 +72,13 @@ pub(crate) struct Connections {
     _janitor: AbortOnDropHandle<()>,
 }
 
+/// Whether a statement is prepared once per session. See [`Session::query_prepared`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Plan {
+    Cached,
+    Fresh,
+}
+
 /// Server information, refreshed on every reconnect.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServerFacts {
@@ -89,8 +100,9 @@ impl Connections {
             facts: Arc::default(),
             reports: Arc::new(LivenessReports::new(&config, &schema)),
             data_check: Arc::new(DataCheck::new(&config, &schema)),
+            reconnected: Arc::default(),
         });
-        let first = factory.control_session(true).await?;
+        let first = factory.first_control().await?;
         let store = factory.store_id();
         let control = ReconnectingSession::start("control", first, ControlDialer(factory.clone()));
         let warm_up = async {
@@ -159,14 +171,50 @@ impl Connections {
         self.await_response(&session, response).await
     }
 
-    /// Waits for a response, and abandons the session if its server is gone.
+    /// Runs a statement whose `verdict` column can extend a trust window, and records the write
+    /// (I10). If the store is promised to be lossless, the rows have an extra last column.
+    pub(crate) async fn call_write(
+        &self,
+        statement: &str,
+        parameters: &[&dyn Param],
+        plan: Plan,
+    ) -> Result<Vec<Row>, StoreError> {
+        let is_lossless = *self.data_check.is_lossless.borrow();
+        let statement: Cow<'_, str> = if is_lossless {
+            // The subquery runs once, when the first row is ready.
+            format!("select w.*, (select {{schema}}.write_position()) from ({statement}) as w")
+                .into()
+        } else {
+            statement.into()
+        };
+        let rows = match plan {
+            Plan::Cached => self.call_prepared(&statement, parameters).await?,
+            Plan::Fresh => self.call(&statement, parameters).await?,
+        };
+        let is_write = |row: &&Row| {
+            let verdict = row.try_get::<_, &str>("verdict");
+            verdict.is_ok_and(|verdict| verdict.parse().is_ok_and(Verdict::is_durable_write))
+        };
+        if let Some(row) = rows.iter().find(is_write) {
+            let position = if is_lossless {
+                row.read(row.len() - 1)?
+            } else {
+                None
+            };
+            self.data_check.record_write(position);
+        }
+        Ok(rows)
+    }
+
+    /// Waits for a response, and abandons the session if it is silent or its server is gone.
     async fn await_response(
         &self,
         session: &Session,
         response: impl Future<Output = Result<Vec<Row>, StoreError>>,
     ) -> Result<Vec<Row>, StoreError> {
         let superseded = self.until_superseded(session);
-        tokio::pin!(response, superseded);
+        let (requested_at, silent) = (Instant::now(), self.target.until_silent(session));
+        tokio::pin!(response, superseded, silent);
         let reason = loop {
             tokio::select! {
                 biased;
@@ -177,6 +225,11 @@ impl Connections {
                     Err(_) => break "the server stopped responding",
                 },
                 () = &mut superseded => break "a standby was promoted",
+                () = &mut silent => {
+                    // Holders still pause if the replacement takes too long (P17).
+                    session.abandon_silent(requested_at + RESPONSE_TIMEOUT);
+                    return Err(session.closed_error());
+                }
             }
         };
         session.abandon(reason);
@@ -328,7 +381,7 @@ pub(crate) fn resolve(
     Ok((config, schema, target))
 }
 
-fn first_row(rows: Vec<Row>) -> Result<Row, StoreError> {
+pub(crate) fn first_row(rows: Vec<Row>) -> Result<Row, StoreError> {
     let row = rows.into_iter().next();
     row.ok_or_else(|| StoreError::unreadable("no rows"))
 }

@@ -1,11 +1,15 @@
 //! Detects replaced data (I1, I5) and a clock that was set back (R3) by comparing the store with
 //! this process's last observation. The check runs on every new session and every few seconds. See
-//! `check_data` in `sql/current/identity.sql` for the logic.
+//! `check_data_and_writes` in `sql/current/quarantine.sql` for the logic.
 
+mod writes;
+
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::FencingToken;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{Error, Row};
 use tracing::{debug, warn};
@@ -16,11 +20,12 @@ use crate::names::Schema;
 use crate::query::{Param, typed};
 use crate::session::Session;
 use crate::store_error::{microseconds, milliseconds, unsigned};
+use writes::Writes;
 
 /// The statement for [`Check::parameters`].
 pub(crate) const CHECK_DATA: &str = "select is_standby, loss, current_identity, current_position, \
-    is_quarantined, clock, clock_step, shortened, grace \
-    from {schema}.check_data($1, $2, $3, $4, $5, $6, $7, $8, $9)";
+    is_quarantined, clock, clock_step, shortened, grace, stored_max_ttl, is_lossless \
+    from {schema}.check_data_and_writes($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
 
 /// The longest grace period to wait out at startup. A longer one is reported as a quarantine.
 const MAX_GRACE_WAIT: Duration = Duration::from_secs(5);
@@ -29,7 +34,11 @@ const MAX_GRACE_WAIT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct DataCheck {
     schema: Schema,
-    max_ttl: Duration,
+    configured_max_ttl: Duration,
+    /// The lower of the configured and the stored `max_ttl`, in milliseconds (I4).
+    max_ttl: AtomicU64,
+    /// Whether the store is promised to be lossless (I10).
+    pub(crate) is_lossless: watch::Sender<bool>,
     leases: &'static str,
     trusts_empty: bool,
     known: Mutex<Known>,
@@ -41,6 +50,7 @@ struct Known {
     /// The lease ID and token of our latest grant. A rollback that loses any of our grants also
     /// loses this one.
     grant: Option<(Uuid, i64)>,
+    writes: Writes,
 }
 
 /// The result of the last check.
@@ -67,6 +77,9 @@ pub(crate) struct Check<'a> {
     grant_id: Uuid,
     grant_token: Option<i64>,
     earliest_clock: Option<i64>,
+    configured_max_ttl_millis: i64,
+    write_identities: Vec<String>,
+    write_positions: Vec<Option<i64>>,
 }
 
 /// The result of a check.
@@ -82,10 +95,27 @@ impl DataCheck {
     pub(crate) fn new(config: &PostgresConfig, schema: &Schema) -> Self {
         Self {
             schema: schema.clone(),
-            max_ttl: config.max_ttl,
+            configured_max_ttl: config.max_ttl,
+            max_ttl: unsigned(milliseconds(config.max_ttl)).into(),
+            is_lossless: watch::Sender::new(false),
             leases: config.leases.as_str(),
             trusts_empty: config.trusts_empty(),
             known: Mutex::default(),
+        }
+    }
+
+    /// Returns the longest TTL that this process may use.
+    pub(crate) fn max_ttl(&self) -> Duration {
+        Duration::from_millis(self.max_ttl.load(Ordering::Relaxed))
+    }
+
+    /// Records an acknowledged write, given the result of the SQL function `write_position`.
+    pub(crate) fn record_write(&self, position: Option<&str>) {
+        let Known { last, writes, .. } = &mut *self.known.lock();
+        match (position.and_then(|text| text.rsplit_once('@')), last) {
+            (Some((identity, position)), _) => writes.record(identity, position.parse().ok()),
+            (None, Some(last)) => writes.record(&last.identity, None),
+            (None, None) => {}
         }
     }
 
@@ -114,7 +144,8 @@ impl DataCheck {
 
     /// Prepares a check, which the caller must send immediately.
     pub(crate) fn begin(&self) -> Check<'_> {
-        let known = self.known.lock();
+        let mut known = self.known.lock();
+        let (write_identities, write_positions) = known.writes.recent(self.configured_max_ttl);
         let (last, sent_at) = (known.last.as_ref(), Instant::now());
         let earliest_clock = |last: &Observation| {
             // The local clock and the store's clock may run at different rates (A-RATE).
@@ -124,13 +155,16 @@ impl DataCheck {
         Check {
             owner: self,
             sent_at,
-            max_ttl_millis: milliseconds(self.max_ttl),
+            max_ttl_millis: milliseconds(self.max_ttl()),
             identity: last.map(|last| last.identity.clone()),
             wal_position: last.and_then(|last| last.wal_position),
             age_micros: last.map(|last| microseconds(sent_at.duration_since(last.sent_at))),
             grant_id: known.grant.map_or(Uuid::nil(), |(id, _)| id),
             grant_token: known.grant.map(|(_, token)| token),
             earliest_clock: last.map(earliest_clock),
+            configured_max_ttl_millis: milliseconds(self.configured_max_ttl),
+            write_identities,
+            write_positions,
         }
     }
 }
@@ -142,8 +176,13 @@ impl Check<'_> {
         self
     }
 
+    /// Returns whether this process has made a write that can still back a trust window.
+    pub(crate) const fn has_writes(&self) -> bool {
+        !self.write_identities.is_empty()
+    }
+
     /// Returns the parameters for [`CHECK_DATA`].
-    pub(crate) fn parameters(&self) -> [&dyn Param; 9] {
+    pub(crate) fn parameters(&self) -> [&dyn Param; 12] {
         [
             &self.max_ttl_millis,
             &self.owner.leases,
@@ -154,6 +193,9 @@ impl Check<'_> {
             &self.grant_id,
             &self.grant_token,
             &self.earliest_clock,
+            &self.configured_max_ttl_millis,
+            &self.write_identities,
+            &self.write_positions,
         ]
     }
 
@@ -165,6 +207,13 @@ impl Check<'_> {
                 ..Checked::default()
             });
         }
+        let max_ttl = self
+            .configured_max_ttl_millis
+            .min(row.try_get("stored_max_ttl")?);
+        (self.owner.max_ttl).store(unsigned(max_ttl), Ordering::Relaxed);
+        let is_lossless = row.try_get("is_lossless")?;
+        let promise = &self.owner.is_lossless;
+        promise.send_if_modified(|known| std::mem::replace(known, is_lossless) != is_lossless);
         self.log(row)?;
         let observation = Observation {
             identity: row.try_get("current_identity")?,
@@ -178,6 +227,7 @@ impl Check<'_> {
             // The grant belongs to the old data, and that loss has now been recorded.
             known.grant = None;
         }
+        known.writes.checked(&observation.identity, self.sent_at);
         known.last = Some(observation);
         Ok(Checked {
             is_standby: false,
@@ -187,7 +237,7 @@ impl Check<'_> {
     }
 
     async fn run(self, session: &Session) -> Result<Checked, Error> {
-        let statement = self.owner.schema.sql(CHECK_DATA);
+        let statement = session.tag(&self.owner.schema.sql(CHECK_DATA));
         let parameters = self.parameters();
         let parameters = typed(&parameters);
         let row = session.client().query_typed_one(&statement, &parameters);
@@ -200,7 +250,7 @@ impl Check<'_> {
             warn!(
                 schema = schema.as_str(),
                 evidence,
-                quarantine = ?self.owner.max_ttl,
+                quarantine = ?self.owner.configured_max_ttl,
                 "the store's data was replaced by an empty or older copy; no new leases until the quarantine ends"
             );
         }

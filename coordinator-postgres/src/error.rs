@@ -148,10 +148,11 @@ pub enum ConnectError {
         /// The server's message.
         missing: String,
     },
-    /// The schema was created with a different `max_ttl`.
+    /// The schema has a higher `max_ttl` than this process.
     #[error(
         "schema `{schema}` has a max_ttl of {stored:?}, but this process uses {ours:?}; set \
-         the same value in all processes, or use a new schema to change it"
+         `max_ttl_seconds={}` in the URL, or use a new schema to lower it",
+        stored.as_millis().div_ceil(1_000)
     )]
     OtherMaxTtl {
         /// The schema name.

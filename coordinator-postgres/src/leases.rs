@@ -8,6 +8,7 @@ mod batches;
 mod cleanup;
 mod clock_step;
 mod data_loss;
+mod settings;
 mod writers;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use coordinator_backend_kit::{LeaseRequests, Mutex, Refusal};
 use coordinator_core::{
     Acquisition, Claim, ClaimId, ErrorKind, FencingToken, Holder, Instance, Key, LockCapabilities,
-    MemberId, Release, Renewal,
+    MemberId, MemoryId, Release, Renewal, StoreChange, StoreStatus,
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::Row;
@@ -48,6 +49,7 @@ const HOLDERS: &str = "select 1::bigint, verdict, token, owner, instance, free_i
 const RAISE_FENCE: &str = "select {schema}.row_raise($1, $2, $3, $4, $5, $6, $7)";
 const RAISE_UNPROVEN_FENCE: &str = "select {schema}.raise_unproven($1, $2, $3, $4, $5, $6, $7)";
 const RESTORE: &str = "select renewed from {schema}.row_renew($1, $2, $3, $4, $5, $6, $7)";
+const HAND_OFF: &str = "select {schema}.hand_off_lease($1, $2, $3, $4, $5)";
 
 /// How long a lease stays reserved for a notified waiter, plus a small margin.
 const TURN_TIMEOUT: Duration = Duration::from_millis(1_050);
@@ -215,34 +217,64 @@ impl LeaseStore {
         self.connections.call_row(statement, &parameters).await
     }
 
-    async fn try_renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
+    async fn try_renew(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(Renewal, Option<MemoryId>), StoreError> {
         check_texts(claim)?;
         self.liveness.cover(claim.instance);
         let mut request = self.request_for(claim);
         request.token = Some(i64::from(token));
         let response = self.renewals.request(request).await?;
+        let renewed = (
+            Renewal::Renewed,
+            response.quarantine_id.as_deref().map(MemoryId::new),
+        );
+        let lost = (Renewal::Lost, None);
         match response.verdict {
-            Verdict::Renewed => Ok(Renewal::Renewed),
+            Verdict::Renewed => Ok(renewed),
+            Verdict::Quarantined => Err(quarantined(response.quarantine)),
             // Don't restore a lease after its trust window has ended, because another process may
             // hold a later grant (I6).
-            Verdict::Lost | Verdict::Restorable if !claim.trusted => Ok(Renewal::Lost),
+            Verdict::Lost | Verdict::Restorable if !claim.trusted => Ok(lost),
             // The store may have lost the lease and its fence. Restore both, or fenced transactions
             // would be rejected.
             verdict @ (Verdict::Lost | Verdict::Restorable) => {
                 let is_quarantined = self.loss_detector.check(&self.connections).await;
-                let renewed = (is_quarantined || verdict == Verdict::Restorable)
+                let is_restored = (is_quarantined || verdict == Verdict::Restorable)
                     && self
                         .call_with_grant(RESTORE, claim, token)
                         .await?
                         .read::<bool>(0)?
                     && self.raise_fence(claim, token).await?;
-                Ok(if renewed {
-                    Renewal::Renewed
-                } else {
-                    Renewal::Lost
-                })
+                Ok(if is_restored { renewed } else { lost })
             }
             other => Err(other.unexpected()),
+        }
+    }
+
+    /// Releases a lease that was renewed during a quarantine, which lets the next holder acquire it
+    /// before that quarantine ends (I9).
+    async fn hand_off(
+        &self,
+        request: &Request,
+        renewed_under: &MemoryId,
+    ) -> Result<Verdict, StoreError> {
+        let parameters: [&dyn Param; _] = [
+            &request.id,
+            &request.instance,
+            &request.token,
+            &request.successor,
+            &renewed_under.as_str(),
+        ];
+        let mut retry = RowLockRetry::default();
+        loop {
+            let row = self.connections.call_row(HAND_OFF, &parameters).await?;
+            match row.verdict(0)? {
+                Verdict::RowLocked => retry.wait().await,
+                verdict => return Ok(verdict),
+            }
         }
     }
 
@@ -311,10 +343,18 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
-        let is_renewed = |response: &Renewal| matches!(response, Renewal::Renewed);
+        Ok(self.renew_with_identity(claim, token).await?.0)
+    }
+
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(Renewal, Option<MemoryId>), StoreError> {
+        let is_renewed = |response: &(Renewal, _)| response.0 == Renewal::Renewed;
         let request = self.try_renew(claim, token);
         let renewal = self.unless_sessions_lost(claim, request, is_renewed).await;
-        if let Ok(Renewal::Lost) = renewal {
+        if let Ok((Renewal::Lost, _)) = renewal {
             self.losses_seen.lock().remove(&(claim.instance, claim.id));
         }
         renewal
@@ -332,7 +372,11 @@ impl LeaseRequests for LeaseStore {
         let mut request = self.request_for(claim);
         request.token = Some(i64::from(token));
         request.successor = next.map(|next| next.as_str().to_owned());
-        match self.releases.request(request).await?.verdict {
+        let verdict = match &claim.renewed_under {
+            Some(identity) => self.hand_off(&request, identity).await?,
+            None => self.releases.request(request).await?.verdict,
+        };
+        match verdict {
             Verdict::Released => Ok(Release::Released),
             Verdict::NotHeld => Ok(Release::NotHeld),
             other => Err(other.unexpected()),
@@ -431,6 +475,14 @@ impl LeaseRequests for LeaseStore {
             .session_lost_since(known.unwrap_or_default())
             .await;
         Ok(())
+    }
+
+    async fn store_status(&self) -> Result<Option<StoreStatus>, StoreError> {
+        settings::status(&self.connections).await.map(Some)
+    }
+
+    async fn change_store(&self, change: StoreChange) -> Result<Option<()>, StoreError> {
+        settings::change(&self.connections, change).await
     }
 
     fn capabilities(&self) -> LockCapabilities {

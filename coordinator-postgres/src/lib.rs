@@ -98,8 +98,8 @@
 //! | publisher | sending messages | after the first publish |
 //! | pool (up to two) | reading stored messages, cleanup | on demand, unless you supply a pool |
 //!
-//! The backend also briefly opens extra connections to reconnect, to look for a promoted standby,
-//! and to identify a transaction that is blocking a takeover.
+//! The backend also briefly opens extra connections to reconnect, to check a silent connection, to
+//! look for a promoted standby, and to identify a transaction that is blocking a takeover.
 //!
 //! Poolers work in session or transaction mode, but without notifications or crash detection.
 //! Waiters poll once a second, and the bus requires [`Spill::Always`]. Coordinator doesn't override

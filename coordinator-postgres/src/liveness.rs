@@ -3,7 +3,8 @@
 //!
 //! Once the server sees both sessions close, other processes can take over our leases immediately.
 //! If one session is lost, we therefore withdraw the proof first, and keep both sockets open until
-//! the store acknowledges the withdrawal.
+//! the store acknowledges the withdrawal. The same goes for sessions that have gone silent (T8), so
+//! replacing them doesn't pause any work.
 //!
 //! The protocol is model-checked in `tests/models/src/takeover.rs`. The tests also verify that
 //! omitting any rule makes the model check fail.
@@ -208,8 +209,8 @@ async fn take_lock(
     };
     connections.reports.state.lock().proof = Some(proof.clone());
     let (control, listener) = (
-        proof.sessions[0].end_signal(),
-        proof.sessions[1].end_signal(),
+        proof.sessions[0].loss_signal(),
+        proof.sessions[1].loss_signal(),
     );
     let reports = Arc::downgrade(&connections.reports);
     let both_end = async move {

@@ -22,8 +22,9 @@ use crate::session::Session;
 use crate::store_error::{StoreError, microseconds, milliseconds};
 
 const REPORT: &str = "select run, was_dead from {schema}.process_report($1, $2, $3, $4, $5, $6)";
-/// The timeout for releasing the old lock on a surviving session, which may be hung.
-const UNLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for a surviving session to release the old lock. The session may be silent, and
+/// renewals are waiting. A slower session still runs the statement.
+const UNLOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Tracks what has been reported to the store.
 pub(crate) struct LivenessReports {
@@ -97,7 +98,7 @@ impl LivenessReports {
         let Some(proof) = self.state.lock().proof.clone() else {
             return Ok(());
         };
-        if proof.sessions.iter().all(|session| session.is_ended()) {
+        if proof.sessions.iter().all(|session| session.is_lost()) {
             // The monitoring task may not have run yet, and holders must pause before the new
             // session is used.
             self.sessions_lost(proof.lock);

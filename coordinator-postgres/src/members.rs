@@ -12,7 +12,7 @@ use coordinator_core::{
 };
 use uuid::Uuid;
 
-use crate::connections::Connections;
+use crate::connections::{Connections, Plan};
 use crate::liveness::Liveness;
 use crate::names::id_of;
 use crate::notifier::NotificationKind;
@@ -184,7 +184,8 @@ impl MemberRequests for Members {
             &profile.format,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
-        let response = MembersResponse::read(&self.connections.call(JOIN, &parameters).await?)?;
+        let rows = self.connections.call_write(JOIN, &parameters, Plan::Fresh);
+        let response = MembersResponse::read(&rows.await?)?;
         match response.verdict {
             Verdict::Joined => {
                 let (identity, incarnation) = (response.identity()?, response.incarnation()?);
@@ -249,7 +250,9 @@ impl MemberRequests for Members {
             &report.draining,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
-        let rows = self.connections.call_prepared(HEARTBEAT, &parameters);
+        let rows = self
+            .connections
+            .call_write(HEARTBEAT, &parameters, Plan::Cached);
         let response = MembersResponse::read(&rows.await?)?;
         let ended = match response.verdict {
             Verdict::Alive => {

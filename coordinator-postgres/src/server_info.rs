@@ -125,7 +125,7 @@ pub(crate) struct StoreIdentity {
     pub(crate) row_leases: bool,
 }
 
-/// Reads the store's identities, and rejects a mismatched `max_ttl` (I4).
+/// Reads the store's identities, and rejects a `max_ttl` below the store's (I4).
 pub(crate) async fn read_identity(
     session: &Session,
     schema: &Schema,
@@ -136,7 +136,10 @@ pub(crate) async fn read_identity(
     data_check.in_new_session(session).await.map_err(failed)?;
     let hello =
         schema.sql("select memory, session, max_ttl, leases, quarantine from {schema}.hello()");
-    let rows = session.client().query_typed(&hello, &[]).await;
+    let rows = session
+        .client()
+        .query_typed(&session.tag(&hello), &[])
+        .await;
     let rows = rows.map_err(failed)?;
     let Some(row) = rows.first() else {
         return Err(ConnectError::Failed {
@@ -145,7 +148,7 @@ pub(crate) async fn read_identity(
         });
     };
     let stored = Duration::from_millis(unsigned(row.get(2)));
-    if stored != config.max_ttl {
+    if stored > config.max_ttl {
         return Err(ConnectError::OtherMaxTtl {
             schema: schema.as_str().to_owned(),
             stored,

@@ -1,6 +1,8 @@
 //! A Postgres session that the backend opens and monitors itself, and never shares with the
 //! application.
 
+mod activity;
+mod attempts;
 mod backend_pid;
 mod dial_error;
 mod login;
@@ -10,6 +12,7 @@ mod passwords;
 mod peer;
 mod prepared;
 mod race;
+mod silence;
 mod socket;
 mod startup;
 mod target;
@@ -22,22 +25,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
 use futures_util::future::poll_fn;
 use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep};
-use tokio_postgres::error::{DbError, SqlState};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_postgres::error::DbError;
 use tokio_postgres::{AsyncMessage, Client, Connection, Notification, Row};
 use tracing::trace;
 
+pub(crate) use silence::SILENT;
 pub(crate) use socket::SocketAddrs;
 pub(crate) use startup::SessionOptions;
 pub(crate) use target::Target;
 pub(crate) use url::parse_key_value_pairs;
 
 use crate::query::{Param, typed};
-use crate::store_error::{StoreError, classify};
+use crate::store_error::{StoreError, classify, is_from_standby};
 use orphans::{Orphans, SessionId};
 use socket::SocketHandle;
 
@@ -60,6 +63,15 @@ const QUEUE_WARNING_ROUTINE: &str = "asyncQueueFillWarning";
 #[error("the session ended: {reason}")]
 pub(crate) struct SessionEnded {
     pub(crate) reason: Arc<str>,
+    /// When the session stops counting toward the liveness proof, if it still does.
+    counts_until: Option<Instant>,
+}
+
+impl SessionEnded {
+    fn is_lost(&self) -> bool {
+        self.counts_until
+            .is_none_or(|until| until <= Instant::now())
+    }
 }
 
 /// A commit that the standby didn't confirm. The server reports it as successful, with only a
@@ -86,8 +98,8 @@ pub(crate) struct Session {
     handler: Arc<OnceLock<NotificationHandler>>,
     socket: SocketHandle,
     task: AbortHandle,
-    /// When the last response arrived.
-    last_response: Mutex<Instant>,
+    /// Held while checking whether the session has gone silent.
+    silence_check: tokio::sync::Mutex<()>,
     /// How many commits have stopped waiting for the synchronous standby.
     canceled_waits: Arc<AtomicU64>,
     orphans: Arc<Orphans>,
@@ -134,7 +146,7 @@ impl Session {
                     () = overdue => "connection closed".to_owned(),
                 };
                 trace!(reason, "session ended");
-                record_end(&ended, &reason);
+                record_end(&ended, &reason, None);
             }
         });
         Self {
@@ -148,7 +160,7 @@ impl Session {
             handler,
             socket,
             task: task.abort_handle(),
-            last_response: Mutex::new(Instant::now()),
+            silence_check: tokio::sync::Mutex::default(),
             canceled_waits,
             orphans,
             prepared: prepared::PreparedStatements::default(),
@@ -222,7 +234,6 @@ impl Session {
             response = request => response,
             () = self.end_signal() => return Err(self.closed_error()),
         };
-        *self.last_response.lock() = Instant::now();
         let response = response.map_err(|error| self.call_error(error))?;
         if self.canceled_waits.load(Ordering::SeqCst) != canceled_before {
             return Err(StoreError::indeterminate(StandbyWaitCanceled));
@@ -278,13 +289,43 @@ impl Session {
     }
 
     pub(crate) fn has_responded_within(&self, duration: Duration) -> bool {
-        self.last_response.lock().elapsed() < duration
+        let received = self.socket.activity.last_received();
+        received.is_some_and(|at| at.elapsed() < duration)
+    }
+
+    /// Returns whether the server may have closed the session and released its locks.
+    pub(crate) fn is_lost(&self) -> bool {
+        let ended = self.ended.borrow();
+        self.client.is_closed() || ended.as_ref().is_some_and(SessionEnded::is_lost)
+    }
+
+    /// Waits until [`is_lost`](Self::is_lost), without borrowing the session. This method is cancel
+    /// safe.
+    pub(crate) fn loss_signal(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut ended = self.ended.subscribe();
+        async move {
+            let end = ended.wait_for(Option::is_some).await.ok();
+            let Some(until) = end.and_then(|end| end.as_ref()?.counts_until) else {
+                return;
+            };
+            tokio::select! {
+                () = sleep_until(until) => {}
+                // The socket has closed.
+                _ = ended.changed() => {}
+            }
+        }
     }
 
     /// Marks the session as ended and stops delivering its notifications. The socket stays open, so
     /// server-side locks are held until the session is dropped.
     pub(crate) fn abandon(&self, reason: &str) {
-        record_end(&self.ended, reason);
+        record_end(&self.ended, reason, None);
+    }
+
+    /// Abandons a session that has gone silent. Both ends keep it open for longer than any lease
+    /// that it covers (P18), so it isn't lost until the socket closes or `until` has passed.
+    pub(crate) fn abandon_silent(&self, until: Instant) {
+        record_end(&self.ended, SILENT, Some(until));
     }
 
     /// Closes the socket immediately, without a `Terminate` message. If a statement is blocked, the
@@ -298,7 +339,7 @@ impl Session {
 
     /// Converts a driver error, and abandons the session if the server is read-only.
     pub(crate) fn call_error(&self, error: tokio_postgres::Error) -> StoreError {
-        if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
+        if is_from_standby(&error) {
             // Managed services and proxies leave sockets open when they demote a server. A new
             // connection finds the primary.
             self.abandon(DEMOTED);
@@ -316,6 +357,7 @@ impl Session {
     fn end_reason(&self) -> SessionEnded {
         self.ended.borrow().clone().unwrap_or(SessionEnded {
             reason: "connection closed".into(),
+            counts_until: None,
         })
     }
 }
@@ -349,13 +391,26 @@ fn may_be_relayed(socket: &SocketHandle, backend: Option<i32>) -> bool {
     false
 }
 
-/// Records why a session ended, unless an earlier reason is recorded.
-fn record_end(end_sender: &watch::Sender<Option<SessionEnded>>, reason: &str) {
-    let reason = reason.into();
+/// Records why a session ended, unless an earlier reason is recorded. A later end can still make a
+/// silent session count as lost.
+fn record_end(
+    end_sender: &watch::Sender<Option<SessionEnded>>,
+    reason: &str,
+    counts_until: Option<Instant>,
+) {
     end_sender.send_if_modified(|ended| {
-        let first = ended.is_none();
-        ended.get_or_insert(SessionEnded { reason });
-        first
+        if let Some(ended) = ended {
+            return ended
+                .counts_until
+                .take_if(|_| counts_until.is_none())
+                .is_some();
+        }
+        let reason = reason.into();
+        *ended = Some(SessionEnded {
+            reason,
+            counts_until,
+        });
+        true
     });
 }
 

@@ -28,8 +28,22 @@ pub(crate) fn quarantined(milliseconds: Option<i64>) -> StoreError {
 
 /// Classifies an error, ignoring its severity.
 pub(crate) fn kind_of_error(error: &tokio_postgres::Error) -> ErrorKind {
+    if is_from_standby(error) {
+        return ErrorKind::Unavailable;
+    }
     // No SQLSTATE means that the connection closed or the response couldn't be decoded.
     error.code().map_or(ErrorKind::Indeterminate, kind_of)
+}
+
+/// Returns whether a request failed because it reached a standby or a demoted server.
+pub(crate) fn is_from_standby(error: &tokio_postgres::Error) -> bool {
+    // A standby reports its inability to read unlogged tables as an unsupported feature. Unlike the
+    // message, the routine's name isn't localized.
+    error.as_db_error().is_some_and(|error| {
+        *error.code() == SqlState::READ_ONLY_SQL_TRANSACTION
+            || (*error.code() == SqlState::FEATURE_NOT_SUPPORTED
+                && error.routine() == Some("get_relation_info"))
+    })
 }
 
 /// Classifies a SQLSTATE by its class. See

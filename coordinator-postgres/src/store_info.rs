@@ -23,7 +23,7 @@ impl StoreInfo for Connections {
     }
 
     fn max_ttl(&self) -> Duration {
-        self.config.max_ttl
+        self.data_check.max_ttl()
     }
 }
 

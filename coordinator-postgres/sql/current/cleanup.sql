@@ -289,6 +289,8 @@ begin
         next_page = batch.next_page,
         swept_by = pg_catalog.pg_current_xact_id();
     if not has_more then
+        delete from {schema}.handed_off as h where h.id = any (array(
+            select e.id from {schema}.handed_off as e for update skip locked));
         large_tables := array(select t::text from {schema}.name_tables() as t
             where pg_catalog.pg_total_relation_size(t) > 524288);
     end if;

@@ -83,6 +83,21 @@ begin
 end $$;
 
 --
+-- Called by version 2 and 3 clients
+--
+
+-- Like `renew_leases_with_identity`, but reports 'quarantined' as 'forgotten'.
+create or replace function {schema}.renew_leases(
+    ids uuid[], instances uuid[], tokens bigint[], ttls bigint[], are_trusted boolean[]
+)
+returns table (place bigint, verdict text) language plpgsql volatile as $$
+begin
+    return query
+        select r.place, case r.verdict when 'quarantined' then 'forgotten' else r.verdict end
+        from {schema}.renew_leases_with_identity(ids, instances, tokens, ttls, are_trusted) as r;
+end $$;
+
+--
 -- Called by version 2 clients
 --
 

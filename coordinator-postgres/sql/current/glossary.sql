@@ -13,7 +13,8 @@
 --   fences.sql         fencing for application transactions
 --   bus.sql            publishing from SQL and reading the durable log
 --   topic_ids.sql      the hash function for topic IDs
---   identity.sql       quarantine, data loss and clock steps
+--   identity.sql       data loss and clock steps
+--   quarantine.sql     a quarantine's length and cause, and the operator's settings
 --   cleanup.sql        deleting obsolete rows
 --   common.sql         shared helpers
 --   compatibility.sql  support for older releases

@@ -26,7 +26,8 @@ begin
     select known.memory || '/' || known.birth, 0 into memory, quarantine
         from {schema}.identity as known
         where known.memory = present
-            and known.since < clock_timestamp() - known.max_ttl * interval '1 millisecond'
+            and known.since < clock_timestamp() - interval '1 millisecond' * greatest(known.max_ttl,
+                (select d.min_length from {schema}.quarantine_details as d))
             and (select p.database_id from {schema}.provenance as p) = database;
     if not found then
         quarantine := {schema}.quarantine();
@@ -52,15 +53,9 @@ begin
     end if;
     -- A quarantine that starts in the future means that the clock was set back (R3).
     if known.memory <> present or known.since > clock_timestamp() then
-        update {schema}.identity set memory = present, since = clock_timestamp()
-            where memory <> present or since > clock_timestamp();
-        select * into strict known from {schema}.identity;
+        perform {schema}.start_quarantine(present);
     end if;
-    if known.since = '-infinity' then
-        return 0;
-    end if;
-    return greatest(0,
-        ceil(extract(epoch from known.since - clock_timestamp()) * 1000) + known.max_ttl);
+    return {schema}.quarantine_left(true);
 end $$;
 
 -- Returns the server's time and when it last noticed a possible data loss (null if it never has),
@@ -128,14 +123,14 @@ begin
         'YYYYMMDDHH24MISSUS') || '/' || marker;
 end $$;
 
--- Call this after restoring a backup or disk snapshot. It blocks new leases for `max_ttl`; current
--- holders keep theirs.
+-- Call this after restoring a backup or disk snapshot. It blocks new leases for `max_ttl`, even
+-- if the store is promised to be lossless. Current holders keep their leases.
 create or replace function {schema}.restored() returns void language plpgsql volatile as $$
 begin
     update {schema}.identity set birth = pg_catalog.gen_random_uuid(), memory = 'restored';
     -- If the identity row is missing, the first process that connects starts the quarantine.
     if found then
-        perform {schema}.quarantine();
+        perform {schema}.quarantine(), {schema}.commit_durably();
     end if;
 end $$;
 
@@ -170,12 +165,16 @@ begin
             on conflict (one) do nothing;
         was_empty := found;
         update {schema}.deleted_token set leases_lost = true where was_empty;
+        delete from {schema}.lossless_promise where was_empty;
     end if;
     shortened := (select count(*) from {schema}.identity as i
         where i.since > {schema}.near_future());
     select * into continuity from {schema}.check_continuity(known_identity, known_position,
         checked_at - {schema}.span_of(known_age), grant_id, grant_token);
     loss := case when was_empty then 'its tables are empty' else continuity.loss end;
+    if was_empty then
+        perform {schema}.record_quarantine('empty');
+    end if;
     if was_empty and trusts_empty and known_identity is null then
         update {schema}.identity set since = '-infinity';
         update {schema}.provenance set trusted_until = checked_at + interval '1 minute';
@@ -256,25 +255,35 @@ begin
             loss := 'this process has seen other data at this address';
             update {schema}.identity set since = clock_timestamp();
             update {schema}.deleted_token set leases_lost = true;
+            perform {schema}.record_quarantine('server-changed');
+        elsif not {schema}.caller_checks_writes() then
+            -- An older version can't tell whether its writes are missing (I10).
+            perform {schema}.restore_full_quarantine(null);
         end if;
         update {schema}.provenance as p set former_clusters = p.former_clusters || known_cluster
             where known_cluster <> all (p.former_clusters
                 || pg_catalog.split_part(current_identity, '/', 1));
     elsif current_position < known_position then
         loss := 'the write-ahead log is shorter than before';
-        perform {schema}.restored();
+        perform {schema}.restored(), {schema}.record_quarantine('writes-lost');
     elsif grant_token is not null then
-        -- A token is only ever replaced by a higher one or recorded as deleted (K3). This check
-        -- misses a lost row if cleanup has since deleted a later token for any key.
-        if grant_token > greatest(
-            (select r.token from {schema}.row_lease as r where r.id = grant_id),
-                (select d.highest from {schema}.deleted_token as d), 0
-        ) then
+        if {schema}.is_grant_missing(grant_id, grant_token) then
             loss := 'a lease that this process was granted is missing';
-            perform {schema}.restored();
+            perform {schema}.restored(), {schema}.record_quarantine('writes-lost');
         end if;
     end if;
     current_identity := ({schema}.terms()).memory;
+end $$;
+
+-- Returns whether the store has lost a grant. A token is only ever replaced by a higher one or
+-- recorded as deleted (K3). This misses a lost row if cleanup has since deleted a later token for
+-- any key.
+create or replace function {schema}.is_grant_missing(grant_id uuid, grant_token bigint)
+returns boolean language plpgsql volatile as $$
+begin
+    return grant_token > greatest(
+        (select r.token from {schema}.row_lease as r where r.id = grant_id),
+        (select d.highest from {schema}.deleted_token as d), 0);
 end $$;
 
 -- Checks that the data is still in the database where it was last seen. If data was lost, returns a
@@ -361,7 +370,8 @@ end $$;
 -- Marks the data as lost after a `truncate`, so that the next request starts a quarantine.
 create or replace function {schema}.record_truncation() returns trigger language plpgsql as $$
 begin
-    update {schema}.identity set birth = pg_catalog.gen_random_uuid(), memory = 'restored';
+    update {schema}.identity set birth = pg_catalog.gen_random_uuid(), memory = 'emptied';
+    delete from {schema}.lossless_promise;
     if tg_table_name = 'row_lease' then
         update {schema}.deleted_token set leases_lost = true;
     end if;

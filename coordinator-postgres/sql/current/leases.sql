@@ -292,6 +292,9 @@ create or replace function {schema}.answer_claim(
 declare
     lasts boolean := not known.released and known.expires_at > moment;
 begin
+    if quarantine > 0 then
+        quarantine := case when {schema}.is_handed_off(the_id) then 0 else quarantine end;
+    end if;
     if (lasts or known.released)
         and (known.instance, known.attempt) = (its_instance, its_attempt) then
         -- This is a retry after a lost response. Return the same grant without extending it (W4).
@@ -448,26 +451,33 @@ begin
     return told;
 end $$;
 
--- Renews a batch of unexpired leases (R2).
+-- Renews a batch of unexpired leases (R2). During a quarantine, also returns its ID (I9) and the
+-- milliseconds left in it.
 --
 -- Verdicts:
---   'renewed'    extended by its TTL
---   'lost'       expired, released or granted to another claim
---   'forgotten'  not renewed, but the store is in quarantine, so try `row_renew` (I6)
---   'busy'       the row is locked, so retry
-create or replace function {schema}.renew_leases(
+--   'renewed'      extended by its TTL
+--   'lost'         expired, released or granted to another claim
+--   'forgotten'    not renewed, but the store may have lost data, so try `row_renew` (I6)
+--   'quarantined'  intact but not trusted, so retry once the short quarantine has ended (I10)
+--   'busy'         the row is locked, so retry
+create or replace function {schema}.renew_leases_with_identity(
     ids uuid[], instances uuid[], tokens bigint[], ttls bigint[], are_trusted boolean[]
 )
-returns table (place bigint, verdict text) language plpgsql volatile
+returns table (place bigint, verdict text, quarantine_id text, quarantine bigint)
+language plpgsql volatile
 -- Plan for the actual batch size, because a plan cached for a small batch would be quadratic for a
 -- large one. JIT compilation never pays off here.
 set jit = off set plan_cache_mode = force_custom_plan set enable_seqscan = off as $$
 #variable_conflict use_column
 declare
     store record;
+    applied_under text;
 begin
     perform {schema}.commit_durably();
     select * into store from {schema}.terms();
+    if store.quarantine > 0 then
+        applied_under := {schema}.quarantine_id();
+    end if;
     return query with asked as materialized (
         select * from unnest(ids, instances, tokens, ttls, are_trusted)
             with ordinality as a (id, instance, token, ttl, is_trusted, place)
@@ -481,15 +491,18 @@ begin
         from locked as l join asked as a using (id, instance, token)
         where r.id = l.id and not l.released and l.expires_at > clock_timestamp()
             -- During a quarantine, the store may have lost a later grant that is still in use.
-            and (a.is_trusted or store.quarantine = 0)
+            and (a.is_trusted or store.quarantine = 0 or {schema}.is_handed_off(r.id))
         returning r.id, r.instance, r.token
     ) select a.place, case
             when n.id is not null then 'renewed'
             when l.id is null and exists (select from {schema}.row_lease as r where r.id = a.id)
                 then 'busy'
-            when store.quarantine > 0 then 'forgotten'
-            else 'lost'
-        end
+            when not (select {schema}.is_quarantine_short())
+                then case when store.quarantine > 0 then 'forgotten' else 'lost' end
+            when store.quarantine > 0 and (l.instance, l.token) = (a.instance, a.token)
+                and not l.released and l.expires_at > clock_timestamp() then 'quarantined'
+            else 'forgotten'
+        end, applied_under, store.quarantine
         from asked as a left join locked as l on l.id = a.id
         left join renewed as n on (n.id, n.instance, n.token) = (a.id, a.instance, a.token);
 end $$;
@@ -518,7 +531,7 @@ begin
         renewed := true;
         return;
     end if;
-    if terms.quarantine = 0 or its_token <= 0
+    if terms.quarantine = 0 and not {schema}.is_quarantine_short() or its_token <= 0
         or its_token > least({schema}.wall() + 86400000, 9007199254740991) then
         return;
     end if;
@@ -531,6 +544,8 @@ begin
     then
         return;
     end if;
+    -- A lossless store would still have the lease (I10).
+    perform {schema}.restore_full_quarantine('writes-lost');
     insert into {schema}.row_lease as r (
         id, key, owner, instance, attempt, token, expires_at, memory
     ) values (

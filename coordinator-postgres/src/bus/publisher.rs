@@ -27,7 +27,7 @@ use crate::error::ConnectError;
 use crate::packet::{Charset, Packer, Reference};
 use crate::query::{Param, column};
 use crate::server_info;
-use crate::session::Session;
+use crate::session::{SILENT, Session, Target};
 use crate::store_error::StoreError;
 use notify_throttle::{NotifyThrottle, NotifyTime};
 pub(super) use rows::{NewLogRow, topic_id};
@@ -140,9 +140,12 @@ impl Publisher {
     /// Stores a large payload, and returns its row ID (U7).
     pub(super) async fn store_payload(&self, payload: &[u8]) -> Result<i64, StoreError> {
         let connection = self.connection().await?;
-        let rows = connection
-            .query(&connection.store_payload, &[&payload])
-            .await?;
+        let stored = async {
+            connection
+                .query(&connection.store_payload, &[&payload])
+                .await
+        };
+        let rows = connection.unless_silent(stored).await?;
         let row = rows
             .first()
             .ok_or_else(|| StoreError::unreadable("no rows"))?;
@@ -336,6 +339,7 @@ enum Sql {
 #[derive(Debug)]
 struct Connection {
     session: Session,
+    target: Target,
     runtime: Handle,
     /// How long it took to open and prepare the session.
     dial_time: Duration,
@@ -407,6 +411,7 @@ impl Connection {
             number: prepare(rows::NUMBER).await.map_err(failed)?,
             store_payload: prepare(STORE_PAYLOAD).await.map_err(failed)?,
             dial_time: started.elapsed(),
+            target: connections.target.clone(),
             runtime: connections.runtime.clone(),
             session,
         })
@@ -436,7 +441,7 @@ impl Connection {
             // Create the timer on the backend's runtime because the round trip may outlive the
             // caller's runtime.
             let _backend = self.runtime.enter();
-            timeout(limit, round_trip)
+            timeout(limit, self.unless_silent(round_trip))
         };
         sent.await.unwrap_or_else(|_| {
             self.close();
@@ -444,6 +449,21 @@ impl Connection {
                 "no response within {limit:?}"
             )))
         })
+    }
+
+    /// Waits for a response, and closes the session if it has gone silent (T8).
+    async fn unless_silent<T>(
+        &self,
+        response: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        tokio::select! {
+            biased;
+            response = response => response,
+            () = self.target.until_silent(&self.session) => {
+                self.close();
+                Err(StoreError::indeterminate(SILENT))
+            }
+        }
     }
 
     async fn notify(&self, payloads: &[String]) -> Result<(), StoreError> {

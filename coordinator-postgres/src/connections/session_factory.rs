@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::{Mutex, lenient_timeout};
 use coordinator_core::StoreId;
+use tokio::sync::Notify;
 use tokio::time::interval;
 
 use super::{ServerFacts, listen_check, quote_identifier};
@@ -16,7 +17,7 @@ use crate::names::Schema;
 use crate::notifier::Notifier;
 use crate::reconnecting_session::{Dialer, ReconnectingSession};
 use crate::server_info::{self, ServerInfo};
-use crate::session::{DEMOTED, Session, SessionOptions, Target};
+use crate::session::{DEMOTED, SILENT, Session, SessionOptions, Target};
 use crate::{guarantees, schema};
 
 /// The interval and timeout for probing the listening session (U5).
@@ -67,6 +68,8 @@ pub(super) struct SessionFactory {
     pub(super) facts: Arc<Mutex<ServerFacts>>,
     pub(super) reports: Arc<LivenessReports>,
     pub(super) data_check: Arc<DataCheck>,
+    /// Notified when the control session has been replaced.
+    pub(super) reconnected: Arc<Notify>,
 }
 
 impl SessionFactory {
@@ -82,16 +85,38 @@ impl SessionFactory {
         StoreId::new(format!("postgres:{cluster}/{database}/{schema}"))
     }
 
-    pub(super) async fn control_session(&self, migrate: bool) -> Result<Session, ConnectError> {
+    /// Opens the first control session, and migrates the schema.
+    pub(super) async fn first_control(&self) -> Result<Session, ConnectError> {
         let (session, _) = dial_control(&self.target, &self.config).await?;
         let handshake = server_info::handshake(&session, &self.target);
         let server_info = self.with_setup_timeout(handshake).await?;
-        if migrate {
-            let pooled = server_info::reject_pooler(&session, &server_info, &self.target).is_err();
-            schema::prepare(session.client(), &self.schema, &self.config, pooled).await?;
+        let pooled = server_info::reject_pooler(&session, &server_info, &self.target).is_err();
+        schema::prepare(session.client(), &self.schema, &self.config, pooled).await?;
+        self.with_setup_timeout(self.set_up_control(&session, server_info))
+            .await?;
+        Ok(session)
+    }
+
+    async fn next_control(&self) -> Result<Session, ConnectError> {
+        let (session, _) = dial_control(&self.target, &self.config).await?;
+        let setup = async {
+            let handshake = server_info::handshake(&session, &self.target);
+            let server_info = self.with_setup_timeout(handshake).await?;
+            self.with_setup_timeout(self.set_up_control(&session, server_info))
+                .await?;
+            self.warm_up(&session).await
+        };
+        // The outage may not be over, and a pooler may have more silent server connections (T8).
+        tokio::select! {
+            biased;
+            done = Box::pin(setup) => done?,
+            () = self.target.until_silent(&session) => return Err(ConnectError::Unreachable {
+                host: self.target.hosts_for_display(),
+                source: SILENT.into(),
+            }),
         }
-        self.with_setup_timeout(self.set_up_control(session, server_info))
-            .await
+        self.reconnected.notify_waiters();
+        Ok(session)
     }
 
     async fn with_setup_timeout<T>(
@@ -107,28 +132,28 @@ impl SessionFactory {
 
     async fn set_up_control(
         &self,
-        session: Session,
+        session: &Session,
         server_info: ServerInfo,
-    ) -> Result<Session, ConnectError> {
+    ) -> Result<(), ConnectError> {
         // Withdraw the old liveness proof first. Otherwise the store could find its lock free,
         // declare this process dead, and let other processes acquire leases that this session is
         // renewing (P14).
-        let withdrawn = self.reports.withdraw(&session).await;
+        let withdrawn = self.reports.withdraw(session).await;
         withdrawn.map_err(|error| ConnectError::NotNow {
             host: self.target.hosts_for_display(),
             source: error.into_cause(),
         })?;
-        self.terminate_previous(&session).await;
+        self.terminate_previous(session).await;
         let identity =
-            server_info::read_identity(&session, &self.schema, &self.config, &self.data_check)
+            server_info::read_identity(session, &self.schema, &self.config, &self.data_check)
                 .await?;
-        let settings = guarantees::probe(&session).await?;
+        let settings = guarantees::probe(session).await?;
         let mut facts = self.facts.lock();
         facts.control = Some((server_info, identity));
         facts.settings = Some(settings);
         drop(facts);
         self.target.control_session_started();
-        Ok(session)
+        Ok(())
     }
 
     /// Fills a control session's plan cache. Only a timeout is reported, because any other error
@@ -238,9 +263,7 @@ pub(super) struct ControlDialer(pub(super) Arc<SessionFactory>);
 
 impl Dialer for ControlDialer {
     async fn dial(&self) -> Result<Session, ConnectError> {
-        let session = self.0.control_session(false).await?;
-        self.0.warm_up(&session).await?;
-        Ok(session)
+        self.0.next_control().await
     }
 }
 
@@ -255,7 +278,8 @@ impl Dialer for ListenerDialer {
 
     fn session_started(&self, session: &Arc<Session>) {
         self.0.notifier.connected();
-        tokio::spawn(probe(Arc::downgrade(session), self.0.data_check.clone()));
+        let (data_check, reconnected) = (self.0.data_check.clone(), self.0.reconnected.clone());
+        tokio::spawn(probe(Arc::downgrade(session), data_check, reconnected));
     }
 
     fn session_ended(&self) {
@@ -268,10 +292,14 @@ impl Dialer for ListenerDialer {
 ///
 /// On failure the session is abandoned but not closed, because it remains part of the liveness
 /// proof until the proof is withdrawn (P14).
-async fn probe(session: Weak<Session>, data_check: Arc<DataCheck>) {
+async fn probe(session: Weak<Session>, data_check: Arc<DataCheck>, reconnected: Arc<Notify>) {
     let mut ticks = interval(PROBE_INTERVAL);
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            // Whatever broke the control session has probably broken this one too.
+            () = reconnected.notified() => {}
+        }
         let Some(session) = session.upgrade().filter(|session| !session.is_ended()) else {
             return;
         };

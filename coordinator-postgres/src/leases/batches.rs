@@ -10,11 +10,11 @@ use std::time::Duration;
 use coordinator_core::{ErrorKind, FencingToken, Holder, Instance, MemberId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
-use tokio_postgres::Row;
+use tokio_postgres::{Column, Row};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use crate::connections::Connections;
+use crate::connections::{Connections, Plan};
 use crate::query::{Param, ReadColumn as _, column};
 use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, microseconds, unsigned};
@@ -30,12 +30,15 @@ const MAX_BATCH: usize = 200;
 /// Renewals arrive at different times, so they are delayed briefly to form larger batches. The
 /// delay is the shortest TTL in the batch divided by this value.
 const BATCH_DELAY_DIVISOR: u32 = 10;
+/// The delay stops growing with the TTL, like the renewal interval (T6).
+const MAX_BATCH_DELAY: Duration = Duration::from_secs(3);
 
 const ACQUIRE: &str =
     "select * from {schema}.acquire_leases($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)";
 const ACQUIRE_ONE: &str =
     "select 1::bigint, * from {schema}.acquire_lease($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)";
-const RENEW: &str = "select place, verdict from {schema}.renew_leases($1, $2, $3, $4, $5)";
+const RENEW: &str = "select place, verdict, quarantine_id, quarantine \
+    from {schema}.renew_leases_with_identity($1, $2, $3, $4, $5)";
 const RELEASE: &str = "select * from {schema}.release_leases($1, $2, $3, $4)";
 const RELEASE_ONE: &str = "select 1::bigint, {schema}.release_lease($1, $2, $3, $4)";
 const WAIT: &str = "select a.place, l.* from unnest($1, $2, $3, $4, $5, $6, $7, $8) \
@@ -94,30 +97,38 @@ pub(super) struct LeaseResponse {
     free_in: Option<i64>,
     /// The remaining quarantine in milliseconds.
     pub(super) quarantine: Option<i64>,
+    /// For a renewal during a quarantine, the ID of that quarantine (I9).
+    pub(super) quarantine_id: Option<String>,
 }
 
 impl LeaseResponse {
     /// Reads a row whose first column is the request's index.
     pub(super) fn read(row: &Row) -> Result<Self, StoreError> {
         let verdict = row.verdict(1)?;
-        if row.len() == 2 {
-            return Ok(Self {
-                verdict,
-                token: None,
-                owner: None,
-                instance: None,
-                free_in: None,
-                quarantine: None,
-            });
-        }
-        Ok(Self {
+        let mut response = Self {
             verdict,
-            token: row.read(2)?,
-            owner: row.read(3)?,
-            instance: row.read(4)?,
-            free_in: row.read(5)?,
-            quarantine: row.read(6)?,
-        })
+            token: None,
+            owner: None,
+            instance: None,
+            free_in: None,
+            quarantine: None,
+            quarantine_id: None,
+        };
+        match row.columns().get(2).map(Column::name) {
+            None => {}
+            Some("quarantine_id") => {
+                response.quarantine_id = row.read(2)?;
+                response.quarantine = row.read(3)?;
+            }
+            Some(_) => {
+                response.token = row.read(2)?;
+                response.owner = row.read(3)?;
+                response.instance = row.read(4)?;
+                response.free_in = row.read(5)?;
+                response.quarantine = row.read(6)?;
+            }
+        }
+        Ok(response)
     }
 
     pub(super) fn token(&self) -> FencingToken {
@@ -203,15 +214,15 @@ async fn send_all(
     let mut batch = Vec::new();
     let (mut sent_at, mut sent_over) = (Instant::now(), None);
     while requests.recv_many(&mut batch, max_batch).await > 0 {
-        // Skip the batching delay after a reconnect, because paused holders need a renewal to
-        // resume.
+        // Skip the batching delay after a reconnect or a failure, because holders are paused or
+        // running out of time.
         let session = connections.control().current();
         let session = session.and_then(|session| session.pid());
         if renews && session.is_some() && session == sent_over {
             let (mut shortest, mut seen) = (Duration::MAX, 0);
             while batch.len() < max_batch {
                 for (request, _) in &batch[seen..] {
-                    let ttl_micros = if request.is_retry {
+                    let ttl_micros = if request.is_retry || !request.trusted {
                         0
                     } else {
                         request.ttl_micros
@@ -220,10 +231,8 @@ async fn send_all(
                 }
                 seen = batch.len();
                 let more = requests.recv_many(&mut batch, max_batch - seen);
-                if !matches!(
-                    timeout_at(sent_at + shortest / BATCH_DELAY_DIVISOR, more).await,
-                    Ok(1..)
-                ) {
+                let delay = (shortest / BATCH_DELAY_DIVISOR).min(MAX_BATCH_DELAY);
+                if !matches!(timeout_at(sent_at + delay, more).await, Ok(1..)) {
                     break;
                 }
             }
@@ -234,6 +243,7 @@ async fn send_all(
         // All statements lock rows in this order, to avoid deadlocks.
         batch.sort_by_key(|(request, _)| request.id);
         let responses = send_batch(&connections, operation, &batch).await;
+        sent_over = sent_over.filter(|_| responses.is_ok());
         let is_rejected = |error: &StoreError| error.kind() == ErrorKind::Rejected;
         if batch.len() > 1 && !renews && responses.as_ref().is_err_and(is_rejected) {
             // A name that the database encoding can't represent fails the whole batch, so retry
@@ -312,7 +322,9 @@ async fn acquire_one(connections: &Connections, request: &Request) -> Result<Vec
         &connections.waits_for_ttl(),
         &(connections.can_prove_liveness().await? && !request.survives_restarts),
     ];
-    connections.call_prepared(ACQUIRE_ONE, &parameters).await
+    connections
+        .call_write(ACQUIRE_ONE, &parameters, Plan::Cached)
+        .await
 }
 
 async fn release_one(connections: &Connections, request: &Request) -> Result<Vec<Row>, StoreError> {
@@ -379,9 +391,14 @@ async fn execute(
         ),
         Operation::Leave => (LEAVE, &[&ids, &instances, &attempts(), &notification_ids()]),
     };
-    if operation == Operation::Leave {
+    match operation {
+        Operation::Acquire | Operation::Renew => {
+            (connections.call_write(statement, parameters, Plan::Cached)).await
+        }
+        Operation::Release | Operation::Wait => {
+            connections.call_prepared(statement, parameters).await
+        }
         // This is the only statement that reads a table directly.
-        return connections.call(statement, parameters).await;
+        Operation::Leave => connections.call(statement, parameters).await,
     }
-    connections.call_prepared(statement, parameters).await
 }

@@ -1,6 +1,6 @@
 //! Extra checks for data loss that a reconnect or probe wouldn't reveal (I1). They run when the
-//! store fails to find a lease that is still within its trust window, and periodically behind a
-//! pooler.
+//! store fails to find a lease that is still within its trust window, periodically behind a pooler,
+//! and frequently if the store is promised to be lossless (I10).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,16 @@ use crate::store_error::classify;
 
 /// The check interval when there is no listening session to probe.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The check interval under the promise. A failover may not close our connections, and the short
+/// quarantine doesn't wait for our next renewal.
+const PROMISE_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct LossDetector {
     /// When the last check started, and whether the store was in quarantine.
     last: tokio::sync::Mutex<Option<(Instant, bool)>>,
     _poll: Option<AbortOnDropHandle<()>>,
+    _verify_promise: AbortOnDropHandle<()>,
 }
 
 impl LossDetector {
@@ -29,6 +33,9 @@ impl LossDetector {
         Self {
             last: tokio::sync::Mutex::default(),
             _poll: connections.listener().is_none().then(start_polling),
+            _verify_promise: AbortOnDropHandle::new(tokio::spawn(verify_promise(
+                connections.clone(),
+            ))),
         }
     }
 
@@ -57,8 +64,24 @@ async fn poll(connections: Arc<Connections>) {
     }
 }
 
+async fn verify_promise(connections: Arc<Connections>) {
+    let mut is_lossless = connections.data_check.is_lossless.subscribe();
+    while is_lossless
+        .wait_for(|is_lossless| *is_lossless)
+        .await
+        .is_ok()
+    {
+        sleep(PROMISE_INTERVAL).await;
+        // A check must be sent as soon as it is prepared, and a new session runs its own.
+        let check = connections.data_check.begin().without_grant();
+        if check.has_writes() && connections.control().current().is_some() {
+            run(&connections, check).await;
+        }
+    }
+}
+
 /// Returns whether the store is known to be in quarantine.
-async fn run(connections: &Connections, check: Check<'_>) -> bool {
+pub(super) async fn run(connections: &Connections, check: Check<'_>) -> bool {
     let row = connections.call_row(CHECK_DATA, &check.parameters()).await;
     match row.and_then(|row| check.finish(&row).map_err(classify)) {
         Ok(checked) => checked.is_quarantined,

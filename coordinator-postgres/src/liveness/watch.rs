@@ -124,6 +124,8 @@ async fn watch_next(
         let mut waits = std::pin::pin!(watching.query(&statement, &parameters));
         tokio::select! {
             response = &mut waits => Some(response?),
+            // The connection has gone silent (T8).
+            () = sleep(WATCH_INTERVAL + IDLE_TIMEOUT) => None,
             // A new lock means that we reconnected, possibly to a different server.
             has_new_lock = changed => if has_new_lock { None } else { cancel(connections, watching, waits).await? },
         }

@@ -9,15 +9,14 @@ use coordinator_backend_kit::{LoginRefused, Mutex, lenient_timeout};
 use coordinator_core::{Backoff, ErrorKind, with_causes};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, sleep_until};
-use tokio_postgres::error::SqlState;
 use tokio_postgres::{Error, Statement};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{BEGIN, RESPONSE_TIMEOUT, timeout_error};
 use crate::error::ConnectError;
 use crate::query::{PortableParam, QueryError, Row, typed};
-use crate::session::{Session, SessionOptions, Target};
-use crate::store_error::{ErrorWithAdvice, StoreError, kind_of_error};
+use crate::session::{SILENT, Session, SessionOptions, Target};
+use crate::store_error::{ErrorWithAdvice, StoreError, is_from_standby, kind_of_error};
 
 /// The pool size, and the timeout for acquiring a session.
 pub(crate) const MAX_SESSIONS: usize = 2;
@@ -58,18 +57,26 @@ impl OwnPool {
     ) -> Result<Vec<Row>, StoreError> {
         let (_permit, mut pooled) = self.acquire().await?;
         pooled.idle_since = None;
+        let (session, prepared) = (&pooled.session, &mut pooled.prepared);
         let response = async {
-            if pooled.session.is_dedicated() {
-                pooled.query_prepared(statement, params).await
+            if session.is_dedicated() {
+                query_prepared(session, prepared, statement, params).await
             } else {
-                pooled.query_through_pooler(statement, params).await
+                query_through_pooler(session, statement, params).await
             }
         };
-        let response = lenient_timeout(RESPONSE_TIMEOUT, response).await;
+        let response = tokio::select! {
+            biased;
+            response = lenient_timeout(RESPONSE_TIMEOUT, response) => response,
+            () = self.target.until_silent(session) => {
+                // The idle sessions have probably gone silent too (T8).
+                self.idle.lock().clear();
+                return Err(StoreError::unavailable(SILENT));
+            }
+        };
         let response = response.map_err(|_| timeout_error())?;
         // Discard a session to a demoted server, so that the next session connects to the primary.
-        let code = response.as_ref().err().and_then(Error::code);
-        if code != Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
+        if !response.as_ref().is_err_and(is_from_standby) {
             pooled.idle_since = Some(Instant::now());
             self.idle.lock().push(pooled);
         }
@@ -149,39 +156,6 @@ impl PooledSession {
                 .idle_since
                 .is_some_and(|since| since.elapsed() < IDLE_TIMEOUT)
     }
-
-    async fn query_prepared(
-        &mut self,
-        statement: &str,
-        params: &[&dyn PortableParam],
-    ) -> Result<Vec<tokio_postgres::Row>, Error> {
-        let client = self.session.client();
-        let (values, types): (Vec<_>, Vec<_>) = typed(params).into_iter().unzip();
-        if !self.prepared.contains_key(statement) {
-            let prepared = client
-                .prepare_typed(&self.session.tag(statement), &types)
-                .await?;
-            self.prepared.insert(statement.to_owned(), prepared);
-        }
-        client.query(&self.prepared[statement], &values).await
-    }
-
-    /// Runs the query in a transaction because a pooler doesn't preserve settings or named
-    /// statements between transactions.
-    async fn query_through_pooler(
-        &self,
-        statement: &str,
-        params: &[&dyn PortableParam],
-    ) -> Result<Vec<tokio_postgres::Row>, Error> {
-        let client = self.session.client();
-        client.batch_execute(BEGIN).await?;
-        let rows = client
-            .query_typed(&self.session.tag(statement), &typed(params))
-            .await;
-        // If the query failed, this `commit` rolls back the transaction.
-        let committed = client.batch_execute(&self.session.tag("commit")).await;
-        rows.and_then(|rows| committed.map(|()| rows))
-    }
 }
 
 impl Drop for PooledSession {
@@ -191,6 +165,40 @@ impl Drop for PooledSession {
             self.session.close();
         }
     }
+}
+
+async fn query_prepared(
+    session: &Session,
+    prepared: &mut BTreeMap<String, Statement>,
+    statement: &str,
+    params: &[&dyn PortableParam],
+) -> Result<Vec<tokio_postgres::Row>, Error> {
+    let client = session.client();
+    let (values, types): (Vec<_>, Vec<_>) = typed(params).into_iter().unzip();
+    if !prepared.contains_key(statement) {
+        let new = client
+            .prepare_typed(&session.tag(statement), &types)
+            .await?;
+        prepared.insert(statement.to_owned(), new);
+    }
+    client.query(&prepared[statement], &values).await
+}
+
+/// Runs the query in a transaction because a pooler doesn't preserve settings or named
+/// statements between transactions.
+async fn query_through_pooler(
+    session: &Session,
+    statement: &str,
+    params: &[&dyn PortableParam],
+) -> Result<Vec<tokio_postgres::Row>, Error> {
+    let client = session.client();
+    client.batch_execute(BEGIN).await?;
+    let rows = client
+        .query_typed(&session.tag(statement), &typed(params))
+        .await;
+    // If the query failed, this `commit` rolls back the transaction.
+    let committed = client.batch_execute(&session.tag("commit")).await;
+    rows.and_then(|rows| committed.map(|()| rows))
 }
 
 async fn close_expired(idle: Arc<Mutex<Vec<PooledSession>>>) {

@@ -2,7 +2,7 @@
 
 /// The schema version this build requires. Newer versions also work because migrations are
 /// additive.
-pub(crate) const VERSION: i32 = 3;
+pub(crate) const VERSION: i32 = 4;
 
 #[rustfmt::skip]
 pub(super) const STEPS: &[super::Step] = &[
@@ -50,5 +50,11 @@ pub(super) const STEPS: &[super::Step] = &[
         include_str!("../../sql/0003/62_views.sql"),
         include_str!("../../sql/0003/80_privileges.sql"),
         include_str!("../../sql/0003/90_first_start.sql"),
+    ]),
+    (4, &[
+        include_str!("../../sql/0004/10_quarantine.sql"),
+        include_str!("../../sql/0004/50_functions.generated.sql"),
+        include_str!("../../sql/0004/60_first_start.sql"),
+        include_str!("../../sql/0004/90_privileges.generated.sql"),
     ]),
 ];

@@ -35,9 +35,10 @@ impl SessionId {
         format!("{:016x}", self.0)
     }
 
-    /// Appends the comment that identifies this session.
+    /// Appends the comment that identifies this session. The version tells the SQL function
+    /// `caller_checks_writes` that this process takes part in I10.
     pub(super) fn tag(self, statement: &str) -> String {
-        format!("{statement} /* coordinator {:016x} */", self.0)
+        format!("{statement} /* coordinator v4 {:016x} */", self.0)
     }
 }
 

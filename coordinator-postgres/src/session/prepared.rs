@@ -33,7 +33,11 @@ impl PreparedStatements {
                     client.prepare_typed(text, &types),
                     client.query_typed(text, &parameters)
                 );
-                self.0.lock().insert(text.to_owned(), statement.ok());
+                match statement {
+                    Ok(statement) => self.0.lock().insert(text.to_owned(), Some(statement)),
+                    // Nothing was prepared, so try again once the cause has been repaired.
+                    Err(_) => self.0.lock().remove(text),
+                };
                 rows
             }
         }

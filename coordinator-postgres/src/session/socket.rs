@@ -13,6 +13,7 @@ use tokio::net::UnixStream;
 use tokio::net::{TcpStream, lookup_host};
 use tokio_util::either::Either;
 
+use super::activity::{Activity, Monitored};
 use super::race::race;
 
 /// A socket's local and peer addresses (P7).
@@ -59,9 +60,9 @@ pub(crate) type SocketStream = Either<TcpStream, UnixStream>;
 pub(crate) type SocketStream = Either<TcpStream, TcpStream>;
 
 #[derive(Debug)]
-pub(crate) struct ConnectedSocket {
-    pub(crate) stream: SocketStream,
-    pub(crate) handle: SocketHandle,
+pub(super) struct ConnectedSocket {
+    pub(super) stream: Monitored<SocketStream>,
+    pub(super) handle: SocketHandle,
 }
 
 /// A session's handle to its socket after the driver has taken the stream.
@@ -70,41 +71,46 @@ pub(crate) struct SocketHandle {
     pub(crate) addresses: SocketAddrs,
     /// Keeps the connection open until this is dropped, even if the runtime has shut down.
     pub(crate) duplicate: Socket,
+    pub(super) activity: Activity,
 }
 
 impl ConnectedSocket {
     /// Connects to `address`. An unresponsive peer is detected after about `silence`.
-    pub(crate) async fn dial(address: &HostAddress, silence: Duration) -> io::Result<Self> {
-        match address {
+    pub(super) async fn dial(
+        address: &HostAddress,
+        silence: Duration,
+        activity: Activity,
+    ) -> io::Result<Self> {
+        let (addresses, duplicate, stream) = match address {
             HostAddress::Tcp { host, port, .. } => {
                 let stream = connect_to_any_address(host, *port).await?;
                 stream.set_nodelay(true)?;
                 configure_keepalive(&stream, silence)?;
-                Ok(Self {
-                    handle: SocketHandle {
-                        addresses: SocketAddrs::Tcp {
-                            ours: stream.local_addr()?,
-                            theirs: stream.peer_addr()?,
-                        },
-                        duplicate: SockRef::from(&stream).try_clone()?,
-                    },
-                    stream: Either::Left(stream),
-                })
+                let (ours, theirs) = (stream.local_addr()?, stream.peer_addr()?);
+                let duplicate = SockRef::from(&stream).try_clone()?;
+                (
+                    SocketAddrs::Tcp { ours, theirs },
+                    duplicate,
+                    Either::Left(stream),
+                )
             }
             #[cfg(unix)]
             HostAddress::Unix(path) => {
                 let stream = UnixStream::connect(path).await?;
-                Ok(Self {
-                    handle: SocketHandle {
-                        addresses: SocketAddrs::Local,
-                        duplicate: SockRef::from(&stream).try_clone()?,
-                    },
-                    stream: Either::Right(stream),
-                })
+                let duplicate = SockRef::from(&stream).try_clone()?;
+                (SocketAddrs::Local, duplicate, Either::Right(stream))
             }
             #[cfg(not(unix))]
-            HostAddress::Unix(_) => Err(io::Error::from(io::ErrorKind::Unsupported)),
-        }
+            HostAddress::Unix(_) => return Err(io::Error::from(io::ErrorKind::Unsupported)),
+        };
+        Ok(Self {
+            handle: SocketHandle {
+                addresses,
+                duplicate,
+                activity: activity.clone(),
+            },
+            stream: Monitored { stream, activity },
+        })
     }
 }
 

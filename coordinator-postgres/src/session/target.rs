@@ -8,11 +8,14 @@ use coordinator_backend_kit::__private::LoginBackoff;
 use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::with_causes;
 use tokio::runtime::Handle;
+use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::{Config, NoTls};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::activity::Activity;
+use super::attempts::Attempts;
 use super::backend_pid::backend_pid;
 use super::dial_error::{connect_error, lacks_entry, rejects_certificate, worse_of};
 use super::login::{LoginFailure, fetch_credentials};
@@ -33,7 +36,7 @@ pub(crate) struct Target {
     provider: Option<CredentialProvider>,
     connect_timeout: Duration,
     /// The runtime this was created on. All sessions run there, regardless of the caller's runtime.
-    runtime: Handle,
+    pub(super) runtime: Handle,
     /// The index of the host that accepted the last session.
     last_host: Arc<AtomicUsize>,
     /// The number of control sessions opened so far.
@@ -42,7 +45,33 @@ pub(crate) struct Target {
     accepts_check_interval: Arc<AtomicBool>,
     /// The login backoff for each host.
     login_backoffs: Arc<[LoginBackoff<LoginFailure>]>,
+    attempts: Arc<Attempts>,
     orphans: Arc<Orphans>,
+}
+
+/// The credentials for one login. Repeated attempts share them, so that an outage doesn't flood the
+/// provider.
+#[derive(Default)]
+struct SharedCredentials {
+    requested: AtomicBool,
+    fetched: OnceCell<Credentials>,
+}
+
+impl SharedCredentials {
+    /// Returns whether the login is waiting for the provider, and not for the server.
+    fn is_pending(&self) -> bool {
+        self.requested.load(Ordering::Relaxed) && !self.fetched.initialized()
+    }
+
+    async fn get(
+        &self,
+        provider: CredentialProvider,
+        within: Duration,
+    ) -> Result<Credentials, ConnectError> {
+        self.requested.store(true, Ordering::Relaxed);
+        let fetch = || fetch_credentials(provider, within);
+        self.fetched.get_or_try_init(fetch).await.cloned()
+    }
 }
 
 impl Target {
@@ -69,6 +98,7 @@ impl Target {
             last_host: Arc::default(),
             control_sessions: Arc::default(),
             accepts_check_interval: Arc::new(AtomicBool::new(true)),
+            attempts: Arc::default(),
             orphans: Arc::default(),
         })
     }
@@ -162,7 +192,14 @@ impl Target {
         let address = &self.params.host_addresses[index];
         let backoff = &self.login_backoffs[index];
         backoff.admit().map_err(|last| last.into_error(address))?;
-        let dialed = Box::pin(self.dial_with_timeout(address, options)).await;
+        let credentials = SharedCredentials::default();
+        let dialed = self.attempts.run(
+            |activity| self.dial_with_timeout(address, options, &credentials, activity),
+            // A starting process has no leases to lose, and a whole fleet may be starting with it.
+            || self.control_sessions.load(Ordering::Relaxed) > 0 && !credentials.is_pending(),
+            |dialed| !dialed.as_ref().is_err_and(is_outage),
+        );
+        let dialed = dialed.await;
         backoff.record(dialed.as_ref().err().and_then(LoginFailure::of));
         let mut session = dialed?;
         session.host = index;
@@ -171,6 +208,11 @@ impl Target {
 
     pub(crate) fn has_several_hosts(&self) -> bool {
         self.params.host_addresses.len() > 1
+    }
+
+    /// Connects to `session`'s host again.
+    pub(super) async fn dial_same_host(&self, session: &Session) -> Result<Session, ConnectError> {
+        self.dial_host(session.host, None).await
     }
 
     /// Connects to a primary on any host except `session`'s, using the caller's runtime.
@@ -187,6 +229,8 @@ impl Target {
         &self,
         address: &HostAddress,
         options: Option<SessionOptions>,
+        credentials: &SharedCredentials,
+        activity: Activity,
     ) -> Result<Session, ConnectError> {
         let within = self.connect_timeout;
         let timed_out = |_| ConnectError::TimedOut {
@@ -194,11 +238,11 @@ impl Target {
             within,
         };
         let deadline = Instant::now() + within;
-        let socket = timeout_at(deadline, self.open_socket(address)).await;
+        let socket = timeout_at(deadline, self.open_socket(address, activity)).await;
         let socket = socket.map_err(timed_out)??;
         let remaining = deadline.saturating_duration_since(Instant::now());
         let credentials = match self.provider.clone() {
-            Some(provider) => Some(fetch_credentials(provider, within).await?),
+            Some(provider) => Some(credentials.get(provider, within).await?),
             None => None,
         };
         let session = self.open_session(socket, address, credentials, options);
@@ -206,8 +250,12 @@ impl Target {
         session.map_err(timed_out)?
     }
 
-    async fn open_socket(&self, address: &HostAddress) -> Result<ConnectedSocket, ConnectError> {
-        let dialed = ConnectedSocket::dial(address, self.connect_timeout).await;
+    async fn open_socket(
+        &self,
+        address: &HostAddress,
+        activity: Activity,
+    ) -> Result<ConnectedSocket, ConnectError> {
+        let dialed = ConnectedSocket::dial(address, self.connect_timeout, activity).await;
         dialed.map_err(|error| ConnectError::Unreachable {
             host: address.to_string(),
             source: Box::new(error),
@@ -228,11 +276,12 @@ impl Target {
             let own = self.params.config.get_options();
             config.options(startup_options(id, own, options, accepts_check_interval));
         }
+        let activity = socket.handle.activity.clone();
         let mut dialed = self.log_in(socket, address, &config, id).await;
         if config.get_ssl_mode() == SslMode::Prefer && dialed.as_ref().is_err_and(lacks_entry) {
             // `pg_hba.conf` may only allow unencrypted connections.
             config.ssl_mode(SslMode::Disable);
-            let socket = self.open_socket(address).await?;
+            let socket = self.open_socket(address, activity).await?;
             dialed = self.log_in(socket, address, &config, id).await;
         }
         let mut session = dialed?;
@@ -320,6 +369,16 @@ impl Target {
         }
         read_files(move || Tls::new(&config, &options)).await?
     }
+}
+
+/// Returns whether an earlier attempt that is still open could succeed despite this error.
+const fn is_outage(error: &ConnectError) -> bool {
+    matches!(
+        error,
+        ConnectError::Unreachable { .. }
+            | ConnectError::TimedOut { .. }
+            | ConnectError::NotNow { .. }
+    )
 }
 
 /// Runs `read` on a blocking thread, so that a slow file system doesn't stall renewals.

@@ -526,13 +526,13 @@ async fn an_abandoned_listener_stays_open_until_the_proof_is_withdrawn() {
         recover(&inspector, &schema, process).await;
     }
     until_watched(&inspector, &schema, 2).await;
-    let (listener, control) = (
-        a.session(&inspector, LISTENER).await,
-        a.session(&inspector, CONTROL).await,
-    );
+    let listener = a.session(&inspector, LISTENER).await;
     let before = a.sessions(&inspector, ALL).await;
+    // Block the withdrawal in every session, because a silent one would just be replaced (T8).
+    let blocker = client(schema.url()).await;
+    let lock = format!("begin; select from {}.process for update", schema.name());
+    blocker.batch_execute(&lock).await.expect("cannot lock");
     signal(listener, Signal::STOP);
-    signal(control, Signal::STOP);
     let deadline = Instant::now() + LONG;
     while a
         .sessions(&inspector, ALL)
@@ -557,7 +557,10 @@ async fn an_abandoned_listener_stays_open_until_the_proof_is_withdrawn() {
         1
     );
 
-    signal(control, Signal::CONT);
+    blocker
+        .batch_execute("commit")
+        .await
+        .expect("cannot unlock");
     let deadline = Instant::now() + LONG;
     while !a
         .sessions(&inspector, &format!("pid = {listener}"))

@@ -300,19 +300,7 @@ async fn a_holder_is_alerted_when_it_loses_all_sessions() {
         );
         sleep(Duration::from_millis(5)).await;
     }
-    // The server terminates sessions one at a time, and the holder could withdraw its proof in
-    // between (P14). Block the holder's thread until all of its sessions have ended.
-    let end_all = || {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(async {
-            let server = client(schema.url()).await;
-            assert!(end_sessions(&server, &a, "true").await >= 2);
-            while !sessions_with_locks(&server, &a).await.is_empty() {
-                sleep(Duration::from_millis(5)).await;
-            }
-        });
-    };
-    let ended = async { thread::scope(|scope| drop(scope.spawn(end_all))) };
+    let ended = async { lose_all_sessions(&schema, &a) };
     let alarm = timeout(LONG, a.locks.alarm(&held, token));
     let (alarm, ()) = tokio::join!(alarm, ended);
     alarm.expect("the alarm did not fire").expect("alarmed");
@@ -323,8 +311,24 @@ async fn a_holder_is_alerted_when_it_loses_all_sessions() {
     );
 }
 
+/// Terminates all of a process's sessions. The server ends them one at a time, and the process could
+/// withdraw its proof in between (P14), so this blocks the process's thread until all have ended.
+pub(crate) fn lose_all_sessions(schema: &Schema, process: &Process) {
+    let end_all = || {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(async {
+            let server = client(schema.url()).await;
+            assert!(end_sessions(&server, process, "true").await >= 2);
+            while !sessions_with_locks(&server, process).await.is_empty() {
+                sleep(Duration::from_millis(5)).await;
+            }
+        });
+    };
+    thread::scope(|scope| drop(scope.spawn(end_all)));
+}
+
 /// Waits until the liveness proof is recorded, which can happen after the grant.
-async fn until_reported(server: &Client, schema: &Schema, process: &Process) {
+pub(crate) async fn until_reported(server: &Client, schema: &Schema, process: &Process) {
     let deadline = Instant::now() + LONG;
     while !is_reported(server, schema, process).await {
         assert!(
@@ -447,7 +451,12 @@ async fn evict_writers_terminates_only_the_blocking_writer() {
     let Some(schema) = fresh_schema() else { return };
     let ttl = Duration::from_millis(600);
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
-    let b = Process::with(&schema, "b", |config| config.evict_writers(true)).await;
+    let b = Process::with(&schema, "b", |mut config| {
+        let separator = if config.url.contains('?') { '&' } else { '?' };
+        config.url = format!("{}{separator}evict_writers=true", config.url);
+        config
+    })
+    .await;
     let claim = a.claim("k", 1, ttl);
     let token = a.granted(&claim).await;
     let mut warnings = Warnings::listen();

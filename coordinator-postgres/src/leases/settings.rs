@@ -1,0 +1,52 @@
+//! Reads and changes the schema's settings. See `sql/current/quarantine.sql`.
+
+use std::time::Duration;
+
+use coordinator_core::{QuarantineCause, QuarantineStatus, StoreChange, StoreStatus};
+
+use super::data_loss;
+use crate::connections::Connections;
+use crate::query::ReadColumn as _;
+use crate::store_error::{StoreError, milliseconds, unsigned};
+
+const STATUS: &str = "select max_ttl, lossless, quarantine, cause from {schema}.store_status()";
+const RAISE_MAX_TTL: &str = "select {schema}.raise_max_ttl($1 * interval '1 millisecond')";
+const SET_LOSSLESS: &str = "select {schema}.set_lossless($1)";
+const RESTORED: &str = "select {schema}.restored()";
+
+pub(super) async fn status(connections: &Connections) -> Result<StoreStatus, StoreError> {
+    let row = connections.call_row(STATUS, &[]).await?;
+    let mut status = StoreStatus::new(Duration::from_millis(unsigned(row.read(0)?)));
+    status.lossless = row.read(1)?;
+    let ends_within = Duration::from_millis(unsigned(row.read(2)?));
+    let cause = row.read::<Option<&str>>(3)?.map(QuarantineCause::from_name);
+    status.quarantine = cause.map(|cause| QuarantineStatus::new(cause, ends_within));
+    Ok(status)
+}
+
+/// Returns `None` for a change that this version doesn't know.
+pub(super) async fn change(
+    connections: &Connections,
+    change: StoreChange,
+) -> Result<Option<()>, StoreError> {
+    match change {
+        StoreChange::RaiseMaxTtl(max_ttl) => {
+            let (wanted, ours) = (milliseconds(max_ttl), connections.config.max_ttl);
+            // This process would be locked out, and so would any other with the same URL (I4).
+            if wanted > milliseconds(ours) {
+                return Err(StoreError::rejected(format!(
+                    "this process has a max_ttl of {ours:?}; first set `max_ttl_seconds={}` in \
+                     the URL of every process, including this one",
+                    max_ttl.as_millis().div_ceil(1_000)
+                )));
+            }
+            connections.call(RAISE_MAX_TTL, &[&wanted]).await?
+        }
+        StoreChange::Lossless(promised) => connections.call(SET_LOSSLESS, &[&promised]).await?,
+        StoreChange::Restored => connections.call(RESTORED, &[]).await?,
+        _ => return Ok(None),
+    };
+    // Other processes pick up the change at their next periodic check.
+    data_loss::run(connections, connections.data_check.begin().without_grant()).await;
+    Ok(Some(()))
+}

@@ -1,0 +1,114 @@
+//! Records the traffic on a socket, so that a silent connection can be told from a slow one (T8).
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use coordinator_backend_kit::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
+
+/// How long a request can go unanswered before its connection is suspect.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The limit on that time for a server that has recently been slow. It leaves time to reconnect
+/// before `exec` stops its program.
+const MAX_PATIENCE: Duration = Duration::from_secs(3);
+/// How long a slow response is remembered.
+const SLOW_FOR: Duration = Duration::from_secs(30);
+/// The time allowed for each byte of an upload, during which the server sends nothing. This amounts
+/// to 250 kB/s.
+const TIME_PER_BYTE: Duration = Duration::from_micros(4);
+
+/// A socket's recent traffic. Clones share their state.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Activity(Arc<Mutex<Traffic>>);
+
+#[derive(Debug, Default)]
+struct Traffic {
+    last_received: Option<Instant>,
+    /// When the first byte was sent after that, and how many have been sent since.
+    unanswered: Option<(Instant, u32)>,
+    /// When the last slow response arrived, and the patience that it calls for.
+    slow: Option<(Instant, Duration)>,
+}
+
+impl Activity {
+    pub(super) fn last_received(&self) -> Option<Instant> {
+        self.0.lock().last_received
+    }
+
+    /// Returns since when the server has owed a response, given a request made at `requested_at`.
+    /// Earlier requests count even if their callers have given up.
+    pub(super) fn quiet_since(&self, requested_at: Instant) -> Instant {
+        let traffic = self.0.lock();
+        let sent_at = traffic.unanswered.map_or(requested_at, |(at, _)| at);
+        let since = sent_at.min(requested_at);
+        traffic.last_received.map_or(since, |at| at.max(since))
+    }
+
+    /// Returns how long the server can be quiet before the connection is suspect.
+    pub(super) fn patience(&self) -> Duration {
+        let traffic = self.0.lock();
+        let slow = traffic.slow.filter(|(at, _)| at.elapsed() < SLOW_FOR);
+        let uploaded = traffic.unanswered.map_or(0, |(_, bytes)| bytes);
+        slow.map_or(PATIENCE, |(_, patience)| patience) + TIME_PER_BYTE * uploaded
+    }
+
+    fn sent(&self, bytes: usize) {
+        let mut traffic = self.0.lock();
+        let (_, total) = (traffic.unanswered).get_or_insert_with(|| (Instant::now(), 0));
+        *total = total.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
+    }
+
+    fn received(&self) {
+        let (mut traffic, now) = (self.0.lock(), Instant::now());
+        traffic.last_received = Some(now);
+        if let Some((sent_at, _)) = traffic.unanswered.take() {
+            let patience = now.duration_since(sent_at) * 3 / 2;
+            if patience > PATIENCE {
+                traffic.slow = Some((now, patience.min(MAX_PATIENCE)));
+            }
+        }
+    }
+}
+
+/// A stream that reports its traffic to an [`Activity`].
+#[derive(Debug)]
+pub(super) struct Monitored<S> {
+    pub(super) stream: S,
+    pub(super) activity: Activity,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Monitored<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        self.activity.received();
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Monitored<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
+        self.activity.sent(written);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,95 @@
+//! Detects a connection that has gone silent while its server is healthy (T8).
+//!
+//! A new connection doesn't prove much by working, because the old one may be waiting for a lock,
+//! the disk or a standby. It therefore asks the server what the old session is doing.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use coordinator_backend_kit::lenient_timeout;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{Session, Target};
+
+/// The reason recorded when a silent session is abandoned.
+pub(crate) const SILENT: &str = "the connection went silent, although new connections work";
+
+/// The interval between questions to the server, and between failed attempts to reach it.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The minimum time allowed for a response that the server has just sent.
+const IN_TRANSIT: Duration = Duration::from_millis(100);
+
+/// Returns whether the server is a primary that isn't working on any of the session's statements.
+/// Behind a pooler, only the statement's tag identifies the session. A state that the server
+/// doesn't track or won't show counts as work.
+const IS_IDLE: &str = "select not pg_catalog.pg_is_in_recovery() and not exists (\
+    select from pg_catalog.pg_stat_activity as a \
+    where (a.pid = $1 or a.query like $2) and a.pid <> pg_catalog.pg_backend_pid() \
+    and (a.state like 'idle%' or a.wait_event_type = 'Client') is not true)";
+
+impl Target {
+    /// Waits until a new connection shows that `session` has gone silent. Only call this while a
+    /// request is in flight. This method is cancel safe.
+    pub(crate) async fn until_silent(&self, session: &Session) {
+        let mut check = pin!(self.check_until_silent(session));
+        // A publisher's round trip can outlive the caller's runtime, so use the backend's timers.
+        poll_fn(|context| {
+            let _backend = self.runtime.enter();
+            check.as_mut().poll(context)
+        })
+        .await;
+    }
+
+    async fn check_until_silent(&self, session: &Session) {
+        let (requested_at, activity) = (Instant::now(), &session.socket.activity);
+        loop {
+            let due = activity.quiet_since(requested_at) + activity.patience();
+            if Instant::now() < due {
+                sleep_until(due).await;
+                continue;
+            }
+            let received = activity.last_received();
+            let is_quiet = || activity.last_received() == received;
+            // Concurrent requests share one extra connection.
+            let _checking = session.silence_check.lock().await;
+            if Box::pin(self.finds_idle(session, is_quiet)).await {
+                return;
+            }
+        }
+    }
+
+    /// Asks the server about `session` for as long as it `is_quiet`. Returns `true` once the server
+    /// turns out to owe it nothing.
+    async fn finds_idle(&self, session: &Session, is_quiet: impl Fn() -> bool) -> bool {
+        let mut other = None;
+        while is_quiet() {
+            if other.is_none() {
+                other = self.dial_same_host(session).await.ok();
+            }
+            let asked_at = Instant::now();
+            let is_idle = match &other {
+                Some(other) => is_idle(other, session).await,
+                None => None,
+            };
+            match is_idle {
+                Some(true) => {
+                    sleep(asked_at.elapsed().max(IN_TRANSIT)).await;
+                    return is_quiet();
+                }
+                Some(false) => {}
+                None => other = None,
+            }
+            sleep(INTERVAL).await;
+        }
+        false
+    }
+}
+
+/// Returns `None` if `other` gets no response either.
+async fn is_idle(other: &Session, session: &Session) -> Option<bool> {
+    let (patience, tag) = (other.socket.activity.patience(), session.tag("%"));
+    let question = async { other.query(IS_IDLE, &[&session.dedicated_pid, &tag]).await };
+    let rows = lenient_timeout(patience, question).await.ok()?.ok()?;
+    rows.first()?.try_get(0).ok()
+}
