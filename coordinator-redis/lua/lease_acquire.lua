@@ -68,7 +68,7 @@ end
 if leases.is_held(lease) then
   return is_retry and { 'granted', lease.token } or leases.held_reply(lease)
 end
-if store.quarantine > 0 then
+if leases.is_quarantined(lease, store) then
   return { 'quarantined', store.quarantine }
 end
 

@@ -1,13 +1,14 @@
 -- Releases a lease if the given grant still holds it, then wakes the successor or the first waiter.
 --
 -- KEYS: identity, lease, queue, waiters, lease index (unused)
--- ARGV: group channel, lease name, instance, token, successor or ''
+-- ARGV: group channel, lease name, instance, token, successor or '', the store identity that the
+--       holder renewed under or ''
 -- Replies: 'released', 'not_held'
 local numbers = require('numbers')
 local now = require('clock').now
 
 local _, lease_key, queue_key, waiters_key = unpack(KEYS)
-local group_channel, name, instance, token, successor = unpack(ARGV)
+local group_channel, name, instance, token, successor, renewed_under = unpack(ARGV)
 
 local stored_token, stored_instance, released, expires, reserved_until =
   unpack(redis.call('HMGET', lease_key, 'token', 'instance', 'released', 'expires', 'kept_until'))
@@ -16,6 +17,11 @@ if not is_ours or released ~= '0' or tonumber(expires) <= now then
   return 'not_held'
 end
 redis.call('HSET', lease_key, 'released', '1', 'expires', numbers.format(now))
+-- I9: there is no need to check the identity here, because the exemption only applies while that
+-- identity is the current one.
+if renewed_under ~= '' then
+  redis.call('HSET', lease_key, 'exempt', renewed_under)
+end
 redis.call('PUBLISH', group_channel, 'l' .. token .. ' ' .. name)
 
 -- Fast path: with no waiter to wake, skip loading the other libraries.

@@ -30,7 +30,7 @@ if leases.is_held(lease) then
 end
 -- Leases aren't reserved during a quarantine. The acquire request will report the remaining
 -- quarantine time.
-if store.quarantine > 0 then
+if leases.is_quarantined(lease, store) then
   return { 'now' }
 end
 if not leases.is_reserved(lease) then

@@ -4,7 +4,7 @@
 -- the body of its own function. Libraries are loaded on first use: defining a function takes time
 -- on every call, and fast paths shouldn't pay for code they don't run.
 --
--- Reply: the script's error reply, or {clock step, data birth, data writes, the script's reply}.
+-- Reply: the script's error reply, or the fields of `lib/envelope.lua` and then the script's reply.
 local libraries
 
 local function require(name)
@@ -31,4 +31,7 @@ if type(reply) == 'table' and reply.err then
   return reply
 end
 local envelope = require('envelope')
-return { envelope.clock_step, envelope.data_birth, envelope.data_writes, reply or false }
+return {
+  envelope.clock_step, envelope.data_birth, envelope.data_writes,
+  envelope.max_ttl, envelope.lossless, envelope.has_written, reply or false,
+}

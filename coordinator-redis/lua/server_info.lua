@@ -6,7 +6,7 @@
 --       any number of channels, then the identity arguments. Permissions are checked only if there
 --       are channels, and the first channel must share the scratch key's hash tag.
 -- Reply: {store name, store identity, quarantine left, {denied command, ...}, pub/sub mode, age of
---         that mode, max_ttl}, with durations in milliseconds
+--         that mode}, with durations in milliseconds
 local identity = require('identity')
 local numbers = require('numbers')
 local now = require('clock').now
@@ -86,4 +86,4 @@ if #channels > 0 then
     try('SPUBLISH', channels[1], '')
   end
 end
-return { store.name, store.identity, store.quarantine, denied, mode, mode_age, store.max_ttl }
+return { store.name, store.identity, store.quarantine, denied, mode, mode_age }

@@ -11,6 +11,7 @@ use crate::client;
 use crate::config::RedisConfig;
 use crate::connections::Connections;
 use crate::error::ConnectError;
+use crate::identity_monitor;
 use crate::janitor;
 use crate::requests::Requests;
 use crate::server_monitor;
@@ -119,8 +120,10 @@ impl RedisBackend {
             clean_every,
         ));
         let reconnects = connections.notifier.reconnects();
-        let monitor = server_monitor::run(Arc::downgrade(&connections), reconnects);
-        tokio::spawn(monitor);
+        let weak = Arc::downgrade(&connections);
+        tokio::spawn(server_monitor::run(weak.clone(), reconnects.clone()));
+        let events = connections.identity_check.events.clone();
+        tokio::spawn(identity_monitor::run(weak, events, reconnects));
         Self { connections }
     }
 

@@ -12,6 +12,7 @@ mod event_queue;
 mod fred;
 mod gather;
 mod library;
+mod link;
 mod listener_command;
 mod listener_task;
 mod login_backoff;
@@ -177,6 +178,11 @@ pub(crate) trait Client: Send + Sync {
         let results = self.pipeline(commands).await?;
         let host = self.address();
         Ok(vec![ServerReply { host, results }])
+    }
+
+    /// Returns a client for each primary of a cluster, or none outside a cluster.
+    fn cluster_primaries(&self) -> Vec<Arc<dyn Client>> {
+        Vec::new()
     }
 
     /// Returns whether this is a Redis Cluster client.

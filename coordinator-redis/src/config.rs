@@ -82,7 +82,10 @@ pub struct RedisConfig {
     /// `.`. Defaults to `coordinator`.
     pub namespace: String,
     /// The maximum TTL allowed in the namespace, which is also how long new leases are blocked
-    /// after data loss. All processes must use the same value. Defaults to 30 s.
+    /// after data loss. Defaults to 30 s.
+    ///
+    /// The first process records its value in the store. A process with a lower value is rejected.
+    /// One with a higher value is limited to the store's TTLs until an operator raises that too.
     pub max_ttl: Duration,
     /// Whether to assume that an empty store is new. Defaults to `false`.
     ///

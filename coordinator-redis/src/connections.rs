@@ -51,7 +51,7 @@ pub(crate) struct Connections {
     pub(crate) database: i64,
     /// The runtime that called `connect`. All shared sockets and background tasks run on it.
     pub(crate) runtime: Handle,
-    identity_check: IdentityCheck,
+    pub(crate) identity_check: IdentityCheck,
     pub(crate) client: StoreClient,
     /// A second client for large requests, so that they don't delay renewals. Opened on first use.
     bulk_client: DialOnce<StoreClient, ConnectError>,
@@ -126,7 +126,6 @@ impl Connections {
                 server_info::query(&client, (&names, &config), &identity_check, mode, &channels);
             let info = server_info::check(info.await, &client, &config)?;
             identity_check.set_store(&info.store);
-            identity_check.set_limits(info.max_ttl, settings.lag());
             pubsub_mode::check(info.pubsub_mode, &settings, &config)?;
             let listener = listen(&client, &names, &own_channel).await?;
             let notifier = Notifier::start(listener, own_channel);
@@ -182,7 +181,7 @@ impl Connections {
         let (namespace, identity) = ((&self.names, &self.config), &self.identity_check);
         let info = server_info::query(client, namespace, identity, wanted, &[]).await;
         let info = info.map_err(|error| unusable(&host, error))?;
-        identity.set_limits(info.max_ttl, settings.lag());
+        identity.set_lag(settings.lag());
         if let Err(error) = pubsub_mode::check(info.pubsub_mode, &settings, &self.config) {
             tracing::error!(
                 %error,
@@ -276,7 +275,8 @@ impl Connections {
             return Ok(client.eval(script, keys, args).await?.value);
         }
         self.index_tag(tag);
-        self.identity_check.eval(client, script, keys, args).await
+        let reply = self.identity_check.eval(client, script, keys, args).await?;
+        Ok(reply.value)
     }
 
     /// Adds a tag to the janitor's index in the background, once per process. If this fails, the

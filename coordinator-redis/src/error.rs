@@ -164,12 +164,12 @@ pub enum ConnectError {
         /// The cluster state reported by a node.
         source: BoxError,
     },
-    /// The namespace was set up with a different `max_ttl`.
+    /// The namespace was set up with a higher `max_ttl` than this process allows.
     // I4
     #[error(
         "namespace `{namespace}` has a `max_ttl` of {stored:?}, but this process uses \
-         {ours:?}; set the same `max_ttl_seconds` in every process. To change it, stop all \
-         processes, wait for the longer of the two values, then delete the keys matching \
+         {ours:?}; raise `max_ttl_seconds` in this URL to match. To lower the namespace's value, \
+         stop all processes, wait {stored:?}, then delete the keys matching \
          `{{{namespace}:*}}:identity:`"
     )]
     OtherMaxTtl {

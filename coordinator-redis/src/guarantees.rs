@@ -166,7 +166,7 @@ async fn read_each(client: &StoreClient) -> Result<Vec<(String, Settings)>, Conn
         &["INFO", "server"][..],
         &["INFO", "replication"],
         &["INFO", "memory"],
-        &["CONFIG", "GET", "append*"],
+        &["CONFIG", "GET", "*append*"],
         &["CONFIG", "GET", "min-replicas-*"],
         &["CONFIG", "GET", "cluster-node-timeout"],
         SPUBLISH_QUERY,

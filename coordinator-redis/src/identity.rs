@@ -1,4 +1,4 @@
-//! Data loss detection: the client side of `lua/lib/identity.lua` (I1, I4, I5, I7).
+//! Data loss detection: the client side of `lua/lib/identity.lua` (I1, I4, I5, I7, I10).
 //!
 //! The identity hash records the server's `run_id`, when that ID was first seen, and `max_ttl`.
 //! Scripts compare the hash with the output of `INFO` before granting anything or treating anything
@@ -10,6 +10,7 @@
 //! Every restart counts as data loss because there is no way to prove otherwise. With
 //! `appendfsync everysec`, Redis can lose a second of writes. Scripts can't read that setting, and
 //! it may have changed recently anyway. A promoted replica also looks just like a restarted server.
+//! An operator's promise shortens the quarantine, but the identity changes anyway (I10).
 //!
 //! A standalone or Sentinel deployment loses data as a whole, so one identity covers the namespace
 //! and new groups start immediately. In a cluster, slots fail and migrate independently, and a
@@ -18,15 +19,19 @@
 //! the check and the script, and a flush doesn't change `run_id`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_backend_kit::{Mutex, StoreError};
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::client::StoreClient;
 use crate::config::RedisConfig;
-use crate::reply::{DataVersion, Value};
+use crate::reply::{DataVersion, ScriptReply};
 use crate::script::Script;
+use crate::store_error::OtherMaxTtl;
 
 /// How many identities to track. A cluster has one per hash tag; other stores have just one.
 const MAX_TRACKED: usize = 10_000;
@@ -36,6 +41,16 @@ const MAX_TRACKED: usize = 10_000;
 pub(crate) struct IdentityCheck {
     trusts_empty_store: bool,
     state: Mutex<State>,
+    pub(crate) events: Arc<IdentityEvents>,
+}
+
+/// Wakes [`crate::identity_monitor`].
+#[derive(Debug, Default)]
+pub(crate) struct IdentityEvents {
+    /// A script has returned a new identity.
+    pub(crate) replaced: Notify,
+    /// This process has written to a store that is promised to be lossless.
+    pub(crate) lossless_write: Notify,
 }
 
 /// How this process's `max_ttl` relates to the namespace's (I4).
@@ -44,10 +59,12 @@ pub(crate) enum MaxTtlStatus {
     /// The process has `cleanup=false` and no explicit `max_ttl`, so the namespace's value takes
     /// precedence.
     Provisional,
-    /// Our value must match the namespace's value.
+    /// The process adopts the namespace's value, unless that is higher than the configured one.
+    Starting,
+    /// A provisional value has been used to validate a TTL, so it must match the namespace's.
     Required,
     /// Our value has matched the namespace's before, so a shorter stored value can only have been
-    /// written after data loss.
+    /// written after data loss. A longer one is adopted, up to the configured value.
     Confirmed,
 }
 
@@ -55,6 +72,7 @@ impl MaxTtlStatus {
     fn as_str(self) -> &'static str {
         match self {
             Self::Provisional => "provisional",
+            Self::Starting => "starting",
             Self::Required => "required",
             Self::Confirmed => "confirmed",
         }
@@ -65,29 +83,55 @@ impl MaxTtlStatus {
 struct State {
     /// The name to assign to the store if it doesn't have one yet.
     store: String,
+    /// The namespace's value, as far as this process knows.
     max_ttl: Duration,
+    /// The highest value that this process accepts.
+    configured_max_ttl: Duration,
     max_ttl_status: MaxTtlStatus,
     /// How long a deposed primary may accept writes.
     lag: Duration,
-    /// The highest data version seen so far, per identity key.
-    seen: BTreeMap<Bytes, DataVersion>,
+    /// What this process has seen, per identity key.
+    seen: BTreeMap<Bytes, Seen>,
+}
+
+#[derive(Debug, Default)]
+struct Seen {
+    /// The highest data version so far.
+    version: DataVersion,
+    is_lossless: bool,
+    /// When the last script that checked the identity completed.
+    checked_at: Option<Instant>,
+    /// When this process's last write was acknowledged.
+    wrote_at: Option<Instant>,
+}
+
+/// An identity under which this process may still rely on one of its writes.
+#[derive(Debug)]
+pub(crate) struct IdentityInUse {
+    pub(crate) key: Bytes,
+    pub(crate) is_lossless: bool,
+    pub(crate) checked_at: Instant,
 }
 
 impl IdentityCheck {
     pub(crate) fn new(config: &RedisConfig, lag: Duration) -> Self {
+        // The store has millisecond resolution.
+        let millis = u64::try_from(config.max_ttl.as_millis()).unwrap_or(u64::MAX);
         Self {
             trusts_empty_store: config.trust_empty_store,
             state: Mutex::new(State {
                 store: format!("{:016x}", rand::random::<u64>()),
-                max_ttl: config.max_ttl,
+                max_ttl: Duration::from_millis(millis),
+                configured_max_ttl: Duration::from_millis(millis),
                 max_ttl_status: if config.cleanup || config.has_explicit_max_ttl() {
-                    MaxTtlStatus::Required
+                    MaxTtlStatus::Starting
                 } else {
                     MaxTtlStatus::Provisional
                 },
                 lag,
                 seen: BTreeMap::new(),
             }),
+            events: Arc::default(),
         }
     }
 
@@ -96,15 +140,36 @@ impl IdentityCheck {
         self.state.lock().max_ttl
     }
 
+    /// Returns the highest maximum TTL that this process accepts.
+    pub(crate) fn configured_max_ttl(&self) -> Duration {
+        self.state.lock().configured_max_ttl
+    }
+
+    pub(crate) fn max_ttl_status(&self) -> MaxTtlStatus {
+        self.state.lock().max_ttl_status
+    }
+
     /// Remembers the store's name, so that it can be restored after a flush.
     pub(crate) fn set_store(&self, name: &str) {
         name.clone_into(&mut self.state.lock().store);
     }
 
-    /// Adopts the limits reported by the store.
-    pub(crate) fn set_limits(&self, max_ttl: Duration, lag: Duration) {
-        let mut state = self.state.lock();
-        (state.max_ttl, state.lag) = (max_ttl, lag);
+    pub(crate) fn set_lag(&self, lag: Duration) {
+        self.state.lock().lag = lag;
+    }
+
+    /// Returns the identities that this process has written under within the last `max_ttl`.
+    pub(crate) fn in_use(&self) -> Vec<IdentityInUse> {
+        let state = self.state.lock();
+        let in_use = state.seen.iter().filter_map(|(key, seen)| {
+            seen.wrote_at.filter(|at| at.elapsed() < state.max_ttl)?;
+            Some(IdentityInUse {
+                key: key.clone(),
+                is_lossless: seen.is_lossless,
+                checked_at: seen.checked_at?,
+            })
+        });
+        in_use.collect()
     }
 
     /// Runs a script that checks the identity. `keys` must start with the identity key.
@@ -114,33 +179,57 @@ impl IdentityCheck {
         script: &'static Script,
         keys: Vec<Bytes>,
         mut args: Vec<Bytes>,
-    ) -> Result<Value, StoreError> {
+    ) -> Result<ScriptReply, StoreError> {
         let key = keys.first().cloned().unwrap_or_default();
-        let mut status = self.state.lock().max_ttl_status;
+        let mut status = self.max_ttl_status();
         if script.grants() {
             // A lease is safe only if the namespace's quarantine lasts at least as long as its TTL.
             status = status.max(MaxTtlStatus::Required);
         }
         args.extend(self.args(&key, status));
-        let reply = client.eval(script, keys, args).await?;
+        let reply = client.eval(script, keys, args).await;
         let mut state = self.state.lock();
-        if status == MaxTtlStatus::Required {
-            state.max_ttl_status = MaxTtlStatus::Confirmed;
+        match &reply {
+            Ok(reply) => {
+                state.adopt_max_ttl(reply.max_ttl, status);
+                self.record(&mut state.seen, key, reply);
+            }
+            // A tool follows the namespace, so its next request can succeed.
+            Err(error) if state.max_ttl_status == MaxTtlStatus::Provisional => {
+                if let Some(stored) = error.cause_as().and_then(OtherMaxTtl::stored) {
+                    state.adopt_max_ttl(stored, MaxTtlStatus::Provisional);
+                }
+            }
+            Err(_) => {}
         }
-        let seen = &mut state.seen;
-        if seen.len() >= MAX_TRACKED && !seen.contains_key(&key) {
-            seen.pop_first();
+        reply
+    }
+
+    fn record(&self, all: &mut BTreeMap<Bytes, Seen>, key: Bytes, reply: &ScriptReply) {
+        if all.len() >= MAX_TRACKED && !all.contains_key(&key) {
+            all.pop_first();
         }
-        let highest = seen.entry(key).or_default();
-        *highest = reply.version.max(*highest);
-        Ok(reply.value)
+        let (seen, now) = (all.entry(key).or_default(), Instant::now());
+        if seen.checked_at.replace(now).is_some() && reply.version.birth > seen.version.birth {
+            self.events.replaced.notify_one();
+        }
+        if reply.version >= seen.version {
+            (seen.version, seen.is_lossless) = (reply.version, reply.is_lossless);
+        }
+        if reply.has_written {
+            seen.wrote_at = Some(now);
+            if reply.is_lossless {
+                self.events.lossless_write.notify_one();
+            }
+        }
     }
 
     /// Builds the trailing arguments that `identity.check` expects.
-    pub(crate) fn args(&self, key: &Bytes, status: MaxTtlStatus) -> [Bytes; 7] {
+    pub(crate) fn args(&self, key: &Bytes, status: MaxTtlStatus) -> [Bytes; 8] {
         let flag = |is_set| Bytes::from_static(if is_set { b"1" } else { b"0" });
         let state = self.state.lock();
-        let seen = state.seen.get(key).copied().unwrap_or_default();
+        let seen = state.seen.get(key).map(|seen| seen.version);
+        let seen = seen.unwrap_or_default();
         [
             state.max_ttl.as_millis().to_string().into(),
             state.lag.as_millis().to_string().into(),
@@ -149,6 +238,24 @@ impl IdentityCheck {
             status.as_str().into(),
             seen.birth.to_string().into(),
             seen.writes.to_string().into(),
+            state.configured_max_ttl.as_millis().to_string().into(),
         ]
+    }
+}
+
+impl State {
+    /// Follows the `max_ttl` in the reply to a request that was sent with `status`.
+    fn adopt_max_ttl(&mut self, stored: Duration, status: MaxTtlStatus) {
+        match self.max_ttl_status {
+            MaxTtlStatus::Provisional => (self.max_ttl, self.configured_max_ttl) = (stored, stored),
+            MaxTtlStatus::Starting | MaxTtlStatus::Required => self.max_ttl = stored,
+            // Replies can be processed out of order.
+            MaxTtlStatus::Confirmed => {
+                self.max_ttl = self.max_ttl.max(stored.min(self.configured_max_ttl));
+            }
+        }
+        if status != MaxTtlStatus::Provisional {
+            self.max_ttl_status = MaxTtlStatus::Confirmed;
+        }
     }
 }

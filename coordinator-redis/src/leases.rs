@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator_backend_kit::{LeaseRequests, NotificationWaiter, Refusal, StoreError};
 use coordinator_core::{
-    Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, Release, Renewal,
+    Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, MemoryId, Release,
+    Renewal, StoreChange, StoreStatus,
 };
 use tokio::time::timeout;
 
@@ -21,6 +22,7 @@ use crate::reply::{Value, hex, microseconds, or_empty, part, split_head};
 use crate::requests::{RENEW, Requests};
 use crate::scan::scan;
 use crate::script::{Script, script};
+use crate::store_status;
 use crate::verdict::{Verdict, quarantined};
 use wait_queue::WaiterGuard;
 
@@ -163,6 +165,14 @@ impl LeaseRequests for Requests {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
+        Ok(self.renew_with_identity(claim, token).await?.0)
+    }
+
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(Renewal, Option<MemoryId>), StoreError> {
         let tag = self.connections.names.tag(&group_of(&claim.key));
         let keys = vec![lease_key(&tag, &claim.key), index_key(&tag)];
         let mut args = grant_args(claim, &tag);
@@ -179,8 +189,11 @@ impl LeaseRequests for Requests {
             .send_renewal(claim, Request { tag, keys, args })
             .await?;
         match Verdict::parse(&reply)? {
-            (Verdict::Renewed, _) => Ok(Renewal::Renewed),
-            (Verdict::Lost, _) => Ok(Renewal::Lost),
+            (Verdict::Renewed, parts) => {
+                let identity = parts.first().map(Value::text).transpose()?;
+                Ok((Renewal::Renewed, identity.map(MemoryId::from)))
+            }
+            (Verdict::Lost, _) => Ok((Renewal::Lost, None)),
             (Verdict::Quarantined, parts) => Err(quarantined(parts)),
             (other, _) => Err(other.unexpected()),
         }
@@ -199,6 +212,7 @@ impl LeaseRequests for Requests {
             hex(claim.instance).into(),
             token.to_string().into(),
             next.map_or("", MemberId::as_str).to_owned().into(),
+            or_empty(claim.renewed_under.as_ref().map(MemoryId::as_str)).into(),
         ];
         let reply = lease_keys.run(&self.connections, &RELEASE, args).await?;
         match Verdict::parse(&reply)? {
@@ -239,6 +253,16 @@ impl LeaseRequests for Requests {
         let mut waiter = self.listen_to_lease(&claim.key).await?;
         while waiter.notified().await == Some(token.get()) {}
         Ok(())
+    }
+
+    async fn store_status(&self) -> Result<Option<StoreStatus>, StoreError> {
+        store_status::read(&self.connections).await.map(Some)
+    }
+
+    async fn change_store(&self, change: StoreChange) -> Result<Option<()>, StoreError> {
+        store_status::change(&self.connections, change)
+            .await
+            .map(Some)
     }
 
     fn capabilities(&self) -> LockCapabilities {

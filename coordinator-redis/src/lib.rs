@@ -73,12 +73,17 @@
 //! outlasts any lost lease. The quarantine lasts for `max_ttl`. If `min-replicas-to-write` is set,
 //! the quarantine is extended by `min-replicas-max-lag` plus two seconds. During a quarantine:
 //!
-//! - No lease is granted, no shard moves and no member is declared dead.
+//! - No free lease is granted, no shard moves and no member is declared dead.
 //! - Holders and members keep renewing. If a lease's record was lost, its holder restores it.
+//! - A holder that has renewed can pass its lease on by releasing it. If the quarantine is
+//!   extended, the renewal must be at least that long after the start.
 //! - Durable subscribers get a `LogReset` gap. They resume after the last message they read if it
 //!   still exists, and otherwise reread the last minute.
 //! - Fencing tokens keep increasing because they never fall below the server clock. Lost
 //!   checkpoints, fenced writes and messages are not recovered.
+//!
+//! If an operator has promised that the store is lossless (`coordinator store lossless on`), the
+//! quarantine after a restart or failover lasts 2 s, unless a process finds a write missing.
 //!
 //! **Without `min-replicas-to-write` (and Redis 6.2.7 or later), two processes can hold the same
 //! lease,** because a partitioned primary keeps renewing leases for the clients that can reach it.
@@ -96,7 +101,8 @@
 //! In the last three cases, a lease can be granted twice until the loss is detected. Versions up to
 //! 0.1.1 detect none of these cases. Stop all processes before such a restore, or start a
 //! quarantine in the same transaction with `HSET {<namespace>:}:identity: run_id restored`. In a
-//! cluster, do this for each group's `{<namespace>:<group>}:identity:` key.
+//! cluster, do this for each group's `{<namespace>:<group>}:identity:` key. `coordinator restored`
+//! does the same for a whole namespace.
 //!
 //! # Clock steps
 //!
@@ -176,6 +182,10 @@
 //! durable messages and payloads over 256 KiB, which would otherwise delay lease renewals. In a
 //! cluster, these counts apply to each node in use. All hosts in a URL are tried concurrently.
 //!
+//! If a request gets no response for about a second but a new connection works, the backend
+//! switches to the new one. Pending requests then fail with an unknown outcome, except for payloads
+//! over 64 KiB, which may still be in transit.
+//!
 //! A rejected login fails the initial [`connect`](RedisBackend::connect). Later rejections are
 //! retryable errors that you can identify with [`LoginRefused::find`], and all connections to that
 //! server back off together to one attempt every 3 to 4 s.
@@ -201,6 +211,7 @@ mod error;
 mod fence;
 mod guarantees;
 mod identity;
+mod identity_monitor;
 mod janitor;
 mod leases;
 mod members;
@@ -217,6 +228,7 @@ mod script;
 mod server_info;
 mod server_monitor;
 mod store_error;
+mod store_status;
 mod verdict;
 
 /// The version of `fred` that [`RedisBackend::connect_with_fred`] accepts. Requires the

@@ -52,6 +52,11 @@ impl Names {
         self.own_tag().key("tags", "")
     }
 
+    /// Returns a `SCAN` pattern that matches every identity key, and possibly other keys.
+    pub(crate) fn identity_pattern(&self) -> String {
+        format!("{{{}:*}}:identity:", self.namespace)
+    }
+
     /// Returns the `ACL SETUSER` command that grants everything the backend needs, apart from the
     /// target keys of fenced writes. An empty `user` means the default user.
     pub(crate) fn acl_command(&self, user: &str) -> String {
@@ -88,6 +93,12 @@ impl Tag {
     /// Wraps a tag read back from Redis.
     pub(crate) fn parse(text: &str) -> Self {
         Self(text.into())
+    }
+
+    /// Returns the tag of an identity key, or `None` for any other key.
+    pub(crate) fn of_identity(key: &str) -> Option<Self> {
+        let tag = Self::parse(key.split_inclusive('}').next()?);
+        (tag.identity() == key).then_some(tag)
     }
 
     /// Builds a key. `kind` never contains a colon, so different inputs can't collide.

@@ -121,6 +121,11 @@ impl Notifier {
         self.reconnects.clone()
     }
 
+    /// Wakes every waiter, so that it rereads the store.
+    pub(crate) fn notify_all(&self) {
+        self.state.lock().waiters.notify_all();
+    }
+
     /// Returns this process's private notification channel.
     pub(crate) fn own_channel(&self) -> Bytes {
         self.own_channel.clone()

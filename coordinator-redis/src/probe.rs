@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::StoreError;
-use coordinator_core::{Group, Guarantees, KnownMembers, Snapshot};
+use coordinator_core::{Group, Guarantees, KnownMembers, Snapshot, StoreStatus};
 
 use crate::client::{self, PubSubMode, StoreClient};
 use crate::config::RedisConfig;
@@ -18,7 +18,7 @@ use crate::names::{Names, Tag};
 use crate::script::{Script, script};
 use crate::server_info::{self, ServerInfo};
 use crate::store_error::unusable;
-use crate::{connections, pubsub_mode};
+use crate::{connections, pubsub_mode, store_status};
 
 static SERVER_INFO: Script = script!(DryRun, "server_info");
 static SNAPSHOT: Script = script!(DryRun, "member_snapshot");
@@ -100,6 +100,19 @@ impl Probe {
         Ok(info.quarantine)
     }
 
+    /// Returns the settings and quarantine that a new process in the group would find.
+    pub async fn store_status(&self, group: &Group) -> Result<StoreStatus, ConnectError> {
+        let tag = if self.settings.is_cluster() {
+            self.names.tag(group.as_str())
+        } else {
+            self.names.own_tag()
+        };
+        let identity = IdentityCheck::new(&self.config, self.settings.lag());
+        let preview = store_status::preview(&self.client, &identity, &tag, MaxTtlStatus::Starting);
+        let (status, _) = preview.await.map_err(|error| self.unusable(error))?;
+        Ok(status)
+    }
+
     /// Fails if the group's server rejects writes. Uses `SET XX` on a missing key, so nothing is
     /// written.
     pub async fn check_writes(&self, group: &Group) -> Result<(), ConnectError> {
@@ -147,7 +160,7 @@ impl Probe {
     ) -> Precompiled<'f, Result<ServerInfo, ConnectError>> {
         Precompiled::new(async move {
             let identity = IdentityCheck::new(&self.config, self.settings.lag());
-            args.extend(identity.args(&tag.identity(), MaxTtlStatus::Required));
+            args.extend(identity.args(&tag.identity(), MaxTtlStatus::Starting));
             let keys = vec![tag.identity(), tag.key("rights", "")];
             let result = self.client.eval(&SERVER_INFO, keys, args).await;
             let info = result.and_then(|result| server_info::parse(&result.value));

@@ -93,7 +93,7 @@ impl Value {
 pub(crate) struct DataVersion {
     /// When the store identity was recorded, in microseconds.
     pub(crate) birth: u64,
-    /// The number of grants, renewals, joins, heartbeats and assignment swaps.
+    /// The number of grants, renewals, joins, heartbeats, assignment swaps and changed settings.
     pub(crate) writes: u64,
 }
 
@@ -103,6 +103,12 @@ pub(crate) struct ScriptReply {
     pub(crate) value: Value,
     /// Zero if the script doesn't check the store identity.
     pub(crate) version: DataVersion,
+    /// The namespace's maximum TTL; likewise.
+    pub(crate) max_ttl: Duration,
+    /// Whether the store is promised to be lossless (I10).
+    pub(crate) is_lossless: bool,
+    /// Whether the script advanced the data version on behalf of this process.
+    pub(crate) has_written: bool,
     /// The backward clock step detected by the script, or zero.
     pub(crate) clock_step: Duration,
 }
@@ -120,6 +126,9 @@ impl ScriptReply {
                 birth: part(&parts, 1)?.number()?,
                 writes: part(&parts, 2)?.number()?,
             },
+            max_ttl: Duration::from_millis(part(&parts, 3)?.number()?),
+            is_lossless: part(&parts, 4)?.number()? == 1,
+            has_written: part(&parts, 5)?.number()? == 1,
         })
     }
 }

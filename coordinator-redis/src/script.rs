@@ -65,6 +65,7 @@ const LIBRARIES: &[(&str, &str)] = libraries![
     "members",
     "netstring",
     "numbers",
+    "quarantine",
     "tombstones",
     "wait_queue",
 ];

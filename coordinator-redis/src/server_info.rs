@@ -30,8 +30,6 @@ pub(crate) struct ServerInfo {
     pub(crate) identity: String,
     /// The time remaining until the quarantine ends.
     pub(crate) quarantine: Duration,
-    /// The namespace's maximum TTL.
-    pub(crate) max_ttl: Duration,
     /// The namespace's pub/sub mode (U18).
     pub(crate) pubsub_mode: PubSubMode,
     pub(crate) pubsub_mode_age: Duration,
@@ -58,7 +56,7 @@ pub(crate) async fn query(
         "0"
     };
     let args = [&[preferred, decides.into()], channels].concat();
-    parse(&identity.eval(client, &SERVER_INFO, keys, args).await?)
+    parse(&identity.eval(client, &SERVER_INFO, keys, args).await?.value)
 }
 
 /// Converts a failed query, a `max_ttl` mismatch or missing permissions to a [`ConnectError`].
@@ -68,9 +66,9 @@ pub(crate) fn check(
     config: &RedisConfig,
 ) -> Result<ServerInfo, ConnectError> {
     let info = reply.map_err(|error| match error.cause_as() {
-        Some(OtherMaxTtl(stored)) => ConnectError::OtherMaxTtl {
+        Some(other) => ConnectError::OtherMaxTtl {
             namespace: config.namespace.clone(),
-            stored: Duration::from_millis(stored.parse().unwrap_or_default()),
+            stored: OtherMaxTtl::stored(other).unwrap_or_default(),
             ours: config.max_ttl,
         },
         None if error.to_string().contains("not allowed from script") => ConnectError::Declined {
@@ -99,6 +97,5 @@ pub(crate) fn parse(reply: &Value) -> Result<ServerInfo, StoreError> {
         missing: missing.into_iter().map(str::to_owned).collect(),
         pubsub_mode: pubsub_mode::parse(part(parts, 4)?.text()?)?,
         pubsub_mode_age: Duration::from_millis(part(parts, 5)?.number()?),
-        max_ttl: Duration::from_millis(part(parts, 6)?.number()?),
     })
 }

@@ -27,6 +27,8 @@ pub(crate) async fn run(connections: Weak<Connections>, mut reconnects: watch::R
             return;
         };
         delay = match connections.refresh_server_state().await {
+            // Resume granting soon after an operator has repaired the settings.
+            Ok(()) if connections.check_may_grant().is_err() => RETRY_AFTER,
             Ok(()) => INTERVAL,
             Err(error) => {
                 tracing::debug!(%error, "cannot refresh Redis settings; retrying");

@@ -1,5 +1,7 @@
 //! [`StoreError`] causes that this crate inspects by downcasting.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use coordinator_backend_kit::{LoginRefused, StoreError};
 use coordinator_core::ErrorKind;
@@ -39,10 +41,16 @@ pub(crate) fn with_acl_hint(
     ))
 }
 
-/// The namespace uses a different `max_ttl`. Contains the namespace's value in milliseconds (I4).
+/// This process can't use the namespace's `max_ttl`. Contains that value in milliseconds (I4).
 #[derive(Debug, thiserror::Error)]
-#[error("the namespace has a `max_ttl` of {0} ms; use the same value in every process")]
+#[error("the namespace has a `max_ttl` of {0} ms; set `max_ttl_seconds` to match in every process")]
 pub(crate) struct OtherMaxTtl(pub(crate) String);
+
+impl OtherMaxTtl {
+    pub(crate) fn stored(&self) -> Option<Duration> {
+        self.0.parse().ok().map(Duration::from_millis)
+    }
+}
 
 /// A `MOVED` or `ASK` redirect. The request had no effect. The cluster client follows redirects, so
 /// users see this message only with a non-cluster URL.

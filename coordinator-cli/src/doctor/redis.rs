@@ -115,10 +115,7 @@ async fn server(report: &mut Report, probe: &Probe) -> Result<()> {
         ),
     };
     report.ok("version", version);
-    let has_replicas = probe
-        .setting("connected_slaves")
-        .is_some_and(|count| count != "0");
-    if has_replicas && !probe.stops_when_cut_off() {
+    if has_replicas(probe) && !probe.stops_when_cut_off() {
         report
             .warning(
                 "primary",
@@ -138,6 +135,30 @@ async fn server(report: &mut Report, probe: &Probe) -> Result<()> {
     Ok(())
 }
 
+fn has_replicas(probe: &Probe) -> bool {
+    let count = probe.setting("connected_slaves");
+    count.is_some_and(|count| count != "0")
+}
+
+/// Reports the settings that contradict the lossless promise but belong to no guarantee (I10).
+fn lossy_settings(report: &mut Report, probe: &Probe) {
+    let skips_fsync = probe.setting("no-appendfsync-on-rewrite");
+    if skips_fsync.is_some_and(|values| values.contains("yes")) {
+        common::contradicts_promise(
+            report,
+            "no-appendfsync-on-rewrite = yes",
+            "set `no-appendfsync-on-rewrite no`",
+        );
+    }
+    if has_replicas(probe) {
+        common::contradicts_promise(
+            report,
+            "the server has replicas, and Redis replicates asynchronously",
+            "make sure that no replica is ever promoted",
+        );
+    }
+}
+
 /// Returns whether the user has access to the namespace.
 async fn handshake(
     report: &mut Report,
@@ -146,13 +167,17 @@ async fn handshake(
     group: &Group,
 ) -> Result<bool> {
     match probe.handshake(group).await {
-        Ok(quarantine) => {
+        Ok(_) => {
             report.ok(
                 "rights",
                 format!("the user has access to namespace `{}`", config.namespace),
             );
-            common::max_ttl(report, config.max_ttl, config.max_ttl);
-            common::quarantine(report, quarantine);
+            let status = probe.store_status(group).await?;
+            common::max_ttl(report, status.max_ttl, config.max_ttl);
+            common::store_status(report, &status, &probe.guarantees());
+            if status.lossless {
+                lossy_settings(report, probe);
+            }
         }
         Err(ConnectError::OtherMaxTtl { stored, ours, .. }) => {
             common::max_ttl(report, stored, ours);

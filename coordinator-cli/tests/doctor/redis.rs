@@ -31,6 +31,7 @@ async fn doctor_lists_members_and_leaves_no_keys() {
         .has("ok", "quarantine", "none")
         .has("ok", "processes", "1 connected");
     doctor(&format!("{url}?max_ttl_seconds=5"), 1).has("problem", "settings", "max_ttl_seconds=30");
+    doctor(&format!("{url}?max_ttl_seconds=60"), 0).has("note", "settings", "30s");
 }
 
 #[test]
@@ -81,6 +82,24 @@ fn min_replicas_to_write_must_be_set_and_satisfied() {
     doctor(&primary.url(), 0).has("warning", "primary", "min-replicas-to-write");
     ask(&primary, "CONFIG SET min-replicas-to-write 2");
     doctor(&primary.url(), 1).has("problem", "writes", "replicas");
+}
+
+/// I10.
+#[test]
+fn settings_that_contradict_the_lossless_promise_are_reported() {
+    let Some(server) = server() else { return };
+    let url = server.url();
+    doctor(&url, 0).has("ok", "lossless", "off");
+    ask(&server, "HSET {coordinator:}:identity: lossless 1");
+    ask(&server, "CONFIG SET no-appendfsync-on-rewrite yes");
+    let _replica = Redis::replica_of(&server, server.port(), &[]).unwrap();
+    ask(&server, "CONFIG SET maxmemory-policy allkeys-lru");
+    doctor(&url, 1)
+        .has("warning", "lossless", "appendonly = no")
+        .has("warning", "lossless", "appendfsync = everysec")
+        .has("warning", "lossless", "no-appendfsync-on-rewrite = yes")
+        .has("warning", "lossless", "allkeys-lru")
+        .has("warning", "lossless", "has replicas");
 }
 
 #[test]

@@ -1,6 +1,6 @@
--- A replacement for the `redis` API that lets `coordinator doctor` run `server_info.lua` and
+-- A replacement for the `redis` API that lets tools run `server_info.lua`, `store_status.lua` and
 -- `member_snapshot.lua` without changing any state. It only suppresses the write commands that
--- those two scripts use.
+-- those scripts use.
 local SKIPPED = { HSET = true, ZADD = true, PUBLISH = true }
 
 local function call(command, ...)

@@ -5,4 +5,9 @@ return {
   -- The data version (see `identity.lua`), or zeros if the script doesn't check the identity.
   data_birth = 0,
   data_writes = 0,
+  -- The namespace's `max_ttl` in milliseconds, and 1 if it is promised to be lossless; likewise.
+  max_ttl = 0,
+  lossless = 0,
+  -- 1 if this call made a write that the client relies on.
+  has_written = 0,
 }

@@ -1,5 +1,5 @@
--- Detects data loss and starts a quarantine (I1, I2, I4, I5, I7, R3). `src/identity.rs` explains
--- the design.
+-- Detects data loss and starts a quarantine (I1, I2, I4, I5, I7, I10, R3). `src/identity.rs`
+-- explains the design.
 --
 -- The identity hash has these fields:
 --   run_id    the server's run ID, followed by `?` until `max_ttl` is recorded
@@ -8,9 +8,12 @@
 --             releases update `run_id` but not this field.
 --   birth     when this identity was created
 --   since     when the quarantine started, or `-` if an empty store was trusted to be new
+--   origin    why the quarantine started, and whether it is short (see `quarantine.lua`)
+--   lossless  '1' if an operator has promised that the store never loses an acknowledged write
 --   max_ttl   the namespace's maximum TTL, in milliseconds
 --   store     a random name that identifies the store regardless of its address
---   writes    the number of grants, renewals, joins, heartbeats and assignment swaps
+--   writes    the number of grants, renewals, joins, heartbeats, assignment swaps and changes to
+--             the settings
 --   deleted   the highest token of any deleted lease (K3)
 --   read_at   when `store_time.lua` last ran, to within a day (only in a cluster)
 --
@@ -21,33 +24,55 @@ local envelope = require('envelope')
 local numbers = require('numbers')
 local now = clock.now
 
+-- Returns the namespace's `max_ttl`, or nil if the client can't use it (I4).
+local function agree_on_max_ttl(key, stored, known, configured, status)
+  if status == 'provisional' then
+    return stored or known
+  end
+  -- If the stored value is shorter than one that the client has confirmed, data was lost.
+  if not stored or status == 'confirmed' and stored < known then
+    redis.call('HSET', key, 'max_ttl', numbers.format(known))
+    return known
+  end
+  if stored <= configured and (status ~= 'required' or stored == known) then
+    return stored
+  end
+end
+
 -- Checks the identity hash at `key`, and replaces the identity if data may have been lost.
+-- `is_restored` forces a new identity with a full quarantine.
 --
--- Removes the seven identity arguments from the end of `args`:
---   1  the client's `max_ttl`, in milliseconds
+-- Removes the eight identity arguments from the end of `args`:
+--   1  the namespace's `max_ttl` as far as the client knows, in milliseconds
 --   2  how long a deposed primary may keep accepting writes, in milliseconds
 --   3  '1' to treat an empty store as new
 --   4  the store name to record if there is none
---   5  'provisional', 'required' or 'confirmed' (see `MaxTtlStatus`)
+--   5  'provisional', 'starting', 'required' or 'confirmed' (see `MaxTtlStatus`)
 --   6  the birth, and
 --   7  the write count of the highest data version the client has seen
+--   8  the client's configured `max_ttl`, in milliseconds
 --
--- If the namespace has a different `max_ttl`, returns nil and an `OTHERTTL` error reply. Otherwise
--- returns a table that describes the store:
---   key            the identity key
---   name           the store name
---   identity       "<run ID>/<birth>"
---   since          when the last quarantine started, or nil if there was none
---   quarantine     the remaining quarantine in milliseconds, or 0
---   max_ttl        the namespace's maximum TTL, in milliseconds
---   deleted_token  the highest deleted token, or nil
-local function check(key, args)
-  local max_ttl, lag, trust_empty, name, max_ttl_status, seen_birth, seen_writes =
-    unpack(args, #args - 6)
-  for i = #args, #args - 6, -1 do
+-- If the client can't use the namespace's `max_ttl`, returns nil and an `OTHERTTL` error reply.
+-- Otherwise returns a table that describes the store:
+--   key              the identity key
+--   name             the store name
+--   identity         "<run ID>/<birth>"
+--   since            when the last quarantine started, or nil if there was none
+--   quarantine       the remaining quarantine in milliseconds, or 0
+--   full_quarantine  what would remain if the quarantine were a full one
+--   origin           see `quarantine.lua`; only set if `full_quarantine` is positive
+--   lag              how long a deposed primary may keep accepting writes, in milliseconds
+--   is_replaced      whether this call replaced the identity
+--   max_ttl          the namespace's maximum TTL, in milliseconds
+--   deleted_token    the highest deleted token, or nil
+local function check(key, args, is_restored)
+  local known_max_ttl, lag, trust_empty, name, max_ttl_status, seen_birth, seen_writes,
+    configured_max_ttl = unpack(args, #args - 7)
+  for i = #args, #args - 7, -1 do
     args[i] = nil
   end
-  max_ttl, seen_birth, seen_writes = tonumber(max_ttl), tonumber(seen_birth), tonumber(seen_writes)
+  seen_birth, seen_writes = tonumber(seen_birth), tonumber(seen_writes)
+  configured_max_ttl = tonumber(configured_max_ttl)
 
   local info = redis.call('INFO', 'server')
   local _, offset = string.find(info, 'run_id:', 1, true)
@@ -59,22 +84,18 @@ local function check(key, args)
   local replid2 = offset and string.match(info, '^%x+', offset + 1) or ''
   local followed = run_id .. ' ' .. replid2
   local stored_run_id, stored_birth, since, stored_max_ttl, stored_name, stored_followed,
-    stored_writes, deleted = unpack(redis.call('HMGET', key,
-      'run_id', 'birth', 'since', 'max_ttl', 'store', 'followed', 'writes', 'deleted'))
+    stored_writes, deleted, origin, lossless = unpack(redis.call('HMGET', key, 'run_id', 'birth',
+      'since', 'max_ttl', 'store', 'followed', 'writes', 'deleted', 'origin', 'lossless'))
 
   stored_max_ttl = stored_max_ttl and tonumber(stored_max_ttl)
   local is_binding = max_ttl_status ~= 'provisional'
-  if stored_max_ttl and max_ttl_status == 'confirmed' and stored_max_ttl < max_ttl then
-    -- A new client recorded a shorter `max_ttl` after data loss, but the quarantine must cover this
-    -- client's leases.
-    redis.call('HSET', key, 'max_ttl', numbers.format(max_ttl))
-  elseif stored_max_ttl and is_binding and stored_max_ttl ~= max_ttl then
+  local max_ttl = agree_on_max_ttl(
+    key, stored_max_ttl, tonumber(known_max_ttl), configured_max_ttl, max_ttl_status)
+  if not max_ttl then
     return nil, redis.error_reply('OTHERTTL ' .. stored_max_ttl)
-  elseif stored_max_ttl then
-    max_ttl = stored_max_ttl
-  elseif is_binding then
-    redis.call('HSET', key, 'max_ttl', numbers.format(max_ttl))
   end
+  -- The lost writes may include a raise of `max_ttl`, but never beyond the configured value.
+  local full_length = math.max(max_ttl, is_binding and configured_max_ttl or 0) + tonumber(lag)
 
   -- Older releases only record `max_ttl` when the stored run ID doesn't match the server's, so add
   -- a suffix to force a mismatch until `max_ttl` is recorded.
@@ -97,20 +118,37 @@ local function check(key, args)
   local is_older_copy = birth < seen_birth or birth == seen_birth and writes < seen_writes
   -- Another client assumed that the store was new, but this client has used it before.
   local is_wrongly_trusted = since == '-' and seen_birth > 0 and birth ~= seen_birth
-  if stored_run_id ~= run_id or was_replica or is_older_copy or is_wrongly_trusted then
-    local is_new = not stored_run_id and trust_empty == '1' and seen_birth == 0
+  local is_other_server = stored_run_id ~= run_id or was_replica
+  local is_replaced = is_other_server or is_older_copy or is_wrongly_trusted or is_restored
+  if is_replaced then
+    local quarantine = require('quarantine')
+    -- Operators can also report a restore by overwriting the run ID.
+    local is_marked = stored_run_id and not string.find(stored_run_id, '^' .. string.rep('%x', 40))
+    local cause = (is_restored or is_marked) and 'restored'
+      or (not stored_run_id or is_wrongly_trusted) and 'empty'
+      or is_older_copy and 'writes-lost'
+      or 'server-changed'
+    local short_length = cause == 'server-changed' and lossless == '1'
+      and quarantine.lossless_length(quarantine.parse_origin(origin, birth), since, full_length)
+    local is_new = cause == 'empty' and trust_empty == '1' and seen_birth == 0
     local new_run_id = (stored_max_ttl or is_binding) and run_id or provisional_run_id
+    local previous_birth = birth
     birth = math.max(now, birth + 1, seen_birth + 1)
     stored_birth = numbers.format(birth)
     since = is_new and '-' or numbers.format(now)
-    redis.call('HSET', key,
-      'run_id', new_run_id, 'followed', followed, 'birth', stored_birth, 'since', since)
+    origin = quarantine.format_origin({
+      birth = birth, cause = cause, short_length = short_length or 0,
+      previous_birth = previous_birth, inherited_writes = writes,
+    })
+    redis.call('HSET', key, 'run_id', new_run_id, 'followed', followed, 'birth', stored_birth,
+      'since', since, 'origin', origin)
   elseif not is_followed_current then
     redis.call('HSET', key, 'followed', followed)
   end
   envelope.data_birth, envelope.data_writes = birth, writes
+  envelope.max_ttl, envelope.lossless = max_ttl, lossless == '1' and 1 or 0
 
-  local quarantine = 0
+  local full_quarantine = 0
   if since ~= '-' then
     since = tonumber(since)
     if since > now then
@@ -118,22 +156,32 @@ local function check(key, args)
       since = now
       redis.call('HSET', key, 'since', numbers.format(now))
     end
-    quarantine = math.max(0, math.ceil((since - now) / 1000) + max_ttl + tonumber(lag))
+    full_quarantine = math.max(0, math.ceil((since - now) / 1000) + full_length)
   end
-  return {
+  local store = {
     key = key,
     name = stored_name or name,
     identity = run_id .. '/' .. (stored_birth or '0'),
     since = since ~= '-' and since or nil,
-    quarantine = quarantine,
+    quarantine = 0,
+    full_quarantine = full_quarantine,
+    lag = tonumber(lag),
+    is_replaced = is_replaced,
     max_ttl = max_ttl,
     deleted_token = deleted or nil,
   }
+  if full_quarantine > 0 then
+    local quarantine = require('quarantine')
+    store.origin = quarantine.parse_origin(origin, birth)
+    store.quarantine = quarantine.time_left(store.origin, since, full_length)
+    quarantine.check_seen_version(store, seen_birth, seen_writes)
+  end
+  return store
 end
 
 -- Increments the data version. Call this after every write that a holder or member relies on.
 local function count_write(store)
-  envelope.data_writes = redis.call('HINCRBY', store.key, 'writes', 1)
+  envelope.data_writes, envelope.has_written = redis.call('HINCRBY', store.key, 'writes', 1), 1
 end
 
 return { check = check, count_write = count_write }

@@ -9,6 +9,8 @@
 --   ttl          "<TTL> <token>"; includes the token because older releases grant leases without
 --                updating this field
 --   fence        a higher token seen in a fenced write, whose grant was lost in a failover
+--   exempt       the store identity whose quarantine doesn't apply to this lease (I9). Older
+--                releases leave it in place, which is safe because an identity never repeats.
 --
 -- These fields exist while a free lease is reserved (see `wait_queue.lua`):
 --   kept_owner   the member it is reserved for
@@ -22,7 +24,7 @@ local now = clock.now
 
 local FIELDS = {
   'owner', 'instance', 'attempt', 'token', 'expires', 'released',
-  'kept_owner', 'kept_ticket', 'kept_until', 'shared_from', 'last', 'fence', 'ttl',
+  'kept_owner', 'kept_ticket', 'kept_until', 'shared_from', 'last', 'fence', 'ttl', 'exempt',
 }
 local MAX_RESERVATION = 1000000
 
@@ -68,6 +70,11 @@ local function is_held(lease)
   return lease.token and lease.released == '0' and lease.expires > now
 end
 
+-- `store` is from `identity.check`.
+local function is_quarantined(lease, store)
+  return store.quarantine > 0 and lease.exempt ~= store.identity
+end
+
 local function is_reserved(lease)
   return lease.kept_until > now
 end
@@ -91,6 +98,7 @@ return {
   checked_expiry = checked_expiry,
   read = read,
   is_held = is_held,
+  is_quarantined = is_quarantined,
   is_reserved = is_reserved,
   reserved_instance = reserved_instance,
   held_reply = held_reply,

@@ -34,6 +34,9 @@ use slots::slot;
 
 /// How often to refresh the slot map when there are no errors.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// A request that takes this long triggers a refresh, because a node that has failed may never
+/// return an error (T8).
+const REFRESH_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for a slot map query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the first query, which also has to fetch credentials and connect.
@@ -242,7 +245,13 @@ impl Client for Cluster {
     ) -> Result<Value, StoreError> {
         let key = keys.first().map(Bytes::as_ref).unwrap_or_default();
         let (_, node) = self.node(slot(key))?;
-        let reply = node.eval(script, keys.clone(), args.clone()).await;
+        let mut request = node.eval(script, keys.clone(), args.clone());
+        let reply = if let Ok(reply) = timeout(REFRESH_AFTER, &mut request).await {
+            reply
+        } else {
+            self.refresher.request();
+            request.await
+        };
         let Some(to) = Redirect::of(&reply) else {
             return self.refresher.observe(reply);
         };
@@ -281,6 +290,10 @@ impl Client for Cluster {
             Ok(ServerReply { host, results })
         }))
         .await
+    }
+
+    fn cluster_primaries(&self) -> Vec<Arc<dyn Client>> {
+        self.map.lock().primaries()
     }
 
     fn is_cluster(&self) -> bool {

@@ -36,6 +36,16 @@ const TRANSIENT_ERRORS: [(&str, &str); 11] = [
     ),
 ];
 
+/// Message fragments of errors that abort a script and go away by themselves. They have no error
+/// code, and the script may already have written something.
+const INTERRUPTIONS: [&str; 5] = [
+    "Script killed by user",
+    "non local key in a cluster node",
+    "while the cluster is down",
+    "during rehashing of",
+    "hash slot not served",
+];
+
 /// Non-retryable connection errors, as `(message fragment, advice)`.
 const CONNECT_ADVICE: [(&str, &str); 3] = [
     (
@@ -60,6 +70,9 @@ pub(super) fn classify(
     detail: &str,
     full_error: &dyn fmt::Display,
 ) -> Option<(StoreError, bool)> {
+    if code == "ERR" && INTERRUPTIONS.iter().any(|part| detail.contains(part)) {
+        return Some((StoreError::indeterminate(full_error.to_string()), false));
+    }
     let (code, detail) = script_error(detail).unwrap_or((code, detail));
     if let Some(redirect) = redirect(code, detail) {
         return Some((StoreError::unavailable(redirect), false));
@@ -308,6 +321,19 @@ mod tests {
                 format!("{message}, with args beginning with: `3`, `AUTH`, `default`, `secret`, ");
             assert_eq!(before_arguments(&text), Some(message));
             assert_eq!(before_arguments(message), None);
+        }
+    }
+
+    #[test]
+    fn an_interrupted_script_can_be_retried() {
+        for detail in [
+            "Script killed by user with SCRIPT KILL... script: 7ea1, on @user_script:1.",
+            "Script attempted to access a non local key in a cluster node script: 7ea1",
+            "Error running script (call to f_7ea1): @user_script:1: @user_script: 1: Lua script \
+             attempted to access a key while the cluster is down",
+        ] {
+            let (error, is_broken) = classify("ERR", detail, &detail).expect(detail);
+            assert_eq!((error.kind(), is_broken), (ErrorKind::Indeterminate, false));
         }
     }
 

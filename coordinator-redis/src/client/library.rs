@@ -62,7 +62,7 @@ pub(super) trait Connector: Clone + Send + Sync + 'static {
 }
 
 /// A multiplexed command connection, which is closed on drop.
-pub(super) trait CallConnection: Send + Sync {
+pub(super) trait CallConnection: Send + Sync + 'static {
     /// Returns whether the connection has failed or its server has been demoted.
     fn is_broken(&self) -> bool;
 

@@ -11,19 +11,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator_backend_kit::{Outage, StoreError, lenient_timeout};
 use coordinator_core::{Backoff, with_causes};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::dialer::Dialer;
 use super::library::{Connector, MessageStream as _, SubscribeError, SubscriptionSink};
+use super::link::let_responses_arrive;
 use super::listener_command::{ListenerCommand, command_queue};
 use super::{EventSender, ListenEvent, Listener, PubSubMode, event_queue};
 use crate::store_error::is_denied;
 
 /// Timeout for a liveness probe (U5).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the connection gets to respond once another one has been found silent (T8).
+const SUSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Backoff between reconnect attempts.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
+/// How often to retry a denied channel.
+pub(super) const RETRY_DENIED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connects and spawns a task that runs until the listener is dropped.
 pub(super) async fn open<C: Connector>(
@@ -34,6 +39,7 @@ pub(super) async fn open<C: Connector>(
     let (event_sender, events) = event_queue(dialer.limits().listen_bytes);
     let (control, commands) = command_queue();
     let task = ListenerTask {
+        silences: dialer.silences(),
         dialer,
         mode,
         channels: BTreeSet::new(),
@@ -47,6 +53,7 @@ pub(super) async fn open<C: Connector>(
 
 struct ListenerTask<C> {
     dialer: Dialer<C>,
+    silences: watch::Receiver<()>,
     mode: PubSubMode,
     /// The channels that are subscribed, or will be after reconnecting.
     channels: BTreeSet<Bytes>,
@@ -73,6 +80,9 @@ impl<C: Connector> ListenerTask<C> {
     async fn listen(&mut self, mut connection: Connection<C>) -> Result<(), StoreError> {
         let mut ticks = interval(connection.0.probe_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut retries = interval(RETRY_DENIED_INTERVAL);
+        retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.silences.mark_unchanged();
         loop {
             tokio::select! {
                 forwarded = connection.1.forward(&self.events) => forwarded?,
@@ -80,8 +90,11 @@ impl<C: Connector> ListenerTask<C> {
                     Some(command) => self.handle_command(&mut connection, command).await?,
                     None => return Ok(()),
                 },
-                _ = ticks.tick() => {
-                    self.probe(&mut connection).await?;
+                _ = ticks.tick() => self.probe(&mut connection, PROBE_TIMEOUT).await?,
+                Ok(()) = self.silences.changed() => {
+                    self.probe(&mut connection, SUSPECT_TIMEOUT).await?;
+                }
+                _ = retries.tick(), if !self.denied.is_empty() => {
                     self.retry_denied(&mut connection).await?;
                 }
             }
@@ -178,8 +191,12 @@ impl<C: Connector> ListenerTask<C> {
         outcome
     }
 
-    async fn probe(&self, (sink, stream): &mut Connection<C>) -> Result<(), StoreError> {
-        let probed = lenient_timeout(PROBE_TIMEOUT, sink.probe(self.channels.len()));
+    async fn probe(
+        &self,
+        (sink, stream): &mut Connection<C>,
+        limit: Duration,
+    ) -> Result<(), StoreError> {
+        let probed = lenient_timeout(limit, sink.probe(self.channels.len()));
         let timed_out = |_| StoreError::unavailable("liveness probe timed out");
         self.while_forwarding(stream, probed)
             .await?
@@ -234,6 +251,12 @@ impl<C: Connector> ListenerTask<C> {
         stream: &mut C::Stream,
         request: impl Future<Output = T>,
     ) -> Result<T, StoreError> {
+        let mut silences = self.silences.clone();
+        let mut silent = pin!(async move {
+            // The sender lives as long as the dialer.
+            silences.changed().await.ok();
+            let_responses_arrive(SUSPECT_TIMEOUT).await;
+        });
         let mut request = pin!(request);
         loop {
             tokio::select! {
@@ -241,6 +264,9 @@ impl<C: Connector> ListenerTask<C> {
                 // Poll the request first, so that a flood of messages can't starve it.
                 result = &mut request => return Ok(result),
                 forwarded = stream.forward(&self.events) => forwarded?,
+                () = &mut silent => {
+                    return Err(StoreError::unavailable("the connection stopped responding"));
+                }
             }
         }
     }

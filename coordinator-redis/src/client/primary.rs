@@ -114,10 +114,15 @@ impl PrimaryClient {
 
     fn primary(&self) -> Result<Arc<dyn Client>, StoreError> {
         let known = self.current_primary().map(|primary| primary.client);
-        known.ok_or_else(|| match self.refusal.lock().clone() {
+        known.ok_or_else(|| self.unavailable())
+    }
+
+    /// Returns the error for a request made while the primary is unknown.
+    fn unavailable(&self) -> StoreError {
+        match self.refusal.lock().clone() {
             Some(refusal) => StoreError::unavailable(refusal),
             None => StoreError::unavailable("no Redis primary is available"),
-        })
+        }
     }
 
     fn set_primary(&self, primary: Primary) {
@@ -271,8 +276,18 @@ impl Client for PrimaryClient {
         keys: Vec<Bytes>,
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
-        self.refresher
-            .observe(self.primary()?.eval(script, keys, args).await)
+        let (mut changed, primary) = {
+            // Subscribe under the lock, so that only a later change fails the request.
+            let current = self.current.lock();
+            (self.changed.subscribe(), current.clone())
+        };
+        let primary = primary.ok_or_else(|| self.unavailable())?.client;
+        // T8: a primary that has been replaced may never respond.
+        self.refresher.observe(tokio::select! {
+            biased;
+            reply = primary.eval(script, keys, args) => reply,
+            _ = changed.changed() => Err(StoreError::indeterminate("the primary has changed")),
+        })
     }
 
     async fn publish(

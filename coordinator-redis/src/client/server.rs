@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::dialer::Dialer;
 use super::library::{CallConnection, Connector};
+use super::link::Link;
 use super::{Client, Listener, PipelineResults, PubSubMode, PubSubModeReceiver, listener_task};
 use crate::error::ConnectError;
 use crate::reply::Value;
@@ -23,7 +24,32 @@ use crate::script::Script;
 
 /// How long calls fail fast after a failed connection attempt.
 const FAIL_FAST_FOR: Duration = Duration::from_millis(50);
+/// A request of more than this many bytes may take long to send on a working connection.
+const MAX_QUICK_BYTES: usize = 64 * 1024;
+const SILENT: &str = "the connection stopped responding and was closed";
 const SHUT_DOWN: &str = "the runtime that connected to Redis has shut down";
+
+type SharedLink<C> = Arc<Link<<C as Connector>::Connection>>;
+
+/// How long a request may take on a working connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Transfer {
+    /// The request fails when its connection is found to be silent.
+    Quick,
+    /// A large payload looks like silence while it is in transit, so only its timeout applies.
+    Bulk,
+}
+
+impl Transfer {
+    fn of(words: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
+        let sizes = words.into_iter().map(|word| word.as_ref().len());
+        if sizes.sum::<usize>() > MAX_QUICK_BYTES {
+            Self::Bulk
+        } else {
+            Self::Quick
+        }
+    }
+}
 
 /// A client that multiplexes all calls over one connection.
 pub(super) struct ServerClient<C: Connector>(Arc<Server<C>>);
@@ -32,7 +58,9 @@ pub(super) struct ServerClient<C: Connector>(Arc<Server<C>>);
 /// idle while holding a lock, which would stall renewals.
 struct Server<C: Connector> {
     dialer: Dialer<C>,
-    shared: Mutex<Option<Arc<C::Connection>>>,
+    shared: Mutex<Option<SharedLink<C>>>,
+    /// The tasks that check a silent connection.
+    checks: Mutex<JoinSet<()>>,
     /// Time and error of the last failed reconnect.
     last_failure: Mutex<Option<(Instant, StoreError)>>,
     /// Serializes connection attempts.
@@ -48,6 +76,7 @@ impl<C: Connector> ServerClient<C> {
             dialing: tokio::sync::Mutex::new(Dial::on(dialer.runtime().clone())),
             dialer,
             shared: Mutex::default(),
+            checks: Mutex::default(),
             last_failure: Mutex::default(),
             loads: tokio::sync::Mutex::default(),
         }))
@@ -55,17 +84,47 @@ impl<C: Connector> ServerClient<C> {
 
     /// Runs `call` on the shared connection. A broken connection is dropped immediately, so that it
     /// can't deliver stale requests later.
-    async fn call<T, F>(&self, call: impl FnOnce(Arc<C::Connection>) -> F) -> Result<T, StoreError>
+    async fn call<T, F>(
+        &self,
+        transfer: Transfer,
+        call: impl FnOnce(Arc<C::Connection>) -> F,
+    ) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let reply = call(self.connection().await?).await;
+        let link = self.connection().await?;
+        let sent_at = Instant::now();
+        let reply = tokio::select! {
+            biased;
+            reply = call(link.connection.clone()) => reply,
+            () = link.watch(sent_at, || self.check(&link)), if transfer == Transfer::Quick => {
+                return Err(StoreError::indeterminate(SILENT));
+            }
+        };
+        link.record_response(sent_at);
         self.0.shared.lock().take_if(|shared| shared.is_broken());
         reply
     }
 
+    /// Checks a silent link in the background, and replaces it if a new one works (T8).
+    fn check(&self, link: &SharedLink<C>) {
+        let (server, dialer) = (Arc::downgrade(&self.0), self.0.dialer.clone());
+        let link = link.clone();
+        let check = async move {
+            let replacement = link.check(&dialer).await;
+            if let Some(server) = server.upgrade()
+                && (replacement.is_some() || link.is_broken())
+            {
+                server.replace(&link, replacement);
+            }
+        };
+        let mut checks = self.0.checks.lock();
+        while checks.try_join_next().is_some() {}
+        checks.spawn_on(check, self.0.dialer.runtime());
+    }
+
     /// Returns the shared connection, opening it if necessary.
-    async fn connection(&self) -> Result<Arc<C::Connection>, StoreError> {
+    async fn connection(&self) -> Result<SharedLink<C>, StoreError> {
         if let Some(ready) = self.0.ready()? {
             return Ok(ready);
         }
@@ -83,7 +142,8 @@ impl<C: Connector> ServerClient<C> {
         args: Vec<Bytes>,
         sent_at: Instant,
     ) -> Result<Value, StoreError> {
-        let eval = |command| self.call(|to| async move { to.eval(command).await });
+        let transfer = Transfer::of(&args);
+        let eval = |command| self.call(transfer, |to| async move { to.eval(command).await });
         let mut loads = self.0.loads.lock().await;
         let reply = if loads.get(script.name()) > Some(&sent_at) {
             // Another request has loaded the script since then, unless that request failed.
@@ -125,7 +185,7 @@ impl<C: Connector> ServerClient<C> {
 impl<C: Connector> Server<C> {
     /// Returns the shared connection if it is usable, or the last error if it is too soon to
     /// reconnect.
-    fn ready(&self) -> Result<Option<Arc<C::Connection>>, StoreError> {
+    fn ready(&self) -> Result<Option<SharedLink<C>>, StoreError> {
         let mut shared = self.shared.lock();
         shared.take_if(|shared| shared.is_broken());
         if shared.is_none()
@@ -137,7 +197,24 @@ impl<C: Connector> Server<C> {
         Ok(shared.clone())
     }
 
-    async fn reconnect(&self) -> Result<Arc<C::Connection>, StoreError> {
+    /// Stops using a link, and fails its requests so that they are retried.
+    fn replace(&self, old: &SharedLink<C>, new: Option<SharedLink<C>>) {
+        if new.is_some() {
+            let host = self.dialer.address();
+            tracing::warn!(
+                host,
+                "a connection to Redis stopped responding; replaced it"
+            );
+            self.dialer.report_silence();
+        }
+        let mut shared = self.shared.lock();
+        if shared.as_ref().is_none_or(|link| Arc::ptr_eq(link, old)) {
+            *shared = new;
+        }
+        old.retire();
+    }
+
+    async fn reconnect(&self) -> Result<SharedLink<C>, StoreError> {
         let mut dialing = self.dialing.lock().await;
         if let Some(ready) = self.ready()? {
             return Ok(ready);
@@ -152,12 +229,12 @@ impl<C: Connector> Server<C> {
     async fn connect(
         &self,
         dialing: &mut Dial<C::Connection, ConnectError>,
-    ) -> Result<Arc<C::Connection>, ConnectError> {
+    ) -> Result<SharedLink<C>, ConnectError> {
         let connect = || {
             let dialer = self.dialer.clone();
             async move { dialer.connect().await }
         };
-        let connection = Arc::new(dialing.run(connect).await?);
+        let connection = Link::new(dialing.run(connect).await?);
         *self.shared.lock() = Some(connection.clone());
         Ok(connection)
     }
@@ -186,7 +263,10 @@ impl<C: Connector> Client for ServerClient<C> {
     ) -> Result<Value, StoreError> {
         let (command, sent_at) = (script.by_hash(&keys, &args), Instant::now());
         if let Some(reply) = self
-            .call(|to| async move { to.eval(command).await })
+            .call(
+                Transfer::of(&args),
+                |to| async move { to.eval(command).await },
+            )
             .await?
         {
             return Ok(reply);
@@ -202,12 +282,20 @@ impl<C: Connector> Client for ServerClient<C> {
         batch: Vec<(Bytes, Bytes)>,
     ) -> Vec<Result<(), StoreError>> {
         let count = batch.len();
-        let sent = self.call(|to| async move { to.publish(mode, batch).await });
+        let transfer = Transfer::of(batch.iter().map(|(_, payload)| payload));
+        let sent = self.call(transfer, |to| async move { to.publish(mode, batch).await });
         sent.await.unwrap_or_else(|error| vec![Err(error); count])
     }
 
     async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> PipelineResults<Value> {
-        self.call(|to| async move { to.pipeline(commands).await })
+        // `GET` is only used to fetch large payloads.
+        let is_fetch = |words: &Vec<Bytes>| words.first().is_some_and(|name| name == "GET");
+        let transfer = if commands.iter().any(is_fetch) {
+            Transfer::Bulk
+        } else {
+            Transfer::of(commands.iter().flatten())
+        };
+        self.call(transfer, |to| async move { to.pipeline(commands).await })
             .await
     }
 

@@ -38,6 +38,13 @@ impl StoreClient {
         self.client.is_cluster()
     }
 
+    pub(crate) fn cluster_primaries(&self) -> Vec<Self> {
+        let primaries = self.client.cluster_primaries().into_iter();
+        primaries
+            .map(|client| Self::new(client, self.acl_hint.clone()))
+            .collect()
+    }
+
     pub(crate) async fn eval(
         &self,
         script: &'static Script,

@@ -11,9 +11,10 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, SelectAll, unfold};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::listener_command::{ListenerCommand, Reply, command_queue};
+use super::listener_task::RETRY_DENIED_INTERVAL;
 use super::{
     Client, EventSender, ListenEvent, Listener, PubSubMode, PubSubModeReceiver,
     SubscriptionControl, event_queue,
@@ -22,8 +23,6 @@ use crate::store_error::{Redirect, is_denied};
 
 /// Delay before retrying failed subscriptions.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How often to retry a denied channel.
-const RETRY_DENIED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Identifies a connection by server ID and pub/sub mode.
 type ServerId = (u64, PubSubMode);
@@ -62,6 +61,7 @@ pub(super) fn open(
         events: SelectAll::new(),
         in_flight: FuturesUnordered::new(),
         retry_at: None,
+        retry_denied_at: None,
     };
     tokio::spawn(router.run(commands, changed));
     Listener { control, events }
@@ -183,6 +183,8 @@ struct SubscriptionRouter {
     in_flight: FuturesUnordered<BoxFuture<'static, Completion>>,
     /// When to try again after a failure.
     retry_at: Option<Instant>,
+    /// When to retry the denied channels, if there are any.
+    retry_denied_at: Option<Instant>,
 }
 
 impl SubscriptionRouter {
@@ -192,10 +194,8 @@ impl SubscriptionRouter {
         mut changed: watch::Receiver<u64>,
     ) {
         let mut mode_may_change = true;
-        let mut retries = interval(RETRY_DENIED_INTERVAL);
-        retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let retry_at = self.retry_at;
+            let (retry_at, retry_denied_at) = (self.retry_at, self.retry_denied_at);
             tokio::select! {
                 Some((id, event)) = self.events.next() => if !self.handle_event(id, event) {
                     continue;
@@ -216,10 +216,8 @@ impl SubscriptionRouter {
                         self.report_disconnected(Arc::from("the pub/sub mode may have changed"));
                     }
                 }
-                _ = retries.tick() => self.retry_denied(),
-                () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {
-                    self.retry_at = None;
-                }
+                () = until(retry_denied_at) => self.retry_denied(),
+                () = until(retry_at) => self.retry_at = None,
             }
             self.reconcile();
         }
@@ -287,6 +285,8 @@ impl SubscriptionRouter {
     }
 
     fn note_denied(&mut self, id: ServerId, channel: Bytes, why: Arc<str>, source: Denial) {
+        let retry_at = Instant::now() + RETRY_DENIED_INTERVAL;
+        self.retry_denied_at.get_or_insert(retry_at);
         let Some(entry) = self.channel_on(id, &channel) else {
             return;
         };
@@ -335,6 +335,8 @@ impl SubscriptionRouter {
 
     /// Retries denied channels in case permission has been granted.
     fn retry_denied(&mut self) {
+        let has_denials = self.channels.values().any(ChannelState::is_denied);
+        self.retry_denied_at = has_denials.then(|| Instant::now() + RETRY_DENIED_INTERVAL);
         for (channel, entry) in &self.channels {
             if entry.denial == Denial::OnRequest
                 && let Some(attempt) = entry.completed_attempt()
@@ -523,6 +525,14 @@ impl SubscriptionRouter {
                 self.in_flight.push(completion);
             }
         }
+    }
+}
+
+/// Sleeps until `deadline`, or forever if there is none.
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
     }
 }
 

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::{Acquisition, Backend, Claim, ClaimId, FencingToken, Instance, LockBackend};
+use coordinator_core::{
+    Acquisition, Backend, Claim, ClaimId, FencingToken, Instance, LockBackend, LockError,
+};
 use coordinator_harness::redis::Space;
 use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::RedisConnection;
@@ -12,6 +14,9 @@ use tokio::time::{sleep, timeout};
 use crate::LONG;
 
 pub(crate) type Locks = Arc<dyn LockBackend>;
+
+/// Server settings that preserve every write across a crash.
+pub(crate) const PERSISTENT: &[(&str, &str)] = &[("appendonly", "yes"), ("appendfsync", "always")];
 
 /// Returns a configuration for the namespace with the given URL parameters.
 pub(crate) fn config(space: &Space, parameters: &str) -> RedisConfig {
@@ -55,6 +60,14 @@ pub(crate) async fn grant(locks: &Locks, claim: &Claim) -> FencingToken {
     }
 }
 
+pub(crate) async fn assert_quarantined(locks: &Locks, name: &str) {
+    let outcome = locks.acquire(&claim(name, 9, LONG)).await;
+    assert!(
+        matches!(outcome, Err(LockError::Quarantined { .. })),
+        "{outcome:?}"
+    );
+}
+
 pub(crate) async fn acquire_and_release(locks: &Locks, name: &str) -> FencingToken {
     let claim = claim(name, 1, LONG);
     let token = grant(locks, &claim).await;
@@ -73,6 +86,15 @@ pub(crate) fn lease_key(space: &Space, name: &str) -> String {
 
 pub(crate) fn identity_key(space: &Space) -> String {
     format!("{{{}:}}:identity:", space.name())
+}
+
+/// Starts a quarantine the way release 0.1.2 does, which leaves all newer fields in place.
+pub(crate) fn replace_identity_like_0_1_2(space: &Space) {
+    const REPLACE: &str = "
+        local time = redis.call('TIME')
+        local now = string.format('%.0f', time[1] * 1000000 + time[2])
+        redis.call('HSET', KEYS[1], 'birth', now, 'since', now)";
+    ask(space, &["EVAL", REPLACE, "1", &identity_key(space)]);
 }
 
 /// Runs a command, and returns its reply as text.

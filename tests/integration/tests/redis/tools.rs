@@ -124,11 +124,11 @@ async fn a_tool_leaves_the_run_id_open_until_max_ttl_is_recorded() {
     assert_eq!([field("max_ttl"), field("birth")], ["10000", &birth]);
 }
 
-/// I4: an explicit `max_ttl` must match the recorded one, even if it equals the default.
+/// I4: an explicit `max_ttl` is an upper limit, even if it equals the default.
 #[tokio::test]
 async fn a_tool_with_an_explicit_default_max_ttl_does_not_adopt_another() {
     let Some(space) = fresh_space() else { return };
-    let _fleet = locks(config(&space, "max_ttl_seconds=10")).await;
+    let _fleet = locks(config(&space, "max_ttl_seconds=60")).await;
     let tool = RedisBackend::connect(config(&space, "cleanup=false&max_ttl_seconds=30")).await;
     assert!(
         matches!(tool, Err(ConnectError::OtherMaxTtl { .. })),

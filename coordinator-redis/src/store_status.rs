@@ -1,0 +1,153 @@
+//! Reads and changes the namespace's settings and quarantine (I4, I10).
+//!
+//! In a cluster, each group has its own copy of both (see [`crate::identity`]).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
+use coordinator_core::{QuarantineCause, QuarantineStatus, StoreChange, StoreStatus};
+use futures_util::future::try_join_all;
+
+use crate::client::{StoreClient, words};
+use crate::connections::Connections;
+use crate::identity::{IdentityCheck, MaxTtlStatus};
+use crate::names::Tag;
+use crate::reply::{ScriptReply, part};
+use crate::script::{Script, script};
+use crate::verdict::Verdict;
+
+static CHECK: Script = script!(ChecksIdentity, "store_status");
+static PREVIEW: Script = script!(DryRun, "store_status");
+static CHANGE: Script = script!(ChecksIdentity, "store_change");
+
+/// The index of the last group whose quarantine a cluster's status includes.
+const LAST_GROUP: &str = "999";
+
+/// Checks one identity, and starts or lengthens its quarantine if data was lost.
+pub(crate) async fn check(
+    connections: &Connections,
+    key: Bytes,
+) -> Result<StoreStatus, StoreError> {
+    let (client, identity) = (&connections.client, &connections.identity_check);
+    parse(&identity.eval(client, &CHECK, vec![key], Vec::new()).await?)
+}
+
+/// Returns what [`check`] would return, without writing anything. Also returns whether the
+/// quarantine has yet to start.
+pub(crate) async fn preview(
+    client: &StoreClient,
+    identity: &IdentityCheck,
+    tag: &Tag,
+    status: MaxTtlStatus,
+) -> Result<(StoreStatus, bool), StoreError> {
+    let args = identity.args(&tag.identity(), status).into();
+    let reply = client.eval(&PREVIEW, vec![tag.identity()], args).await?;
+    Ok((parse(&reply)?, part(reply.value.list()?, 2)?.number()? == 1))
+}
+
+fn parse(reply: &ScriptReply) -> Result<StoreStatus, StoreError> {
+    let parts = reply.value.list()?;
+    let left = Duration::from_millis(part(parts, 0)?.number()?);
+    let cause = QuarantineCause::from_name(part(parts, 1)?.text()?);
+    let mut status = StoreStatus::new(reply.max_ttl);
+    status.lossless = reply.is_lossless;
+    status.quarantine = (!left.is_zero()).then(|| QuarantineStatus::new(cause, left));
+    Ok(status)
+}
+
+/// Returns the namespace's status. For a cluster, this includes the longest running quarantine of
+/// any group, and the promise if any group has it.
+pub(crate) async fn read(connections: &Connections) -> Result<StoreStatus, StoreError> {
+    let mut status = check(connections, connections.names.own_tag().identity()).await?;
+    if !connections.has_identity_per_tag() {
+        return Ok(status);
+    }
+    let (client, identity) = (&connections.client, &connections.identity_check);
+    let mut list = words(&["ZRANGE", "0", LAST_GROUP]);
+    list.insert(1, connections.names.tags_key());
+    let listed = client.command(list).await?;
+    let tags: Vec<_> = listed.texts()?.into_iter().map(Tag::parse).collect();
+    let previews = tags
+        .iter()
+        .map(|tag| preview(client, identity, tag, identity.max_ttl_status()));
+    for (group, is_pending) in try_join_all(previews).await? {
+        let left = |status: &StoreStatus| status.quarantine.as_ref().map(|it| it.ends_within);
+        status.lossless |= group.lossless;
+        if !is_pending && left(&group) > left(&status) {
+            status.quarantine = group.quarantine;
+        }
+    }
+    Ok(status)
+}
+
+/// Applies a change to every identity in the namespace.
+pub(crate) async fn change(
+    connections: &Connections,
+    change: StoreChange,
+) -> Result<(), StoreError> {
+    let args = arguments(change, connections.identity_check.configured_max_ttl())?;
+    let own = connections.names.own_tag();
+    let mut groups = tags_with_identity(connections).await?;
+    groups.remove(&own);
+    apply(connections, &own, args.clone()).await?;
+    for tag in groups {
+        let applied = apply(connections, &tag, args.clone()).await;
+        // Part of the change has already taken effect.
+        applied.map_err(StoreError::indeterminate)?;
+    }
+    Ok(())
+}
+
+fn arguments(change: StoreChange, configured: Duration) -> Result<Vec<Bytes>, StoreError> {
+    Ok(match change {
+        StoreChange::RaiseMaxTtl(wanted) if wanted > configured => {
+            return Err(StoreError::rejected(format!(
+                "cannot raise `max_ttl` to {wanted:?}, because this process allows only \
+                 {configured:?}; first raise `max_ttl_seconds` in every URL, including this one"
+            )));
+        }
+        StoreChange::RaiseMaxTtl(wanted) => words(&["max_ttl", &wanted.as_millis().to_string()]),
+        StoreChange::Lossless(is_on) => words(&["lossless", if is_on { "1" } else { "0" }]),
+        StoreChange::Restored => words(&["restored", ""]),
+        _ => {
+            return Err(StoreError::rejected(
+                "the Redis backend doesn't support this change",
+            ));
+        }
+    })
+}
+
+async fn apply(connections: &Connections, tag: &Tag, args: Vec<Bytes>) -> Result<(), StoreError> {
+    let (client, identity) = (&connections.client, &connections.identity_check);
+    let reply = identity.eval(client, &CHANGE, vec![tag.identity()], args);
+    match Verdict::parse(&reply.await?.value)? {
+        (Verdict::Stored, _) => Ok(()),
+        (Verdict::Conflict, parts) => Err(StoreError::rejected(format!(
+            "`max_ttl` is already {:?}, and can't be lowered on a live store",
+            Duration::from_millis(part(parts, 0)?.number()?)
+        ))),
+        (other, _) => Err(other.unexpected()),
+    }
+}
+
+/// Finds the hash tags that have an identity in a cluster. The janitor's index isn't reliable
+/// enough for this, because it is on a different node and may have been lost or restored.
+async fn tags_with_identity(connections: &Connections) -> Result<BTreeSet<Tag>, StoreError> {
+    let (pattern, mut tags) = (connections.names.identity_pattern(), BTreeSet::new());
+    for node in connections.client.cluster_primaries() {
+        let mut cursor = "0".to_owned();
+        loop {
+            let scan = words(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", "5000"]);
+            let reply = node.command(scan).await?;
+            let keys = part(reply.list()?, 1)?.texts()?;
+            tags.extend(keys.into_iter().filter_map(Tag::of_identity));
+            part(reply.list()?, 0)?.text()?.clone_into(&mut cursor);
+            if cursor == "0" {
+                break;
+            }
+        }
+    }
+    Ok(tags)
+}

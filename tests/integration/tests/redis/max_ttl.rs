@@ -1,0 +1,70 @@
+//! Raising `max_ttl` on a live store (I4).
+
+use coordinator_core::{LockError, StoreChange, with_causes};
+use coordinator_harness::redis::fresh_space;
+use coordinator_redis::{ConnectError, RedisBackend};
+
+use crate::fixture::{ask, assert_quarantined, claim, grant, identity_key, locks, trusting, until};
+use crate::{FAR, LONG};
+
+/// I4.
+#[tokio::test]
+async fn a_higher_setting_takes_effect_once_the_store_is_raised() -> anyhow::Result<()> {
+    let Some(space) = fresh_space() else {
+        return Ok(());
+    };
+    let forgotten = locks(trusting(&space).max_ttl(LONG)).await;
+    let idle = locks(trusting(&space).max_ttl(FAR)).await;
+    assert_eq!(
+        (idle.ttl_limit(), idle.store_status().await?.max_ttl),
+        (LONG, LONG)
+    );
+    let too_long = idle.acquire(&claim("x", 1, FAR)).await;
+    assert!(
+        matches!(too_long, Err(LockError::Rejected { .. })),
+        "{too_long:?}"
+    );
+
+    let operator = locks(trusting(&space).max_ttl(FAR)).await;
+    for (wanted, advice) in [(FAR * 2, "in every URL"), (LONG / 2, "can't be lowered")] {
+        let refused = operator
+            .change_store(StoreChange::RaiseMaxTtl(wanted))
+            .await;
+        let error = refused.expect_err("an invalid change");
+        assert!(matches!(error, LockError::Rejected { .. }), "{error:?}");
+        assert!(with_causes(&error).contains(advice), "{error:?}");
+    }
+    operator.change_store(StoreChange::RaiseMaxTtl(FAR)).await?;
+    until("the raise is noticed", async || idle.ttl_limit() == FAR).await;
+    grant(&idle, &claim("x", 1, FAR)).await;
+
+    let refused = forgotten.acquire(&claim("y", 2, LONG)).await;
+    assert!(
+        matches!(refused, Err(LockError::Rejected { .. })),
+        "{refused:?}"
+    );
+    let lower = RedisBackend::connect(trusting(&space).max_ttl(LONG)).await;
+    assert!(
+        matches!(lower, Err(ConnectError::OtherMaxTtl { .. })),
+        "{lower:?}"
+    );
+    Ok(())
+}
+
+/// I2, I4: a failover has lost both the raise and a long lease, whose holder is cut off.
+#[tokio::test]
+async fn a_quarantine_covers_a_raise_that_may_have_been_lost() {
+    let Some(space) = fresh_space() else { return };
+    drop(locks(trusting(&space).max_ttl(LONG)).await);
+    ask(
+        &space,
+        &["HSET", &identity_key(&space), "run_id", &"0".repeat(40)],
+    );
+    let newcomer = locks(trusting(&space).max_ttl(FAR)).await;
+    let earlier = format!("-{}", 2 * LONG.as_micros());
+    ask(
+        &space,
+        &["HINCRBY", &identity_key(&space), "since", &earlier],
+    );
+    assert_quarantined(&newcomer, "x").await;
+}
