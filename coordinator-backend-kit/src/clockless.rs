@@ -14,6 +14,7 @@
 //! - A failed assignment swap can still tombstone members that had expired.
 //! - Group versions are local to a backend, and concurrent joins from several processes can exceed
 //!   the member limit.
+//! - A lease that is released during a quarantine stays free until the quarantine ends.
 //! - Locks aren't fair, and schedules use each member's own clock.
 //! - Every process receives every renewal and heartbeat in the namespace.
 //!

@@ -73,6 +73,7 @@ mod fetch_queue;
 mod lenient_timeout;
 mod listeners;
 mod login_backoff;
+mod max_ttl;
 mod mutex;
 mod outage;
 mod precompiled;
@@ -124,6 +125,7 @@ pub mod __private {
     pub use crate::duration::parse_duration;
     pub use crate::fetch_queue::FetchQueue;
     pub use crate::login_backoff::LoginBackoff;
+    pub use crate::max_ttl::{check_max_ttl, check_raise};
     pub use crate::precompiled::Precompiled;
     #[cfg(feature = "tls")]
     pub use crate::tls::{TlsVerification, server_verifier};

@@ -7,6 +7,7 @@ mod liveness;
 mod namespace;
 mod per_runtime;
 mod requests;
+mod settings;
 mod store;
 mod stored_record;
 mod table;

@@ -88,6 +88,14 @@ impl StoreError {
     }
 }
 
+/// Rejects the promise of a lossless store, for a backend that already assumes durable writes (I10).
+#[cfg(any(feature = "records", feature = "clockless"))]
+pub(crate) fn needs_no_promise() -> StoreError {
+    StoreError::rejected(
+        "this store doesn't need the lossless promise, because a restart doesn't quarantine it",
+    )
+}
+
 /// Generates one conversion per backend error type. They all have the same constructors.
 macro_rules! conversions {
     ($($method:ident: $name:ident($subject:ty);)*) => {

@@ -196,6 +196,13 @@ mod tests {
     }
 
     #[test]
+    fn only_a_ttl_that_is_too_long_suggests_raising_the_limit() {
+        let message = |ttl| check_ttl(ttl, MAX).unwrap_err().to_string();
+        assert!(message(MAX * 2).ends_with("run `coordinator store max-ttl`"));
+        assert!(message(MIN_TTL / 2).ends_with("got 100ms"));
+    }
+
+    #[test]
     fn size_limits_are_inclusive() {
         let swap = |bytes| {
             let (token, document) = (FencingToken::new(1), Bytes::from(vec![0; bytes]));

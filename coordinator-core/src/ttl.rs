@@ -10,12 +10,18 @@ pub const MIN_TTL: Duration = Duration::from_millis(200);
 /// quarantine after data loss.
 pub const MAX_TTL: Duration = Duration::from_secs(30);
 
+const HOW_TO_RAISE: &str = "; to allow a longer TTL, raise `max_ttl_seconds` in every process's \
+    store URL, then run `coordinator store max-ttl`";
+
 /// An invalid TTL or safety margin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BadTtl {
     /// The TTL is out of range.
-    #[error("TTL must be between {least:?} and {most:?}, got {given:?}")]
+    #[error(
+        "TTL must be between {least:?} and {most:?}, got {given:?}{}",
+        if given > most { HOW_TO_RAISE } else { "" }
+    )]
     Ttl {
         /// The requested TTL.
         given: Duration,

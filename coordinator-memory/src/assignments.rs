@@ -38,7 +38,8 @@ impl AssignmentRequests for Connection {
 
     async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
         let swap = swap.clone();
-        self.request(move |state| {
+        let is_stored = |it: &Swapped| matches!(it, Swapped::Stored(_));
+        self.write(is_stored, move |state| {
             let context = state.context();
             let (group, keyspace) = (swap.group.clone(), swap.keyspace.clone());
             let record = state

@@ -16,6 +16,7 @@ use crate::process::SimProcess;
 use crate::server::Server;
 use crate::state::State;
 use crate::store_data::StoreData;
+use crate::witness::Witness;
 
 /// One process's connection to the store. Implements all five backend traits.
 #[derive(Debug, Clone)]
@@ -23,6 +24,7 @@ pub(crate) struct Connection {
     pub(crate) server: Arc<Server>,
     pub(crate) link: Arc<LinkState>,
     pub(crate) process: Arc<SimProcess>,
+    pub(crate) witness: Arc<Witness>,
 }
 
 impl Connection {
@@ -35,7 +37,9 @@ impl Connection {
         F: FnOnce(&mut State) -> Result<T, StoreError> + Send + 'static,
         T: Send + 'static,
     {
-        let operation = |state: &mut State| {
+        let witness = self.witness.clone();
+        let operation = move |state: &mut State| {
+            witness.check(state);
             state.sweep();
             operation(state)
         };
@@ -64,6 +68,29 @@ impl Connection {
             Ok(response) = reply => Ok(response?),
             failure = self.reply_timeout() => Err(failure),
         }
+    }
+
+    /// Like [`request`](Self::request), for an operation that opens or extends a trust window if
+    /// `is_write` accepts its response (I10).
+    pub(crate) async fn write<T, F>(
+        &self,
+        is_write: fn(&T) -> bool,
+        operation: F,
+    ) -> Result<T, StoreError>
+    where
+        F: FnOnce(&mut State) -> Result<T, StoreError> + Send + 'static,
+        T: Send + 'static,
+    {
+        let request = self.request(move |state| {
+            let response = operation(state)?;
+            state.data.position.writes += u64::from(is_write(&response));
+            Ok((response, state.data.position))
+        });
+        let (response, position) = request.await?;
+        if is_write(&response) {
+            self.witness.acknowledge(position);
+        }
+        Ok(response)
     }
 
     /// Checks that a request can be sent, and samples its delays and losses.

@@ -1,10 +1,13 @@
 //! Lease requests.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use coordinator_backend_kit::__private::check_raise;
 use coordinator_backend_kit::{LeaseRequests, StoreError};
 use coordinator_core::{
-    Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, Release, Renewal,
+    Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, MemoryId,
+    QuarantineCause, Release, Renewal, StoreChange, StoreStatus,
 };
 use tokio::time::sleep;
 
@@ -17,7 +20,8 @@ use crate::wait_for_turn::wait_for_turn;
 impl LeaseRequests for Connection {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         let claim = claim.clone();
-        self.request(move |state| {
+        let is_granted = |it: &Acquisition| matches!(it, Acquisition::Granted(_));
+        self.write(is_granted, move |state| {
             let response = state.acquire(&claim);
             if let Ok(Acquisition::Granted(_)) = response {
                 state.notifier.notify(&Subject::Key(claim.key));
@@ -28,12 +32,22 @@ impl LeaseRequests for Connection {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
+        Ok(self.renew_with_identity(claim, token).await?.0)
+    }
+
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(Renewal, Option<MemoryId>), StoreError> {
         let claim = claim.clone();
-        self.request(move |state| {
-            let context = state.context();
+        let is_renewed = |it: &(Renewal, Option<MemoryId>)| it.0 == Renewal::Renewed;
+        self.write(is_renewed, move |state| {
+            let (context, mut identity) = (state.context_for(&claim.key), None);
             let record = state.data.lease(&claim.key);
             let renewal = record.renew(&claim, token, context)?;
             if renewal == Renewal::Renewed {
+                identity = state.quarantine().map(|_| state.identity.clone());
                 state.record(Event::Renewed {
                     key: claim.key,
                     owner: claim.owner,
@@ -41,7 +55,7 @@ impl LeaseRequests for Connection {
                     ttl: claim.ttl,
                 });
             }
-            Ok(renewal)
+            Ok((renewal, identity))
         })
         .await
     }
@@ -57,7 +71,7 @@ impl LeaseRequests for Connection {
             let now = state.now();
             let record = state.data.lease(&claim.key);
             // The wait queue handles reservations, including the one for `next`.
-            let release = record.release(&claim, token, None, now);
+            let release = record.release_under(&state.identity, &claim, token, None, now);
             if release == Release::Released {
                 state.wait_queues.released(&claim.key, next.as_ref(), now);
                 state.record(Event::Released {
@@ -106,6 +120,30 @@ impl LeaseRequests for Connection {
         self.wait_for_hint(change).await
     }
 
+    async fn store_status(&self) -> Result<Option<StoreStatus>, StoreError> {
+        self.request(|state| Ok(Some(state.status()))).await
+    }
+
+    async fn change_store(&self, change: StoreChange) -> Result<Option<()>, StoreError> {
+        self.request(move |state| {
+            match change {
+                StoreChange::RaiseMaxTtl(wanted) => {
+                    // Processes have no `max_ttl` of their own here.
+                    check_raise(wanted, state.max_ttl, Duration::MAX)?;
+                    state.max_ttl = wanted;
+                }
+                StoreChange::Lossless(is_lossless) => state.data.is_lossless = is_lossless,
+                StoreChange::Restored => {
+                    state.replace_data(state.data.clone(), Some(QuarantineCause::Restored));
+                    state.notifier.notify_all();
+                }
+                _ => return Ok(None),
+            }
+            Ok(Some(()))
+        })
+        .await
+    }
+
     fn capabilities(&self) -> LockCapabilities {
         LockCapabilities::new().wakes().fair()
     }
@@ -120,7 +158,7 @@ impl LeaseRequests for Connection {
 impl State {
     /// Grants the lease if it is free and isn't reserved for another waiter.
     fn acquire(&mut self, claim: &Claim) -> Result<Acquisition, StoreError> {
-        let context = self.context();
+        let context = self.context_for(&claim.key);
         let before = self.data.holder(&claim.key, context.now);
         if before.is_none() && context.quarantine.is_none() {
             // The lease may have just expired without the queue task noticing. The first waiter
@@ -155,8 +193,6 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use coordinator_core::{ClaimId, Instance};
 
     use super::*;

@@ -175,6 +175,7 @@ mod store_data;
 mod time;
 mod wait_for_turn;
 mod wait_queues;
+mod witness;
 
 pub use faults::Delay;
 pub use history::{Entry, Event};

@@ -14,7 +14,8 @@ use crate::state::State;
 impl MemberRequests for Connection {
     async fn join(&self, join: &Join) -> Result<Joined, StoreError> {
         let join = join.clone();
-        self.request(move |state| {
+        let is_member = |it: &Joined| matches!(it, Joined::Member { .. });
+        self.write(is_member, move |state| {
             let context = state.context();
             let members = state.data.group(&join.group);
             let before = members.last_incarnation(&join.id);
@@ -39,7 +40,8 @@ impl MemberRequests for Connection {
 
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, StoreError> {
         let beat = heartbeat.clone();
-        self.request(move |state| {
+        let is_alive = |it: &HeartbeatOutcome| matches!(it, HeartbeatOutcome::Alive { .. });
+        self.write(is_alive, move |state| {
             let (now, before) = (state.now(), state.data.versions(&beat.group));
             let members = state.data.group(&beat.group);
             let outcome = members.heartbeat(&beat, &state.identity, now);

@@ -47,6 +47,10 @@ impl PauseSwitch {
         self.state.load(Ordering::Acquire) == CRASHED
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        self.state.load(Ordering::Acquire) == RUNNING
+    }
+
     pub(crate) fn pause(&self) {
         self.transition(RUNNING, PAUSED);
     }

@@ -1,7 +1,7 @@
 //! The simulated server shared by all connections to a store.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinator_backend_kit::{Mutex, StoreInfo};
@@ -12,6 +12,7 @@ use crate::link_state::LinkState;
 use crate::settings::Settings;
 use crate::state::State;
 use crate::time::WallClock;
+use crate::witness::Witness;
 
 #[derive(Debug)]
 pub(crate) struct Server {
@@ -21,6 +22,7 @@ pub(crate) struct Server {
     /// The correct time, which the store's and members' wall clocks show until they are stepped.
     true_time: WallClock,
     links: Mutex<BTreeMap<MemberId, Arc<LinkState>>>,
+    witnesses: Mutex<Vec<Weak<Witness>>>,
 }
 
 impl Server {
@@ -35,6 +37,7 @@ impl Server {
             state: Mutex::new(state),
             true_time,
             links: Mutex::default(),
+            witnesses: Mutex::default(),
         }
     }
 
@@ -49,6 +52,25 @@ impl Server {
             .entry(name.clone())
             .or_insert_with(|| Arc::new(LinkState::new(name, seed, self.true_time)))
             .clone()
+    }
+
+    pub(crate) fn add_witness(&self, witness: &Arc<Witness>) {
+        let mut witnesses = self.witnesses.lock();
+        if witnesses.len() == witnesses.capacity() {
+            witnesses.retain(|it| it.strong_count() > 0);
+        }
+        witnesses.push(Arc::downgrade(witness));
+    }
+
+    /// Lets every process that can reach the store check for missing writes (I10). The others check
+    /// with their next request.
+    pub(crate) fn check_for_lost_writes(&self) {
+        let witnesses = self.witnesses.lock().clone();
+        for witness in witnesses.iter().filter_map(Weak::upgrade) {
+            if witness.reaches_store() {
+                witness.check(&mut self.state.lock());
+            }
+        }
     }
 
     /// Stops or starts the server. Either way, all connections are dropped.
@@ -87,7 +109,7 @@ impl StoreInfo for Server {
     }
 
     fn max_ttl(&self) -> Duration {
-        self.settings.max_ttl
+        self.state.lock().max_ttl
     }
 }
 

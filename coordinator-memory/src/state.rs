@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use coordinator_core::rules::{LEASE_RETENTION, RequestContext};
-use coordinator_core::{Key, MemoryId, Moment, StoreTime};
+use coordinator_core::{
+    Key, LOSSLESS_QUARANTINE, MemoryId, Moment, QuarantineCause, QuarantineStatus, StoreStatus,
+    StoreTime,
+};
 
 use crate::history::{Entry, Event, History};
 use crate::notifier::Notifier;
 use crate::observe::{Observed, Observer};
-use crate::store_data::StoreData;
+use crate::store_data::{StoreData, WritePosition};
 use crate::time::{WallClock, millis};
 use crate::wait_queues::WaitQueues;
 
@@ -18,7 +21,7 @@ const RESTART_TIME: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) clock: WallClock,
-    max_ttl: Duration,
+    pub(crate) max_ttl: Duration,
     pub(crate) lease_retention: Duration,
     /// When the next cleanup is due, measured from the store's creation.
     next_sweep: Duration,
@@ -30,6 +33,11 @@ pub(crate) struct State {
     /// When the quarantine ends. This is measured from the store's creation, so stepping the wall
     /// clock can't shorten it.
     quarantine_ends: Duration,
+    /// When the quarantine would end if the store weren't promised to be lossless (I10).
+    full_quarantine_ends: Duration,
+    quarantine_cause: QuarantineCause,
+    /// Where the data ended when it got its current identity.
+    inherited: WritePosition,
     pub(crate) data: StoreData,
     pub(crate) wait_queues: WaitQueues,
     pub(crate) notifier: Notifier,
@@ -53,6 +61,9 @@ impl State {
             identities: 1,
             lost_at: None,
             quarantine_ends: Duration::ZERO,
+            full_quarantine_ends: Duration::ZERO,
+            quarantine_cause: QuarantineCause::Unknown,
+            inherited: WritePosition::default(),
             data: StoreData::default(),
             wait_queues: WaitQueues::default(),
             notifier: Notifier::default(),
@@ -73,6 +84,23 @@ impl State {
     pub(crate) fn quarantine(&self) -> Option<Duration> {
         let left = self.quarantine_ends.saturating_sub(self.clock.elapsed());
         (!left.is_zero()).then_some(left)
+    }
+
+    pub(crate) fn status(&self) -> StoreStatus {
+        let mut status = StoreStatus::new(self.max_ttl);
+        status.lossless = self.data.is_lossless;
+        let left = self.quarantine();
+        status.quarantine = left.map(|left| QuarantineStatus::new(self.quarantine_cause, left));
+        status
+    }
+
+    /// Returns the context for one lease, whose holder may have ended its quarantine (I9).
+    pub(crate) fn context_for(&mut self, key: &Key) -> RequestContext {
+        let context = self.context();
+        match context.quarantine {
+            Some(_) => self.data.lease(key).context_under(&self.identity, context),
+            None => context,
+        }
     }
 
     pub(crate) fn context(&self) -> RequestContext {
@@ -113,9 +141,9 @@ impl State {
         self.wait_queues.move_turns_back(before.since(self.now()));
     }
 
-    /// Replaces the data to simulate a wipe or failover. Starts a quarantine of `max_ttl` unless
-    /// `trusted` is set (I2, I5).
-    pub(crate) fn replace_data(&mut self, data: StoreData, trusted: bool) {
+    /// Replaces the data to simulate a wipe or failover. Starts a quarantine unless `cause` is
+    /// `None` (I2, I5).
+    pub(crate) fn replace_data(&mut self, data: StoreData, cause: Option<QuarantineCause>) {
         // Advance the wall clock even if virtual time is paused, so clock-derived tokens and
         // versions still increase.
         self.clock.step_forward(RESTART_TIME);
@@ -127,12 +155,42 @@ impl State {
         self.lost_at = Some(self.now());
         self.identities += 1;
         self.identity = identity(self.identities);
-        if !trusted {
-            self.quarantine_ends = self.clock.elapsed() + self.max_ttl;
+        self.inherited = self.data.position;
+        self.data.position.identity = self.identities;
+        if let Some(cause) = cause {
+            self.start_quarantine(cause);
         }
         self.record(Event::MemoryLost {
             memory: self.identity.clone(),
         });
+    }
+
+    fn start_quarantine(&mut self, cause: QuarantineCause) {
+        self.full_quarantine_ends = self.clock.elapsed() + self.max_ttl;
+        let mut ends = self.full_quarantine_ends;
+        if self.data.is_lossless && cause == QuarantineCause::ServerChanged {
+            ends = ends.min(self.clock.elapsed() + LOSSLESS_QUARANTINE);
+        }
+        // A running quarantine is never shortened (I10).
+        if ends >= self.quarantine_ends {
+            (self.quarantine_ends, self.quarantine_cause) = (ends, cause);
+        }
+    }
+
+    /// Restores the full quarantine unless the store provably has the write at `seen` (I10). Returns
+    /// the position to check next time.
+    pub(crate) fn check_position(&mut self, seen: WritePosition) -> WritePosition {
+        let identity = self.data.position.identity;
+        if seen.identity == identity {
+            return seen;
+        }
+        let WritePosition { writes, .. } = self.inherited;
+        let is_intact = seen.identity == self.inherited.identity && seen.writes <= writes;
+        if !is_intact && self.quarantine_ends < self.full_quarantine_ends {
+            self.quarantine_ends = self.full_quarantine_ends;
+            self.quarantine_cause = QuarantineCause::WritesLost;
+        }
+        WritePosition { identity, writes }
     }
 
     /// Reports an event to the observer and adds it to the history.

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use coordinator_backend_kit::StoreAdapter;
 use coordinator_core::rules::LEASE_RETENTION;
 use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{Backend, Group, Key, MemberId, Moment, StoreId};
+use coordinator_core::{Backend, Group, Key, MemberId, Moment, QuarantineCause, StoreId};
 
 use crate::connection::Connection;
 use crate::feed_queue::Limits;
@@ -22,6 +22,7 @@ use crate::server::{Server, derive_seed};
 use crate::settings::Settings;
 use crate::store_data::{Replica, StoreData};
 use crate::time::WALL_CLOCK_START;
+use crate::witness::Witness;
 
 /// An in-memory store for any number of members in one process. Cheap to clone.
 ///
@@ -84,7 +85,10 @@ impl MemoryStore {
         let (process, count) = link.start();
         let seed = derive_seed(self.server.settings.seed, name.as_str(), count);
         let clock = link.clock.clone();
+        let witness = Arc::new(Witness::new(link.clone(), process.clone()));
+        self.server.add_witness(&witness);
         let connection = Connection {
+            witness,
             server: self.server.clone(),
             link,
             process: process.clone(),
@@ -129,7 +133,7 @@ impl MemoryStore {
     /// Holders may still be relying on the lost leases, so the store grants no new ones for
     /// `max_ttl`, unless [`MemoryStoreBuilder::trust_empty_store`] is set.
     pub fn forget_everything(&self) {
-        self.restart_with(StoreData::default());
+        self.restart_with(StoreData::default(), QuarantineCause::Empty);
     }
 
     /// Takes a snapshot of the store's data to simulate an asynchronous replica.
@@ -139,15 +143,21 @@ impl MemoryStore {
 
     /// Fails over to a replica, losing all writes since the snapshot. The store gets a new identity
     /// and grants no new leases for `max_ttl`. Fencing tokens keep increasing.
+    ///
+    /// If the replica carries the [lossless promise](coordinator_core::StoreChange::Lossless), the
+    /// quarantine lasts 2 s, unless a process finds that one of its writes is missing. Members that
+    /// are paused or cut off only check with their next request. To simulate a restart or failover
+    /// that keeps the promise, call `store.fail_over(store.replica())`.
     pub fn fail_over(&self, replica: Replica) {
-        self.restart_with(replica.0);
+        self.restart_with(replica.0, QuarantineCause::ServerChanged);
     }
 
-    fn restart_with(&self, data: StoreData) {
+    fn restart_with(&self, data: StoreData, cause: QuarantineCause) {
         self.stop();
-        let trusted = self.server.settings.trust_empty_store;
-        self.server.state.lock().replace_data(data, trusted);
+        let cause = (!self.server.settings.trust_empty_store).then_some(cause);
+        self.server.state.lock().replace_data(data, cause);
         self.start();
+        self.server.check_for_lost_writes();
     }
 
     /// Steps the store's wall clock forward, which makes leases expire early. Mutual exclusion only

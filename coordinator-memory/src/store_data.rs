@@ -13,8 +13,20 @@ use coordinator_core::{
 
 use crate::time::millis;
 
+/// A point in the store's history (I10).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WritePosition {
+    /// The number of the store identity.
+    pub(crate) identity: u64,
+    /// The number of writes that have opened or extended a trust window.
+    pub(crate) writes: u64,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StoreData {
+    pub(crate) position: WritePosition,
+    /// The operator's promise. It is part of the data, so an emptied store forgets it (I10).
+    pub(crate) is_lossless: bool,
     leases: BTreeMap<Key, LeaseRecord>,
     /// The highest token of any deleted lease record (K3).
     pub(crate) high_water: FencingToken,

@@ -111,7 +111,10 @@ impl SqliteConfig {
     }
 
     /// Sets the maximum TTL, which is also the length of the quarantine if the file is replaced.
-    /// All processes must use the same value. Default: 30 s.
+    /// All processes should use the same value. Default: 30 s.
+    ///
+    /// A value below the file's is rejected. With a higher one, TTLs stay limited to the file's value
+    /// until you [raise](coordinator_core::StoreChange::RaiseMaxTtl) it.
     pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.max_ttl = max_ttl;
         self

@@ -6,7 +6,8 @@ use std::sync::{Arc, Weak, mpsc};
 use std::time::{Duration, Instant};
 use std::{io, iter, thread};
 
-use coordinator_backend_kit::{NotificationWaiter, StoreError, lenient_timeout};
+use coordinator_backend_kit::__private::check_max_ttl;
+use coordinator_backend_kit::{IDENTITY_RECORD, NotificationWaiter, StoreError, lenient_timeout};
 use coordinator_core::BoxError;
 use rusqlite::{Connection, ErrorCode};
 use tokio::sync::oneshot;
@@ -35,7 +36,7 @@ type Request = (Statements, oneshot::Sender<Result<(), StoreError>>);
 /// the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct Database {
-    path: Arc<Path>,
+    pub(crate) path: Arc<Path>,
     requests: Arc<mpsc::SyncSender<Request>>,
     waiters: SharedWaiters,
     pub(crate) liveness: Arc<Liveness>,
@@ -104,6 +105,13 @@ fn busy(path: &Path) -> StoreError {
         path.display(),
         last_user(path).as_deref().unwrap_or("?")
     ))
+}
+
+fn copy_max_ttl(it: &Transaction<'_>, folder: &RunFolder) -> Result<(), BoxError> {
+    if let Some(stored) = it.stored_max_ttl()? {
+        folder.set_max_ttl(stored)?;
+    }
+    Ok(())
 }
 
 struct Worker {
@@ -186,9 +194,18 @@ impl Worker {
             self.clean_at = Instant::now() + CLEANUP_INTERVAL;
         }
         let mut it = Transaction::begin(&mut connection, folder.message_clock)?;
+        if folder.is_max_ttl_provisional {
+            // This comes first, because a replaced file is about to lose its identity. A tool that
+            // opens a restored file must not store its own default `max_ttl` (I4).
+            copy_max_ttl(&it, folder)?;
+            folder.is_max_ttl_provisional = false;
+        }
         self.detect_replacement(&mut it, folder, mark)?;
         for statements in batch {
             statements(&mut it)?;
+        }
+        if it.changed.contains(&channel(IDENTITY_RECORD)) {
+            copy_max_ttl(&it, folder)?;
         }
         // Notify before committing, so a crash can't lose the wakeup. Woken processes block on the
         // lock until we finish.
@@ -233,17 +250,8 @@ impl Worker {
         }
         // Processes that share a run folder have already agreed on `max_ttl`.
         let is_max_ttl_agreed = self.last.is_some() || has_other_users(&folder.users)?;
-        if !is_max_ttl_agreed
-            && let Some(theirs) = it.stored_max_ttl()?
-            && theirs.as_micros() != self.max_ttl.as_micros()
-        {
-            // If a tool is the first to open a restored file, it must not store its own default
-            // `max_ttl` (I4).
-            let ours = self.max_ttl;
-            Err(format!(
-                "max_ttl is {ours:?}, but the store was created with a different value; use \
-                 {theirs:?}"
-            ))?;
+        if !is_max_ttl_agreed && let Some(stored) = it.stored_max_ttl()? {
+            check_max_ttl(self.max_ttl, stored)?;
         }
         let is_used = is_max_ttl_agreed || folder.has_displaced_users;
         if is_used {
@@ -282,7 +290,14 @@ impl Worker {
         let is_full = error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::StorageFull);
         if is_full || code == Some(ErrorCode::DiskFull) {
             StoreError::indeterminate(format!("{text}; free up disk space"))
-        } else if code == Some(ErrorCode::DatabaseBusy) {
+        } else if matches!(
+            code,
+            Some(
+                ErrorCode::DatabaseBusy
+                    | ErrorCode::DatabaseLocked
+                    | ErrorCode::FileLockingProtocolFailed
+            )
+        ) {
             StoreError::unavailable(format!("{text}; another program has a transaction open"))
         } else if self.last.is_some() && self.shared.is_none() {
             // After startup, make the error retryable so that callers keep retrying until the file

@@ -82,6 +82,7 @@ mod database;
 mod fork;
 mod held_leases;
 mod liveness;
+mod max_ttl;
 mod notifier;
 mod ownership;
 mod presence;

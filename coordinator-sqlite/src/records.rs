@@ -9,6 +9,7 @@ use coordinator_core::{BoxError, Bytes, Guarantee, Guarantees, async_trait};
 use rusqlite::OptionalExtension as _;
 
 use crate::database::Database;
+use crate::run_folder::read_max_ttl;
 use crate::transaction::Transaction;
 use crate::{clock, held_leases};
 
@@ -108,6 +109,11 @@ impl RecordStore for Database {
                 .collect()
         });
         Ok(Some(found.await?))
+    }
+
+    async fn remembered_max_ttl(&self) -> Result<Option<Duration>, BoxError> {
+        let path = self.path.clone();
+        Ok(self.run(move |_| Ok(read_max_ttl(&path))).await?)
     }
 
     fn liveness_proof(&self) -> Option<String> {

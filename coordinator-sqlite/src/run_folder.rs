@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::clock::MessageClock;
+use crate::max_ttl;
 use crate::notifier::{Notifier, SharedWaiters};
 use crate::ownership::{create_database, create_folder, explain, open_file, sibling};
 use crate::presence::Presence;
@@ -25,6 +26,9 @@ pub(crate) struct RunFolder {
     pub(crate) users: File,
     /// Whether this folder replaced one that a running process still uses.
     pub(crate) has_displaced_users: bool,
+    max_ttl: File,
+    /// Whether `max_ttl` holds only this process's setting, because it is the folder's first user.
+    pub(crate) is_max_ttl_provisional: bool,
     _presence: Presence,
     pub(crate) message_clock: MessageClock,
     pub(crate) notifier: Notifier,
@@ -34,7 +38,7 @@ impl RunFolder {
     /// Opens the folder and returns with its lock held.
     pub(crate) fn open(
         database: &Path,
-        max_ttl: Duration,
+        configured: Duration,
         waiters: &SharedWaiters,
     ) -> io::Result<Self> {
         let folder = folder_of(database);
@@ -50,17 +54,17 @@ impl RunFolder {
         lock.lock()?;
         let is_shared = has_other_users(&users)?;
 
-        // The database also stores `max_ttl`, but the database file may be lost while leases are
-        // held (I4).
-        let (file, ours) = (open("max_ttl")?, format!("{max_ttl:?}"));
-        match io::read_to_string(&file)? {
-            theirs if theirs == ours => {}
-            theirs if is_shared && !theirs.is_empty() => {
+        let max_ttl = open("max_ttl")?;
+        let (theirs, ours) = (io::read_to_string(&max_ttl)?, max_ttl::format(configured));
+        match max_ttl::parse(&theirs).filter(|_| is_shared) {
+            Some(agreed) if agreed > configured => {
                 return Err(io::Error::other(format!(
-                    "max_ttl is {ours}, but other running processes use {theirs}"
+                    "max_ttl is {ours}, but other running processes use {theirs}; raise \
+                     `max_ttl_seconds` in the URL"
                 )));
             }
-            _ => overwrite(&file, &ours)?,
+            None if theirs != ours => overwrite(&max_ttl, &ours)?,
+            Some(_) | None => {}
         }
 
         let file = open("clock")?;
@@ -79,6 +83,8 @@ impl RunFolder {
             users,
             // Only the first process to open the folder needs to check this.
             has_displaced_users: !is_shared && presence.has_displaced_users(),
+            max_ttl,
+            is_max_ttl_provisional: !is_shared,
             _presence: presence,
             message_clock,
             notifier: notifier.map_err(|error| explain("create a pipe in", &folder, &error))?,
@@ -93,6 +99,17 @@ impl RunFolder {
 
     pub(crate) fn unlock(&self) -> io::Result<()> {
         self.lock.unlock()
+    }
+
+    /// Copies the store's `max_ttl` to the folder.
+    pub(crate) fn set_max_ttl(&self, stored: Duration) -> io::Result<()> {
+        let mut file = &self.max_ttl;
+        file.rewind()?;
+        let copy = max_ttl::parse(&io::read_to_string(file)?);
+        if copy.is_none_or(|copy| copy.as_micros() != stored.as_micros()) {
+            overwrite(file, &max_ttl::format(stored))?;
+        }
+        Ok(())
     }
 
     pub(crate) fn mark(&self) -> io::Result<Mark> {
@@ -131,6 +148,11 @@ fn read_mark(mut lock: &File) -> io::Result<Mark> {
 
 fn folder_of(database: &Path) -> PathBuf {
     sibling(database, "-run")
+}
+
+/// Reads the folder's copy of `max_ttl`. The folder must be locked.
+pub(crate) fn read_max_ttl(database: &Path) -> Option<Duration> {
+    max_ttl::parse(&fs::read_to_string(folder_of(database).join("max_ttl")).ok()?)
 }
 
 /// Returns the PID of the last process to begin a transaction.

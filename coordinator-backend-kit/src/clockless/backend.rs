@@ -67,7 +67,10 @@ impl ClocklessBackend {
     }
 
     /// Sets the maximum TTL, which is also the length of the quarantine after data loss. All
-    /// processes must use the same value. Default: the stored value, or 30 s for a new store.
+    /// processes should use the same value. Default: the stored value, or 30 s for a new store.
+    ///
+    /// A value below the store's is rejected. With a higher one, TTLs stay limited to the store's
+    /// value until you [raise](coordinator_core::StoreChange::RaiseMaxTtl) it.
     pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.max_ttl = Some(max_ttl);
         self
@@ -111,7 +114,7 @@ impl ClocklessBackend {
     ///
     /// # Errors
     /// Fails if `max_ttl` is out of range, or if the store is unreachable, fails the check, uses a
-    /// different `max_ttl`, or was written in a newer format.
+    /// higher `max_ttl`, or was written in a newer format.
     pub async fn connect(self, store: impl ClocklessStore) -> Result<Backend, StoreError> {
         let allowed = MIN_TTL..=Duration::from_hours(24);
         if let Some(max_ttl) = self.max_ttl.filter(|it| !allowed.contains(it)) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator_core::rules::RequestContext;
 use coordinator_core::trust::{LeaseTiming, MAX_TTL};
-use coordinator_core::{MemoryId, Moment};
+use coordinator_core::{MemoryId, Moment, QuarantineCause};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -13,6 +13,7 @@ use super::name::RecordName;
 use super::namespace::{Namespace, StoreResult, read};
 use super::record::{Header, Record, damaged, nanos};
 use super::time::Now;
+use crate::max_ttl::{check_max_ttl, check_raise};
 use crate::mutex::Mutex;
 use crate::store_error::StoreError;
 
@@ -29,6 +30,9 @@ struct Body {
     /// The fleet time at which the quarantine began, or zero if it was skipped.
     #[serde(with = "nanos")]
     quarantined: Duration,
+    /// The name of the quarantine's cause. Older versions don't record it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    cause: String,
     #[serde(flatten)]
     unknown: Map<String, Value>,
 }
@@ -55,6 +59,14 @@ impl Identity {
 
     pub(super) fn high_water(&self) -> u64 {
         self.record.header.number
+    }
+
+    pub(super) fn max_ttl(&self) -> Duration {
+        self.body.max_ttl
+    }
+
+    pub(super) fn cause(&self) -> QuarantineCause {
+        QuarantineCause::from_name(&self.body.cause)
     }
 
     pub(super) fn quarantine(&self, now: Now) -> Option<Duration> {
@@ -97,7 +109,7 @@ pub(super) enum IfEmpty {
 
 pub(super) struct IdentityTracker {
     namespace: Arc<Namespace>,
-    pub(super) max_ttl: Duration,
+    configured_max_ttl: Option<Duration>,
     last: Mutex<Arc<Identity>>,
 }
 
@@ -112,21 +124,20 @@ impl IdentityTracker {
             if let Some(found) = load(&namespace).await? {
                 break found;
             }
-            let new = create(&namespace, max_ttl.unwrap_or(MAX_TTL), if_empty);
+            let max_ttl = max_ttl.unwrap_or(MAX_TTL);
+            let quarantine =
+                (if_empty == IfEmpty::Quarantine).then_some((max_ttl, QuarantineCause::Empty));
+            let new = create(&namespace, max_ttl, quarantine);
             write(&namespace, None, &new).await?;
         };
-        // A shorter quarantine could end before other processes' leases expire (I4).
-        let stored = first.body.max_ttl;
-        if let Some(ours) = max_ttl.filter(|ours| *ours != stored) {
-            return Err(StoreError::rejected(format!(
-                "max_ttl is {ours:?}, but the store was created with a different value; use {stored:?}"
-            )));
+        if let Some(configured) = max_ttl {
+            check_max_ttl(configured, first.max_ttl())?;
         }
         first.record.predates_us = true;
         namespace.mirror.lock().identity = first.id();
         Ok(Self {
             namespace,
-            max_ttl: stored,
+            configured_max_ttl: max_ttl,
             last: Mutex::new(Arc::new(first)),
         })
     }
@@ -136,6 +147,13 @@ impl IdentityTracker {
         self.last.lock().clone()
     }
 
+    /// Returns the longest TTL that can be in use. The store's `max_ttl` may have been raised as far
+    /// as the configured one since this process last read it (I4).
+    pub(super) fn longest_ttl(&self) -> Duration {
+        let configured = self.configured_max_ttl.unwrap_or_default();
+        self.last().max_ttl().max(configured)
+    }
+
     /// Returns whether data loss has been noticed, but the identity hasn't been replaced yet.
     pub(super) fn is_suspect(&self) -> bool {
         self.lost_record(self.last().id()).is_some()
@@ -143,8 +161,9 @@ impl IdentityTracker {
 
     /// Returns whether a TTL that starts now ends before any unnoticed quarantine can (Y5).
     pub(super) fn covers(&self, ttl: Duration) -> bool {
-        let age = self.namespace.clocks.steady().since(self.last().read_at);
-        LeaseTiming::with_drift(age + ttl) <= self.max_ttl
+        let last = self.last();
+        let age = self.namespace.clocks.steady().since(last.read_at);
+        LeaseTiming::with_drift(age + ttl) <= last.max_ttl()
     }
 
     /// Reads the identity, first replacing it if the store has lost data.
@@ -157,7 +176,15 @@ impl IdentityTracker {
                 Some(_) | None => Some(RecordName::identity()),
             };
             if let Some(lost) = lost {
-                self.replace(found.as_ref(), &known, &lost).await?;
+                let cause = QuarantineCause::WritesLost;
+                if self.replace(found.as_ref(), &known, cause).await? {
+                    tracing::warn!(
+                        store = %self.namespace.id,
+                        record = %lost,
+                        "a record was deleted or restored; no new leases for {:?}",
+                        self.longest_ttl()
+                    );
+                }
             } else if let Some(identity) = found.and_then(|found| self.accept(found, &known)) {
                 return Ok(identity);
             }
@@ -172,29 +199,50 @@ impl IdentityTracker {
             .held_until()
             .is_some_and(|end| end <= now.steady)
         {
-            self.update(identity, identity.high_water()).await?;
+            self.update(identity, identity.high_water(), identity.max_ttl())
+                .await?;
         }
         Ok(())
     }
 
     /// Raises the high-water mark (K3). Returns `false` if the identity record has changed.
     pub(super) async fn raise_high_water(&self, identity: &Identity, to: u64) -> StoreResult<bool> {
-        Ok(identity.high_water() >= to || self.update(identity, to).await?)
+        Ok(identity.high_water() >= to || self.update(identity, to, identity.max_ttl()).await?)
     }
 
-    async fn update(&self, identity: &Identity, high_water: u64) -> StoreResult<bool> {
+    /// Raises the store's `max_ttl`. Returns `false` if the identity record has changed.
+    pub(super) async fn raise_max_ttl(
+        &self,
+        identity: &Identity,
+        to: Duration,
+    ) -> StoreResult<bool> {
+        check_raise(to, identity.max_ttl(), self.longest_ttl())?;
+        self.update(identity, identity.high_water(), to).await
+    }
+
+    /// Starts a quarantine after a restore. Returns `false` if the identity record has changed.
+    pub(super) async fn report_restore(&self, identity: &Identity) -> StoreResult<bool> {
+        self.replace(Some(identity), identity, QuarantineCause::Restored)
+            .await
+    }
+
+    async fn update(
+        &self,
+        identity: &Identity,
+        high_water: u64,
+        max_ttl: Duration,
+    ) -> StoreResult<bool> {
         let now = self.namespace.clocks.now();
         let header = Header {
             held_for: identity.quarantine(now).unwrap_or_default(),
             number: high_water,
             ..identity.record.header.next(now)
         };
-        write(
-            &self.namespace,
-            Some(identity),
-            &(header, identity.body.clone()),
-        )
-        .await
+        let body = Body {
+            max_ttl,
+            ..identity.body.clone()
+        };
+        write(&self.namespace, Some(identity), &(header, body)).await
     }
 
     fn lost_record(&self, id: u64) -> Option<RecordName> {
@@ -231,33 +279,33 @@ impl IdentityTracker {
         &self,
         found: Option<&Identity>,
         known: &Identity,
-        lost: &RecordName,
-    ) -> StoreResult<()> {
+        cause: QuarantineCause,
+    ) -> StoreResult<bool> {
         let other = found.unwrap_or(known);
         let max_ttl = known.body.max_ttl.max(other.body.max_ttl);
-        let mut new = create(&self.namespace, max_ttl, IfEmpty::Quarantine);
+        let quarantine = (max_ttl.max(self.longest_ttl()), cause);
+        let mut new = create(&self.namespace, max_ttl, Some(quarantine));
         new.0.number = known.high_water().max(other.high_water());
-        if write(&self.namespace, found, &new).await? {
-            tracing::warn!(
-                store = %self.namespace.id,
-                record = %lost,
-                "a record was deleted or restored; no new leases for {max_ttl:?}"
-            );
-        }
-        Ok(())
+        write(&self.namespace, found, &new).await
     }
 }
 
-fn create(namespace: &Namespace, max_ttl: Duration, if_empty: IfEmpty) -> (Header, Body) {
+fn create(
+    namespace: &Namespace,
+    max_ttl: Duration,
+    quarantine: Option<(Duration, QuarantineCause)>,
+) -> (Header, Body) {
     let mut header = Header::new("", namespace.random_id()).next(namespace.clocks.now());
     let mut body = Body {
         format: FORMAT,
         max_ttl,
         quarantined: Duration::ZERO,
+        cause: String::new(),
         unknown: Map::new(),
     };
-    if if_empty == IfEmpty::Quarantine {
-        (header.held_for, body.quarantined) = (max_ttl, header.written);
+    if let Some((length, cause)) = quarantine {
+        (header.held_for, body.quarantined) = (length, header.written);
+        cause.as_str().clone_into(&mut body.cause);
     }
     (header, body)
 }

@@ -60,7 +60,7 @@ async fn sweep(records: &Records, kept: &mut Kept) -> StoreResult<()> {
             .is_some_and(|it| it.entry.revision == *revision)
     });
     // A lease can be released right after its renewal, and peers expect it to last its whole TTL.
-    let min_retention = records.identity.max_ttl + CLEANUP_DELAY + LAG_ALLOWANCE;
+    let min_retention = records.identity.longest_ttl() + CLEANUP_DELAY + LAG_ALLOWANCE;
     let (mut removable, mut outcome) = (Vec::new(), Ok(()));
     for (name, record) in all {
         let is_shared = record.entry.foreign_holder.is_some() && name.kind() == Some(Kind::Lease);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use coordinator_core::rules::{LeaseRecord, Refusal, TimedRecord};
 use coordinator_core::{
-    Acquisition, Claim, FencingToken, Holder, Instance, Key, LockCapabilities, MemberId, Release,
-    Renewal,
+    Acquisition, Claim, FencingToken, Holder, Instance, Key, LockCapabilities, MemberId,
+    QuarantineCause, QuarantineStatus, Release, Renewal, StoreChange, StoreStatus,
 };
 
 use super::handle::Handle;
@@ -17,6 +17,7 @@ use super::record::Header;
 use super::store::LeaseHolder;
 use super::update::{Body, Check, Records, View, lost_in_flight};
 use crate::store_adapter::LeaseRequests;
+use crate::store_error::needs_no_promise;
 
 /// The instance of a holder that isn't a known Coordinator process.
 const NO_INSTANCE: Instance = Instance::from_bytes([0; 16]);
@@ -159,6 +160,38 @@ impl LeaseRequests for Leases {
         };
         records.wait(name.as_str(), timer).await;
         Ok(())
+    }
+
+    /// Reports how long this process would wait. It times a quarantine from when it first saw it
+    /// (Y3), so a process that has been running for longer may grant leases sooner.
+    async fn store_status(&self) -> StoreResult<Option<StoreStatus>> {
+        let records = self.0.records();
+        let identity = records.identity.read().await?;
+        let recorded = identity.quarantine(records.namespace.clocks.now());
+        let cause = recorded.map_or(QuarantineCause::WritesLost, |_| identity.cause());
+        let left = recorded.max(lost_lease_ends_in(records));
+        let mut status = StoreStatus::new(identity.max_ttl());
+        status.quarantine = left.map(|left| QuarantineStatus::new(cause, left));
+        Ok(Some(status))
+    }
+
+    async fn change_store(&self, change: StoreChange) -> StoreResult<Option<()>> {
+        let tracker = &self.0.records().identity;
+        loop {
+            let identity = tracker.read().await?;
+            let is_written = match change {
+                StoreChange::RaiseMaxTtl(to) => tracker.raise_max_ttl(&identity, to).await?,
+                StoreChange::Restored => tracker.report_restore(&identity).await?,
+                StoreChange::Lossless(true) => return Err(needs_no_promise()),
+                StoreChange::Lossless(false) => return Ok(Some(())),
+                _ => return Ok(None),
+            };
+            if is_written {
+                // If this fails, the watch picks up the change.
+                tracker.read().await.ok();
+                return Ok(Some(()));
+            }
+        }
     }
 
     fn capabilities(&self) -> LockCapabilities {

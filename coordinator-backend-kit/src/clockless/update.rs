@@ -361,6 +361,6 @@ impl StoreInfo for Records {
     }
 
     fn max_ttl(&self) -> Duration {
-        self.identity.max_ttl
+        self.identity.last().max_ttl()
     }
 }

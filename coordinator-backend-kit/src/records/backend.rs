@@ -61,7 +61,10 @@ impl RecordBackend {
     }
 
     /// Sets the maximum TTL, which is also the length of the quarantine after data loss. All
-    /// processes must use the same value. Default: 30 s.
+    /// processes should use the same value. Default: 30 s.
+    ///
+    /// A value below the store's is rejected. With a higher one, TTLs stay limited to the store's
+    /// value until you [raise](coordinator_core::StoreChange::RaiseMaxTtl) it.
     pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.max_ttl = max_ttl;
         self
@@ -94,7 +97,7 @@ impl RecordBackend {
     /// Creates the backend, initializing the namespace if necessary.
     ///
     /// # Errors
-    /// Fails if `max_ttl` is out of range, or if the store is unreachable, uses a different
+    /// Fails if `max_ttl` is out of range, or if the store is unreachable, uses a higher
     /// `max_ttl`, or was written in a newer format.
     pub async fn connect(self, store: impl RecordStore) -> Result<Backend, StoreError> {
         self.open(Box::new(store)).await

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use coordinator_core::rules::BadRecord;
-use coordinator_core::{FencingToken, MemoryId, Moment};
+use coordinator_core::rules::{BadRecord, RequestContext};
+use coordinator_core::{FencingToken, MemoryId, Moment, QuarantineCause};
 use serde_json::{Value, json};
 
 use super::store::IDENTITY_RECORD;
-use super::timestamp::Timestamp;
+use super::timestamp::{STEP_TOLERANCE, Timestamp};
 use crate::store_error::StoreError;
 
 /// The record format version. Bump it only to lock out older releases.
@@ -25,6 +25,10 @@ pub(super) struct Identity {
     pub(super) intact_since: u64,
     /// The highest token of any deleted lease record.
     pub(super) high_water: FencingToken,
+    pub(super) max_ttl: Duration,
+    /// The length of the quarantine, which is zero for a trusted store. It exceeds `max_ttl` if the
+    /// process that started it was configured with a higher value (I4).
+    pub(super) quarantine_length: Duration,
     /// When the quarantine ends, relative to the wall clock in `written`. `None` for a trusted
     /// store.
     quarantine_ends: Option<Moment>,
@@ -32,19 +36,25 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// Returns a new identity in serialized form.
-    pub(super) fn create(now: Timestamp, is_trusted: bool, max_ttl: Duration) -> Value {
+    /// Returns a new identity in serialized form, without a quarantine.
+    pub(super) fn create(now: Timestamp, max_ttl: Duration) -> Value {
         let mut value = json!({
             "format": FORMAT,
             "began": micros(now.wall.as_duration()),
-            "trusted": is_trusted,
+            "trusted": true,
             "max_ttl": micros(max_ttl),
         });
         now.write_to(&mut value);
         value
     }
 
-    pub(super) fn decode(value: &Value, max_ttl: Duration) -> Result<Self, StoreError> {
+    /// Makes a new identity succeed this one, even if the clock hasn't advanced.
+    pub(super) fn pass_on(self, value: &mut Value) {
+        value["began"] = value["began"].as_u64().max(Some(self.began + 1)).into();
+        Self::set_high_water(value, self.high_water);
+    }
+
+    pub(super) fn decode(value: &Value) -> Result<Self, StoreError> {
         let number = |field| {
             value[field]
                 .as_u64()
@@ -55,27 +65,48 @@ impl Identity {
                 "the store was written by a newer version of Coordinator; upgrade to use it",
             ));
         }
-        // A shorter quarantine could end before other processes' leases expire (I4).
-        let (theirs, ours) = (Duration::from_micros(number("max_ttl")?), max_ttl);
-        if micros(theirs) != micros(ours) {
-            return Err(StoreError::rejected(format!(
-                "max_ttl is {ours:?}, but the store was created with a different value; use \
-                 {theirs:?}"
-            )));
-        }
+        let max_ttl = Duration::from_micros(number("max_ttl")?);
+        let is_trusted = value["trusted"] == true;
+        let length = value["quarantine_length"].as_u64();
+        let length = length.map_or(max_ttl, Duration::from_micros);
         let began = number("began")?;
         let quarantine_began = value["quarantine_began"].as_u64().unwrap_or(began);
-        let ends = Moment::since_origin(Duration::from_micros(quarantine_began)) + max_ttl;
+        let ends = Moment::since_origin(Duration::from_micros(quarantine_began)) + length;
         Ok(Self {
             began,
             intact_since: value["intact_since"].as_u64().unwrap_or(began / 1000),
             high_water: FencingToken::new(value["high_water"].as_u64().unwrap_or(0)),
-            quarantine_ends: (value["trusted"] != true).then_some(ends),
+            max_ttl,
+            quarantine_length: if is_trusted { Duration::ZERO } else { length },
+            quarantine_ends: (!is_trusted).then_some(ends),
             written: Timestamp::read_from(value),
         })
     }
 
-    /// Updates a serialized identity so that its quarantine ends `max_ttl` after `now`.
+    /// Starts the quarantine of a new, serialized identity.
+    pub(super) fn start_quarantine(
+        value: &mut Value,
+        now: Timestamp,
+        length: Duration,
+        cause: QuarantineCause,
+    ) {
+        value["trusted"] = false.into();
+        value["quarantine_length"] = micros(length).into();
+        value["cause"] = cause.as_str().into();
+        Self::restart_quarantine(value, now);
+    }
+
+    pub(super) fn cause(value: &Value) -> QuarantineCause {
+        QuarantineCause::from_name(value["cause"].as_str().unwrap_or_default())
+    }
+
+    /// Sets `max_ttl` in this identity's serialized form, without changing when its quarantine ends.
+    pub(super) fn set_max_ttl(self, value: &mut Value, max_ttl: Duration) {
+        value["quarantine_length"] = micros(self.quarantine_length).into();
+        value["max_ttl"] = micros(max_ttl).into();
+    }
+
+    /// Updates a serialized identity so that its quarantine starts over at `now`.
     pub(super) fn restart_quarantine(value: &mut Value, now: Timestamp) {
         value["quarantine_began"] = micros(now.wall.as_duration()).into();
         now.write_to(value);
@@ -97,6 +128,19 @@ impl Identity {
     pub(super) fn quarantine(self, now: Timestamp) -> Option<Duration> {
         let left = self.quarantine_ends?.since(self.written.wall_at(now));
         (!left.is_zero()).then_some(left)
+    }
+
+    /// Returns whether the clock was set back during the quarantine (R3).
+    pub(super) fn is_quarantine_too_long(self, now: Timestamp) -> bool {
+        self.quarantine(now) > Some(self.quarantine_length + STEP_TOLERANCE)
+    }
+
+    pub(super) fn context(self, now: Timestamp) -> RequestContext {
+        RequestContext {
+            now: now.wall,
+            max_ttl: self.max_ttl,
+            quarantine: self.quarantine(now),
+        }
     }
 }
 

@@ -3,15 +3,17 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use coordinator_core::rules::RequestContext;
-use coordinator_core::{Bytes, FencingToken, Guarantees, Moment, StoreId, StoreTime};
+use coordinator_core::{
+    Bytes, FencingToken, Guarantees, Moment, QuarantineCause, StoreId, StoreTime,
+};
 use serde_json::Value;
 
 use super::identity::Identity;
 use super::per_runtime::PerRuntime;
 use super::store::{IDENTITY_RECORD, Record, RecordStore, USED_RECORD};
-use super::timestamp::{STEP_TOLERANCE, Timestamp};
+use super::timestamp::Timestamp;
 use crate::lenient_timeout::lenient_timeout;
+use crate::max_ttl::check_max_ttl;
 use crate::mutex::Mutex;
 use crate::store_adapter::StoreInfo;
 use crate::store_error::StoreError;
@@ -23,7 +25,9 @@ const SHARED_READ_TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) struct Namespace {
     pub(super) store: Box<dyn RecordStore>,
     pub(super) id: StoreId,
-    pub(super) max_ttl: Duration,
+    pub(super) configured_max_ttl: Duration,
+    /// The highest `max_ttl` that this process has read from the store.
+    seen_max_ttl: Mutex<Option<Duration>>,
     /// [`Identity::began`] from the most recently read identity.
     pub(super) known: Mutex<u64>,
     /// The number of identity and clock reads started. `last_reading` holds the latest result.
@@ -37,7 +41,8 @@ impl Namespace {
         Self {
             store,
             id,
-            max_ttl,
+            configured_max_ttl: max_ttl,
+            seen_max_ttl: Mutex::default(),
             known: Mutex::default(),
             readings: AtomicU64::new(0),
             last_reading: Mutex::default(),
@@ -57,7 +62,7 @@ impl Namespace {
         let number = self.readings.fetch_add(1, Ordering::SeqCst) + 1;
         let mut reading = std::pin::pin!(async {
             let (identity, now) = tokio::try_join!(self.identity(false), self.now())?;
-            let reading = if self.is_quarantine_too_long(identity, now) {
+            let reading = if identity.is_quarantine_too_long(now) {
                 self.shorten_quarantine().await?
             } else {
                 (identity, now)
@@ -82,28 +87,88 @@ impl Namespace {
     }
 
     /// Like `identity`, but also returns the serialized form and its revision.
-    async fn load_identity(&self, trust_empty: bool) -> Result<(Identity, Value, u64), StoreError> {
+    pub(super) async fn load_identity(
+        &self,
+        trust_empty: bool,
+    ) -> Result<(Identity, Value, u64), StoreError> {
         loop {
-            if let Some(record) = self.load(IDENTITY_RECORD).await? {
-                let value = serde_json::from_slice(&record.value).unwrap_or_default();
-                let identity = Identity::decode(&value, self.max_ttl)?;
-                let is_new = *self.known.lock() != identity.began;
-                if is_new && self.load(USED_RECORD).await?.is_none() {
-                    self.swap(USED_RECORD, None, "true".into()).await?;
+            let (known, seen_max_ttl) = (*self.known.lock(), *self.seen_max_ttl.lock());
+            let Some(record) = self.load(IDENTITY_RECORD).await? else {
+                self.initialize(trust_empty).await?;
+                continue;
+            };
+            let mut value = serde_json::from_slice(&record.value).unwrap_or_default();
+            let identity = Identity::decode(&value)?;
+            check_max_ttl(self.configured_max_ttl, identity.max_ttl)?;
+            if let Some(max_ttl) = seen_max_ttl.filter(|seen| *seen > identity.max_ttl) {
+                // The store lost the higher value, and leases that long may be in use (I4).
+                if identity.began != known && identity.quarantine_length >= max_ttl {
+                    identity.set_max_ttl(&mut value, max_ttl);
+                } else {
+                    value = self
+                        .successor(identity, QuarantineCause::WritesLost)
+                        .await?;
                 }
-                *self.known.lock() = identity.began;
-                return Ok((identity, value, record.revision));
+                self.swap_identity(Some(record.revision), &value).await?;
+                continue;
             }
-            let is_trusted = trust_empty && self.load(USED_RECORD).await?.is_none();
-            let mut value = Identity::create(self.now().await?, is_trusted, self.max_ttl);
-            if let Some(now) = self.calendar_millis().await? {
-                Identity::set_intact_since(&mut value, now);
+            let is_new = *self.known.lock() != identity.began;
+            if is_new && self.load(USED_RECORD).await?.is_none() {
+                self.swap(USED_RECORD, None, "true".into()).await?;
             }
-            self.swap_identity(None, &value).await?;
+            *self.known.lock() = identity.began;
+            let mut seen = self.seen_max_ttl.lock();
+            *seen = seen.max(Some(identity.max_ttl));
+            return Ok((identity, value, record.revision));
         }
     }
 
-    async fn swap_identity(
+    /// Creates the identity, unless another process does so first.
+    async fn initialize(&self, trust_empty: bool) -> Result<(), StoreError> {
+        let cause = match self.load(USED_RECORD).await? {
+            Some(_) => Some(QuarantineCause::WritesLost),
+            None => (!trust_empty).then_some(QuarantineCause::Empty),
+        };
+        let mut max_ttl = *self.seen_max_ttl.lock();
+        if max_ttl.is_none() {
+            let remembered = self.store.remembered_max_ttl().await;
+            max_ttl = remembered.map_err(StoreError::from_read)?;
+        }
+        let value = self.create(max_ttl.unwrap_or(self.configured_max_ttl), cause);
+        self.swap_identity(None, &value.await?).await.map(drop)
+    }
+
+    /// Returns a serialized identity that replaces `identity` and starts a quarantine.
+    pub(super) async fn successor(
+        &self,
+        identity: Identity,
+        cause: QuarantineCause,
+    ) -> Result<Value, StoreError> {
+        let max_ttl = self.max_ttl().max(identity.max_ttl);
+        let mut value = self.create(max_ttl, Some(cause)).await?;
+        identity.pass_on(&mut value);
+        Ok(value)
+    }
+
+    async fn create(
+        &self,
+        max_ttl: Duration,
+        quarantine: Option<QuarantineCause>,
+    ) -> Result<Value, StoreError> {
+        let now = self.now().await?;
+        let mut value = Identity::create(now, max_ttl);
+        if let Some(cause) = quarantine {
+            // The lost value may have been raised as far as ours, without our seeing it (I4).
+            let length = max_ttl.max(self.configured_max_ttl);
+            Identity::start_quarantine(&mut value, now, length, cause);
+        }
+        if let Some(now) = self.calendar_millis().await? {
+            Identity::set_intact_since(&mut value, now);
+        }
+        Ok(value)
+    }
+
+    pub(super) async fn swap_identity(
         &self,
         expected: Option<u64>,
         value: &Value,
@@ -112,18 +177,14 @@ impl Namespace {
             .await
     }
 
-    fn is_quarantine_too_long(&self, identity: Identity, now: Timestamp) -> bool {
-        identity.quarantine(now) > Some(self.max_ttl + STEP_TOLERANCE)
-    }
-
-    /// Limits the quarantine to `max_ttl` from now, after the store's clock was set back (R3).
+    /// Limits the quarantine to its length from now, after the store's clock was set back (R3).
     async fn shorten_quarantine(&self) -> Result<(Identity, Timestamp), StoreError> {
         loop {
             let (identity, mut value, revision) = self.load_identity(false).await?;
             // Read the clock after the identity, so that the new quarantine begins after the data
             // loss.
             let now = self.now().await?;
-            if !self.is_quarantine_too_long(identity, now) {
+            if !identity.is_quarantine_too_long(now) {
                 return Ok((identity, now));
             }
             Identity::restart_quarantine(&mut value, now);
@@ -131,7 +192,7 @@ impl Namespace {
                 tracing::warn!(
                     store = %self.id,
                     "the store's clock was set back; its quarantine now ends in {:?}",
-                    self.max_ttl
+                    identity.quarantine_length
                 );
             }
         }
@@ -172,14 +233,6 @@ impl Namespace {
             // clock would look like continuous data loss.
             Identity::set_intact_since(&mut value, now);
             self.swap_identity(Some(revision), &value).await?;
-        }
-    }
-
-    pub(super) fn context(&self, identity: Identity, now: Timestamp) -> RequestContext {
-        RequestContext {
-            now: now.wall,
-            max_ttl: self.max_ttl,
-            quarantine: identity.quarantine(now),
         }
     }
 
@@ -233,7 +286,7 @@ impl StoreInfo for Namespace {
     }
 
     fn max_ttl(&self) -> Duration {
-        self.max_ttl
+        self.seen_max_ttl.lock().unwrap_or(self.configured_max_ttl)
     }
 }
 

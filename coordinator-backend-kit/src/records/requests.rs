@@ -11,13 +11,14 @@ use coordinator_core::rules::{
 use coordinator_core::{
     Acquisition, Bytes, Checkpoint, Claim, Epoch, Eviction, FencingToken, Group, Heartbeat,
     HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
-    LockCapabilities, MemberId, PlannerFence, Release, Renewal, Save, ShardId, Snapshot, StoreTime,
-    StoredCheckpoint, StoredDocument, Swap, Swapped, Versions,
+    LockCapabilities, MemberId, MemoryId, PlannerFence, Release, Renewal, Save, ShardId, Snapshot,
+    StoreChange, StoreStatus, StoreTime, StoredCheckpoint, StoredDocument, Swap, Swapped, Versions,
 };
 
 use super::janitor::Janitor;
 use super::liveness::Liveness;
 use super::namespace::{Namespace, with_timeout};
+use super::settings;
 use super::stored_record::Kind;
 use super::table::{Attempt, Table, sleep_up_to};
 use crate::store_adapter::{AssignmentRequests, CheckpointRequests, LeaseRequests, MemberRequests};
@@ -148,7 +149,7 @@ fn grant(lease: &mut LeaseRecord, claim: &Claim, at: Attempt) -> Result<Acquisit
         return Err(Refusal::Quarantined(left));
     }
     let high_water = at.identity.high_water;
-    let response = lease.acquire_above(high_water, claim, at.context)?;
+    let response = lease.acquire_above(high_water, claim, at.context_for(lease))?;
     // A token at or below the high-water mark may come from a swap that was delayed until after a
     // newer record for this key was deleted. Let that grant expire unused (K3).
     let outranked = lease.holder(at.context.now);
@@ -162,12 +163,23 @@ impl LeaseRequests for Tables {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> StoreResult<Renewal> {
+        Ok(self.renew_with_identity(claim, token).await?.0)
+    }
+
+    /// The identity is the same before the load and after the swap, or the request fails (I9).
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> StoreResult<(Renewal, Option<MemoryId>)> {
         let renewal = self.on_lease(claim, move |lease, claim, at, liveness| {
-            let renewal = lease.renew(claim, token, at.context);
-            if renewal == Ok(Renewal::Renewed) {
+            let renewal = lease.renew(claim, token, at.context_for(lease))?;
+            let mut identity = None;
+            if renewal == Renewal::Renewed {
                 liveness.share_lease(lease, at.context.now);
+                identity = at.context.quarantine.map(|_| at.identity.id());
             }
-            renewal
+            Ok::<_, Refusal>((renewal, identity))
         });
         Ok(renewal.await??)
     }
@@ -180,7 +192,13 @@ impl LeaseRequests for Tables {
     ) -> StoreResult<Release> {
         let next = next.cloned();
         self.on_lease(claim, move |lease, claim, at, _| {
-            lease.release(claim, token, next.as_ref(), at.context.now)
+            lease.release_under(
+                &at.identity.id(),
+                claim,
+                token,
+                next.as_ref(),
+                at.context.now,
+            )
         })
         .await
     }
@@ -230,6 +248,16 @@ impl LeaseRequests for Tables {
         let free_in = holder.and_then(|holder| holder.free_in);
         let changed = self.leases.watch(&key, revision, free_in);
         self.liveness.until_death(proof, changed).await
+    }
+
+    async fn store_status(&self) -> StoreResult<Option<StoreStatus>> {
+        with_timeout(settings::status(&self.namespace))
+            .await
+            .map(Some)
+    }
+
+    async fn change_store(&self, change: StoreChange) -> StoreResult<Option<()>> {
+        with_timeout(settings::change(&self.namespace, change)).await
     }
 
     fn capabilities(&self) -> LockCapabilities {

@@ -147,6 +147,15 @@ pub trait RecordStore: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// `async fn remembered_max_ttl(&self) -> Result<Option<Duration>, BoxError>`
+    ///
+    /// Returns the namespace's `max_ttl`, if the store keeps a copy that outlives
+    /// [`IDENTITY_RECORD`]. The default implementation returns `None`, so a new process that finds
+    /// no identity stores its own value.
+    async fn remembered_max_ttl(&self) -> Result<Option<Duration>, BoxError> {
+        Ok(None)
+    }
+
     /// Returns a value that other processes can pass to [`is_dead`](Self::is_dead). The kit stores
     /// it with this process's leases and memberships, which then end as soon as the process dies.
     ///

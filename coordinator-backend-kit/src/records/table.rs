@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::Moment;
-use coordinator_core::rules::RequestContext;
+use coordinator_core::rules::{LeaseRecord, RequestContext};
 use coordinator_core::trust::MAX_TTL;
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -35,6 +35,16 @@ pub(super) struct Attempt {
     pub(super) identity: Identity,
     pub(super) revision: Option<u64>,
     timestamp: Timestamp,
+}
+
+impl Attempt {
+    /// Returns the context for one lease, whose holder may have ended its quarantine (I9).
+    pub(super) fn context_for(self, lease: &LeaseRecord) -> RequestContext {
+        match self.context.quarantine {
+            Some(_) => lease.context_under(&self.identity.id(), self.context),
+            None => self.context,
+        }
+    }
 }
 
 /// Provides access to all records of one kind.
@@ -142,7 +152,9 @@ impl<R: Kind> Table<R> {
         let name = Self::name(key);
         let changed = self.namespace.store.watch(&name, known);
         // Always time out because a watch can fail silently when its connection drops.
-        let limit = limit.unwrap_or(self.namespace.max_ttl).min(MAX_TTL);
+        let limit = limit
+            .unwrap_or(self.namespace.configured_max_ttl)
+            .min(MAX_TTL);
         let changed = tokio::time::timeout(limit, changed).await;
         changed.unwrap_or(Ok(())).map_err(StoreError::from_read)
     }
@@ -282,7 +294,7 @@ impl<R: Kind> Writer<R> {
                     self.decode(&it.value, identity, now)
                 });
                 let attempt = Attempt {
-                    context: namespace.context(identity, now),
+                    context: identity.context(now),
                     identity,
                     revision,
                     timestamp: now,

@@ -4,6 +4,7 @@
 mod cleanup;
 mod clock;
 mod listing;
+mod settings;
 mod tombstones;
 
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ use crate::lab::is_retryable;
 use crate::report::{Stop, Verdict, require, require_eq, violation};
 
 /// Requires that the claim fails with `Quarantined`, and returns the remaining quarantine time.
-async fn quarantined(client: &Client<'_>, claim: &Claim) -> Result<Duration, Stop> {
+pub(super) async fn quarantined(client: &Client<'_>, claim: &Claim) -> Result<Duration, Stop> {
     let (lab, call) = (client.lab, client.backend.acquire(claim));
     let ends_within = lab.quarantined("acquire", call, LockError::kind).await?;
     let longest = lab.settings().max_ttl * 2;

@@ -3,6 +3,7 @@
 mod claims;
 mod client;
 mod grants;
+mod handoffs;
 mod hints;
 mod load;
 mod loss;
@@ -121,6 +122,14 @@ macro_rules! __lock_checks {
             loss::tokens_rise_over_lost_writes ["lock 3", "lock 10", "K4", "I2", "E20"]
                 "A failover that loses recent writes starts a quarantine, and tokens keep \
                  increasing.";
+            handoffs::a_release_without_the_identity_ends_no_quarantine ["lock 10", "I9"]
+                "A released key stays quarantined unless the release names the current store \
+                 identity.";
+            handoffs::a_release_with_the_identity_hands_off ["lock 10", "I9"]
+                "If a renewal returns a store identity, a release that names it ends the \
+                 quarantine of that key only.";
+            handoffs::a_handoff_ends_with_its_identity ["lock 10", "I9"]
+                "A key that was handed off during one quarantine is not exempt from the next.";
             loss::a_cut_client_is_not_answered ["lock errors", "E19"]
                 "No call succeeds while disconnected, and a call that returns `Unavailable` \
                  has no effect.";

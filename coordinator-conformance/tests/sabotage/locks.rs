@@ -71,6 +71,7 @@ crate::saboteurs! {
         a_lease_is_not_kept_for_long,
         a_lease_kept_for_a_successor_is_its,
         a_new_process_under_an_old_name_claims_anew,
+        a_release_with_the_identity_hands_off,
         a_released_claim_is_never_granted_again,
         random_calls_match_the_model,
         tokens_exceed_the_floor,
@@ -89,6 +90,7 @@ crate::saboteurs! {
     /// Reuses the token of a grant that the store lost.
     tokens_repeat_after_a_loss = RepeatsAfterLoss => [
         a_holder_registers_again_after_a_loss_of_memory,
+        a_release_with_the_identity_hands_off,
         tokens_rise_over_a_loss_of_memory,
         tokens_rise_over_lost_writes,
     ];
@@ -159,12 +161,15 @@ crate::saboteurs! {
     a_release_is_lost = LostRelease => [
         a_dropped_acquire_can_be_withdrawn,
         a_floor_from_far_ahead_is_ignored,
+        a_handoff_ends_with_its_identity,
         a_holder_registers_again_after_a_loss_of_memory,
         a_lease_is_not_kept_for_long,
         a_lease_kept_for_a_successor_is_its,
         a_new_process_under_an_old_name_claims_anew,
         a_release_after_a_loss_is_answered,
         a_release_frees_at_once,
+        a_release_with_the_identity_hands_off,
+        a_release_without_the_identity_ends_no_quarantine,
         a_released_claim_is_never_granted_again,
         a_stale_token_releases_nothing,
         a_turn_is_for_one_claim,
@@ -242,10 +247,25 @@ crate::saboteurs! {
     /// Skips the quarantine after losing its data.
     grants_skip_quarantine = NoQuarantine => [
         a_holder_registers_again_after_a_loss_of_memory,
+        a_release_without_the_identity_ends_no_quarantine,
         a_store_that_forgot_grants_nothing_at_first,
         an_older_holder_does_not_register_over_a_newer,
         tokens_rise_over_lost_writes,
     ];
+    /// Returns no identity from renewals, like a backend that keeps the default methods.
+    a_backend_without_handoffs_passes = NoHandoffs => [];
+    /// Ends a key's quarantine on any release that follows a renewal.
+    any_release_hands_off = AnyReleaseHandsOff => [a_release_without_the_identity_ends_no_quarantine];
+    /// Accepts an identity from before the latest data loss.
+    an_earlier_identity_hands_off = EarlierIdentityHandsOff => [
+        a_release_without_the_identity_ends_no_quarantine,
+    ];
+    /// Returns an identity from renewals, but ignores it in releases.
+    the_identity_is_ignored = IdentityIgnored => [a_release_with_the_identity_hands_off];
+    /// Ends the quarantine of every key when one is handed off.
+    a_handoff_frees_other_keys = HandoffFreesOthers => [a_release_with_the_identity_hands_off];
+    /// Exempts a key from later quarantines too.
+    a_handoff_outlives_its_identity = HandoffLasts => [a_handoff_ends_with_its_identity];
     /// Never lets holders restore their leases.
     a_holder_cannot_register_again = NoRegistration => [
         a_holder_registers_again_after_a_loss_of_memory,

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::unknown::Verbatim;
 use crate::checkpoint::Position;
 use crate::member::{EndReason, KeyspaceReport, Profile, Report};
-use crate::names::{Keyspace, MemberId};
+use crate::names::{Keyspace, MemberId, MemoryId};
 use crate::numbers::{ClaimId, Epoch, FencingToken, Incarnation, Instance, ShardId, Version};
 use crate::time::Moment;
 
@@ -148,7 +148,8 @@ scalars! {
     bool: |it| it.then_some(true).into(), |value| value.as_bool().or(value.as_null().map(|()| false));
     FencingToken, Epoch, Incarnation, Version, ClaimId, ShardId:
         |it| it.get().into(), |value| Field::read(value).map(Self::new);
-    String, MemberId, Keyspace: |it| it.as_str().into(), |value| value.as_str().map(Self::from);
+    String, MemberId, MemoryId, Keyspace:
+        |it| it.as_str().into(), |value| value.as_str().map(Self::from);
     Instance, Position: |it| it.to_string().into(), |value| value.as_str()?.parse().ok();
     Duration:
         |it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX).into(),

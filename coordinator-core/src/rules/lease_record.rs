@@ -8,7 +8,7 @@ use super::context::{NUMBER_RETENTION, Refusal, RequestContext, millis};
 use super::timed_record::{TimedRecord, clamp, rebase};
 use super::unknown::Unknown;
 use crate::lock::{Acquisition, Claim, Holder, Release, Renewal};
-use crate::names::MemberId;
+use crate::names::{MemberId, MemoryId};
 use crate::numbers::{ClaimId, FencingToken, Instance, NUMBER_LIMIT};
 use crate::time::Moment;
 
@@ -36,6 +36,8 @@ pub struct LeaseRecord {
     reserved: Option<(MemberId, Moment)>,
     /// Whether the record came from a replica and may be missing recent renewals.
     inherited: bool,
+    /// The store identity whose quarantine doesn't apply to this key (I9).
+    exempt_under: Option<MemoryId>,
     unknown: Unknown,
 }
 
@@ -55,7 +57,11 @@ struct Grant {
 }
 
 #[cfg(feature = "codec")]
-object! { LeaseRecord { token, grant, released, released_at, reserved, inherited; ..unknown } }
+object! {
+    LeaseRecord {
+        token, grant, released, released_at, reserved, inherited, exempt_under; ..unknown
+    }
+}
 #[cfg(feature = "codec")]
 object! { Grant { owner, instance, id, expires, ttl, proof; ..unknown } }
 #[cfg(feature = "codec")]
@@ -149,6 +155,38 @@ impl LeaseRecord {
         Release::Released
     }
 
+    /// Like [`release`](Self::release), but also ends the quarantine of this key if
+    /// [`Claim::renewed_under`] is `identity`, the current store identity.
+    ///
+    /// The identity must change whenever a quarantine starts, and must be checked atomically with
+    /// the write. Use [`context_under`](Self::context_under) to honor the result.
+    // See I9.
+    pub fn release_under(
+        &mut self,
+        identity: &MemoryId,
+        claim: &Claim,
+        token: FencingToken,
+        next: Option<&MemberId>,
+        now: Moment,
+    ) -> Release {
+        let release = self.release(claim, token, next, now);
+        if release == Release::Released && claim.renewed_under.as_ref() == Some(identity) {
+            self.exempt_under = Some(identity.clone());
+        }
+        release
+    }
+
+    /// Returns the context in which to acquire or renew this lease. It has no quarantine if
+    /// [`release_under`](Self::release_under) has ended it under the same store identity.
+    // See I9.
+    pub fn context_under(&self, identity: &MemoryId, context: RequestContext) -> RequestContext {
+        let is_exempt = self.exempt_under.as_ref() == Some(identity);
+        RequestContext {
+            quarantine: context.quarantine.filter(|_| !is_exempt),
+            ..context
+        }
+    }
+
     /// Returns the holder, or `None` if the lease is free or has expired.
     pub fn holder(&self, now: Moment) -> Option<Holder> {
         let lease = self.lease(now)?;
@@ -178,6 +216,7 @@ impl LeaseRecord {
     // See I6.
     pub fn mark_inherited(&mut self) {
         self.inherited = self.grant.is_some();
+        self.exempt_under = None;
     }
 
     /// Returns whether the lease predates a data loss and hasn't been renewed since.

@@ -16,4 +16,5 @@ mod observer;
 mod process;
 mod replay;
 mod requests;
+mod settings;
 mod store_time;

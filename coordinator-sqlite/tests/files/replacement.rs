@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use coordinator_core::{Backend, FencingToken, LockError, Renewal};
+use coordinator_core::{Backend, FencingToken, LockError, QuarantineCause, Renewal, StoreChange};
 use coordinator_sqlite::SqliteConfig;
 
 use crate::{acquire, claim, execute, new_folder, open, shell, take};
@@ -76,11 +76,9 @@ async fn a_tool_does_not_record_its_default_max_ttl_in_a_restored_file() {
     let service = |name| config(name).max_ttl(Duration::from_secs(10)).connect();
     service("db").await.unwrap();
     fs::copy(folder.path().join("db"), folder.path().join("restored")).unwrap();
-    let error = config("restored").connect().await.unwrap_err();
-    assert!(error.to_string().contains("use 10s"), "{error}");
-    // Use a copy because the tool may still be registered as a user of this file.
-    shell(folder.path(), "cp restored again");
-    service("again").await.unwrap();
+    let tool = config("restored").connect().await.unwrap().locks.unwrap();
+    assert_eq!(tool.ttl_limit(), Duration::from_secs(10));
+    service("restored").await.unwrap();
 }
 
 /// I4.
@@ -98,4 +96,28 @@ async fn a_tool_does_not_record_its_default_max_ttl_after_the_run_folder_is_dele
     shell(folder.path(), "cp db copy");
     let copy = SqliteConfig::new(folder.path().join("copy")).max_ttl(Duration::from_secs(90));
     copy.connect().await.unwrap();
+}
+
+/// I4.
+#[tokio::test]
+async fn a_raised_max_ttl_outlives_the_file() {
+    let (folder, seconds) = (new_folder(), Duration::from_secs);
+    let connect = async |max_ttl: u64| {
+        let config = SqliteConfig::new(folder.path().join("db")).max_ttl(seconds(max_ttl));
+        config.connect().await.map(|it| it.locks.unwrap())
+    };
+    let copy = || fs::read_to_string(folder.path().join("db-run/max_ttl")).unwrap();
+    let (_first, locks) = (connect(30).await.unwrap(), connect(90).await.unwrap());
+    // Older versions can join only if the copy matches their own value.
+    assert_eq!((locks.ttl_limit(), copy()), (seconds(30), "30s".into()));
+    let raise = StoreChange::RaiseMaxTtl(seconds(60));
+    locks.change_store(raise).await.unwrap();
+
+    shell(folder.path(), "rm db");
+    let error = connect(30).await.err().unwrap().to_string();
+    assert!(error.contains("use 60s"), "{error}");
+    let status = connect(70).await.unwrap().store_status().await.unwrap();
+    assert_eq!(status.max_ttl, seconds(60));
+    let cause = status.quarantine.map(|it| it.cause);
+    assert_eq!(cause, Some(QuarantineCause::WritesLost));
 }

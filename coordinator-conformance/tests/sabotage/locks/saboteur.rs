@@ -10,7 +10,7 @@ use coordinator_conformance::{Fixture, Skip};
 use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_core::{
     Acquisition, Claim, ClaimId, FencingToken, Holder, Key, LockBackend, LockError, MemberId,
-    Renewal,
+    MemoryId, Renewal,
 };
 use tokio::time::{Instant, sleep};
 
@@ -71,6 +71,9 @@ struct Note {
     waiting: Option<Claim>,
     /// The most recently woken claim and the time of its wakeup.
     turn: Option<(Claim, Instant)>,
+    /// The store identities that renewals have returned, oldest first.
+    identities: Vec<MemoryId>,
+    handed_off: bool,
 }
 
 struct Saboteur {
@@ -222,6 +225,28 @@ impl Saboteur {
         let mut claim = claim.clone();
         claim.id = ClaimId::new(claim.id.get() + 1_000_000 + u64::from(claim.ttl.subsec_nanos()));
         claim
+    }
+
+    /// Alters the store identity that a release names.
+    fn distort_identity(&self, claim: &Claim) -> Option<MemoryId> {
+        let (named, known) = (&claim.renewed_under, self.note(&claim.key).identities);
+        let was_current = named.as_ref().is_some_and(|it| known.contains(it));
+        match self.flaw {
+            Flaw::AnyReleaseHandsOff => known.last().cloned(),
+            Flaw::EarlierIdentityHandsOff if was_current => known.last().cloned(),
+            Flaw::IdentityIgnored => None,
+            _ => named.clone(),
+        }
+    }
+
+    /// Returns whether to grant a key that is quarantined.
+    fn skips_quarantine(&self, key: &Key) -> bool {
+        let is_another = |(other, note): (&Key, &Note)| other != key && note.handed_off;
+        match self.flaw {
+            Flaw::HandoffLasts => self.note(key).handed_off,
+            Flaw::HandoffFreesOthers => self.keys().iter().any(is_another),
+            _ => false,
+        }
     }
 
     /// Alters a `HeldBy` response.

@@ -263,3 +263,31 @@ fn a_backward_clock_step_extends_neither_a_lease_nor_a_reservation_beyond_its_tt
         assert!(granted_token(record.acquire(&claim(2, 1), context(left.as_secs()))) > token);
     }
 }
+
+/// I9.
+#[test]
+fn only_the_holders_release_under_the_current_identity_ends_the_quarantine_of_its_key() {
+    let (current, other) = (MemoryId::new("current"), MemoryId::new("other"));
+    let released = |owner: u8, renewed_under: Option<&MemoryId>| {
+        let mut record = LeaseRecord::default();
+        let token = granted_token(record.acquire(&claim(1, 1), context(0)));
+        let mut claim = claim(owner, 1);
+        claim.renewed_under = renewed_under.cloned();
+        record.release_under(&current, &claim, token, None, context(1).now);
+        record
+    };
+    let is_exempt = |record: &LeaseRecord, identity: &MemoryId| {
+        let context = record.context_under(identity, quarantined(2));
+        context.quarantine.is_none()
+    };
+    assert!(!is_exempt(&released(1, None), &current));
+    assert!(!is_exempt(&released(1, Some(&other)), &current));
+    assert!(!is_exempt(&released(2, Some(&current)), &current));
+
+    let mut record = released(1, Some(&current));
+    assert!(is_exempt(&record, &current) && !is_exempt(&record, &other));
+    granted_token(record.acquire(&claim(2, 1), context(2)));
+    assert!(is_exempt(&record, &current));
+    record.mark_inherited();
+    assert!(!is_exempt(&record, &current));
+}

@@ -9,6 +9,7 @@ mod leases;
 mod limits;
 mod members;
 mod probe;
+mod settings;
 mod simulation;
 mod support;
 mod traffic;

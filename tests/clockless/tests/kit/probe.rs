@@ -52,7 +52,7 @@ async fn a_wipe_during_the_check_is_not_reported_as_a_defect() {
 
 /// I4.
 #[tokio::test(start_paused = true)]
-async fn a_different_max_ttl_or_a_newer_format_is_rejected() {
+async fn a_lower_max_ttl_or_a_newer_format_is_rejected() {
     let world = World::new();
     world.start(0).await;
     assert_rejected(&world.server, Duration::ZERO, "must be between").await;

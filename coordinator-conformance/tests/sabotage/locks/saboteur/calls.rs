@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordinator_core::{
     Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockCapabilities, LockError,
-    MemberId, Release, Renewal, StoreId, async_trait,
+    MemberId, MemoryId, Release, Renewal, StoreId, async_trait,
 };
 use tokio::time::{Instant, sleep};
 
@@ -98,17 +98,28 @@ impl LockBackend for Saboteur {
                     source,
                 })
             }
+            Err(LockError::Quarantined { .. }) if self.skips_quarantine(&claim.key) => {
+                Ok(Acquisition::Granted(FencingToken::new(1)))
+            }
             Err(error) => Err(error),
         }
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
+        Ok(self.renew_with_identity(claim, token).await?.0)
+    }
+
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(Renewal, Option<MemoryId>), LockError> {
         let mut claim = self.distort(claim);
         let token = self.real(&claim.key, token);
         let count = self.shared.renewals.fetch_add(1, Ordering::SeqCst) + 1;
         match self.flaw {
-            Flaw::LosesOneLease if count == 2_000 => return Ok(Renewal::Lost),
-            Flaw::LosesLeases if count.is_multiple_of(2_000) => return Ok(Renewal::Lost),
+            Flaw::LosesOneLease if count == 2_000 => return Ok((Renewal::Lost, None)),
+            Flaw::LosesLeases if count.is_multiple_of(2_000) => return Ok((Renewal::Lost, None)),
             Flaw::Renewal10Short => claim.ttl = percent(claim.ttl, 90),
             Flaw::Renewal15Short => claim.ttl = percent(claim.ttl, 85),
             Flaw::RenewalInTenths => claim.ttl = whole_tenths(claim.ttl),
@@ -120,18 +131,20 @@ impl LockBackend for Saboteur {
             }
             Flaw::RegistersUntrusted => claim.trusted = true,
             Flaw::NoRegistration if self.stores.losses(&self.namespace) > 0 => {
-                return Ok(Renewal::Lost);
+                return Ok((Renewal::Lost, None));
             }
             _ => {}
         }
-        match self.inner.renew(&claim, token).await? {
-            Renewal::Renewed => {
+        match self.inner.renew_with_identity(&claim, token).await? {
+            (Renewal::Renewed, identity) => {
                 self.shared
                     .expiry
                     .extend(claim.key.as_str().into(), claim.ttl);
-                Ok(Renewal::Renewed)
+                self.change(&claim.key, |note| note.identities.extend(identity.clone()));
+                let identity = identity.filter(|_| self.flaw != Flaw::NoHandoffs);
+                Ok((Renewal::Renewed, identity))
             }
-            Renewal::Lost => self.distort_loss(&claim, token).await,
+            (Renewal::Lost, _) => Ok((self.distort_loss(&claim, token).await?, None)),
         }
     }
 
@@ -141,7 +154,8 @@ impl LockBackend for Saboteur {
         token: FencingToken,
         next: Option<&MemberId>,
     ) -> Result<Release, LockError> {
-        let claim = self.distort(claim);
+        let mut claim = self.distort(claim);
+        claim.renewed_under = self.distort_identity(&claim);
         let token = self.real(&claim.key, token);
         if self.flaw == Flaw::LostRelease {
             let held = self.inner.holder(&claim.key).await?;
@@ -157,6 +171,8 @@ impl LockBackend for Saboteur {
             Release::Released => {
                 self.change(&claim.key, |note| {
                     note.released = true;
+                    note.handed_off = claim.renewed_under.is_some()
+                        && claim.renewed_under.as_ref() == note.identities.last();
                     note.kept = next.map(|next| (next.clone(), Instant::now()));
                 });
                 let waiting = self.note(&claim.key).waiting;
