@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_backend_kit::AssignmentRequests;
 use coordinator_core::rules::{AssignmentRecord, GroupRecord};
@@ -17,6 +18,10 @@ use crate::poller::Watch;
 use crate::records::{Body, Change, Records, Stored};
 
 impl Body for AssignmentRecord {
+    fn relied_on_for(&self, view: View) -> Option<Duration> {
+        self.load().map(|_| view.context.max_ttl)
+    }
+
     fn change(&self, _: &Stored<Self>) -> Change {
         Change {
             is_grant: true,
@@ -73,7 +78,10 @@ impl AssignmentRequests for Assignments {
         keyspace: &Keyspace,
     ) -> StoreResult<Option<StoredDocument>> {
         let address = Address::assignment(group, keyspace);
-        Ok(self.0.read::<AssignmentRecord>(&address).await?.body.load())
+        let stored = self.0.read::<AssignmentRecord>(&address).await?;
+        // A swap can be visible just before it is durable, and its owners start work on sight.
+        self.0.rely_on(&address, &stored)?;
+        Ok(stored.body.load())
     }
 
     async fn lead(

@@ -20,6 +20,7 @@ use crate::members::Members;
 use crate::poller::Poller;
 use crate::pool::Pool;
 use crate::records::Records;
+use crate::replication::{self, ReplicationRisk};
 use crate::statement::Statement;
 use crate::task::Task;
 use crate::{janitor, schema};
@@ -130,6 +131,15 @@ impl MySqlBackend {
             Ok(())
         })
     }
+}
+
+/// Returns the server's replication settings that contradict the lossless promise.
+pub async fn replication_risks(
+    backend: &MySqlBackend,
+) -> Result<Vec<ReplicationRisk>, ConnectError> {
+    let pool = &backend.store.records.pool;
+    let risks = replication::risks(pool).await;
+    risks.map_err(|error| ConnectError::from_store(pool.config().address(), &error))
 }
 
 impl From<MySqlBackend> for Backend {

@@ -77,7 +77,7 @@ impl CheckpointRequests for Checkpoints {
     async fn store_time(&self, _: &Group) -> StoreResult<Option<StoreTime>> {
         let sql = format!("SELECT {HEADER}, i.intact_since FROM {{p}}_identity i");
         let (_, rows) = self.0.identity.read(Statement::new(sql)).await?;
-        let (now, intact_since) = (rows[0].number(0)? / 1000, rows[0].number(4)? / 1000);
+        let (now, intact_since) = (rows[0].number(0)? / 1000, rows[0].number(5)? / 1000);
         Ok(Some(
             StoreTime::new(now).intact_since(Some(intact_since.min(now))),
         ))

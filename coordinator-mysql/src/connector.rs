@@ -1,19 +1,34 @@
 //! Opens connections with the current credentials (P22).
 
 use std::io;
+use std::time::Duration;
 
 use coordinator_backend_kit::__private::LoginBackoff;
 use coordinator_backend_kit::{Credentials, LoginRefused, Mutex, lenient_timeout};
 use sqlx::{ConnectOptions as _, MySqlConnection};
+use tokio::time::Instant;
 
 use crate::config::MySqlConfig;
 use crate::error::{Class, ConnectError, ServerError};
 use crate::server::Server;
 
+/// How long to wait after a server has accepted the credentials but turned out to be unusable.
+const UNUSABLE_DELAY: Duration = Duration::from_millis(250);
+
+/// An open connection.
+pub(crate) struct Session {
+    pub(crate) connection: MySqlConnection,
+    /// The server's ID for the connection.
+    pub(crate) id: u64,
+}
+
 pub(crate) struct Connector {
     pub(crate) config: MySqlConfig,
     pub(crate) server: Mutex<Server>,
     logins: LoginBackoff<ConnectError>,
+    /// A read-only server or a missing privilege doesn't need the backoff of a refused login, which
+    /// would delay the recovery.
+    unusable: Mutex<Option<(ConnectError, Instant)>>,
 }
 
 impl Connector {
@@ -22,26 +37,46 @@ impl Connector {
             config,
             server: Mutex::default(),
             logins: LoginBackoff::default(),
+            unusable: Mutex::default(),
         }
     }
 
-    pub(crate) async fn connect(&self) -> Result<MySqlConnection, ConnectError> {
+    /// Fetches the credentials, and passes them to `attempts`, which calls [`Self::log_in`].
+    pub(crate) async fn connect<F: Future<Output = Result<Session, ConnectError>>>(
+        &self,
+        attempts: impl FnOnce(Option<Credentials>) -> F,
+    ) -> Result<Session, ConnectError> {
+        if let Some((error, at)) = &*self.unusable.lock()
+            && at.elapsed() < UNUSABLE_DELAY
+        {
+            return Err(error.clone());
+        }
         self.logins.admit()?;
+        let open = Box::pin(async {
+            let credentials = self.credentials().await;
+            attempts(credentials.inspect_err(|error| self.logins.record(Some(error.clone())))?)
+                .await
+        });
         let limit = self.config.connect_timeout;
-        let opened = lenient_timeout(limit, Box::pin(self.open())).await;
+        let opened = lenient_timeout(limit, open).await;
         opened.unwrap_or_else(|_| Err(self.unreachable(format!("timed out after {limit:?}"))))
     }
 
-    async fn open(&self) -> Result<MySqlConnection, ConnectError> {
-        let credentials = self.credentials().await;
-        let credentials =
-            credentials.inspect_err(|error| self.logins.record(Some(error.clone())))?;
-        let opened = self.log_in(credentials).await;
-        let failure = opened
-            .as_ref()
-            .err()
-            .filter(|it| !matches!(it, ConnectError::Unreachable { .. }));
-        self.logins.record(failure.cloned());
+    pub(crate) async fn log_in(
+        &self,
+        credentials: Option<Credentials>,
+    ) -> Result<Session, ConnectError> {
+        let opened = Box::pin(self.open(credentials)).await;
+        let failure = opened.as_ref().err();
+        let refused = failure.filter(|it| matches!(it, ConnectError::LoginRefused { .. }));
+        self.logins.record(refused.cloned());
+        let unusable = failure.filter(|it| {
+            matches!(
+                it,
+                ConnectError::ReadOnly { .. } | ConnectError::Rejected { .. }
+            )
+        });
+        *self.unusable.lock() = unusable.map(|error| (error.clone(), Instant::now()));
         opened
     }
 
@@ -65,10 +100,7 @@ impl Connector {
         )))
     }
 
-    async fn log_in(
-        &self,
-        credentials: Option<Credentials>,
-    ) -> Result<MySqlConnection, ConnectError> {
+    async fn open(&self, credentials: Option<Credentials>) -> Result<Session, ConnectError> {
         // `Server::set_up` replaces sqlx's session setup. Without the statement cache, sqlx would
         // send small packets back to back, which stall because it doesn't set `TCP_NODELAY`.
         let mut options = self
@@ -93,11 +125,13 @@ impl Connector {
             .map_err(|error| self.explain(&error))?;
         let address = self.config.address();
         match Server::set_up(&mut connection).await {
-            Ok(server) if server.is_writable => *self.server.lock() = server,
-            Ok(_) => return Err(ConnectError::ReadOnly { address }),
-            Err(error) => return Err(ConnectError::from_store(address, &error)),
+            Ok((server, id)) if server.is_writable => {
+                *self.server.lock() = server;
+                Ok(Session { connection, id })
+            }
+            Ok(_) => Err(ConnectError::ReadOnly { address }),
+            Err(error) => Err(ConnectError::from_store(address, &error)),
         }
-        Ok(connection)
     }
 
     fn explain(&self, error: &sqlx::Error) -> ConnectError {

@@ -154,6 +154,7 @@ impl ServerError {
                 "; check that the database exists, and grant SELECT, INSERT, UPDATE, DELETE and \
                  CREATE on it"
             }
+            1129 => "; flush the server's host cache, and raise `max_connect_errors`",
             _ => self.class().advice(),
         }
     }

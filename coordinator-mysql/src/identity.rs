@@ -12,24 +12,29 @@
 //!
 //! Every request checks all of these except the creation time, which is too slow to read each time.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::check_max_ttl;
 use coordinator_backend_kit::{Mutex, StoreError};
 use coordinator_core::rules::RequestContext;
 use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{FencingToken, Moment};
-use tokio::time::{Instant, sleep_until};
+use coordinator_core::{FencingToken, MemoryId, Moment};
+use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::address::Id;
 use crate::error::{Class, ConnectError, StoreResult};
-use crate::inspection::{Found, INSPECT, Known};
+use crate::evidence::Evidence;
+use crate::inspection::{Found, INSPECT, Known, Loss};
 use crate::pool::Pool;
 use crate::schema;
-use crate::statement::{Row, Statement, micros};
+use crate::statement::{Row, Statement};
+use crate::successor::Successor;
+use crate::task::Task;
 
 /// The first columns of every statement passed to [`Identity::read`]. `i` is the identity row.
-pub(crate) const HEADER: &str =
-    "{now}, IF({same_server} AND {writable}, i.generation, 0), i.quarantine_ends, i.high_water";
+pub(crate) const HEADER: &str = "{now}, IF({same_server} AND {writable}, i.generation, 0), \
+    i.quarantine_ends, i.high_water, i.max_ttl";
 
 /// Smaller backward steps of the clock are treated as jitter.
 pub(crate) const STEP_TOLERANCE: Duration = Duration::from_secs(1);
@@ -37,6 +42,9 @@ pub(crate) const STEP_TOLERANCE: Duration = Duration::from_secs(1);
 /// The maximum age of the last full check, for a grant and for any other request.
 const GRANT_CHECK: Duration = Duration::from_millis(100);
 const ROUTINE_CHECK: Duration = Duration::from_secs(1);
+
+/// How often a process that relies on a lossless store looks for a new identity (I10).
+const MONITOR_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A dump drops each table just before creating it, and would fail if we created it first.
 const REPAIR_DELAY: Duration = Duration::from_millis(250);
@@ -47,6 +55,15 @@ pub(crate) struct View {
     pub(crate) context: RequestContext,
     pub(crate) generation: u64,
     pub(crate) high_water: FencingToken,
+    /// Whether a full quarantine would still be running, had it not been shortened (I10).
+    pub(crate) is_doubtful: bool,
+}
+
+impl View {
+    /// Returns the store identity.
+    pub(crate) fn memory(self) -> MemoryId {
+        self.generation.to_string().into()
+    }
 }
 
 pub(crate) struct Identity {
@@ -54,22 +71,32 @@ pub(crate) struct Identity {
     known: Mutex<Known>,
     /// Lets concurrent requests share one full check.
     checking: tokio::sync::Mutex<()>,
+    evidence: Evidence,
+    monitor: Task,
 }
 
 impl Identity {
     /// Reads the identity, initializing the store if necessary.
-    pub(crate) async fn open(pool: Arc<Pool>) -> StoreResult<Self> {
+    pub(crate) async fn open(pool: Arc<Pool>) -> StoreResult<Arc<Self>> {
         let identity = Self {
             pool,
             known: Mutex::default(),
             checking: tokio::sync::Mutex::default(),
+            evidence: Evidence::default(),
+            monitor: Task::default(),
         };
         identity.check(Duration::ZERO).await?;
-        Ok(identity)
+        Ok(Arc::new(identity))
     }
 
     pub(crate) fn known(&self) -> Known {
         *self.known.lock()
+    }
+
+    /// Runs a full check, and returns its result.
+    pub(crate) async fn refresh(&self) -> StoreResult<Known> {
+        self.check(Duration::ZERO).await?;
+        Ok(self.known())
     }
 
     /// Runs a query that starts with [`HEADER`], and returns at least one row under a
@@ -78,6 +105,10 @@ impl Identity {
         if self.checking.try_lock().is_ok() {
             self.check(ROUTINE_CHECK).await?;
         }
+        self.read_current(statement).await
+    }
+
+    async fn read_current(&self, statement: Statement) -> StoreResult<(View, Vec<Row>)> {
         for _ in 0..4 {
             let rows = match self.pool.read(statement.clone()).await {
                 Err(error) if Class::of(&error) == Some(Class::MissingTable) => Vec::new(),
@@ -106,6 +137,37 @@ impl Identity {
         known.lost = known.lost.max(generation);
     }
 
+    /// Replaces the identity and starts a full quarantine. Returns `false` if another process has
+    /// replaced it first.
+    pub(crate) async fn report_restore(&self) -> StoreResult<bool> {
+        let known = self.known();
+        match self.inspect(known).await? {
+            Some(found) if found.generation != 0 => {
+                self.replace(known, &found, Loss::Restore).await
+            }
+            Some(_) | None => Ok(false),
+        }
+    }
+
+    /// Records that this process relies on a row's generation and revision for `duration`, or
+    /// that it no longer does (I10).
+    pub(crate) fn rely_on(
+        self: &Arc<Self>,
+        id: Id,
+        position: (u64, u64),
+        duration: Option<Duration>,
+    ) -> StoreResult<()> {
+        let Some(duration) = duration else {
+            self.evidence.remove(id);
+            return Ok(());
+        };
+        if self.known().is_lossless {
+            let start = || monitor(Arc::downgrade(self));
+            self.monitor.keep_running(&self.pool.spawner, start);
+        }
+        self.evidence.add(id, position, duration)
+    }
+
     fn view(&self, row: &Row) -> StoreResult<Option<View>> {
         let (known, now, generation) = (self.known(), row.time(0)?, row.number(1)?);
         let quarantine = Some(row.time(2)?.since(now)).filter(|left| !left.is_zero());
@@ -117,8 +179,12 @@ impl Identity {
             },
             generation,
             high_water: FencingToken::new(row.number(3)?),
+            is_doubtful: now < known.doubtful_until,
         };
-        Ok((generation == known.generation && generation != known.lost).then_some(view))
+        let is_current = generation == known.generation
+            && generation != known.lost
+            && row.time(4)?.as_duration() == known.max_ttl;
+        Ok(is_current.then_some(view))
     }
 
     /// Runs a full check, unless one began within `max_age` before this call.
@@ -142,42 +208,71 @@ impl Identity {
             Some(found) if found.generation != 0 => found,
             found => return self.initialize(known, found).await.map(|()| false),
         };
-        let (store, max_ttl) = match (known.store, self.pool.config().max_ttl) {
-            // I4
-            (0, Some(ours)) if micros(ours) != micros(found.max_ttl) => {
-                return Err(StoreError::rejected(format!(
-                    "max_ttl is {ours:?}, but the store was created with a different \
-                     value; use {:?}",
-                    found.max_ttl
-                )));
-            }
-            (0, _) => (found.store, found.max_ttl),
-            (store, _) => (store, known.max_ttl),
+        let is_starting = known.store == 0;
+        if let Some(configured) = self.pool.config().max_ttl.filter(|_| is_starting) {
+            check_max_ttl(configured, found.max_ttl)?;
+        }
+        let store = if is_starting {
+            found.store
+        } else {
+            known.store
         };
-        if let Some(reason) = found.loss(known) {
-            self.replace(known, &found, reason).await?;
+        if let Some(loss) = self.loss(known, &found).await? {
+            self.replace(known, &found, loss).await?;
         } else if found.intact_since > found.now + STEP_TOLERANCE {
             // The clock was set back (R3).
-            let sql = "UPDATE {p}_identity SET intact_since = LEAST(intact_since, {now}), \
-                quarantine_ends = LEAST(quarantine_ends, {now} + max_ttl) WHERE {writable}";
+            let sql = "UPDATE {p}_identity SET quarantine_ends = LEAST(quarantine_ends, \
+                {now} + GREATEST(max_ttl, quarantine_ends - intact_since)), \
+                intact_since = LEAST(intact_since, {now}) WHERE {writable}";
             self.pool.write(Statement::new(sql)).await?;
         } else if found.has_alias {
-            let mut known = self.known.lock();
-            *known = Known {
-                store,
-                max_ttl,
-                generation: found.generation,
-                checked: Some(began),
-                checked_at: found.now,
-                lost: known.lost,
-                missing_since: None,
-            };
+            self.accept(store, &found, began);
             return Ok(true);
         } else {
             let sql = "INSERT IGNORE INTO {p}_alias SELECT ? FROM DUAL WHERE {writable}";
             self.pool.write(Statement::new(sql).number(store)).await?;
         }
         Ok(false)
+    }
+
+    /// Like [`Found::loss`], but also looks for missing writes after a short quarantine (I10).
+    async fn loss(&self, known: Known, found: &Found) -> StoreResult<Option<Loss>> {
+        let loss = found.loss(known);
+        if loss == Some(Loss::Rows)
+            || found.predecessor == 0
+            || found.generation == known.generation
+        {
+            return Ok(loss);
+        }
+        self.evidence.advance(found.generation);
+        let is_intact = !self.evidence.is_in_use()
+            || (found.predecessor == known.generation
+                && self
+                    .evidence
+                    .is_intact(&self.pool, found.predecessor)
+                    .await?);
+        Ok(if is_intact { loss } else { Some(Loss::Rows) })
+    }
+
+    fn accept(&self, store: u64, found: &Found, checked: Instant) {
+        self.evidence.advance(found.generation);
+        let mut known = self.known.lock();
+        *known = Known {
+            store,
+            max_ttl: found.max_ttl,
+            generation: found.generation,
+            checked: Some(checked),
+            checked_at: found.now,
+            lost: known.lost,
+            missing_since: None,
+            quarantine_ends: found.quarantine_ends,
+            cause: found.cause,
+            is_lossless: found.is_lossless,
+            doubtful_until: match found.predecessor {
+                0 => Moment::ZERO,
+                _ => found.intact_since + found.max_ttl,
+            },
+        };
     }
 
     /// Returns `None` if a table is missing.
@@ -254,50 +349,49 @@ impl Identity {
         } else {
             (known.store, known.max_ttl)
         };
+        let mut successor = Successor::new(&found, known, (max_ttl, config.max_ttl), Loss::Emptied);
         // I5
         let is_trusted = is_starting && config.trust_empty_store && !found.was_used;
-        let ends = if is_trusted {
-            Moment::ZERO
-        } else {
-            found.now + max_ttl
-        };
-        let sql = "INSERT IGNORE INTO {p}_identity (generation, server, boot, tables_created, \
-            max_ttl, quarantine_ends, intact_since, version, store, id) \
-            SELECT ?, ?, ?, ?, ?, ?, ?, ?, ?, 1 FROM DUAL WHERE {writable}";
-        let insert = found
-            .successor(sql, known, max_ttl)
-            .time(ends)
-            .time(found.now);
-        if self
-            .pool
-            .write(insert.number(schema::VERSION).number(store))
-            .await?
-            && !is_trusted
-        {
-            warn("the tables are new or were emptied", max_ttl);
+        if is_trusted {
+            successor.quarantine = Duration::ZERO;
+        }
+        if self.pool.write(successor.insert(store)).await? && !is_trusted {
+            warn(Loss::Emptied, successor.quarantine);
         }
         Ok(())
     }
 
-    async fn replace(&self, known: Known, found: &Found, reason: &str) -> StoreResult<()> {
-        let max_ttl = found.max_ttl.max(known.max_ttl);
-        let sql = "UPDATE {p}_identity SET generation = ?, server = ?, boot = ?, \
-            tables_created = ?, max_ttl = ?, quarantine_ends = ?, intact_since = ? \
-            WHERE generation = ? AND {writable}";
-        let update = found
-            .successor(sql, known, max_ttl)
-            .time(found.now + max_ttl)
-            .time(found.now);
-        if self.pool.write(update.number(found.generation)).await? {
-            warn(reason, max_ttl);
+    /// Returns `false` if the identity row has changed.
+    async fn replace(&self, known: Known, found: &Found, loss: Loss) -> StoreResult<bool> {
+        let max_ttl = (found.max_ttl.max(known.max_ttl), self.pool.config().max_ttl);
+        let successor = Successor::new(found, known, max_ttl, loss);
+        let is_replaced = self.pool.write(successor.update()).await?;
+        if is_replaced {
+            warn(loss, successor.quarantine);
         }
-        Ok(())
+        Ok(is_replaced)
     }
 }
 
-fn warn(reason: &str, quarantine: Duration) {
+/// Notices a new identity early in its short quarantine, without waiting for a renewal (I10).
+async fn monitor(identity: Weak<Identity>) {
+    loop {
+        sleep(MONITOR_INTERVAL).await;
+        let Some(identity) = identity.upgrade().filter(|it| it.known().is_lossless) else {
+            return;
+        };
+        if identity.evidence.is_in_use() {
+            let select = Statement::new(format!("SELECT {HEADER} FROM {{p}}_identity i"));
+            // Requests report any failure.
+            identity.read_current(select).await.ok();
+        }
+    }
+}
+
+fn warn(loss: Loss, quarantine: Duration) {
     tracing::warn!(
-        "the MySQL store is new or may have lost data ({reason}); no new leases for \
-         {quarantine:.0?}, current holders are unaffected"
+        "the MySQL store is new or may have lost data ({}); no new leases for {quarantine:.0?}, \
+         current holders are unaffected",
+        loss.reason()
     );
 }

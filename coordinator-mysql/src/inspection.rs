@@ -2,14 +2,20 @@
 
 use std::time::Duration;
 
-use coordinator_core::Moment;
+use coordinator_core::{Moment, QuarantineCause};
 use tokio::time::Instant;
 
 use crate::error::StoreResult;
-use crate::statement::{Row, Statement, micros};
+use crate::statement::Row;
 
 /// How long the previous identity may stay visible after its successor's quarantine has begun.
 const COMMIT_DELAY: Duration = Duration::from_secs(2);
+
+/// The ID of a record that describes the quarantine of its `generation`. Its `body` is the cause.
+/// If the quarantine is a short one, its `revision` is the previous generation (I10).
+pub(crate) const QUARANTINE_ROW: &str = "'store:quarantine'";
+/// The ID of a record whose `revision` is 1 if the store is promised to be lossless (I10).
+pub(crate) const PROMISE_ROW: &str = "'store:islossless'";
 
 /// Mentions every table, so that it fails if one is missing. `alias` and `record` are the first and
 /// last tables in a dump.
@@ -22,8 +28,11 @@ pub(crate) const INSPECT: &str = "\
         i.server, i.boot, i.tables_created, i.version, i.store, i.generation, i.max_ttl, \
         i.quarantine_ends, i.intact_since, EXISTS (SELECT 1 FROM {p}_alias), \
         EXISTS (SELECT 1 FROM {p}_alias a WHERE a.store = COALESCE(NULLIF(?, 0), i.store)), \
-        EXISTS (SELECT 1 FROM {p}_counter, {p}_message, {p}_record WHERE FALSE) \
-    FROM (SELECT 1) one LEFT JOIN {p}_identity i ON i.id = 1";
+        EXISTS (SELECT 1 FROM {p}_counter, {p}_message, {p}_record WHERE FALSE), \
+        q.revision, q.body, l.revision \
+    FROM (SELECT 1) one LEFT JOIN {p}_identity i ON i.id = 1 \
+    LEFT JOIN {p}_record q ON q.id = 'store:quarantine' AND q.generation = i.generation \
+    LEFT JOIN {p}_record l ON l.id = 'store:islossless'";
 
 /// What this process knows about the store. The numbers are zero until the first check.
 #[derive(Debug, Clone, Copy, Default)]
@@ -38,30 +47,84 @@ pub(crate) struct Known {
     /// A generation that is known to have lost data.
     pub(crate) lost: u64,
     pub(crate) missing_since: Option<Instant>,
+    pub(crate) quarantine_ends: Moment,
+    pub(crate) cause: Cause,
+    pub(crate) is_lossless: bool,
+    /// After a short quarantine, when a full one would have ended (I10).
+    pub(crate) doubtful_until: Moment,
+}
+
+/// The recorded cause of a quarantine.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cause(pub(crate) QuarantineCause);
+
+impl Default for Cause {
+    fn default() -> Self {
+        Self(QuarantineCause::Unknown)
+    }
+}
+
+/// Why the identity must be replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Loss {
+    Emptied,
+    Rows,
+    AnotherServer,
+    TablesRecreated,
+    Restart,
+    Restore,
+}
+
+impl Loss {
+    pub(crate) fn cause(self) -> QuarantineCause {
+        match self {
+            Self::Emptied => QuarantineCause::Empty,
+            Self::Rows => QuarantineCause::WritesLost,
+            Self::AnotherServer | Self::Restart => QuarantineCause::ServerChanged,
+            // This may be a reloaded dump, or just `OPTIMIZE TABLE`.
+            Self::TablesRecreated => QuarantineCause::Unknown,
+            Self::Restore => QuarantineCause::Restored,
+        }
+    }
+
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            Self::Emptied => "the tables are new or were emptied",
+            Self::Rows => "rows were deleted or replaced",
+            Self::AnotherServer => "the data comes from another server",
+            Self::TablesRecreated => "the tables were recreated",
+            Self::Restart => "the server restarted",
+            Self::Restore => "an operator reported a restore",
+        }
+    }
 }
 
 /// Where the data lives.
 #[derive(Clone, Copy, Default, PartialEq)]
-struct Origin {
-    server: u64,
-    boot: u64,
-    tables_created: u64,
+pub(crate) struct Origin {
+    pub(crate) server: u64,
+    pub(crate) boot: u64,
+    pub(crate) tables_created: u64,
 }
 
 /// The result of [`INSPECT`].
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) now: Moment,
-    actual: Origin,
+    pub(crate) actual: Origin,
     recorded: Origin,
     pub(crate) store: u64,
     /// Zero if the row is missing.
     pub(crate) generation: u64,
     pub(crate) max_ttl: Duration,
-    quarantine_ends: Moment,
+    pub(crate) quarantine_ends: Moment,
     pub(crate) intact_since: Moment,
     pub(crate) was_used: bool,
     pub(crate) has_alias: bool,
+    /// The previous generation if the quarantine is a short one, and otherwise zero.
+    pub(crate) predecessor: u64,
+    pub(crate) cause: Cause,
+    pub(crate) is_lossless: bool,
 }
 
 impl Found {
@@ -84,43 +147,49 @@ impl Found {
             intact_since: row.time(13)?,
             was_used: row.number(14)? == 1,
             has_alias: row.number(15)? == 1,
+            predecessor: row.number(17)?,
+            cause: Cause(QuarantineCause::from_name(&row.text(18)?)),
+            is_lossless: row.number(19)? == 1,
         })
     }
 
     /// Returns why data may have been lost.
-    pub(crate) fn loss(&self, known: Known) -> Option<&'static str> {
+    pub(crate) fn loss(&self, known: Known) -> Option<Loss> {
         let is_familiar = known.generation == 0 || known.generation == self.generation;
-        // This server's clock may be behind the previous server's.
-        let last_seen = known.checked_at.min(self.now);
-        let has_covering_quarantine = self.generation > known.generation
-            && self.max_ttl >= known.max_ttl
-            && self.quarantine_ends + COMMIT_DELAY >= last_seen + known.max_ttl;
-        if self.actual.server != self.recorded.server {
-            Some("the data comes from another server")
+        if self.generation == known.lost
+            || self.max_ttl < known.max_ttl
+            || !(is_familiar || self.has_covering_quarantine(known))
+        {
+            Some(Loss::Rows)
+        } else if self.actual.server != self.recorded.server {
+            Some(Loss::AnotherServer)
         } else if self.actual.tables_created != self.recorded.tables_created {
-            Some("the tables were recreated")
-        } else if self.generation == known.lost || !(is_familiar || has_covering_quarantine) {
-            Some("rows were deleted or replaced")
+            Some(Loss::TablesRecreated)
         } else if self.actual.boot != self.recorded.boot {
-            Some("the server restarted")
+            Some(Loss::Restart)
         } else {
             None
         }
     }
 
-    /// Binds the next identity's `generation`, `server`, `boot`, `tables_created` and `max_ttl`.
-    pub(crate) fn successor(
-        &self,
-        sql: &'static str,
-        known: Known,
-        max_ttl: Duration,
-    ) -> Statement {
-        Statement::new(sql)
-            .number(micros(self.now.as_duration()).max(self.generation.max(known.generation) + 1))
-            .number(self.actual.server)
-            .number(self.actual.boot)
-            .number(self.actual.tables_created)
-            .number(micros(max_ttl))
+    /// Returns whether this generation's quarantine began after the last check. A short one also
+    /// needs the process's rows to be intact (I10).
+    fn has_covering_quarantine(&self, known: Known) -> bool {
+        // This server's clock may be behind the previous server's.
+        let last_seen = known.checked_at.min(self.now);
+        let covers = if self.predecessor == 0 {
+            self.quarantine_ends + COMMIT_DELAY >= last_seen + known.max_ttl
+        } else {
+            self.predecessor >= known.generation
+                && known.lost != known.generation
+                && self.intact_since + COMMIT_DELAY >= last_seen
+        };
+        self.generation > known.generation && covers
+    }
+
+    /// Returns the time left in the quarantine, even if the clock is behind the one that started it.
+    pub(crate) fn quarantine_left(&self) -> Duration {
+        self.quarantine_ends.since(self.now.max(self.intact_since))
     }
 }
 

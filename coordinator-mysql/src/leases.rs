@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::{LeaseRequests, Mutex};
-use coordinator_core::rules::{LEASE_RETENTION, LeaseRecord, Refusal, TimedRecord};
+use coordinator_core::rules::{LEASE_RETENTION, LeaseRecord, Refusal, RequestContext, TimedRecord};
 use coordinator_core::{
-    Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, Moment, Release,
-    Renewal,
+    Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, MemoryId, Moment,
+    Release, Renewal, StoreChange, StoreStatus,
 };
 use tokio::time::{Instant, timeout};
 
@@ -19,6 +19,7 @@ use crate::address::{Address, Id};
 use crate::error::StoreResult;
 use crate::poller::Watch;
 use crate::records::{Attempts, Body, Change, CounterChange, Records, Stored};
+use crate::settings;
 
 /// The number of leases whose last state is remembered.
 const REMEMBERED: usize = 4096;
@@ -136,21 +137,42 @@ impl Leases {
 
 impl LeaseRequests for Leases {
     async fn acquire(&self, claim: &Claim) -> StoreResult<Acquisition> {
-        let decide = |lease: &mut _, old: &_| acquire(lease, claim, old);
-        Ok(self.update(&Address::lease(&claim.key), decide).await?.0?)
+        let address = Address::lease(&claim.key);
+        let decide = |lease: &mut LeaseRecord, old: &Stored<LeaseRecord>| -> StoreResult<_> {
+            let response = acquire(lease, claim, old)?;
+            // A repeated claim writes nothing, but its caller relies on the grant.
+            if matches!(response, Acquisition::Granted(_)) && *lease == old.body {
+                self.records.rely_on(&address, old)?;
+            }
+            Ok(response)
+        };
+        self.update(&address, decide).await?.0
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> StoreResult<Renewal> {
-        let decide = |lease: &mut LeaseRecord, old: &Stored<LeaseRecord>| {
-            // A later grant may have been cleaned up, so don't restore this one (I6).
-            let is_outranked =
-                lease.token() == FencingToken::default() && token <= old.view.high_water;
-            if is_outranked || token.get() < old.counter.number {
-                return Ok(Renewal::Lost);
+        Ok(self.renew_with_identity(claim, token).await?.0)
+    }
+
+    /// The write only succeeds under the generation that was read (I9).
+    async fn renew_with_identity(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> StoreResult<(Renewal, Option<MemoryId>)> {
+        let address = Address::lease(&claim.key);
+        loop {
+            let decide =
+                |lease: &mut _, old: &Stored<_>| (renew(lease, claim, token, old), old.view);
+            let (renewal, view) = self.update(&address, decide).await?.0;
+            if let Some(renewal) = renewal? {
+                let quarantine = view
+                    .context
+                    .quarantine
+                    .filter(|_| renewal == Renewal::Renewed);
+                return Ok((renewal, quarantine.map(|_| view.memory())));
             }
-            lease.renew(claim, token, old.view.context)
-        };
-        Ok(self.update(&Address::lease(&claim.key), decide).await?.0?)
+            self.records.identity.report_loss(view.generation);
+        }
     }
 
     async fn release(
@@ -161,7 +183,7 @@ impl LeaseRequests for Leases {
     ) -> StoreResult<Release> {
         let address = Address::lease(&claim.key);
         let decide = |lease: &mut LeaseRecord, old: &Stored<LeaseRecord>| {
-            lease.release(claim, token, next, old.view.context.now)
+            lease.release_under(&old.view.memory(), claim, token, next, old.view.context.now)
         };
         // The write fails if the remembered state is out of date or the lease has expired.
         if let Some(old) = self.recent(&address) {
@@ -213,6 +235,14 @@ impl LeaseRequests for Leases {
         Ok(())
     }
 
+    async fn store_status(&self) -> StoreResult<Option<StoreStatus>> {
+        settings::status(&self.records).await.map(Some)
+    }
+
+    async fn change_store(&self, change: StoreChange) -> StoreResult<Option<()>> {
+        settings::change(&self.records, change).await
+    }
+
     fn capabilities(&self) -> LockCapabilities {
         LockCapabilities::new().wakes()
     }
@@ -240,13 +270,47 @@ fn acquire(
         .view
         .high_water
         .max(FencingToken::new(old.counter.number));
-    let response = lease.acquire_above(floor, claim, old.view.context)?;
+    let response = lease.acquire_above(floor, claim, context(old))?;
     match (&response, old.view.context.quarantine) {
         // A repeated claim must not succeed on a restored grant that may have been superseded (I2).
         (Acquisition::Granted(_), Some(left)) if lease.is_inherited() => {
             Err(Refusal::Quarantined(left))
         }
         (Acquisition::Granted(_) | Acquisition::HeldBy(_), _) => Ok(response),
+    }
+}
+
+/// Returns `None`, and leaves the lease unchanged, if the renewal shows that a store that is
+/// promised to be lossless has lost a write (I10).
+fn renew(
+    lease: &mut LeaseRecord,
+    claim: &Claim,
+    token: FencingToken,
+    old: &Stored<LeaseRecord>,
+) -> Result<Option<Renewal>, Refusal> {
+    // A later grant may have been cleaned up, so don't restore this one (I6).
+    let is_outranked = lease.token() == FencingToken::default() && token <= old.view.high_water;
+    if is_outranked || token.get() < old.counter.number {
+        return Ok(Some(Renewal::Lost));
+    }
+    let holder = lease.holder(old.view.context.now);
+    if old.view.is_doubtful && holder.is_none_or(|holder| holder.token != token) {
+        let full = RequestContext {
+            quarantine: Some(old.view.context.max_ttl),
+            ..old.view.context
+        };
+        if lease.clone().renew(claim, token, full) == Ok(Renewal::Renewed) {
+            return Ok(None);
+        }
+    }
+    lease.renew(claim, token, context(old)).map(Some)
+}
+
+/// Returns the context for a lease, whose holder may have ended its quarantine (I9).
+fn context(old: &Stored<LeaseRecord>) -> RequestContext {
+    match old.view.context.quarantine {
+        Some(_) => old.body.context_under(&old.view.memory(), old.view.context),
+        None => old.view.context,
     }
 }
 

@@ -33,6 +33,7 @@ mod checkpoints;
 mod config;
 mod connector;
 mod error;
+mod evidence;
 mod feeds;
 mod fence;
 mod identity;
@@ -44,9 +45,12 @@ mod messages;
 mod poller;
 mod pool;
 mod records;
+mod replication;
 mod schema;
 mod server;
+mod settings;
 mod statement;
+mod successor;
 mod task;
 
 pub use backend::MySqlBackend;
@@ -54,3 +58,11 @@ pub use config::MySqlConfig;
 pub use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
 pub use error::ConnectError;
 pub use fence::{Fence, FenceError, SaveIn};
+
+/// Internals shared by Coordinator's own crates. **Not public API**: anything in this module may
+/// change or disappear in any release.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::backend::replication_risks;
+    pub use crate::replication::ReplicationRisk;
+}

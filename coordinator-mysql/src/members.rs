@@ -11,7 +11,7 @@ use coordinator_backend_kit::{MemberRequests, StoreError};
 use coordinator_core::rules::{GroupRecord, Refusal, TimedRecord};
 use coordinator_core::{
     Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, MAX_MEMBERS,
-    MemberId, MemberState, MemoryId, Moment, Snapshot, Version, Versions,
+    MemberId, MemberState, Moment, Snapshot, Version, Versions,
 };
 
 use crate::address::Address;
@@ -65,7 +65,7 @@ impl Members {
         loop {
             let old = self.0.read::<GroupRecord>(&address).await?;
             let mut member = old.body.clone();
-            let joined = member.join(join, &memory(old.view), old.view.context)?;
+            let joined = member.join(join, &old.view.memory(), old.view.context)?;
             let mut change = member.change(&old);
             if old.body.held_for(old.view.context.now).is_none()
                 && let Some(CounterChange::Versions { limit, .. }) = &mut change.counter
@@ -123,7 +123,7 @@ impl MemberRequests for Members {
 
     async fn heartbeat(&self, beat: &Heartbeat) -> StoreResult<HeartbeatOutcome> {
         let decide = |member: &mut GroupRecord, view: View| {
-            let outcome = member.heartbeat(beat, &memory(view), view.context.now);
+            let outcome = member.heartbeat(beat, &view.memory(), view.context.now);
             if matches!(outcome, HeartbeatOutcome::Alive { .. }) {
                 member.sweep(view.context);
             }
@@ -203,10 +203,6 @@ impl MemberRequests for Members {
                 .await;
         }
     }
-}
-
-fn memory(view: View) -> MemoryId {
-    view.generation.to_string().into()
 }
 
 /// Offsets the counters by the generation, a timestamp, so versions don't repeat after data loss.

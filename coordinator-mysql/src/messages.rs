@@ -93,7 +93,7 @@ pub(crate) async fn head(records: &Records) -> StoreResult<Cursor> {
     let (view, rows) = records.identity.read(Statement::new(sql)).await?;
     Ok(Cursor {
         generation: view.generation,
-        id: rows[0].number(4)?,
+        id: rows[0].number(5)?,
     })
 }
 
@@ -124,7 +124,8 @@ pub(crate) async fn page(pool: &Arc<Pool>, after: u64, topics: u64) -> StoreResu
                 Statement::new(sql)
                     .number(first)
                     .number(last)
-                    .number(topics),
+                    .number(topics)
+                    .returning(bytes),
             )
             .await?
         {

@@ -4,7 +4,11 @@
 //! each statement runs in a task that owns its connection, so canceling a caller never leaves a
 //! half-read response in the pool.
 
+mod pace;
+mod silence;
+
 use std::collections::VecDeque;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +18,9 @@ use sqlx::{Connection as _, Executor as _, MySqlConnection};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep};
 
+use self::pace::Pace;
 use crate::config::MySqlConfig;
-use crate::connector::Connector;
+use crate::connector::{Connector, Session};
 use crate::error::{Class, StoreResult, classify};
 use crate::server::Server;
 use crate::statement::{Row, Statement};
@@ -24,7 +29,7 @@ use crate::task::Spawner;
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a statement may run after its caller has given up. This is longer than the lock wait
-/// timeout, and short enough to replace dead connections before the next renewal times out (T6).
+/// timeout.
 const ABANDONED_GRACE: Duration = Duration::from_millis(1500);
 
 /// Idle connections are closed before a firewall or `wait_timeout` would drop them.
@@ -34,11 +39,14 @@ pub(crate) struct Pool {
     pub(crate) spawner: Spawner,
     connector: Connector,
     /// The most recently used connection is at the back.
-    idle: Mutex<VecDeque<(MySqlConnection, Instant)>>,
+    idle: Mutex<VecDeque<(Session, Instant)>>,
     permits: Arc<Semaphore>,
     slow_permits: Arc<Semaphore>,
     /// Held by the one connection attempt that may outlive its caller.
     slow_login: Semaphore,
+    /// Held by the one connection attempt that is never replaced (T8).
+    patient_login: Semaphore,
+    pace: Pace,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -59,6 +67,8 @@ impl Pool {
             permits: Arc::new(Semaphore::new(config.max_connections)),
             slow_permits: Arc::new(Semaphore::new(config.max_connections - 1)),
             slow_login: Semaphore::new(1),
+            patient_login: Semaphore::new(1),
+            pace: Pace::default(),
             connector: Connector::new(config),
         })
     }
@@ -120,14 +130,16 @@ impl Pool {
     }
 
     async fn run(
-        &self,
+        self: &Arc<Self>,
         statement: &Statement,
         access: Access,
         caller: &mut Caller,
     ) -> StoreResult<Response> {
-        if let Some(connection) = self.take_idle() {
-            let response = self.run_on(connection, statement, access, caller).await;
-            // The server may have closed the connection while it was idle.
+        if let Some(session) = self.take_idle() {
+            let response = self
+                .run_on(session, (statement, access), true, caller)
+                .await;
+            // The connection may have been closed or silenced while it was idle.
             if access == Access::Write || !response.as_ref().is_err_and(is_fatal) {
                 return response;
             }
@@ -136,22 +148,24 @@ impl Pool {
         let given_up = async {
             abandoned(caller).await;
             if let Ok(_permit) = self.slow_login.try_acquire() {
-                std::future::pending::<()>().await;
+                pending::<()>().await;
             }
         };
-        let connection = tokio::select! {
+        let session = tokio::select! {
             biased;
-            connection = self.connector.connect() => connection.map_err(StoreError::unavailable)?,
+            session = self.dial() => session.map_err(StoreError::unavailable)?,
             () = given_up => return Ok(Response::default()),
         };
-        self.run_on(connection, statement, access, caller).await
+        self.run_on(session, (statement, access), false, caller)
+            .await
     }
 
+    /// A read is only repeated if it ran on a reused connection, so a slow one always completes.
     async fn run_on(
-        &self,
-        mut connection: MySqlConnection,
-        statement: &Statement,
-        access: Access,
+        self: &Arc<Self>,
+        mut session: Session,
+        (statement, access): (&Statement, Access),
+        is_reused: bool,
         caller: &mut Caller,
     ) -> StoreResult<Response> {
         let timed_out = || {
@@ -161,35 +175,72 @@ impl Pool {
             ))
         };
         if caller.is_closed() {
-            self.idle.lock().push_back((connection, Instant::now()));
+            self.idle.lock().push_back((session, Instant::now()));
             return Ok(Response::default());
         }
 
-        let sent = send(&mut connection, statement, &self.config().prefix, access);
-        let sent = lenient_timeout(STATEMENT_TIMEOUT, sent);
+        let id = session.id;
+        let replaced = async {
+            match access {
+                _ if statement.is_large() => pending().await,
+                Access::Read if is_reused => self.repeat_read(statement).await,
+                Access::Read => pending().await,
+                Access::Write => {
+                    self.until_write_is_lost(id).await;
+                    self.disconnect();
+                    None
+                }
+            }
+        };
+        let sent = lenient_timeout(
+            STATEMENT_TIMEOUT,
+            self.send(&mut session, statement, access),
+        );
         let response = tokio::select! {
             biased;
             response = sent => response.unwrap_or_else(|_| timed_out()),
             () = abandoned(caller) => timed_out(),
+            response = replaced => return response.unwrap_or_else(timed_out),
         };
+        self.recycle(session, statement, &response);
+        response
+    }
+
+    async fn send(
+        &self,
+        session: &mut Session,
+        statement: &Statement,
+        access: Access,
+    ) -> StoreResult<Response> {
+        let (sent_at, prefix) = (Instant::now(), &self.config().prefix);
+        let response = execute(&mut session.connection, statement, prefix, access).await;
+        if response.is_ok() && !statement.is_large() {
+            self.pace.record(sent_at, access == Access::Read);
+        }
+        response
+    }
+
+    fn recycle(&self, session: Session, statement: &Statement, response: &StoreResult<Response>) {
         if response.as_ref().is_err_and(is_fatal) {
             // Whatever broke this connection has probably broken the others too.
             self.disconnect();
         } else if response.is_err() && statement.is_transaction() {
             // The server skipped the `COMMIT`. Closing the connection rolls the transaction back.
-            drop(connection);
+            drop(session);
         } else {
-            self.idle.lock().push_back((connection, Instant::now()));
+            self.idle.lock().push_back((session, Instant::now()));
         }
-        response
     }
 
-    fn take_idle(&self) -> Option<MySqlConnection> {
+    fn take_idle(&self) -> Option<Session> {
         let mut idle = self.idle.lock();
-        while let Some((connection, _)) = idle.pop_front_if(|it| it.1.elapsed() > IDLE_TIMEOUT) {
-            tokio::spawn(lenient_timeout(STATEMENT_TIMEOUT, connection.close()));
+        while let Some((session, _)) = idle.pop_front_if(|it| it.1.elapsed() > IDLE_TIMEOUT) {
+            tokio::spawn(lenient_timeout(
+                STATEMENT_TIMEOUT,
+                session.connection.close(),
+            ));
         }
-        idle.pop_back().map(|(connection, _)| connection)
+        idle.pop_back().map(|(session, _)| session)
     }
 }
 
@@ -207,7 +258,7 @@ async fn abandoned(caller: &mut Caller) {
     sleep(ABANDONED_GRACE).await;
 }
 
-async fn send(
+async fn execute(
     connection: &mut MySqlConnection,
     statement: &Statement,
     prefix: &str,

@@ -45,6 +45,11 @@ pub(crate) trait Body: Codec + Default + Clone + PartialEq + Send + Sync {
         None
     }
 
+    /// Returns how long work may depend on this record after a process has written it (I10).
+    fn relied_on_for(&self, view: View) -> Option<Duration> {
+        self.held_for(view.context.now)
+    }
+
     /// Describes the write that replaces `old` with this record.
     fn change(&self, old: &Stored<Self>) -> Change;
 }
@@ -105,7 +110,7 @@ pub(crate) struct Attempts {
 
 pub(crate) struct Records {
     pub(crate) pool: Arc<Pool>,
-    pub(crate) identity: Identity,
+    pub(crate) identity: Arc<Identity>,
     pub(crate) poller: Poller,
     /// Limits claims to one connection while they wait for row locks.
     pub(crate) announcing: tokio::sync::Mutex<()>,
@@ -150,7 +155,7 @@ impl Records {
             records: Vec::new(),
         };
         for row in rows {
-            let name = row.text(9)?;
+            let name = row.text(10)?;
             let stored = Stored::<B>::from_row(&row, view, &name)?;
             listing.counter = stored.counter;
             if stored.was_shortened {
@@ -205,6 +210,7 @@ impl Records {
         {
             Ok(true) => {
                 self.notify(address, &old, &change);
+                self.rely_on(address, &new)?;
                 return Ok(Some(new));
             }
             Ok(false) => attempts.blocked_since = None,
@@ -229,6 +235,12 @@ impl Records {
         }
         back_off(&mut attempts.conflicts).await;
         Ok(None)
+    }
+
+    /// Makes this process check for the record if a lossless store restarts or fails over (I10).
+    pub(crate) fn rely_on<B: Body>(&self, address: &Address, it: &Stored<B>) -> StoreResult<()> {
+        let position = (it.view.generation, it.revision);
+        (self.identity).rely_on(address.id, position, it.body.relied_on_for(it.view))
     }
 
     /// Queues for the row lock, and makes the previous owner's later transactions fail (F2).
@@ -323,8 +335,8 @@ impl Records {
 
 impl<B: Body> Stored<B> {
     fn from_row(row: &Row, view: View, name: &str) -> StoreResult<Self> {
-        let mut body: B = decode(row.bytes(6)?, name)?;
-        if row.number(5)? != view.generation {
+        let mut body: B = decode(row.bytes(7)?, name)?;
+        if row.number(6)? != view.generation {
             body.inherit();
         }
         let excess = body
@@ -333,12 +345,12 @@ impl<B: Body> Stored<B> {
         Ok(Self {
             body,
             view,
-            revision: row.number(4)?,
+            revision: row.number(5)?,
             counter: Counter {
-                number: row.number(7)?,
-                reports: row.number(8)?,
+                number: row.number(8)?,
+                reports: row.number(9)?,
             },
-            has_counter: !row.bytes(7)?.is_empty(),
+            has_counter: !row.bytes(8)?.is_empty(),
             was_shortened: excess > Some(STEP_TOLERANCE),
         })
     }

@@ -39,7 +39,8 @@ const TABLES: [&str; 5] = [
         topics BIGINT NOT NULL,
         size BIGINT NOT NULL,
         frames MEDIUMBLOB NOT NULL)",
-    // One row per lease, member name, assignment and checkpoint. See the `records` module.
+    // One row per lease, member name, assignment and checkpoint. See the `records` module. The
+    // `inspection` module describes the two rows of kind `store`.
     "record (
         id BINARY(16) NOT NULL PRIMARY KEY,
         kind VARBINARY(16) NOT NULL,

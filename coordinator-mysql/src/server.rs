@@ -24,7 +24,8 @@ const SET_UP: &str = "\
     SHOW GLOBAL STATUS LIKE 'Uptime'; \
     SELECT UNIX_TIMESTAMP(), VERSION(), {writable} AND NOT @@innodb_read_only, \
         @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, \
-        CRC32(CONCAT_WS('/', HEX(@@hostname), @@port, @@server_id, HEX(@@datadir)))";
+        CRC32(CONCAT_WS('/', HEX(@@hostname), @@port, @@server_id, HEX(@@datadir))), \
+        CONNECTION_ID()";
 
 /// What the latest connection found out about the server.
 #[derive(Debug, Clone, Default)]
@@ -38,8 +39,9 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Sets up the session, and stores the server's fingerprint and start time in it (I1).
-    pub(crate) async fn set_up(connection: &mut MySqlConnection) -> StoreResult<Self> {
+    /// Sets up the session, and stores the server's fingerprint and start time in it (I1). Also
+    /// returns the session's ID.
+    pub(crate) async fn set_up(connection: &mut MySqlConnection) -> StoreResult<(Self, u64)> {
         loop {
             let rows = run(connection, Statement::new(SET_UP)).await?;
             let [before, uptime, row] = rows.as_slice() else {
@@ -63,13 +65,14 @@ impl Server {
             let remember =
                 format!("SET @coordinator_server = {server}, @coordinator_boot = {boot}");
             run(connection, Statement::new(remember)).await?;
-            return Ok(Self {
+            let server = Self {
                 version,
                 is_writable: row.number(2)? == 1,
                 max_packet_bytes: row.number(3)?,
                 flush_log: row.number(4)?,
                 sync_binlog: (row.number(5)? == 1).then_some(row.number(6)?),
-            });
+            };
+            return Ok((server, row.number(8)?));
         }
     }
 

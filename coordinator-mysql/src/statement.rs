@@ -23,12 +23,17 @@ const WRITABLE: &str = "(CAST(@@read_only AS BINARY) IN ('0', 'OFF'))";
 /// Whether the identity row `i` was written by this run of this server (I1).
 const SAME_SERVER: &str = "(i.server = @coordinator_server AND i.boot = @coordinator_boot)";
 
+/// Transferring more than this may take seconds on a slow link.
+const LARGE_BYTES: usize = 64 * 1024;
+
 /// A statement in which `{p}` stands for the table prefix. `{now}`, `{writable}` and
 /// `{same_server}` stand for the expressions above.
 #[derive(Clone)]
 pub(crate) struct Statement {
     sql: Cow<'static, str>,
     parameters: Vec<Parameter>,
+    /// The size of the parameters, and of the result if it is known.
+    data_bytes: usize,
 }
 
 #[derive(Clone)]
@@ -42,6 +47,7 @@ impl Statement {
         Self {
             sql: sql.into(),
             parameters: Vec::new(),
+            data_bytes: 0,
         }
     }
 
@@ -69,7 +75,19 @@ impl Statement {
     pub(crate) fn bytes(mut self, bytes: impl AsRef<[u8]>) -> Self {
         self.parameters
             .push(Parameter::Bytes(bytes.as_ref().to_vec()));
+        self.data_bytes += bytes.as_ref().len();
         self
+    }
+
+    /// Declares the size of the result.
+    pub(crate) fn returning(mut self, bytes: u64) -> Self {
+        self.data_bytes = (self.data_bytes).saturating_add(bytes.try_into().unwrap_or(usize::MAX));
+        self
+    }
+
+    /// Returns whether a late response may just mean that data is still in transit.
+    pub(crate) fn is_large(&self) -> bool {
+        self.data_bytes > LARGE_BYTES
     }
 
     /// Statements without parameters are sent as text, which keeps them out of the server's limited

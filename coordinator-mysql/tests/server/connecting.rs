@@ -166,6 +166,39 @@ async fn the_checks_find_each_missing_privilege() {
     }
 }
 
+#[tokio::test]
+async fn requests_succeed_again_once_a_revoked_privilege_is_granted() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    let grant = "GRANT SELECT, INSERT, UPDATE, DELETE, CREATE ON app.* TO $";
+    let user = format!("CREATE USER $ IDENTIFIED BY 'SECRET'; {grant}");
+    sandbox.run(&user).await;
+    let url = sandbox.server.url_as(&sandbox.prefix, "SECRET");
+    let proxy = Proxy::before(&url).await.unwrap();
+    let locks = connect(sandbox.config_at(&proxy.url(&url)))
+        .await
+        .locks
+        .unwrap();
+    let (held, token) = take(&locks, "k").await;
+    let renew = async || locks.renew(&held, token).await.map_err(|it| it.kind());
+    for privilege in ["SELECT", "UPDATE"] {
+        sandbox
+            .run(&format!("REVOKE {privilege} ON app.* FROM $"))
+            .await;
+        // A session keeps the database privileges that it had when it logged in.
+        proxy.close_all().await;
+        assert_eq!(renew().await, Err(ErrorKind::Rejected));
+        sandbox.run(grant).await;
+        assert_eq!(renew().await, Ok(Renewal::Renewed));
+    }
+    sandbox.run("REVOKE ALL ON app.* FROM $").await;
+    proxy.close_all().await;
+    assert_eq!(renew().await, Err(ErrorKind::Unavailable));
+    sandbox.run(grant).await;
+    until(async || renew().await == Ok(Renewal::Renewed)).await;
+}
+
 /// P22
 #[tokio::test]
 async fn a_lease_survives_a_password_rotation() {

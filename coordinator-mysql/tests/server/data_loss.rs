@@ -54,21 +54,11 @@ async fn a_reloaded_dump_starts_a_quarantine() {
         return;
     };
     let (holder, rival) = (sandbox.locks().await, sandbox.locks().await);
-    let tables = ["alias", "counter", "identity", "message", "record"];
-    let each = |sql: &str| tables.map(|it| sql.replace('#', it)).concat();
-    sandbox
-        .run(&each(
-            "CREATE TABLE $_#_dump LIKE $_#; INSERT INTO $_#_dump SELECT * FROM $_#;",
-        ))
-        .await;
+    sandbox.back_up().await;
     let (held, token) = take(&holder, "k").await;
     until_a_full_second_has_passed(&sandbox).await;
-    sandbox
-        .run(&each(
-            "DROP TABLE $_#; CREATE TABLE $_# LIKE $_#_dump; INSERT INTO $_# \
-     SELECT * FROM $_#_dump;",
-        ))
-        .await;
+    let reload = "DROP TABLE #; CREATE TABLE # LIKE #_copy; INSERT INTO # SELECT * FROM #_copy;";
+    sandbox.on_each_table(reload).await;
     assert_quarantined(&rival, "k").await;
     assert_eq!(holder.renew(&held, token).await.unwrap(), Renewal::Renewed);
 }

@@ -93,7 +93,7 @@ async fn a_delayed_first_grant_writes_nothing_after_data_loss() {
             matches!(response, Err(LockError::Quarantined { .. })),
             "{loss}: {response:?}"
         );
-        let records = "SELECT COUNT(*) FROM $_record FOR UPDATE";
+        let records = "SELECT COUNT(*) FROM $_record WHERE kind = 'lease' FOR UPDATE";
         assert_eq!(sandbox.number(records).await, 0, "{loss}");
     }
 }

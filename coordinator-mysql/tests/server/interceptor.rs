@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_mysql::MySqlConfig;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use crate::sandbox::Sandbox;
 
@@ -27,6 +29,8 @@ pub(crate) struct Interceptor {
 struct State {
     requests: Vec<String>,
     breakpoint: Option<Breakpoint>,
+    response_delay: Duration,
+    connections: usize,
 }
 
 struct Breakpoint {
@@ -58,6 +62,15 @@ impl Interceptor {
 
     pub(crate) fn config(&self) -> MySqlConfig {
         self.config.clone()
+    }
+
+    pub(crate) fn delay_responses(&self, delay: Duration) {
+        self.state.lock().response_delay = delay;
+    }
+
+    /// Returns the number of open connections.
+    pub(crate) fn connections(&self) -> usize {
+        self.state.lock().connections
     }
 
     /// Returns the SQL of each request since the last call.
@@ -98,11 +111,33 @@ pub(crate) fn is_write(sql: &str) -> bool {
 async fn relay(mut client: TcpStream, server: String, state: Arc<Mutex<State>>) -> io::Result<()> {
     let mut server = TcpStream::connect(server).await?;
     client.set_nodelay(true)?;
-    let (from_client, mut to_client) = client.split();
-    let (mut from_server, to_server) = server.split();
-    tokio::select! {
+    let (from_client, to_client) = client.split();
+    let (from_server, to_server) = server.split();
+    state.lock().connections += 1;
+    let closed = tokio::select! {
         closed = forward_requests(from_client, to_server, &state) => closed,
-        closed = copy(&mut from_server, &mut to_client) => closed.map(drop),
+        closed = forward_responses(from_server, to_client, &state) => closed,
+    };
+    state.lock().connections -= 1;
+    closed
+}
+
+async fn forward_responses(
+    mut server: ReadHalf<'_>,
+    mut client: WriteHalf<'_>,
+    state: &Mutex<State>,
+) -> io::Result<()> {
+    let mut buffer = vec![0; 1 << 16];
+    loop {
+        let length = server.read(&mut buffer).await?;
+        if length == 0 {
+            return Ok(());
+        }
+        let delay = state.lock().response_delay;
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        client.write_all(&buffer[..length]).await?;
     }
 }
 

@@ -9,8 +9,12 @@ mod data_loss;
 mod fence;
 mod first_grant;
 mod interceptor;
+mod lossless;
 mod read_only;
 mod sandbox;
 mod session_defaults;
+mod settings;
+mod shortcuts;
+mod silence;
 #[cfg(feature = "tls")]
 mod tls;

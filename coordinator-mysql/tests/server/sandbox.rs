@@ -7,6 +7,7 @@ use std::time::Duration;
 use coordinator_core::rules::{Codec, TimedRecord};
 use coordinator_core::{
     Acquisition, Backend, Claim, ClaimId, FencingToken, Instance, LockBackend, Moment,
+    QuarantineCause,
 };
 use coordinator_mysql::{MySqlBackend, MySqlConfig};
 use coordinator_servers::MySql;
@@ -19,6 +20,13 @@ pub(crate) const HOUR: Duration = Duration::from_hours(1);
 
 /// Only an operation that hangs reaches this timeout.
 pub(crate) const LONG: Duration = Duration::from_mins(1);
+
+/// These make the identity row look as if another run of this server, or another server, wrote it.
+pub(crate) const RESTART: &str = "UPDATE $_identity SET boot = boot - 1";
+pub(crate) const FAILOVER: &str =
+    "UPDATE $_identity SET server = server + 1, tables_created = tables_created + 1";
+
+const TABLES: [&str; 5] = ["alias", "counter", "identity", "message", "record"];
 
 pub(crate) struct Sandbox<'a> {
     pub(crate) server: &'a MySql,
@@ -97,6 +105,22 @@ impl<'a> Sandbox<'a> {
             .unwrap();
     }
 
+    /// Repeats `sql` for each table, whose name replaces `#`.
+    pub(crate) async fn on_each_table(&self, sql: &str) {
+        self.run(&each_table(sql)).await;
+    }
+
+    pub(crate) async fn back_up(&self) {
+        let copy = "CREATE TABLE #_copy LIKE #; INSERT INTO #_copy SELECT * FROM #;";
+        self.on_each_table(copy).await;
+    }
+
+    /// Atomically goes back to the backup and runs `event`, which is [`RESTART`] or [`FAILOVER`].
+    pub(crate) async fn roll_back(&self, event: &str) {
+        let restore = each_table("DELETE FROM #; INSERT INTO # SELECT * FROM #_copy;");
+        self.run(&format!("BEGIN; {restore} {event}; COMMIT")).await;
+    }
+
     /// Moves a record's timestamps two hours into the past.
     pub(crate) async fn age<B: Codec + TimedRecord>(&self, name: &str) {
         self.edit(name, |it: &mut B| {
@@ -104,6 +128,18 @@ impl<'a> Sandbox<'a> {
         })
         .await;
     }
+}
+
+fn each_table(sql: &str) -> String {
+    TABLES
+        .map(|it| sql.replace('#', &format!("$_{it}")))
+        .concat()
+}
+
+/// Returns the cause of the quarantine, if it is going to outlast the test.
+pub(crate) async fn long_quarantine(locks: &Arc<dyn LockBackend>) -> Option<QuarantineCause> {
+    let quarantine = locks.store_status().await.unwrap().quarantine?;
+    (quarantine.ends_within > LONG).then_some(quarantine.cause)
 }
 
 pub(crate) fn private_server(settings: &[&str]) -> Option<MySql> {

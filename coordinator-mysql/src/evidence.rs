@@ -1,0 +1,88 @@
+//! Remembers the rows that this process relies on, to check that a lossless store still has them
+//! after a restart or failover (I10).
+//!
+//! MySQL has no write position that every user can read on every server, so each row's revision
+//! serves as one. A row that was rewritten under the new identity proves nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::{Mutex, StoreError};
+use tokio::time::Instant;
+
+use crate::address::Id;
+use crate::error::StoreResult;
+use crate::pool::Pool;
+use crate::statement::Statement;
+
+/// The maximum number of IDs per query.
+const CHUNK: usize = 1000;
+
+#[derive(Default)]
+pub(crate) struct Evidence(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Each row's revision, and when this process stops relying on it.
+    rows: BTreeMap<Id, (u64, Instant)>,
+    /// The generation that was last checked or accepted.
+    generation: u64,
+}
+
+impl Evidence {
+    /// Remembers a row for `duration`. Fails if its generation was replaced while the response was
+    /// in flight, because the check may have run without this row.
+    pub(crate) fn add(
+        &self,
+        id: Id,
+        (generation, revision): (u64, u64),
+        duration: Duration,
+    ) -> StoreResult<()> {
+        let mut state = self.0.lock();
+        if generation < state.generation {
+            return Err(StoreError::indeterminate(
+                "the store's identity changed during the request",
+            ));
+        }
+        let row = state.rows.entry(id).or_insert((revision, Instant::now()));
+        *row = (row.0.max(revision), row.1.max(Instant::now() + duration));
+        Ok(())
+    }
+
+    pub(crate) fn remove(&self, id: Id) {
+        self.0.lock().rows.remove(&id);
+    }
+
+    /// Returns whether this process relies on any row.
+    pub(crate) fn is_in_use(&self) -> bool {
+        let now = Instant::now();
+        self.0.lock().rows.values().any(|(_, until)| *until > now)
+    }
+
+    /// Forgets expired rows, and stops accepting rows from before `generation`.
+    pub(crate) fn advance(&self, generation: u64) {
+        let (mut state, now) = (self.0.lock(), Instant::now());
+        state.generation = generation;
+        state.rows.retain(|_, (_, until)| *until > now);
+    }
+
+    /// Returns whether the store inherited every row from the generation `predecessor`.
+    pub(crate) async fn is_intact(&self, pool: &Arc<Pool>, predecessor: u64) -> StoreResult<bool> {
+        let rows = self.0.lock().rows.clone();
+        let ids: Vec<_> = rows.keys().copied().collect();
+        let mut intact = 0;
+        for chunk in ids.chunks(CHUNK) {
+            let select = Statement::new(format!(
+                "SELECT id, revision FROM {{p}}_record WHERE generation <= {predecessor} \
+                 AND id IN ({})",
+                Id::list(chunk.iter().copied())
+            ));
+            for row in pool.read(select).await? {
+                let (id, revision) = (Id::from_bytes(row.bytes(0)?)?, row.number(1)?);
+                intact += usize::from(rows.get(&id).is_some_and(|it| it.0 <= revision));
+            }
+        }
+        Ok(intact == rows.len())
+    }
+}

@@ -1,0 +1,175 @@
+//! Replaces connections and connection attempts that have gone silent (T8).
+//!
+//! Every connection or attempt in use holds one of the pool's permits, so none of this exceeds
+//! `max_connections`.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::Credentials;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep};
+
+use super::{Access, Pool, Response};
+use crate::connector::Session;
+use crate::error::{ConnectError, StoreResult};
+use crate::statement::Statement;
+
+/// How often an overdue statement or attempt reconsiders its options.
+const TICK: Duration = Duration::from_millis(100);
+/// A write gets more time than a read, because failing it makes its outcome unknown.
+const WRITE_ALLOWANCE: Duration = Duration::from_millis(1500);
+/// How often to ask whether the server is still running an overdue write.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Pool {
+    /// Opens a connection for a caller that holds a permit. If that takes too long, this may return
+    /// another statement's connection instead.
+    pub(super) async fn dial(&self) -> Result<Session, ConnectError> {
+        let attempts = |credentials: Option<Credentials>| async move {
+            tokio::select! {
+                biased;
+                session = self.log_in(credentials) => session,
+                session = self.borrow_connection() => Ok(session),
+            }
+        };
+        self.connector.connect(attempts).await
+    }
+
+    /// Starts over whenever the attempt is overdue. One attempt per pool keeps running instead, in
+    /// case the server is only slow.
+    async fn log_in(&self, credentials: Option<Credentials>) -> Result<Session, ConnectError> {
+        let attempt = || self.connector.log_in(credentials.clone());
+        let _patient = loop {
+            if let Ok(permit) = self.patient_login.try_acquire() {
+                break permit;
+            }
+            tokio::select! {
+                biased;
+                session = attempt() => return session,
+                () = self.pace.until_redial() => {}
+            }
+        };
+        let others = async {
+            self.pace.until_redial().await;
+            loop {
+                let Some(_permit) = self.spare_permit(1) else {
+                    sleep(TICK).await;
+                    continue;
+                };
+                tokio::select! {
+                    biased;
+                    session = attempt() => return session,
+                    () = self.pace.until_redial() => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            session = attempt() => session,
+            session = others => session,
+        }
+    }
+
+    async fn borrow_connection(&self) -> Session {
+        let began = Instant::now();
+        self.pace.until_login_is_overdue().await;
+        loop {
+            if let Some(session) = self.take_used_since(began) {
+                return session;
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    /// Waits until a read is overdue, and repeats it on another connection. Returns `None` if the
+    /// caller must first close its own connection to make room.
+    pub(super) async fn repeat_read(&self, statement: &Statement) -> Option<StoreResult<Response>> {
+        let sent_at = Instant::now();
+        self.pace.until_overdue(Duration::ZERO).await;
+        loop {
+            // Leave room for a second attempt, in case the first one hangs too.
+            if let Some(_permit) = self.spare_permit(2) {
+                let session = match self.take_used_since(sent_at) {
+                    Some(session) => Ok(session),
+                    None => self.dial().await,
+                };
+                if let Ok(mut session) = session {
+                    let response = self.send(&mut session, statement, Access::Read).await;
+                    self.discard_unused_since(sent_at);
+                    self.recycle(session, statement, &response);
+                    return Some(response);
+                }
+                sleep(TICK * 2).await;
+            } else if sent_at.elapsed() >= self.pace.patience() && self.pace.may_give_up() {
+                self.discard_unused_since(sent_at);
+                return None;
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    /// Waits until a write's request or response has evidently been lost. A write that the server is
+    /// still running is never given up, unless silent statements leave no connection for asking.
+    pub(super) async fn until_write_is_lost(self: &Arc<Self>, session: u64) {
+        self.pace.until_overdue(WRITE_ALLOWANCE).await;
+        let finished = async {
+            while self.may_be_running(session).await {
+                sleep(PROBE_INTERVAL).await;
+            }
+            // The response may be on its way.
+            sleep(PROBE_INTERVAL).await;
+        };
+        let crowded_out = async {
+            while self.permits.available_permits() > 0
+                || !self.pace.is_silent()
+                || !self.pace.may_give_up()
+            {
+                sleep(TICK).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = crowded_out => {}
+            () = finished => {}
+        }
+    }
+
+    /// Every user can see its own sessions. The future is boxed because it runs a statement.
+    fn may_be_running<'a>(
+        self: &'a Arc<Self>,
+        session: u64,
+    ) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>> {
+        Box::pin(async move {
+            let select = Statement::new(format!(
+                "SELECT 1 FROM information_schema.processlist \
+                 WHERE id = {session} AND command <> 'Sleep'"
+            ));
+            !self.read(select).await.is_ok_and(|rows| rows.is_empty())
+        })
+    }
+
+    /// Takes a permit if `needed` are free, and closes an idle connection if that makes room.
+    fn spare_permit(&self, needed: usize) -> Option<SemaphorePermit<'_>> {
+        if self.permits.available_permits() < needed {
+            return None;
+        }
+        let permit = self.permits.try_acquire().ok()?;
+        let mut idle = self.idle.lock();
+        let excess = idle.len().saturating_sub(self.permits.available_permits());
+        idle.drain(..excess);
+        Some(permit)
+    }
+
+    /// Takes an idle connection that has responded since `time`.
+    fn take_used_since(&self, time: Instant) -> Option<Session> {
+        let used = self.idle.lock().pop_back_if(|it| it.1 > time);
+        used.map(|(session, _)| session)
+    }
+
+    /// Whatever silenced one connection has probably silenced the idle ones too.
+    fn discard_unused_since(&self, time: Instant) {
+        self.idle.lock().retain(|it| it.1 > time);
+    }
+}

@@ -1,0 +1,110 @@
+//! Decides on a store's next identity and its quarantine (I2, I4, I10).
+
+use std::time::Duration;
+
+use coordinator_core::{LOSSLESS_QUARANTINE, Moment, QuarantineCause};
+
+use crate::inspection::{Found, Known, Loss, QUARANTINE_ROW};
+use crate::schema;
+use crate::statement::{Statement, micros};
+
+pub(crate) struct Successor<'a> {
+    found: &'a Found,
+    generation: u64,
+    max_ttl: Duration,
+    /// The length of the quarantine, which is zero if the store is trusted.
+    pub(crate) quarantine: Duration,
+    cause: QuarantineCause,
+    /// The previous generation if the quarantine is a short one, and otherwise zero.
+    predecessor: u64,
+}
+
+impl<'a> Successor<'a> {
+    /// `max_ttl` is the value to store, and `configured` is this process's setting.
+    pub(crate) fn new(
+        found: &'a Found,
+        known: Known,
+        (max_ttl, configured): (Duration, Option<Duration>),
+        loss: Loss,
+    ) -> Self {
+        // The lost value may have been raised as far as ours, without our seeing it (I4).
+        let mut quarantine = max_ttl.max(configured.unwrap_or_default());
+        let (mut cause, mut predecessor) = (loss.cause(), 0);
+        if found.is_lossless && cause == QuarantineCause::ServerChanged {
+            (quarantine, predecessor) = (quarantine.min(LOSSLESS_QUARANTINE), found.generation);
+        }
+        // A running quarantine is never shortened (I10).
+        if found.quarantine_left() > quarantine {
+            (quarantine, cause) = (found.quarantine_left(), found.cause.0);
+        }
+        let last = found.generation.max(known.generation);
+        Self {
+            found,
+            generation: micros(found.now.as_duration()).max(last + 1),
+            max_ttl,
+            quarantine,
+            cause,
+            predecessor,
+        }
+    }
+
+    /// Returns a statement that creates the identity row, unless it exists.
+    pub(crate) fn insert(&self, store: u64) -> Statement {
+        let (columns, values): (Vec<_>, Vec<_>) = (self.columns().into_iter())
+            .map(|(column, value)| (column, value.to_string()))
+            .unzip();
+        self.with_quarantine_row(format!(
+            "INSERT IGNORE INTO {{p}}_identity ({}, version, store, id) \
+             SELECT {}, {}, {store}, 1 FROM DUAL WHERE {{writable}}",
+            columns.join(", "),
+            values.join(", "),
+            schema::VERSION,
+        ))
+    }
+
+    /// Returns a statement that replaces the identity row, unless it has changed.
+    pub(crate) fn update(&self) -> Statement {
+        let assignments = self
+            .columns()
+            .map(|(column, value)| format!("{column} = {value}"));
+        self.with_quarantine_row(format!(
+            "UPDATE {{p}}_identity SET {} WHERE generation = {} AND max_ttl = {} AND {{writable}}",
+            assignments.join(", "),
+            self.found.generation,
+            micros(self.found.max_ttl),
+        ))
+    }
+
+    fn columns(&self) -> [(&'static str, i64); 7] {
+        let Found { now, actual, .. } = *self.found;
+        let ends = if self.quarantine.is_zero() {
+            Moment::ZERO
+        } else {
+            now + self.quarantine
+        };
+        [
+            ("generation", self.generation),
+            ("server", actual.server),
+            ("boot", actual.boot),
+            ("tables_created", actual.tables_created),
+            ("max_ttl", micros(self.max_ttl)),
+            ("quarantine_ends", micros(ends.as_duration())),
+            ("intact_since", micros(now.as_duration())),
+        ]
+        .map(|(column, value)| (column, value.try_into().unwrap_or(i64::MAX)))
+    }
+
+    fn with_quarantine_row(&self, write: String) -> Statement {
+        if self.quarantine.is_zero() {
+            return Statement::new(write);
+        }
+        let (generation, predecessor) = (self.generation, self.predecessor);
+        let cause = self.cause.as_str();
+        Statement::transaction(&format!(
+            "{write}; INSERT INTO {{p}}_record (id, kind, scope, name, revision, generation, body) \
+             SELECT {QUARANTINE_ROW}, 'store', '', 'quarantine', {predecessor}, {generation}, \
+             '{cause}' FROM DUAL WHERE ROW_COUNT() = 1 ON DUPLICATE KEY UPDATE \
+             revision = {predecessor}, generation = {generation}, body = '{cause}'"
+        ))
+    }
+}
