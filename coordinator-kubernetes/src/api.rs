@@ -8,6 +8,7 @@ use coordinator_backend_kit::{LoginRefused, StoreError};
 use coordinator_core::__private::excerpt;
 use coordinator_core::{BoxError, Bytes};
 use http::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::request::Builder;
 use http::{Method, Request, Response, StatusCode};
 use kube::client::Body;
 use kube::core::Status;
@@ -82,7 +83,7 @@ impl Api {
         found.map(|it| it.0).ok_or_else(|| self.not_served(path))
     }
 
-    /// Sends a request, and repeats it only after a response that proves it had no effect.
+    /// Sends a request. A write is only repeated after a response that proves it had no effect.
     async fn send<'a>(
         &self,
         lane: &'a Lane,
@@ -93,18 +94,16 @@ impl Api {
         let (deadline, mut may_reauthenticate) = (Instant::now() + THROTTLE_TIMEOUT, true);
         loop {
             let (permit, copies) = (lane.enter(deadline).await?, Arc::new(AtomicU32::new(0)));
-            let request = Request::builder()
-                .method(&method)
-                .uri(path)
-                .header(ACCEPT, "application/json")
-                .header(CONTENT_TYPE, "application/json")
-                .header(
-                    USER_AGENT,
-                    concat!("coordinator/", env!("CARGO_PKG_VERSION")),
-                )
+            let request = request(&method, path)
                 .extension(CopyCounter(copies.clone()))
                 .body(body.clone().into())?;
-            let response = match self.connection.send(request).await {
+            let Some(response) = self.send_unless_lost(lane, request).await else {
+                if method == Method::GET {
+                    continue;
+                }
+                return Err(format!("{} did not respond in time", self.connection.server).into());
+            };
+            let response = match response {
                 Ok(response) if response.status().is_success() => {
                     return Ok(Some((response.into_body(), permit)));
                 }
@@ -122,6 +121,35 @@ impl Api {
                 StatusCode::UNAUTHORIZED if may_reauthenticate => may_reauthenticate = false,
                 _ => return self.error(&method, code, &text).map_or(Ok(None), Err),
             }
+        }
+    }
+
+    /// Returns `None` if the request went unanswered while a new connection worked (T8).
+    async fn send_unless_lost(
+        &self,
+        lane: &Lane,
+        request: Request<Body>,
+    ) -> Option<Result<Response<Body>, BoxError>> {
+        let is_write = request.method() != Method::GET;
+        let (patience, sent_at) = (lane.patience(is_write), Instant::now());
+        let sent = self
+            .connection
+            .send_unless_lost(request, patience, || self.probe());
+        let response = sent.await;
+        // A request that was given up also raises the patience, in case it was only slow.
+        lane.record(is_write, sent_at.elapsed().min(patience.fail_after));
+        response
+    }
+
+    /// Reads a Lease that doesn't exist, which is as slow as any other read.
+    async fn probe(&self) -> bool {
+        let path = format!("{}/coordinator-connection-check", self.leases());
+        let Ok(request) = request(&Method::GET, &path).body(Body::empty()) else {
+            return false;
+        };
+        match self.connection.send(request).await {
+            Ok(response) => self.read(response.into_body()).await.is_ok(),
+            Err(_) => false,
         }
     }
 
@@ -166,6 +194,18 @@ impl Api {
     fn not_served(&self, path: &str) -> BoxError {
         format!("{} does not serve `{path}`", self.connection.server).into()
     }
+}
+
+fn request(method: &Method, path: &str) -> Builder {
+    Request::builder()
+        .method(method)
+        .uri(path)
+        .header(ACCEPT, "application/json")
+        .header(CONTENT_TYPE, "application/json")
+        .header(
+            USER_AGENT,
+            concat!("coordinator/", env!("CARGO_PKG_VERSION")),
+        )
 }
 
 fn retry_after(response: &Response<Body>) -> Option<Duration> {

@@ -45,6 +45,10 @@ impl KubernetesBackend {
     /// backend. kube's retry layer is safe to use: if a retried write fails, the backend reports an
     /// unknown outcome. A custom retry layer must likewise clone the request's extensions before
     /// every attempt.
+    ///
+    /// The backend can't replace your client's connections. If they go silent, it discards HTTP/1.1
+    /// connections one at a time, about two per second. With HTTP/2, enable the client's keep-alive
+    /// pings, with a timeout well below your TTL.
     pub async fn with_client(
         client: Client,
         config: KubernetesConfig,

@@ -96,7 +96,10 @@ impl KubernetesConfig {
     }
 
     /// Sets the maximum TTL, which is also the length of the quarantine after data loss. All
-    /// processes must use the same value. Default: the stored value, or 30 s for a new store.
+    /// processes should use the same value. Default: the stored value, or 30 s for a new store.
+    ///
+    /// A value below the store's is rejected. With a higher one, TTLs stay limited to the store's
+    /// value until you [raise](coordinator_core::StoreChange::RaiseMaxTtl) it.
     pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.max_ttl = Some(max_ttl);
         self

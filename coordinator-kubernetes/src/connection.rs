@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 use crate::config::KubernetesConfig;
 use crate::discovery::Cluster;
 use crate::error::{ConnectError, from_transport};
+use crate::silence::{Patience, Silence};
 
 const SERVER: &str = "the Kubernetes API server";
 /// Limits how often a credential plugin runs while authentication is failing.
@@ -33,6 +34,7 @@ pub(crate) struct Connection {
     current: Arc<Mutex<Arc<Session>>>,
     /// `None` if the application provided the client.
     rebuilder: Option<Arc<tokio::sync::Mutex<Rebuilder>>>,
+    pub(crate) silence: Silence,
 }
 
 struct Rebuilder {
@@ -69,6 +71,7 @@ impl Connection {
             server: SERVER.to_owned(),
             current: Arc::new(Mutex::new(Session::start(client))),
             rebuilder: None,
+            silence: Silence::default(),
         }
     }
 
@@ -77,14 +80,43 @@ impl Connection {
     }
 
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
+        self.send_with(&*self.usable_session().await, request).await
+    }
+
+    /// Like `send`, but returns `None` if the request stays unanswered while `probe` succeeds (T8).
+    pub(crate) async fn send_unless_lost<F: Future<Output = bool>>(
+        &self,
+        request: Request<Body>,
+        patience: Patience,
+        probe: impl Fn() -> F,
+    ) -> Option<Result<Response<Body>, BoxError>> {
+        let session = self.usable_session().await;
+        let lost = self
+            .silence
+            .until_lost(patience, || session.discard_pool(), probe);
+        tokio::select! {
+            biased;
+            response = self.send_with(&session, request) => Some(response),
+            () = lost => None,
+        }
+    }
+
+    async fn usable_session(&self) -> Arc<Session> {
         if self.session().runtime.is_closed() {
             self.rebuild().await;
         } else if self.session().needs_rebuild() && !self.is_rebuilding() {
             timeout(REBUILD_WAIT, self.rebuild()).await.ok();
         }
-        let session = self.session();
+        self.session()
+    }
+
+    async fn send_with(
+        &self,
+        session: &Session,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, BoxError> {
         let _in_flight = InFlight {
-            session: &session,
+            session,
             responses: session.responses.load(Ordering::Relaxed),
             sent_at: Instant::now(),
         };
@@ -160,6 +192,14 @@ impl Session {
         })
     }
 
+    /// A client that has never had a response has no idle connections, so an outage doesn't keep
+    /// running the credential plugin.
+    fn discard_pool(&self) {
+        if self.responses.load(Ordering::Relaxed) > 0 {
+            self.is_stale.store(true, Ordering::Relaxed);
+        }
+    }
+
     fn needs_rebuild(&self) -> bool {
         self.is_stale.load(Ordering::Relaxed)
             || self.runtime.is_closed()
@@ -183,7 +223,7 @@ impl Drop for InFlight<'_> {
         if self.session.responses.load(Ordering::Relaxed) == self.responses
             && self.sent_at.elapsed() >= SILENCE
         {
-            self.session.is_stale.store(true, Ordering::Relaxed);
+            self.session.discard_pool();
         }
     }
 }

@@ -8,9 +8,14 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::unavailable;
+use crate::silence::Patience;
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_mins(1);
+/// How long a request can go unanswered before its connection is suspect.
+const MIN_PATIENCE: Duration = Duration::from_secs(1);
+/// A write gets more time than a read, because failing it makes its outcome unknown.
+const WRITE_ALLOWANCE: Duration = Duration::from_millis(1_500);
 
 /// One lane per kind of request, so that no kind can starve another.
 pub(crate) struct Lanes {
@@ -38,6 +43,8 @@ pub(crate) struct Lane {
     permits: Semaphore,
     paused_until: Mutex<Instant>,
     max_pause: Duration,
+    /// How long the latest read and the latest write took.
+    latest: Mutex<[Duration; 2]>,
 }
 
 impl Lane {
@@ -46,6 +53,7 @@ impl Lane {
             permits: Semaphore::new(permits),
             paused_until: Mutex::new(Instant::now()),
             max_pause,
+            latest: Mutex::default(),
         }
     }
 
@@ -65,6 +73,19 @@ impl Lane {
             }
             sleep_until(until).await;
         }
+    }
+
+    /// Adapts to a slow server, so that its requests aren't mistaken for lost ones (T8).
+    pub(crate) fn patience(&self, is_write: bool) -> Patience {
+        let probe_after = MIN_PATIENCE.max(self.latest.lock()[usize::from(is_write)] * 2);
+        Patience {
+            probe_after,
+            fail_after: probe_after + WRITE_ALLOWANCE * u32::from(is_write),
+        }
+    }
+
+    pub(crate) fn record(&self, is_write: bool, took: Duration) {
+        self.latest.lock()[usize::from(is_write)] = took;
     }
 
     pub(crate) fn pause(&self, retry_after: Duration) {

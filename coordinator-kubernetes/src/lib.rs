@@ -46,6 +46,7 @@ mod lane;
 mod lease;
 mod names;
 mod shared_lists;
+mod silence;
 mod store;
 mod watch;
 

@@ -30,6 +30,7 @@ pub(crate) struct Watch {
     /// The `resourceVersion` to resume from.
     version: String,
     opened_at: Instant,
+    connected_at: Instant,
     body: Body,
     unread: Bytes,
 }
@@ -45,6 +46,7 @@ impl Watch {
             selector,
             version,
             opened_at: Instant::now(),
+            connected_at: Instant::now(),
             body: Body::empty(),
             unread: Bytes::new(),
         };
@@ -92,10 +94,13 @@ impl Watch {
         );
         self.opened_at = Instant::now();
         self.body = in_time(self.opened_at, self.api.stream(&path)).await??;
+        // The request may have been repeated on a new connection.
+        self.connected_at = Instant::now();
         Ok(())
     }
 
-    /// Returns `None` at the end of the response. Resuming repeats an incomplete last line.
+    /// Returns `None` at the end of the response, or if its connection is suspect (T8). Resuming
+    /// repeats an incomplete last line.
     async fn next_line(&mut self) -> Result<Option<Vec<u8>>, BoxError> {
         let mut line = Vec::new();
         loop {
@@ -104,7 +109,12 @@ impl Watch {
             if line.ends_with(b"\n") {
                 return Ok(Some(line));
             }
-            let Some(frame) = in_time(self.opened_at, self.body.frame()).await? else {
+            let frame = tokio::select! {
+                biased;
+                frame = in_time(self.opened_at, self.body.frame()) => frame?,
+                () = self.api.connection.silence.until_suspect(self.connected_at) => None,
+            };
+            let Some(frame) = frame else {
                 return Ok(None);
             };
             self.unread = frame?.into_data().unwrap_or_default();

@@ -13,4 +13,5 @@ mod objects;
 mod recovery;
 mod requests;
 mod sandbox;
+mod silence;
 mod watches;

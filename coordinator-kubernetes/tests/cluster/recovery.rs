@@ -1,4 +1,4 @@
-//! Recovery from rotated credentials, restarts and dead connections.
+//! Recovery from rotated credentials, revoked Roles and restarts.
 
 use std::fs;
 
@@ -7,7 +7,6 @@ use coordinator_core::{ErrorKind, Renewal};
 use coordinator_kubernetes::LoginRefused;
 use coordinator_servers::{Folder, Kubernetes};
 use futures_util::FutureExt as _;
-use futures_util::future::try_join_all;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 use tokio::task::block_in_place;
@@ -81,23 +80,32 @@ async fn a_lease_and_its_waiter_survive_an_api_server_restart() -> Tested {
 }
 
 #[tokio::test]
-async fn one_timeout_discards_all_dead_connections() -> Tested {
+async fn requests_and_watches_work_again_once_a_revoked_role_is_restored() -> Tested {
     let Some(sandbox) = Sandbox::new() else {
         return Ok(());
     };
-    let (proxy, key) = (Proxy::to(sandbox.server.address())?, "job".into());
-    let locks = connect(
-        sandbox
-            .config()
-            .server(format!("https://{}", proxy.address())),
-    )
-    .await?;
-    try_join_all((0..8).map(|_| locks.holder(&key))).await?;
-    assert!(proxy.connections() > 3);
-    proxy.close_server_side().await;
-    locks.holder(&key).await.unwrap_err();
-    assert_eq!(locks.holder(&key).await?, None);
-    Ok(())
+    let holder = connect(sandbox.config()).await?;
+    let (held, token) = acquire(&holder, "job", "a").await?;
+    let (standby, wanted) = (connect(sandbox.config()).await?, claim("job", "b"));
+    let namespace = &sandbox.namespace;
+    let path = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/roles/leases");
+    let role = "metadata: {name: leases}\nrules: ";
+    sandbox.server.request("PUT", &path, &format!("{role}[]"))?;
+    let renew = async || holder.renew(&held, token).await.map_err(|it| it.kind());
+    until("a renewal is denied", async || {
+        renew().await == Err(ErrorKind::Unavailable)
+    })
+    .await;
+    let rules = "[{apiGroups: ['*'], resources: [leases], verbs: ['*']}]";
+    sandbox
+        .server
+        .request("PUT", &path, &format!("{role}{rules}"))?;
+    until("the lease is renewed", async || {
+        renew().await == Ok(Renewal::Renewed)
+    })
+    .await;
+    holder.release(&held, token, None).await?;
+    Ok(within("the watch wakes the standby", standby.wait_turn(&wanted)).await?)
 }
 
 #[tokio::test]
