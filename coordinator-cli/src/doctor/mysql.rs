@@ -1,7 +1,8 @@
 //! Checks for a MySQL or MariaDB server.
 
 use anyhow::Result;
-use coordinator_core::{Group, with_causes};
+use coordinator_core::{Backend, Group, with_causes};
+use coordinator_node::mysql::__private::replication_risks;
 use coordinator_node::mysql::{ConnectError, MySqlBackend, MySqlConfig};
 
 use super::backend;
@@ -29,7 +30,8 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
                     .problem("cleanup", with_causes(&error))
                     .means("Old rows can't be deleted, so the tables will keep growing.");
             }
-            backend::examine(report, store.into(), group).await?;
+            backend::examine(report, store.clone().into(), group).await?;
+            replication(report, store).await?;
         }
         Err(ConnectError::NotInitialized { .. }) => backend::not_initialized(report),
         Err(error @ ConnectError::ReadOnly { .. }) => {
@@ -39,6 +41,18 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
                 .means(NO_START);
         }
         Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// Reports the replication settings that contradict the lossless promise (I10).
+async fn replication(report: &mut Report, store: MySqlBackend) -> Result<()> {
+    if let Some(locks) = Backend::from(store.clone()).locks
+        && locks.store_status().await?.lossless
+    {
+        for risk in replication_risks(&store).await? {
+            common::contradicts_promise(report, &risk.found, &risk.fix);
+        }
     }
     Ok(())
 }
