@@ -10,7 +10,7 @@ pub(crate) fn format(max_ttl: Duration) -> String {
     format!("{max_ttl:?}")
 }
 
-/// The inverse of [`format`]. Returns `None` if the text isn't a valid `max_ttl`.
+/// The inverse of `format`. Returns `None` if the text isn't a valid `max_ttl`.
 pub(crate) fn parse(text: &str) -> Option<Duration> {
     let seconds = match text.strip_suffix("ms") {
         Some(millis) => millis.parse::<f64>().ok()? / 1000.0,
