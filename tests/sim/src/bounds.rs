@@ -7,6 +7,8 @@ use std::time::Duration;
 use coordinator_node::core::rules::LEASE_RETENTION;
 use coordinator_node::core::trust::{LeaseTiming, RATE};
 
+use super::schedule::Cadence;
+
 /// How often the world state is sampled.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// The delay before the supervisor restarts a process.
@@ -67,6 +69,8 @@ pub struct Timing {
     pub queue: Duration,
     /// The number of tasks that acquire a write lock.
     pub writers: usize,
+    /// When the world's schedule is due, if it has one.
+    pub schedule: Option<Cadence>,
 }
 
 impl Default for Timing {
@@ -90,6 +94,7 @@ impl Default for Timing {
             has_priorities: false,
             queue: Duration::ZERO,
             writers: 0,
+            schedule: None,
         }
     }
 }

@@ -15,6 +15,8 @@ mod cleanup_safe;
 mod controls_obeyed;
 mod drain_bounded;
 mod drain_stays_open;
+mod due_accounted;
+mod due_run_kept;
 mod ended_stays_ended;
 mod exactly_once;
 mod fenced;
@@ -48,6 +50,7 @@ mod released_after_stop;
 mod reset_kept;
 mod rolling_moves_nothing;
 mod shutdown_bounded;
+mod starts_once;
 mod steady;
 mod stuck_term_ends;
 mod tokens_rise;
@@ -75,6 +78,8 @@ invariants! {
     controls_obeyed::ControlsObeyed,
     drain_bounded::DrainBounded,
     drain_stays_open::DrainStaysOpen,
+    due_accounted::DueAccounted,
+    due_run_kept::DueRunKept,
     ended_stays_ended::EndedStaysEnded,
     exactly_once::ExactlyOnce,
     fenced::Fenced,
@@ -108,6 +113,7 @@ invariants! {
     reset_kept::ResetKept,
     rolling_moves_nothing::RollingMovesNothing,
     shutdown_bounded::ShutdownBounded,
+    starts_once::StartsOnce,
     steady::Steady,
     stuck_term_ends::StuckTermEnds,
     tokens_rise::TokensRise,

@@ -36,6 +36,7 @@
 //! | `multi-lock` | Overlapping sets of locks named in random order, mixed with a plain lock. |
 //! | `items` | A changing list that members see at different times, with failing sources and stall limits. |
 //! | `operator` | Shards or items under concurrent cordons, pins, freezes and live checkpoint resets. |
+//! | `schedules` | A schedule that is leader-held, spread or both, sometimes with jitter and retries. |
 //!
 //! The simulation doesn't cover work that leaks its guard, or manually driven shards. Those cases
 //! are covered by the randomized tests in `coordinator-node`.
@@ -68,6 +69,7 @@ mod panics;
 pub mod report;
 pub mod resource;
 pub mod run;
+pub mod schedule;
 pub mod shrink;
 pub mod state;
 pub mod trace;

@@ -51,7 +51,8 @@ struct Options {
     #[arg(long)]
     jobs: Option<usize>,
     /// Run only worlds of this kind: leases, shards, dense, static, two-groups,
-    /// bus, votes, live, weighted, semaphore, rw-lock, multi-lock, items or operator.
+    /// bus, votes, live, weighted, semaphore, rw-lock, multi-lock, items, operator or
+    /// schedules.
     #[arg(long)]
     only: Option<Kind>,
     /// Inject only the faults with these numbers. Requires `--seed`.

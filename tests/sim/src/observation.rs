@@ -1,6 +1,7 @@
 //! Simulation events and their trace format.
 
 use std::fmt;
+use std::time::Duration;
 
 use coordinator_memory::Event;
 use coordinator_node::core::{
@@ -86,6 +87,8 @@ pub enum Observation {
     /// The resource accepted a shard event. Contains the event's sequence number and the count of
     /// previously accepted events.
     Handles(HoldId, u64, u64),
+    /// An attempt at a scheduled run starts, with its due time and number.
+    Runs(Process, Duration, u32),
     /// A message is about to be published, with its origin's sequence number.
     Publishes(Process, u64),
     /// The outcome of publishing a message.
@@ -267,6 +270,7 @@ impl fmt::Display for Line<'_> {
             Observation::Handles(id, event, known) => {
                 write!(f, "{} handles {event} after {known}", hold(id))
             }
+            Observation::Runs(process, due, n) => write!(f, "{process} runs {due:?}, attempt {n}"),
             Observation::Publishes(process, number) => write!(f, "{process} publishes {number}"),
             Observation::Published(process, number, outcome) => {
                 write!(f, "{process} published {number}: {outcome:?}")

@@ -16,6 +16,7 @@ use super::invariants::{self, Invariant};
 use super::observation::Observation;
 use super::observer::{Observer, RunResult};
 use super::panics;
+use super::schedule::start_time;
 use super::state::{Phase, WorldState};
 use super::trace::Keep;
 use super::worlds::{FinalDisturbance, Kind, World};
@@ -184,6 +185,7 @@ impl Stage {
         let store_observer = observer.clone();
         let store = MemoryStore::builder()
             .seed(plan.seed)
+            .start_time(start_time())
             .max_ttl(timing.max_ttl)
             .lease_retention(timing.retention)
             .request_timeout(timing.request)

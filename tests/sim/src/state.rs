@@ -24,6 +24,9 @@ pub fn item_name(group: &Group, set: &Keyspace, item: &str) -> HeldName {
 /// position therefore identifies the reset that it descends from.
 pub const RESET_STEP: u64 = 1_000_000;
 
+/// Where [`WorldState::wall`] starts. This leaves room for early backward steps.
+pub const WALL_AT_START: Duration = Duration::from_hours(1);
+
 /// The index of a request in [`WorldState::requests`].
 pub type RequestId = usize;
 
@@ -315,15 +318,13 @@ impl WorldState {
         })
     }
 
-    /// Returns the store's wall-clock time. It starts at one hour, to leave room for early backward
-    /// steps.
+    /// Returns the store's wall-clock time.
     pub fn wall(&self) -> Duration {
-        const BEFORE: Duration = Duration::from_hours(1);
         let ahead = Duration::from_millis(self.wall_ahead.unsigned_abs());
         if self.wall_ahead < 0 {
-            (BEFORE + self.now).saturating_sub(ahead)
+            (WALL_AT_START + self.now).saturating_sub(ahead)
         } else {
-            BEFORE + self.now + ahead
+            WALL_AT_START + self.now + ahead
         }
     }
 

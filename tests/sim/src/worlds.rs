@@ -13,6 +13,7 @@ mod lock_handle;
 mod operator;
 mod orders;
 mod owner;
+mod schedules;
 mod shards;
 mod unfair;
 mod votes;
@@ -72,11 +73,13 @@ pub enum Kind {
     Items,
     /// Shards or items, with operators who change controls and reset checkpoints.
     Operator,
+    /// A leader-held or spread schedule.
+    Schedules,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Leases,
         Self::Shards,
         Self::Dense,
@@ -91,6 +94,7 @@ impl Kind {
         Self::MultiLock,
         Self::Items,
         Self::Operator,
+        Self::Schedules,
     ];
 
     /// Returns the display name.
@@ -110,13 +114,14 @@ impl Kind {
             Self::MultiLock => "multi-lock",
             Self::Items => "items",
             Self::Operator => "operator",
+            Self::Schedules => "schedules",
         }
     }
 
     /// Returns the kind that a seed selects.
     pub fn of(seed: u64) -> Self {
         // Consecutive seeds get different kinds. The most expensive kinds are the rarest.
-        const ORDER: [Kind; 24] = [
+        const ORDER: [Kind; 26] = [
             Kind::Leases,
             Kind::Shards,
             Kind::Dense,
@@ -141,6 +146,8 @@ impl Kind {
             Kind::Semaphore,
             Kind::Items,
             Kind::Operator,
+            Kind::Schedules,
+            Kind::Schedules,
         ];
         let place = seed % (ORDER.len() as u64);
         ORDER[usize::try_from(place).unwrap_or(0)]
@@ -164,6 +171,7 @@ impl Kind {
             Self::MultiLock => Arc::new(contention::Contention::multi_lock(&mut draw)),
             Self::Items => Arc::new(shards::Shards::items(&mut draw)),
             Self::Operator => Arc::new(shards::Shards::operated(&mut draw)),
+            Self::Schedules => Arc::new(schedules::Schedules::draw(&mut draw)),
         }
     }
 }

@@ -119,6 +119,12 @@ fn operator_actions_satisfy_the_invariants() {
     assert!(figures.controls > 0 && figures.resets > 0, "{figures:?}");
 }
 
+/// J1, J2, J3, J4, J6.
+#[test]
+fn schedules_satisfy_the_invariants() {
+    assert!(clean(Kind::Schedules, 0..2).elections > 10);
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for (seed, kind) in (40..).zip(Kind::ALL) {

@@ -9,6 +9,7 @@ mod leases;
 mod locks;
 mod members;
 mod operator;
+mod schedules;
 mod shards;
 mod store;
 mod vote;
@@ -92,9 +93,6 @@ impl Edit {
     }
 }
 
-const SCHEDULES: &str =
-    "the simulation has no schedules; the node's tests run them under random and targeted faults";
-
 /// Rules that forbid an outcome but have no mutant, with the reason for each.
 pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     (
@@ -112,11 +110,14 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ),
     ("R3", "clock step tests on each store cover the rule"),
     ("U14", "the memory backend has no message log"),
-    ("J1", SCHEDULES),
-    ("J2", SCHEDULES),
-    ("J3", SCHEDULES),
-    ("J4", SCHEDULES),
-    ("J5", SCHEDULES),
+    (
+        "J2",
+        "the simulated store's clock only steps by seconds; the node's tests move it by a month",
+    ),
+    (
+        "J5",
+        "simulated members share one expression; the node's tests change it and mix expressions",
+    ),
     (
         "G6",
         "it affects only the member list, never leaders or owners, so no simulated invariant depends on it",
@@ -282,6 +283,7 @@ pub(crate) fn all() -> Vec<Mutant> {
         locks::MUTANTS,
         items::MUTANTS,
         operator::MUTANTS,
+        schedules::MUTANTS,
     ]
     .concat()
 }

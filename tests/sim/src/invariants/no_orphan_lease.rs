@@ -7,6 +7,7 @@ use coordinator_node::core::{Key, MemberId};
 
 use super::{Invariant, Verdict, ensure};
 use crate::observation::Observation;
+use crate::schedule;
 use crate::state::{Hold, HoldKind, WorldState};
 
 /// A lease without a holder is not kept alive, whether its acquire was canceled or its guard was
@@ -94,9 +95,9 @@ fn unneeded_since(
         .try_fold(granted, |since, it| Some(since.max(it.finished?)))
 }
 
-/// Returns `false` for planner leases, whose guards aren't visible to the observer.
+/// Returns `false` for the leases of planners and schedules, whose guards aren't visible to the observer.
 fn is_guarded(key: &Key) -> bool {
-    !key.as_str().contains("/planner/")
+    !key.as_str().contains("/planner/") && key.as_str() != schedule::KEY
 }
 
 #[cfg(test)]
