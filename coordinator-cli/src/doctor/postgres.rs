@@ -1,5 +1,6 @@
 //! Checks for a Postgres server and the network path to it.
 
+mod quarantine;
 mod vacuum;
 
 use std::time::{Duration, UNIX_EPOCH};
@@ -240,7 +241,7 @@ async fn identity(report: &mut Report, probe: &Probe, config: &PostgresConfig) -
         Duration::from_millis(identity.max_ttl),
         config.max_ttl,
     );
-    common::quarantine(report, Duration::from_millis(identity.quarantine));
+    quarantine::examine(report, probe, &identity).await?;
     if config.spill == Spill::Always
         && let Column { value: true } =
             row(probe, "select {schema}.log_is_ahead() as value").await?

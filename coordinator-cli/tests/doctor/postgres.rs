@@ -86,7 +86,7 @@ fn the_schema_owner_can_migrate_without_database_privileges() {
         .has("ok", "schema", "staging")
         .has("ok", "settings", "600s");
     psql(&server, "select staging.restored()");
-    doctor(&staging, 0).has("note", "quarantine", "no new leases");
+    doctor(&staging, 0).has("note", "quarantine", "restored from a backup");
     psql(&server, "truncate staging.identity");
     doctor(&staging, 0).has("note", "quarantine", "tables are empty");
 }

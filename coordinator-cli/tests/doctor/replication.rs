@@ -88,6 +88,28 @@ fn a_connected_standby_counts_only_if_it_is_listed_as_synchronous() {
     }
 }
 
+/// I10.
+#[test]
+fn settings_that_can_lose_a_write_contradict_the_promise() {
+    let Some((server, url)) = healthy_server() else {
+        return;
+    };
+    run(&["migrate", "--backend", &url], 0);
+    psql(&server, "select coordinator.set_lossless(true)");
+    doctor(&url, 0).has("ok", "lossless", "on");
+    let _standby = Postgres::standby_of(&server, server.port(), &[]).unwrap();
+    wait_until(&server, "exists (select from pg_stat_replication)");
+    doctor(&url, 0).has("warning", "lossless", "only wait for 0 of 1 standbys");
+    server.set(&[("synchronous_standby_names", "*")]).unwrap();
+    server.reload().unwrap();
+    run(&["doctor", "--strict", "--backend", &url], 0);
+    for (setting, value) in [("synchronous_commit", "remote_write"), ("fsync", "off")] {
+        server.set(&[(setting, value)]).unwrap();
+        server.reload().unwrap();
+        doctor(&url, 0).has("warning", "lossless", &format!("{setting} = {value}"));
+    }
+}
+
 #[test]
 fn a_standby_and_then_its_abandoned_slot_hold_back_the_xmin() {
     let Some((server, url)) = healthy_server() else {

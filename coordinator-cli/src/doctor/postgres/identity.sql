@@ -1,4 +1,5 @@
--- Reimplements `quarantine()`, because calling it would write to the store after data loss.
+-- Reimplements `quarantine()` for schemas without `store_status()`, because calling it would write to
+-- the store after data loss.
 select max_ttl, leases = 'row' as waits_for_ttl,
     case when memory <> {schema}.memory() then max_ttl
         when since = '-infinity' then 0
