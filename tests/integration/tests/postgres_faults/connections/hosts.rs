@@ -6,7 +6,7 @@ use std::io;
 
 use anyhow::{Context, ensure};
 use coordinator_core::with_causes;
-use coordinator_harness::{Direction, Mode, PgBouncer, Pooling, Postgres, Proxy};
+use coordinator_harness::{Direction, Mode, PgBouncer, Pooling, Postgres, Proxy, Stop};
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -73,7 +73,10 @@ async fn a_standby_is_used_once_it_is_promoted_while_the_old_primary_hangs() -> 
         Ok(standby.promote().await?)
     };
     let (store, ()) = tokio::try_join!(backend(url), promote)?;
-    acquire(&store, "k").await
+    acquire(&store, "k").await?;
+    // Dropping the server would block the relay, and shutdown waits a minute for a connection that
+    // the relay has opened but not yet used.
+    Ok(standby.stop(Stop::Immediate).await?)
 }
 
 /// P23: the old primary keeps its connections open, so the failover is only visible on the other
