@@ -27,7 +27,7 @@ pub use self::leadership::{Leadership, WorkResult};
 pub use self::observer::{Observer, Term};
 use crate::election::vote::{LiveLocks, Quorum, VoteConfig, Votes};
 use crate::errors::{AcquireError, RunError};
-use crate::lease::{CampaignConfig, LeaseHandle, LeaseState, Role, campaign};
+use crate::lease::{CampaignConfig, LeaseHandle, LeaseState, Persistence, Role, keep_campaigning};
 use crate::node::inner::NodeInner;
 use crate::runtime::active_work::WorkKind;
 use crate::runtime::failures::Listed;
@@ -252,12 +252,16 @@ impl Election {
 
     /// Waits until this member is elected, retrying through outages and quarantines.
     ///
+    /// Once the store has answered this node's first request for the election, every store error is
+    /// retried, even a missing privilege. The error is logged and listed in
+    /// [`Health::failures`](crate::Health::failures) until it is repaired.
+    ///
     /// Cancel safe: dropping the future gives up its place in the queue, and releases the lease if
     /// an in-flight request acquires it.
     ///
     /// # Errors
-    /// Fails if a setting is invalid, the backend doesn't support locks, the node is shutting down,
-    /// or its runtime has shut down. None of these errors are retryable.
+    /// Fails if a setting is invalid, the store rejects that first request, the backend doesn't
+    /// support locks, the node is shutting down, or its runtime has shut down.
     pub fn campaign(&self) -> impl Future<Output = Result<Leadership, AcquireError>> + use<> {
         self.clone().until_elected()
     }
@@ -279,12 +283,18 @@ impl Election {
         patience: Patience,
     ) -> Precompiled<'_, Result<Option<Leadership>, AcquireError>> {
         Precompiled::new(async move {
-            let timing = self.check()?;
+            let context = &self.node.context;
+            let recovery = context.recoveries.campaign(self.name(), self.ttl());
+            // The store has accepted this TTL before. If its limit is lower now, an operator can
+            // raise it again.
+            let limit = context.lease_ttl_limit();
+            let accepted = recovery.has_started().then(|| self.ttl());
+            let timing = self.check(limit.max(accepted.unwrap_or(limit)))?;
             let LeaseSource { locks, votes } = self.source(&timing)?;
             if self.inner.config.priority > 0 && !self.node.bus.exists() {
                 return Err(AcquireError::missing_part(self.name(), "bus"));
             }
-            self.node.context.failures.restarted(&self.name());
+            context.failures.restarted(&self.name());
             let candidate = (patience == Patience::Wait).then(|| self.accept_transfers());
             match &candidate {
                 Some(candidate) => tokio::select! {
@@ -308,12 +318,13 @@ impl Election {
                 floor: self.inner.history.lock().floor,
                 survives_restarts: self.inner.config.survive_restarts,
                 changed: self.inner.changed.clone(),
+                persistence: (patience == Patience::Wait).then(|| Persistence::new(recovery)),
             };
             // The voter stops campaigning when this call returns or is canceled.
             let _candidacy = votes.map(|votes| votes.campaign(config.floor));
             let elected = tokio::select! {
                 biased;
-                elected = campaign(&self.node.context, &locks, config) => elected?,
+                elected = keep_campaigning(context.clone(), locks, config) => elected?,
                 () = self.announce_candidacy() => None,
             };
             let Some(held) = elected else { return Ok(None) };
@@ -333,10 +344,11 @@ impl Election {
     pub fn observe(&self) -> Observer {
         // Ignore configuration errors here, since `campaign` reports them. With an invalid
         // configuration, the observer never reports a leader.
-        let source = self.check().and_then(|timing| self.source(&timing));
+        let timing = self.check(self.node.context.lease_ttl_limit());
+        let source = timing.and_then(|timing| self.source(&timing));
         let locks = source.ok().map(|source| source.locks);
         let Inner { key, changed, .. } = &*self.inner;
-        Observer::start(&self.node.context, locks, key, changed)
+        Observer::start(&self.node.context, locks, (key, &self.name()), changed)
     }
 
     /// Waits before campaigning again after losing the lease or being asked to resign.
@@ -385,8 +397,8 @@ impl Election {
         history.last_term = None;
     }
 
-    fn check(&self) -> Result<LeaseTiming, AcquireError> {
-        let timing = self.inner.config.check(&self.node.context);
+    fn check(&self, ttl_limit: Duration) -> Result<LeaseTiming, AcquireError> {
+        let timing = self.inner.config.check(&self.node.context, ttl_limit);
         timing.map_err(|source| AcquireError::rejected(self.name(), source))
     }
 

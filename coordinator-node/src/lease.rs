@@ -4,6 +4,7 @@
 mod driver;
 mod guard;
 mod long_wait;
+mod retry;
 mod settings;
 mod state;
 mod term_record;
@@ -11,5 +12,6 @@ mod term_record;
 pub(crate) use driver::{CampaignResult, campaign};
 pub use guard::{LeaseView, shard_signals};
 pub(crate) use guard::{impl_lease_guard, impl_lease_view};
-pub(crate) use settings::{CampaignConfig, Role, check_settings};
+pub(crate) use retry::keep_campaigning;
+pub(crate) use settings::{CampaignConfig, Persistence, Role, check_settings};
 pub(crate) use state::{HeldLease, LeaseHandle, LeaseState, SharedWindow};

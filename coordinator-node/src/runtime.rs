@@ -13,6 +13,8 @@ pub(crate) mod local_claims;
 pub(crate) mod local_queues;
 pub(crate) mod logins;
 pub(crate) mod profile_format;
+pub(crate) mod quarantine;
+pub(crate) mod recovery;
 pub(crate) mod resilient_subscription;
 pub(crate) mod send_queue;
 pub(crate) mod tasks;

@@ -15,7 +15,8 @@ use std::time::Duration;
 use coordinator_core::{FencingToken, LostCause};
 use coordinator_memory::{Delay, Event, Link, MemoryStore, Replica};
 use coordinator_node::{
-    BoxError, ElectionConfig, Leadership, LeaseView, LockConfig, LockGuard, Node, WorkResult,
+    BoxError, ElectionConfig, Leadership, LeaseView, LockConfig, LockGuard, Node, ShutdownError,
+    WorkResult,
 };
 use futures_util::FutureExt;
 use rand::rngs::StdRng;
@@ -53,6 +54,8 @@ struct World {
     phase: AtomicU8,
     terms: AtomicU32,
     seen: Mutex<Vec<Seen>>,
+    /// Each member's most recently leaked guard.
+    leaked: Mutex<BTreeMap<&'static str, LeaseView>>,
     /// The fenced resource, which tracks the highest token written for each key.
     written: Mutex<BTreeMap<&'static str, FencingToken>>,
 }
@@ -189,6 +192,8 @@ impl App {
     async fn shut_down(&self) {
         let (seed, began) = (self.world.seed, Instant::now());
         let began_during_faults = self.world.is(FAULTY);
+        let leaked = self.world.leaked.lock().unwrap().get(self.name).cloned();
+        let holds_leaked_guard = leaked.is_some_and(|view| view.token().is_ok());
         let mut ended = timeout(SHUTDOWN, self.node.shutdown()).await;
         if began_during_faults && !self.world.is(FAULTY) && ended.is_err() {
             // The process may have been paused, so restart the timeout.
@@ -201,9 +206,11 @@ impl App {
             let (name, waited) = (self.name, began.elapsed());
             panic!("seed {seed}: {name} did not shut down within {waited:?}")
         });
-        // Shutdown may only fail if faults were still being injected.
+        // Shutdown may only fail if faults were still being injected, or to report a leaked guard,
+        // which ignores the drain.
         if let Err(error) = ended
             && !began_during_faults
+            && !(holds_leaked_guard && matches!(error, ShutdownError::CutShort { .. }))
         {
             panic!("seed {seed}: {error}");
         }
@@ -296,6 +303,7 @@ async fn lead(
         }
         3 => {
             // Leak the guard to a separate task.
+            world.leaked.lock().unwrap().insert(name, term.view());
             drop(tokio::spawn(async move {
                 drop(link.run(term.run(sleep(duration * 2))).await);
             }));
@@ -433,6 +441,7 @@ async fn run_seed(seed: u64) -> u32 {
         phase: AtomicU8::new(FAULTY),
         terms: AtomicU32::new(0),
         seen: Mutex::default(),
+        leaked: Mutex::default(),
         written: Mutex::default(),
     });
     let fleet: Vec<_> = (0..)

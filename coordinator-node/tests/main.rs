@@ -38,6 +38,7 @@ mod metrics;
 mod placement;
 mod planner;
 mod quiet;
+mod recovery;
 mod renamed;
 mod restarts;
 mod runtimes;

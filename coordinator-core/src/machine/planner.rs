@@ -66,9 +66,9 @@ use crate::numbers::{Epoch, FencingToken};
 use crate::routing::Routing;
 use crate::strategy::Strategy;
 use crate::time::Moment;
-use crate::trust::LeaseTiming;
+use crate::trust::{LeaseTiming, MAX_TTL};
 use directives::Directives;
-use term::PlannerTerm;
+use term::{PlannerTerm, max_retry_delay};
 
 /// How a dense keyspace switches to a new set of shards when its members change.
 // See S11.
@@ -293,7 +293,7 @@ pub enum ResignCause {
     /// The stored document can't be decoded, or the new one can't be encoded (S10).
     #[error(transparent)]
     Document(BadDocument),
-    /// The store permanently rejected a request.
+    /// The store keeps rejecting a request.
     #[error("the store rejected the planner's request")]
     Rejected,
 }
@@ -345,7 +345,7 @@ impl Planner {
         if let Some(mut term) = term {
             match handled.and_then(|()| self.advance(now, &mut term, &mut out)) {
                 Ok(()) => self.term = Some(term),
-                Err(cause) => out.push(self.resignation(cause)),
+                Err(cause) => out.push(self.resignation(now, &term, cause)),
             }
         }
         out
@@ -384,6 +384,11 @@ impl Planner {
     /// Returns whether this is the active planner.
     pub fn is_leading(&self) -> bool {
         self.term.is_some()
+    }
+
+    /// Returns whether this is the active planner and its latest round has completed.
+    pub fn is_settled(&self) -> bool {
+        self.term.as_deref().is_some_and(PlannerTerm::is_settled)
     }
 
     /// Returns the latest known document. If this planner is active, the result matches the stored
@@ -525,13 +530,18 @@ impl Planner {
         Ok(())
     }
 
-    fn resignation(&self, cause: ResignCause) -> PlannerAction {
+    fn resignation(&self, now: Moment, term: &PlannerTerm, cause: ResignCause) -> PlannerAction {
+        let ttl = self.config.ttl;
+        // A long rest only helps if another member could do better (S9). An outage or quarantine
+        // that stopped our heartbeats has probably stopped theirs too.
+        let others_can_plan =
+            self.recovery_until(now).is_none() && !term.is_alone(&self.config.keyspace);
         let cool_down = match &cause {
-            ResignCause::Superseded { .. } => self.config.ttl / 3,
-            ResignCause::Stuck
-            | ResignCause::Mismatch(_)
-            | ResignCause::Document(_)
-            | ResignCause::Rejected => self.config.ttl * 3,
+            ResignCause::Stuck if others_can_plan => ttl * 3,
+            ResignCause::Stuck | ResignCause::Superseded { .. } | ResignCause::Rejected => {
+                max_retry_delay(ttl)
+            }
+            ResignCause::Mismatch(_) | ResignCause::Document(_) => (ttl * 3).min(MAX_TTL),
         };
         PlannerAction::Resign { cool_down, cause }
     }

@@ -6,8 +6,7 @@ use std::time::Duration;
 use coordinator_backend_kit::{Mutex, StoreError};
 use coordinator_core::machine::stream::{Receipt, Receiver};
 use coordinator_core::{
-    Backoff, BusError, ClusterBus, Cursor, ErrorKind, Feed, FeedEvent, Frame, GapCause, Moment,
-    Start, Topic,
+    Backoff, BusError, ClusterBus, Cursor, Feed, FeedEvent, Frame, GapCause, Moment, Start, Topic,
 };
 use futures_util::FutureExt;
 use rand::RngExt;
@@ -22,6 +21,7 @@ use super::queue::{Chunk, Event, Queue};
 use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
 use crate::runtime::context::Context;
 use crate::runtime::logins::Request;
+use crate::runtime::recovery::Recovery;
 use crate::runtime::tasks::catch_panic;
 use crate::runtime::watch;
 use crate::telemetry;
@@ -33,7 +33,7 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 /// How long `subscribe` waits for the feed to go live.
 const LIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 #[derive(Debug, Clone)]
 enum Status {
@@ -167,6 +167,7 @@ pub(super) struct Reader {
     shared: Arc<TopicFeed>,
     gaps: GapDetector,
     backoff: Backoff,
+    recovery: Recovery,
     random: StdRng,
 }
 
@@ -186,6 +187,7 @@ impl Reader {
                 was_live: false,
             },
             backoff: BACKOFF,
+            recovery: (context.recoveries).starting(format!("subscription/{}", shared.topic)),
             random: context.fork_random(),
             context,
             bus,
@@ -236,6 +238,7 @@ impl Reader {
             Err(error) => return self.subscribe_failed(error),
         };
         self.backoff.reset();
+        self.recovery.succeeded();
         self.live();
         info!(group = %self.context.group, topic = %self.shared.topic, "subscribed");
         while self.read_chunk(&mut *feed).await {}
@@ -243,10 +246,10 @@ impl Reader {
         None
     }
 
-    /// Handles a failure to subscribe. If the feed has ever been live, we always retry because
-    /// there is no way to report the error to existing subscribers.
+    /// Handles a failure to subscribe. If the feed has ever been live, we always retry (T9).
     fn subscribe_failed(&self, error: BusError) -> Option<Rejected> {
-        let permanent = error.kind() == ErrorKind::Rejected && !self.gaps.was_live;
+        let permanent = self.recovery.is_fatal(error.kind());
+        self.recovery.failed(error.kind(), &error);
         debug!(group = %self.context.group, topic = %self.shared.topic, %error, permanent, "failed to subscribe");
         let status = if permanent {
             Status::Rejected(StoreError::rejected(into_cause(error)))

@@ -128,11 +128,15 @@ impl ElectionConfig {
     }
 
     /// Validates the settings and returns the resulting lease timing.
-    pub(crate) fn check(&self, context: &Context) -> Result<LeaseTiming, BoxError> {
+    pub(crate) fn check(
+        &self,
+        context: &Context,
+        ttl_limit: Duration,
+    ) -> Result<LeaseTiming, BoxError> {
         coordinator_core::check_name("election", &self.name)?;
         let limit = match &self.by_vote {
             Some(quorum) => quorum.check().map(|()| MAX_TTL)?,
-            None => context.lease_ttl_limit(),
+            None => ttl_limit,
         };
         let ttl = self.ttl_or(context.timing.ttl());
         check_settings(

@@ -13,9 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{
-    Backoff, BusError, Bytes, FencingToken, Key, MemberId, Moment, Topic, scoped,
-};
+use coordinator_core::{BusError, Bytes, FencingToken, Key, MemberId, Moment, Topic, scoped};
 use tracing::{debug, info};
 
 use self::candidacies::Candidacies;
@@ -207,7 +205,7 @@ impl Handovers {
     }
 
     async fn listen(self: Arc<Self>) {
-        let mut backoff = Backoff::new(Duration::from_millis(100), CANDIDACY_INTERVAL);
+        let mut backoff = self.context.retry_backoff();
         loop {
             if let Ok(mut messages) = self.subscribe().await {
                 while let Some(incoming) = messages.next().await {

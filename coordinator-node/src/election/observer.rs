@@ -10,6 +10,7 @@ use tokio_util::sync::DropGuard;
 
 use crate::runtime::backend_call;
 use crate::runtime::context::Context;
+use crate::runtime::recovery::Recovery;
 use crate::runtime::watch;
 
 /// How often to poll the store when there are no change notifications.
@@ -54,14 +55,15 @@ impl Observer {
     pub(crate) fn start(
         context: &Arc<Context>,
         locks: Option<Arc<dyn LockBackend>>,
-        key: &Key,
+        (key, name): (&Key, &str),
         changed: &Arc<Notify>,
     ) -> Self {
         let (send, terms) = watch::channel(None);
         let task = locks.map(|locks| {
             let watcher = TermWatcher {
                 random: context.fork_random(),
-                backoff: Backoff::new(Duration::from_millis(100), SLOW_POLL),
+                backoff: context.retry_backoff(),
+                recovery: context.recoveries.running(format!("observer/{name}")),
                 locks,
                 key: key.clone(),
                 changed: changed.clone(),
@@ -114,6 +116,7 @@ struct TermWatcher {
     terms: watch::Sender<Option<Term>>,
     random: StdRng,
     backoff: Backoff,
+    recovery: Recovery,
 }
 
 impl TermWatcher {
@@ -128,9 +131,17 @@ impl TermWatcher {
             let delay = match holder.await {
                 Ok(Ok(holder)) => {
                     self.backoff.reset();
+                    self.recovery.succeeded();
                     self.publish(holder)
                 }
-                Ok(Err(_)) | Err(_) => self.backoff.next(&mut self.random),
+                Ok(Err(error)) => {
+                    self.recovery.failed(error.kind(), &error);
+                    self.backoff.next(&mut self.random)
+                }
+                Err(why) => {
+                    self.recovery.unanswered(&why);
+                    self.backoff.next(&mut self.random)
+                }
             };
             if armed {
                 // Avoid spinning if the hint is always ready.

@@ -42,6 +42,8 @@ use crate::runtime::logins::Request;
 use crate::runtime::watch;
 use crate::telemetry;
 
+const NO_RESPONSE: &str = "the store did not respond in time";
+
 /// The result of a campaign. `None` means that the caller asked not to wait and the lease was
 /// already held.
 pub(crate) type CampaignResult = Result<Option<HeldLease>, AcquireError>;
@@ -262,7 +264,7 @@ impl Driver {
                 release.cancelled().await;
             }
         };
-        let deadline = self.context.now() + self.config.timing.renew_every();
+        let deadline = self.context.now() + self.config.timing.request_timeout();
         let released = self.context.clock.timeout_at(deadline, released);
         self.withdraw.run_until_cancelled(released).await.is_some()
     }
@@ -270,6 +272,13 @@ impl Driver {
     fn handle_reply(&mut self, (request, response): Reply) {
         if let Some(response) = &response {
             self.context.logins.observe(Request::Lease, response);
+        }
+        if let Some(persistence) = &self.config.persistence {
+            match &response {
+                Some(Ok(_)) => persistence.recovery.succeeded(),
+                Some(Err(error)) => persistence.recovery.failed(error.kind(), error),
+                None => persistence.recovery.unanswered(NO_RESPONSE),
+            }
         }
         self.renewals.retain(|renewal| *renewal != request);
         let Response { event, identity } = match response {
@@ -279,6 +288,8 @@ impl Driver {
         };
         if let Event::Held { holder, .. } = &event {
             self.wait.blocker = Blocker::from(holder);
+        } else if let Event::Granted { .. } = event {
+            self.context.quarantine.record_grant();
         }
         let outcome = match event {
             Event::Renewed { .. } => "renewed",
@@ -436,10 +447,7 @@ impl Driver {
     /// Returns an error to the caller, if it is still waiting.
     fn report_failure(&mut self, kind: ErrorKind, error: Option<LockError>) {
         let name = self.config.name.clone();
-        let source = error.map_or_else(
-            || "the store did not respond in time".into(),
-            BoxError::from,
-        );
+        let source = error.map_or_else(|| NO_RESPONSE.into(), BoxError::from);
         self.respond(Err(if kind == ErrorKind::Rejected {
             AcquireError::Rejected { name, source }
         } else {

@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{BoxError, FencingToken, Key, MemberId};
 use tokio::sync::Notify;
 
 use crate::runtime::active_work::WorkKind;
+use crate::runtime::recovery::Recovery;
 
+#[derive(Clone)]
 pub(crate) struct CampaignConfig {
     pub(crate) key: Key,
     pub(crate) kind: WorkKind,
@@ -29,6 +32,22 @@ pub(crate) struct CampaignConfig {
     pub(crate) survives_restarts: bool,
     /// Wakes local observers when a term starts or ends on this node.
     pub(crate) changed: Arc<Notify>,
+    /// Set for long-running work, which outlasts a rejection.
+    pub(crate) persistence: Option<Arc<Persistence>>,
+}
+
+/// What a campaign shares with the one that replaces it after a rejection.
+pub(crate) struct Persistence {
+    pub(super) recovery: Recovery,
+    /// The highest token that the campaigns have seen (K1).
+    pub(super) floor: Mutex<Option<FencingToken>>,
+}
+
+impl Persistence {
+    pub(crate) fn new(recovery: Recovery) -> Arc<Self> {
+        let floor = Mutex::default();
+        Arc::new(Self { recovery, floor })
+    }
 }
 
 /// What a lease is used for.

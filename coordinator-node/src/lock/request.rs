@@ -82,6 +82,7 @@ impl<'a> Request<'a> {
             // No work depends on a place in the queue, so a dead waiter should lose it immediately.
             survives_restarts: lock.config.survive_restarts && role != Role::Queue,
             changed: Arc::default(),
+            persistence: None,
         };
         campaign(self.context, self.store, config)
     }

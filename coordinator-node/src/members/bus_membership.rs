@@ -22,7 +22,7 @@ use crate::runtime::send_queue::SendQueue;
 use crate::telemetry;
 
 /// Maximum backoff before resubscribing.
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// How long shutdown waits for the leave message to be sent.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);

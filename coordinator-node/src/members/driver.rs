@@ -11,8 +11,8 @@ use coordinator_core::machine::membership::{
 };
 use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{
-    HeartbeatOutcome, Incarnation, Joined, Leave, LostCause, MemberState, MembershipError,
-    MembershipStore, MemoryId, Moment, Snapshot, Versions,
+    ErrorKind, HeartbeatOutcome, Incarnation, Joined, Leave, LostCause, MemberState,
+    MembershipError, MembershipStore, MemoryId, Moment, Snapshot, Versions,
 };
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -27,6 +27,7 @@ use super::{Membership, MembershipRequest, MembershipState, TrustedIncarnation};
 use crate::errors::StartError;
 use crate::runtime::backend_call;
 use crate::runtime::call_slot::CallSlot;
+use crate::runtime::recovery::Recovery;
 use crate::telemetry;
 
 pub(super) struct Driver {
@@ -35,6 +36,7 @@ pub(super) struct Driver {
     machine: Machine,
     requests: FuturesUnordered<BoxFuture<'static, Reply>>,
     started: Option<oneshot::Sender<Result<(), StartError>>>,
+    recovery: Recovery,
     began: Moment,
     /// When the store last confirmed this membership. Initially the start time, so an outage during
     /// startup is detected too.
@@ -84,6 +86,7 @@ impl Driver {
             store,
             requests: FuturesUnordered::new(),
             started: Some(started),
+            recovery: context.recoveries.starting("membership"),
             began: now,
             last_confirmed: now,
             last_response_at: now,
@@ -228,7 +231,8 @@ impl Driver {
             Ok(snapshot) => self.apply_snapshot(snapshot),
             Err(error) => {
                 debug!(error = %error, "failed to read members");
-                self.expiry_check_at = Some(self.shared.context.now() + self.heartbeat_interval());
+                let context = &self.shared.context;
+                self.expiry_check_at = Some(context.now() + context.timing.max_retry_delay());
             }
         }
     }
@@ -274,6 +278,11 @@ impl Driver {
         // responding and reports when the quarantine will end (I2, I5).
         if matches!(error, None | Some(MembershipError::Quarantined { .. })) {
             self.last_response_at = self.shared.context.now();
+        }
+        if let Some(error) = error.as_ref().filter(|_| self.started.is_none()) {
+            self.recovery.failed(error.kind(), error);
+        } else if error.is_none() {
+            self.recovery.succeeded();
         }
         self.known = Versions::default();
         self.dispatch(Event::JoinAnswered { request, answer });
@@ -326,6 +335,7 @@ impl Driver {
         sent_profile_version: Option<u64>,
         answer: Result<HeartbeatOutcome, MembershipError>,
     ) {
+        self.record_heartbeat(answer.as_ref().err());
         let current = self.incarnation() == Some(incarnation);
         let (answer, snapshot, outcome) = match answer {
             Ok(HeartbeatOutcome::Alive {
@@ -341,10 +351,7 @@ impl Driver {
             }
             Ok(HeartbeatOutcome::Expired) => (BeatAnswer::Expired, None, "expired"),
             Ok(HeartbeatOutcome::Evicted) => (BeatAnswer::Evicted, None, "evicted"),
-            Err(error) => {
-                warn!(member = %self.shared.context.member_id, error = %error, "heartbeat failed");
-                (BeatAnswer::Failed(error.kind()), None, "failed")
-            }
+            Err(error) => (BeatAnswer::Failed(error.kind()), None, "failed"),
         };
         telemetry::count(telemetry::HEARTBEATS, 1, &[("outcome", outcome)]);
         let alive = matches!(answer, BeatAnswer::Alive { .. });
@@ -355,6 +362,22 @@ impl Driver {
         {
             self.apply_snapshot(snapshot);
         }
+    }
+
+    /// Reports a heartbeat's outcome. Failed heartbeats are retried several times per second, so
+    /// only the first is logged here.
+    fn record_heartbeat(&self, error: Option<&MembershipError>) {
+        let Some(error) = error else {
+            return self.recovery.succeeded();
+        };
+        let is_outage = matches!(
+            error.kind(),
+            ErrorKind::Unavailable | ErrorKind::Indeterminate
+        );
+        if is_outage && !self.recovery.is_failing() {
+            warn!(member = %self.shared.context.member_id, %error, "heartbeat failed");
+        }
+        self.recovery.failed(error.kind(), error);
     }
 
     /// Resets the known versions when the store identity changes, because versions can go backward

@@ -398,7 +398,7 @@ async fn connect_within(
     max_wait: Duration,
 ) -> Result<(Backend, StoreHandle), ConnectError> {
     let began = Instant::now();
-    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
     loop {
         let error = match connect_store(url, credentials.clone()).await {
             Err(error @ ConnectError::Unavailable { .. }) => error,

@@ -8,7 +8,7 @@ use coordinator_core::{Guarantee, LostCause};
 use crate::members::MemberSource;
 use crate::node::inner::NodeInner;
 use crate::runtime::active_work::FailingShard;
-use crate::runtime::failures::FailedWork;
+use crate::runtime::failures::{FailedWork, MAX_LISTED};
 
 /// A snapshot of a node's health. Use [`Health::is_ready`] for a summary.
 ///
@@ -47,6 +47,10 @@ pub struct Health {
     /// oldest first. Election, schedule and sharding failures are removed two minutes after the
     /// work restarts. Lock failures are removed two minutes after they occur. Failures don't affect
     /// readiness.
+    ///
+    /// The list ends with long-running work that is retrying a store error, such as a missing
+    /// privilege or an outage of more than 3 s. These entries are removed as soon as a retry
+    /// succeeds.
     pub failures: Vec<FailedWork>,
     /// Set while the store is reachable but rejects the node's credentials; `None` during an
     /// outage. The node keeps retrying, and recovers without a restart. If only occasional requests
@@ -88,14 +92,16 @@ pub enum MembershipHealth {
 impl Health {
     pub(crate) fn of(node: &NodeInner) -> Self {
         let context = &node.context;
+        let mut failures = context.failures.current();
+        failures.extend(context.recoveries.current(MAX_LISTED - failures.len()));
         Self {
             draining: context.draining.is_cancelled(),
             membership: membership_health(node),
             work: context.work.names(),
             failing: context.work.failing(context.now()),
             missing: context.missing_guarantee(),
-            quarantine: context.quarantine(),
-            failures: context.failures.current(),
+            quarantine: context.quarantine.time_left(),
+            failures,
             login_refused: context.logins.refused(),
             runtime_ended: context.runtime_ended.is_cancelled(),
         }

@@ -133,8 +133,9 @@ impl NodeServices {
             && let Some(store) = context.backend.checkpoints.clone()
         {
             self.context.spawn_until_stopped(async move {
+                let recovery = context.recoveries.starting("history");
                 history
-                    .run(&*store, &context.group, context.fork_random())
+                    .run(&*store, &context.group, recovery, context.fork_random())
                     .await;
             });
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::trust::{LeaseTiming, MAX_TTL};
 use coordinator_core::{
-    AssignmentError, AssignmentStore, Backend, BoxError, ClaimId, Clock, Group, Guarantee,
+    AssignmentError, AssignmentStore, Backend, Backoff, BoxError, ClaimId, Clock, Group, Guarantee,
     Guarantees, Instance, Keyspace, MemberId, Moment, StoredDocument,
 };
 use rand::rngs::StdRng;
@@ -25,10 +25,14 @@ use crate::runtime::history::Recorder;
 use crate::runtime::local_claims::LocalClaims;
 use crate::runtime::local_queues::LocalQueues;
 use crate::runtime::logins::Logins;
+use crate::runtime::quarantine::Quarantine;
+use crate::runtime::recovery::Recoveries;
 use crate::runtime::tasks::{Tasks, TokioExecutor};
 
 /// The default drain timeout.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Checkpoints may share a connection with heartbeats, which must not queue behind the requests of
 /// thousands of items.
@@ -83,7 +87,9 @@ pub(crate) struct Context {
     pub(crate) pending_releases: ActiveWork,
     pub(crate) claims: LocalClaims,
     pub(crate) failures: Arc<Failures>,
+    pub(crate) recoveries: Arc<Recoveries>,
     pub(crate) logins: Logins,
+    pub(crate) quarantine: Arc<Quarantine>,
     /// Limits the checkpoint requests in flight for items.
     pub(crate) item_checkpoints: Semaphore,
     /// Limits the reads in flight for semaphores and read-write locks.
@@ -91,8 +97,6 @@ pub(crate) struct Context {
     pub(crate) permit_waiters: LocalQueues,
     /// The names of any work that was canceled for exceeding its drain timeout during shutdown.
     cut_short: Mutex<Vec<String>>,
-    /// When the store's quarantine ends, as last reported.
-    quarantined_until: Mutex<Option<Moment>>,
     next_claim_id: AtomicU64,
     random: Mutex<StdRng>,
 }
@@ -140,12 +144,13 @@ impl Context {
             pending_releases: ActiveWork::default(),
             claims: LocalClaims::default(),
             failures,
+            recoveries: Arc::new(Recoveries::new(clock.clone())),
+            quarantine: Arc::new(Quarantine::new(clock.clone())),
             logins: Logins::new(clock),
             item_checkpoints: Semaphore::new(MAX_ITEM_CHECKPOINT_REQUESTS),
             slot_reads: Semaphore::new(MAX_SLOT_READS),
             permit_waiters: LocalQueues::default(),
             cut_short: Mutex::default(),
-            quarantined_until: Mutex::default(),
             next_claim_id: AtomicU64::new(1),
             random: Mutex::new(random),
         };
@@ -297,14 +302,17 @@ impl Context {
 
     /// Records that the store is quarantined because it is new or may have lost data (I2).
     pub(crate) fn record_quarantine(&self, ends_within: Duration) {
-        *self.quarantined_until.lock() = Some(self.now() + ends_within);
+        if self.quarantine.record(ends_within)
+            && let Some(store) = self.backend.locks.clone()
+        {
+            let quarantine = self.quarantine.clone();
+            self.spawn_until_stopped(async move { quarantine.follow(&*store).await });
+        }
     }
 
-    /// Returns the time left in the store's quarantine, as last reported.
-    pub(crate) fn quarantine(&self) -> Option<Duration> {
-        let until = *self.quarantined_until.lock();
-        let left = until.map(|until| until.since(self.now()));
-        left.filter(|left| !left.is_zero())
+    /// Returns the backoff for retrying a store request. It doesn't grow with the TTL (T9).
+    pub(crate) fn retry_backoff(&self) -> Backoff {
+        Backoff::new(FIRST_RETRY_DELAY, self.timing.max_retry_delay())
     }
 
     /// Returns a claim ID that is unique within this instance.

@@ -18,9 +18,10 @@ use crate::errors::{AcquireError, RunError};
 const LISTED_FOR: Duration = Duration::from_secs(120);
 /// Maximum number of failures to keep. Without a limit, distinct lock names could grow the list
 /// indefinitely.
-const MAX_LISTED: usize = 100;
+pub(crate) const MAX_LISTED: usize = 100;
 
-/// Work that failed or panicked. See [`Health::failures`](crate::Health::failures).
+/// Work that failed, panicked or is retrying a store error. See
+/// [`Health::failures`](crate::Health::failures).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailedWork {

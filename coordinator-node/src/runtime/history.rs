@@ -21,8 +21,11 @@ use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use crate::runtime::backend_call::call_within;
+use crate::runtime::recovery::Recovery;
 
 pub use self::entry::HistoryEntry;
+
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Each ledger's entry kind and size limit in bytes.
 const LEDGERS: [(&str, usize); 3] = [
@@ -58,13 +61,31 @@ impl Recorder {
         self.recorded.notify_one();
     }
 
-    /// Writes entries as they are recorded, until the store returns a non-retryable error.
-    pub(crate) async fn run(&self, store: &dyn CheckpointStore, group: &Group, mut random: StdRng) {
+    /// Writes entries as they are recorded. A store that has never accepted one may not support
+    /// history, so it is only asked again after the next entry.
+    pub(crate) async fn run(
+        &self,
+        store: &dyn CheckpointStore,
+        group: &Group,
+        recovery: Recovery,
+        mut random: StdRng,
+    ) {
+        let mut has_warned = false;
         loop {
             self.recorded.notified().await;
             sleep(WRITE_DELAY).await;
-            if let Err(error) = self.flush(store, group, &mut random).await {
-                return warn!(%error, "cannot write history; recording is disabled");
+            match self.flush(store, group, &mut random).await {
+                Ok(()) => recovery.succeeded(),
+                Err(error) if recovery.is_fatal(error.kind()) => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        warn!(%error, "cannot write history");
+                    }
+                }
+                Err(error) => {
+                    recovery.failed(error.kind(), &error);
+                    sleep(MAX_RETRY_DELAY).await;
+                    self.recorded.notify_one();
+                }
             }
         }
     }
@@ -76,7 +97,7 @@ impl Recorder {
         group: &Group,
         random: &mut StdRng,
     ) -> Result<(), CheckpointError> {
-        let mut backoff = Backoff::new(Duration::from_millis(20), WRITE_TIMEOUT);
+        let mut backoff = Backoff::new(Duration::from_millis(20), MAX_RETRY_DELAY);
         for (ledger, queue) in LEDGERS.into_iter().zip(&self.queues) {
             let lines: BTreeSet<_> = queue.lock().iter().cloned().collect();
             if lines.is_empty() {

@@ -200,7 +200,7 @@ where
     Fut: Future<Output = Result<T, CheckpointError>>,
 {
     let context = &lease.served.context;
-    let mut backoff = Backoff::new(Duration::from_millis(20), context.timing.renew_every());
+    let mut backoff = Backoff::new(Duration::from_millis(20), context.timing.max_retry_delay());
     let mut random = context.fork_random();
     let mut last: Option<CheckpointError> = None;
     loop {

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::{Backoff, Document, Epoch, Keyspace, MemberId, ShardId};
+use coordinator_core::{Document, Epoch, Keyspace, MemberId, ShardId};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
@@ -134,7 +134,8 @@ async fn follow_assignment(
         return std::future::pending().await;
     };
     let pace = context.timing.renew_every();
-    let mut backoff = Backoff::new(Duration::from_millis(100), pace);
+    let mut backoff = context.retry_backoff();
+    let recovery = context.recoveries.running(format!("router/{keyspace}"));
     let mut random = context.fork_random();
     let mut known: Option<Epoch> = None;
     let mut first = true;
@@ -144,6 +145,7 @@ async fn follow_assignment(
         match loaded.await {
             Ok(stored) => {
                 backoff.reset();
+                recovery.succeeded();
                 let epoch = stored.as_ref().map(|stored| stored.epoch);
                 listening = std::mem::take(&mut first) || epoch != known;
                 if let Some(stored) = stored.filter(|stored| Some(stored.epoch) != known) {
@@ -160,6 +162,7 @@ async fn follow_assignment(
             }
             Err(error) => {
                 debug!(%keyspace, error = %error, "failed to read the assignment");
+                recovery.failed(error.kind(), &error);
                 delay = backoff.next(&mut random);
             }
         }

@@ -76,10 +76,13 @@ pub(super) async fn join(
 
 fn check_ttl(ttl: Duration, max_ttl: Duration) -> anyhow::Result<()> {
     let hint = if ttl > max_ttl {
-        "; to raise the limit, all processes must set `max_ttl_seconds` in the store URL \
-         (an existing store keeps the limit it was created with)"
+        let seconds = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
+        format!(
+            "; to raise the limit, upgrade every process, set `max_ttl_seconds={seconds}` in every \
+             store URL, and then run `coordinator store max-ttl {seconds}s`"
+        )
     } else {
-        ""
+        String::new()
     };
     ensure!(
         (MIN_TTL..=max_ttl).contains(&ttl),

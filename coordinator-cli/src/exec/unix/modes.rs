@@ -34,6 +34,8 @@ use crate::exec::options::{OnChange, Options};
 use crate::target::Target;
 use crate::values;
 
+const MAX_COOL_DOWN: Duration = Duration::from_secs(1);
+
 enum Mode<'a> {
     Elect(&'a str),
     Lock(LockRequest<'a>),
@@ -141,9 +143,12 @@ async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcom
         term.resign().await.ok();
         if let End::Lost = end {
             // Give another member the chance to take over first.
-            timeout(options.settings.ttl / 10, node.draining())
-                .await
-                .ok();
+            timeout(
+                (options.settings.ttl / 10).min(MAX_COOL_DOWN),
+                node.draining(),
+            )
+            .await
+            .ok();
         }
     }
     Ok(None)

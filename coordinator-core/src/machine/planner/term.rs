@@ -17,14 +17,17 @@ use crate::document::{BadDocument, Document, Layout, MemberLife};
 use crate::errors::ErrorKind;
 use crate::items::ItemList;
 use crate::member::{Eviction, Snapshot};
+use crate::names::Keyspace;
 use crate::numbers::{Epoch, FencingToken};
 use crate::time::Moment;
-use crate::trust::LeaseTiming;
+use crate::trust::{LeaseTiming, MAX_RETRY_DELAY};
 
 /// How long to batch acks before swapping (S6).
 const ACK_BATCH_DELAY: Duration = Duration::from_millis(10);
-/// The initial retry delay. It doubles up to a third of the TTL.
+/// The initial retry delay. It doubles up to [`max_retry_delay`].
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);
+/// How often to retry a rejected request before letting another member try. This takes about 2 s.
+const MAX_REJECTIONS: u32 = 8;
 
 /// The in-flight document request.
 #[derive(Debug, Clone)]
@@ -222,13 +225,17 @@ impl PlannerTerm {
     ) -> Result<(), ResignCause> {
         match error {
             ErrorKind::Unavailable | ErrorKind::Indeterminate => self.back_off(now, ttl),
-            // The store is healthy and has told us when to retry, so this doesn't count as a
-            // failure.
+            // The store is healthy, so this doesn't count as a failure. Keep polling, because the
+            // quarantine can end early (I10).
             ErrorKind::Quarantined { ends_within } => {
                 self.document.in_flight = None;
-                self.document.retry_at = Some(now + ends_within.min(ttl).max(FIRST_BACKOFF));
+                let delay = ends_within.min(max_retry_delay(ttl));
+                self.document.retry_at = Some(now + delay.max(FIRST_BACKOFF));
                 self.plan.completed_at = now;
                 self.plan.dirty = true;
+            }
+            ErrorKind::Rejected if self.document.failures < MAX_REJECTIONS => {
+                self.back_off(now, ttl);
             }
             ErrorKind::Rejected => return Err(ResignCause::Rejected),
         }
@@ -325,6 +332,23 @@ impl PlannerTerm {
         // If both requests are in flight, the only deadline is the time limit for a planning round
         // (S9), which the caller applies.
         next_deadline.0.unwrap_or(self.started_at + Duration::MAX)
+    }
+
+    /// Returns whether the latest reads succeeded and left nothing to do.
+    pub(super) fn is_settled(&self) -> bool {
+        let has_members = self.members.cached.is_some() && self.members.failures == 0;
+        let has_document = self.document.cached != CachedDocument::Unread;
+        has_members && has_document && self.document.in_flight.is_none() && !self.plan.dirty
+    }
+
+    /// Returns whether the last snapshot had at most one member that serves the keyspace.
+    pub(super) fn is_alone(&self, keyspace: &Keyspace) -> bool {
+        self.members.cached.as_ref().is_some_and(|reply| {
+            let live = reply.snapshot.live();
+            live.filter(|it| it.profile.keyspaces.contains(keyspace))
+                .count()
+                <= 1
+        })
     }
 
     /// Returns when the last full round completed. A round consists of a heartbeat, a snapshot and,
@@ -537,10 +561,15 @@ impl Planner {
 }
 
 /// Returns the retry delay, which is zero after the first failure and then grows exponentially up
-/// to a third of the TTL.
+/// to [`max_retry_delay`].
 fn backoff(failures: u32, ttl: Duration) -> Duration {
     match failures.checked_sub(1) {
         None => Duration::ZERO,
-        Some(doublings) => (FIRST_BACKOFF * (1 << doublings.min(10))).min(ttl / 3),
+        Some(doublings) => (FIRST_BACKOFF * (1 << doublings.min(10))).min(max_retry_delay(ttl)),
     }
+}
+
+/// Returns the same limit as [`LeaseTiming::max_retry_delay`].
+pub(super) fn max_retry_delay(ttl: Duration) -> Duration {
+    (ttl / 3).min(MAX_RETRY_DELAY)
 }

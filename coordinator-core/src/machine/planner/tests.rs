@@ -760,16 +760,28 @@ fn a_planner_replans_if_its_last_swap_is_lost() {
 /// S9.
 #[test]
 fn a_planner_that_cannot_finish_a_round_resigns() {
-    let (mut harness, _) = settled(config(4), vec![member("a", 1)]);
-    let mut actions = vec![];
-    // Only the initial snapshot request gets a response.
-    while harness.planner.is_leading() && harness.now < 60_000 {
-        harness.now += 1_000;
-        actions = harness.beat("memory");
+    let both = vec![member("a", 1), member("b", 1)];
+    // It only rests for long if another member could do better.
+    for (members, has_heartbeats, cool_down) in [
+        (both.clone(), true, TTL * 3),
+        (both, false, Duration::from_secs(1)),
+        (vec![member("a", 1)], true, Duration::from_secs(1)),
+    ] {
+        let (mut harness, _) = settled(config(4), members);
+        let mut actions = vec![];
+        // Only the initial snapshot request gets a response.
+        while harness.planner.is_leading() && harness.now < 60_000 {
+            harness.now += 1_000;
+            actions = if has_heartbeats {
+                harness.beat("memory")
+            } else {
+                harness.step(PlannerEvent::Tick)
+            };
+        }
+        assert_eq!(harness.now, 30_000);
+        let cause = ResignCause::Stuck;
+        assert_eq!(actions, [PlannerAction::Resign { cool_down, cause }]);
     }
-    assert_eq!(harness.now, 30_000);
-    let (cool_down, cause) = (TTL * 3, ResignCause::Stuck);
-    assert_eq!(actions, [PlannerAction::Resign { cool_down, cause }]);
 }
 
 #[test]
@@ -778,7 +790,7 @@ fn a_superseded_planner_resigns_immediately() {
     harness.step(PlannerEvent::Leading { token: TOKEN });
     let by = FencingToken::new(8);
     let answer = Ok(PlannerFence::Fenced { by });
-    let (cool_down, cause) = (TTL / 3, ResignCause::Superseded { by });
+    let (cool_down, cause) = (Duration::from_secs(1), ResignCause::Superseded { by });
     assert_eq!(
         harness.step(PlannerEvent::LeadAnswered { request: 1, answer }),
         [PlannerAction::Resign { cool_down, cause }]

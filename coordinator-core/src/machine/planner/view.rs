@@ -13,7 +13,7 @@ use crate::member::{EndReason, KeyspaceReport, Member, MemberState, Snapshot};
 use crate::names::MemberId;
 use crate::numbers::{Epoch, ShardId};
 use crate::time::Moment;
-use crate::trust::LeaseTiming;
+use crate::trust::{LeaseTiming, MAX_RETRY_DELAY, MAX_TTL};
 
 /// The maximum time a flapping member is denied new shards (S7).
 const MAX_FLAP_PENALTY: Duration = Duration::from_mins(5);
@@ -124,7 +124,7 @@ impl<'a> PlanningView<'a> {
             reports: found.iter().copied().map(report).collect(),
             participants: Vec::new(),
             format: readers.fold(DOCUMENT_FORMAT, |format, reader| format.min(reader.format)),
-            refresh_at: input.reply.received_at + input.config.ttl,
+            refresh_at: input.reply.received_at + input.config.ttl.min(MAX_TTL),
         };
         view.add_participants(&records, &found, next_deadline);
         view.set_refresh_at(&records, &found);
@@ -316,8 +316,8 @@ impl<'a> PlanningView<'a> {
     }
 
     /// Schedules the next snapshot for the earliest time a member could expire, because the store
-    /// doesn't send expiry notifications (G3). Polls sooner while acks are outstanding, in case a
-    /// hint is lost.
+    /// doesn't send expiry notifications (G3). Polls sooner while acks are outstanding or members
+    /// are returning from an outage, in case a hint is lost.
     fn set_refresh_at(&mut self, records: &[&Member], found: &[Option<&Member>]) {
         let received_at = self.input.reply.received_at;
         let keyspace = &self.input.config.keyspace;
@@ -329,8 +329,8 @@ impl<'a> PlanningView<'a> {
                 self.refresh_at = self.refresh_at.min(expiry);
             }
         }
-        if !self.unacked().is_empty() {
-            let poll = (self.input.config.ttl / 10).max(MIN_POLL_INTERVAL);
+        if self.input.recovery_until.is_some() || !self.unacked().is_empty() {
+            let poll = (self.input.config.ttl / 10).clamp(MIN_POLL_INTERVAL, MAX_RETRY_DELAY);
             self.refresh_at = self.refresh_at.min(received_at + poll);
         }
         if self.statuses.contains(&OwnerStatus::Unknown) {

@@ -227,7 +227,7 @@ impl Driver {
         let member_topic_prefix = scoped(group, "ballots", &format!("{}/{name}/", name.len()));
         let own_topic = Topic::named(format!("{member_topic_prefix}{}", context.member_id));
         let topics = vec![broadcast_topic.clone(), own_topic];
-        let backoff = Backoff::new(vote.timing.ttl() / 20, vote.timing.ttl() / 2);
+        let backoff = Backoff::new(vote.timing.ttl() / 20, vote.timing.max_retry_delay());
         let subscription =
             ResilientSubscription::new(bus.clone(), topics, backoff, context.fork_random());
         // The election's window may be shorter than the node's trust window, in which case the

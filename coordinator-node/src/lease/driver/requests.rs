@@ -20,6 +20,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 impl Driver {
     pub(super) fn acquire(&mut self, request: u64, floor: Option<FencingToken>, deadline: Moment) {
         self.claim.floor = floor;
+        if let Some(persistence) = &self.config.persistence {
+            let mut highest = persistence.floor.lock();
+            *highest = floor.max(*highest);
+        }
         let missing = self.context.missing_guarantee();
         let acquire = self.call(move |locks, claim| async move {
             if let Some(guarantee) = missing {

@@ -23,7 +23,7 @@ use tokio_util::sync::DropGuard;
 use tracing::{debug, info, trace, warn};
 
 use backlog::Backlog;
-use document::{INITIAL_BACKOFF, Read};
+use document::Read;
 
 use super::Handoff;
 use super::served::{ServeRequest, ServedKeyspace, Stop};
@@ -31,6 +31,7 @@ use super::shard_lease::{GrantId, Tenure};
 use crate::lease::{LeaseState, SharedWindow};
 use crate::members::{MembershipState, TrustedIncarnation};
 use crate::runtime::call_slot::CallSlot;
+use crate::runtime::recovery::Recovery;
 use crate::runtime::watch;
 use crate::shards::planner;
 
@@ -76,7 +77,10 @@ pub(super) struct Driver {
     hint: CallSlot<bool>,
     /// Whether the current or next read was triggered by a hint.
     read_after_hint: bool,
+    /// Until when to poll quickly, because hints may still be broken after an outage.
+    eager_until: Moment,
     backoff: Backoff,
+    recovery: Recovery,
     random: StdRng,
     shutdown: Shutdown,
     /// Whether the member profile lists this keyspace.
@@ -119,7 +123,9 @@ impl Driver {
             known_epoch: None,
             hint: CallSlot::new(),
             read_after_hint: false,
-            backoff: Backoff::new(INITIAL_BACKOFF, context.timing.renew_every()),
+            eager_until: now,
+            backoff: context.retry_backoff(),
+            recovery: (context.recoveries).running(format!("assignment/{}", served.keyspace)),
             random: context.fork_random(),
             shutdown: Shutdown::NotBegun,
             announced_serving: false,
@@ -249,6 +255,9 @@ impl Driver {
                 }
             }
             Some(TrustedIncarnation { incarnation, until }) => {
+                if self.tenure.is_some() {
+                    self.poll_eagerly();
+                }
                 self.incarnation = Some(incarnation);
                 self.store_identity = state.store_identity;
                 self.known_epoch = None;

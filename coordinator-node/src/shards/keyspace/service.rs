@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{
-    AssignmentError, AssignmentStore, Backoff, BoxError, Document, Keyspace, Layout, check_ttl,
-};
+use coordinator_core::{AssignmentStore, BoxError, Document, Keyspace, Layout, check_ttl};
 
 use super::ShardConfig;
 use super::driver::Driver;
@@ -111,9 +108,10 @@ impl Service {
         layout: Layout,
     ) -> Result<(), AcquireError> {
         let context = &self.served.context;
-        let mut backoff = Backoff::new(Duration::from_millis(100), context.timing.renew_every());
+        let mut backoff = context.retry_backoff();
         let mut random = context.fork_random();
         let name = config.name.as_str();
+        let recovery = context.recoveries.starting(format!("assignment/{name}"));
         let rejected = |source: BoxError| AcquireError::rejected(name, source);
         loop {
             let load = context.load_document(&*self.served.store, &config.name, context.now());
@@ -134,11 +132,12 @@ impl Service {
                         document.agrees_with(layout, config.routing, config.items.is_some());
                     return agreed.map_err(|mismatch| rejected(mismatch.into()));
                 }
-                Err(error @ AssignmentError::Rejected { .. }) => {
+                Err(error) if recovery.is_fatal(error.kind()) => {
                     return Err(rejected(error.into()));
                 }
                 Err(error) => {
                     tracing::debug!(keyspace = %config.name, error = %error, "failed to read the assignment");
+                    recovery.failed(error.kind(), &error);
                     tokio::time::sleep(backoff.next(&mut random)).await;
                 }
             }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::__private::{ControlRecord, Directives};
+use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{AssignmentStore, Epoch, ErrorKind, Keyspace, Moment};
 use tracing::{debug, warn};
 
 use crate::runtime::context::Context;
 use crate::runtime::{backend_call, control_store};
 
-/// The initial retry delay. It doubles up to the heartbeat interval.
+/// The initial retry delay. It doubles up to the timing's limit.
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);
 
 pub(super) struct ControlWatcher {
@@ -27,6 +28,7 @@ pub(super) struct ControlWatcher {
     abandoned_at: BTreeMap<Epoch, Moment>,
     /// Whether the last read found the controls unusable, which has been logged.
     is_unusable: bool,
+    was_rejected: bool,
 }
 
 impl ControlWatcher {
@@ -44,6 +46,7 @@ impl ControlWatcher {
             reported: None,
             abandoned_at: BTreeMap::new(),
             is_unusable: false,
+            was_rejected: false,
         }
     }
 
@@ -72,7 +75,7 @@ impl ControlWatcher {
                 break Directives::frozen();
             } else {
                 self.sleep(backoff).await;
-                backoff = (backoff * 2).min(timing.renew_every());
+                backoff = (backoff * 2).min(timing.max_retry_delay());
             }
         };
         self.reported = Some(directives.clone());
@@ -84,14 +87,21 @@ impl ControlWatcher {
         self.context.clock.sleep_until(Some(until)).await;
     }
 
-    /// Waits for a hint, but for no longer than a TTL in case the hint is lost.
+    /// Waits for a hint, or for the next poll in case the hint is lost. Repairing a rejected read
+    /// causes no hint, so that read is repeated sooner.
     async fn wait_for_change(&self, rest: Duration) {
         let (group, keyspace) = control_store::location(&self.context.group);
         let hint = async {
             self.sleep(rest).await;
             backend_call::hint_or_never(self.store.changed(&group, &keyspace, self.epoch)).await;
         };
-        let poll_at = self.context.now() + self.context.timing.ttl();
+        let timing = self.context.timing;
+        let interval = if self.was_rejected {
+            timing.max_retry_delay()
+        } else {
+            timing.ttl().min(MAX_TTL)
+        };
+        let poll_at = self.context.now() + interval;
         self.context.clock.timeout_at(poll_at, hint).await;
     }
 
@@ -99,7 +109,10 @@ impl ControlWatcher {
     async fn read(&mut self) -> bool {
         let (group, keyspace) = control_store::location(&self.context.group);
         let load = self.store.load(&group, &keyspace);
-        let record = match self.context.response(self.context.now(), load).await {
+        let response = self.context.response(self.context.now(), load).await;
+        self.was_rejected =
+            matches!(&response, Ok(Err(error)) if error.kind() == ErrorKind::Rejected);
+        let record = match response {
             Ok(Ok(stored)) => {
                 self.epoch = stored.as_ref().map(|stored| stored.epoch);
                 let record = stored.map(|stored| ControlRecord::decode(&stored.document));

@@ -1,6 +1,7 @@
 //! Drives the planner state machine: campaigns for its lease, sends its store requests and logs its
 //! plans.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,15 +24,21 @@ use tracing::{debug, info, trace, warn};
 
 use super::controls::ControlWatcher;
 use super::moves::MoveTracker;
-use crate::lease::{CampaignConfig, CampaignResult, HeldLease, LeaseState, Role, campaign};
+use crate::lease::{
+    CampaignConfig, CampaignResult, HeldLease, LeaseState, Persistence, Role, keep_campaigning,
+};
 use crate::members::{Membership, MembershipState, WantsReports};
 use crate::runtime::active_work::WorkKind;
 use crate::runtime::backend_call;
 use crate::runtime::call_slot::CallSlot;
 use crate::runtime::context::Context;
+use crate::runtime::recovery::Recovery;
 use crate::runtime::watch;
 use crate::shards::item_source::{ItemFeed, SourceConfig};
 use crate::telemetry;
+
+/// How long a former planner keeps reporting its error while it waits for the lease.
+const STANDBY_AFTER: Duration = Duration::from_secs(3);
 
 enum PlannerLease {
     /// Waiting until this time before campaigning.
@@ -63,6 +70,8 @@ pub(super) struct Driver {
     /// delayed.
     last_known: Option<Versions>,
     lease: PlannerLease,
+    /// Tracks the requests of planning rounds. Each campaign tracks its own.
+    rounds: Arc<Recovery>,
     /// The highest planner token seen so far. The next term's token must be higher (K1).
     floor: Option<FencingToken>,
     membership_state: watch::Receiver<MembershipState>,
@@ -104,6 +113,7 @@ impl Driver {
             moves: context.history.clone().map(track),
             machine: Planner::new(config, strategy),
             lease: PlannerLease::CoolingDown(context.now()),
+            rounds: Arc::new(context.recoveries.running(format!("planner/{keyspace}"))),
             context: context.clone(),
             membership: membership.clone(),
             keyspace,
@@ -188,6 +198,7 @@ impl Driver {
     /// Campaigns for this keyspace's planner lease.
     fn campaign(&mut self) {
         let name = format!("planner/{}", self.keyspace);
+        let recovery = self.context.recoveries.running(name.clone());
         let config = CampaignConfig {
             key: Key::scoped(&self.context.group, "planner", self.keyspace.as_str()),
             kind: WorkKind::Ownership,
@@ -202,9 +213,21 @@ impl Driver {
             floor: self.floor,
             survives_restarts: false,
             changed: Arc::default(),
+            persistence: Some(Persistence::new(recovery)),
         };
-        let elected = campaign(&self.context, &self.locks, config);
-        self.lease = PlannerLease::Campaigning(Box::pin(elected));
+        let elected = keep_campaigning(self.context.clone(), self.locks.clone(), config);
+        let (context, rounds) = (self.context.clone(), self.rounds.clone());
+        self.lease = PlannerLease::Campaigning(Box::pin(async move {
+            let mut elected = pin!(elected);
+            if rounds.is_failing() {
+                let standby_at = context.now() + STANDBY_AFTER;
+                if let Some(answer) = context.clock.timeout_at(standby_at, &mut elected).await {
+                    return answer;
+                }
+                rounds.clear();
+            }
+            elected.await
+        }));
     }
 
     fn elected(&mut self, answer: CampaignResult) {
@@ -226,9 +249,9 @@ impl Driver {
             // Unreachable with `Patience::Wait`.
             Ok(None) => self.give_up_lease(self.context.timing.ttl()),
             Err(error) => {
-                // This error is expected while the node is draining.
+                // Store errors are retried, so the node is shutting down.
                 debug!(keyspace = %self.keyspace, error = %error, "failed to acquire the planner lease");
-                self.give_up_lease(self.context.timing.ttl() * 3);
+                self.give_up_lease(self.context.timing.ttl());
             }
         }
     }
@@ -314,6 +337,10 @@ impl Driver {
         trace!(keyspace = %self.keyspace, event = event_name(&event), "planner event");
         for action in self.machine.step(now, event) {
             self.perform(action);
+        }
+        // A single response proves little, because a read-only store only rejects the swap.
+        if self.machine.is_settled() {
+            self.rounds.succeeded();
         }
     }
 
@@ -442,14 +469,19 @@ impl Driver {
         event: impl FnOnce(Result<T, ErrorKind>) -> Event + Send + 'static,
     ) {
         let (context, keyspace) = (self.context.clone(), self.keyspace.clone());
-        let sent_at = context.now();
+        let (sent_at, rounds) = (context.now(), self.rounds.clone());
         self.in_flight.push(Box::pin(async move {
-            let Ok(answer) = context.response(sent_at, call).await else {
-                return event(Err(ErrorKind::Indeterminate));
+            let answer = match context.response(sent_at, call).await {
+                Ok(answer) => answer,
+                Err(why) => {
+                    rounds.unanswered(&why);
+                    return event(Err(ErrorKind::Indeterminate));
+                }
             };
             event(answer.map_err(|error| {
                 let kind = kind_of(&error);
                 debug!(%keyspace, error = %error, ?kind, "planner request failed");
+                rounds.failed(kind, &error);
                 kind
             }))
         }));
@@ -457,7 +489,8 @@ impl Driver {
 
     fn log_resignation(&self, cause: &ResignCause) {
         let (keyspace, member) = (&self.keyspace, &self.context.member_id);
-        if let ResignCause::Superseded { .. } = cause {
+        // A rejection has already been logged with its cause.
+        if let ResignCause::Superseded { .. } | ResignCause::Rejected = cause {
             info!(%keyspace, %member, %cause, "no longer planning");
         } else {
             warn!(%keyspace, %member, %cause, "cannot plan; resigning so that another member can try");

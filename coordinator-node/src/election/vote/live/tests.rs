@@ -25,7 +25,7 @@ impl Candidate {
         let key = Key::from("g/election/e");
         let timing = ElectionConfig::new("e")
             .by_vote(Quorum::Live)
-            .check(&node.inner.context)
+            .check(&node.inner.context, node.inner.context.lease_ttl_limit())
             .expect("config should be valid");
         let config = VoteConfig {
             key: key.clone(),

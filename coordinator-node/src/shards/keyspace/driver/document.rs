@@ -1,5 +1,7 @@
 //! Reads and applies the assignment document.
 
+use std::time::Duration;
+
 use coordinator_core::machine::shard_runner::ShardRunnerEvent as Event;
 use coordinator_core::{AssignmentError, Document, MemoryId, Moment, StoredDocument};
 use tracing::{debug, warn};
@@ -8,8 +10,10 @@ use super::super::served::Stop;
 use super::Driver;
 use crate::runtime::backend_call;
 
-/// Initial backoff after a failed read. It grows up to the heartbeat interval.
-pub(super) const INITIAL_BACKOFF: std::time::Duration = std::time::Duration::from_millis(100);
+/// How long to wait before listening again after a hint that changed nothing.
+const IDLE_HINT_DELAY: Duration = Duration::from_millis(100);
+/// How long to poll quickly after an outage.
+const EAGER_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) type Read = Result<Option<StoredDocument>, AssignmentError>;
 
@@ -54,6 +58,7 @@ impl Driver {
         match response {
             Ok(stored) => {
                 self.backoff.reset();
+                self.recovery.succeeded();
                 let epoch = stored.as_ref().map(|stored| stored.epoch);
                 let idle_hint =
                     std::mem::take(&mut self.read_after_hint) && epoch == self.known_epoch;
@@ -63,17 +68,32 @@ impl Driver {
                 } else if idle_hint {
                     // Nothing changed. Poll after a delay instead of listening again, to avoid
                     // spinning.
-                    now + INITIAL_BACKOFF
+                    now + IDLE_HINT_DELAY
                 } else {
                     self.listen();
-                    now + self.served.context.timing.renew_every()
+                    now + self.poll_interval(now)
                 };
                 self.act_on(under, stored);
             }
             Err(error) => {
                 debug!(keyspace = %self.served.keyspace, error = %error, "failed to read the assignment");
+                self.recovery.failed(error.kind(), &error);
+                self.poll_eagerly();
                 self.read_at = now + self.backoff.next(&mut self.random);
             }
+        }
+    }
+
+    pub(super) fn poll_eagerly(&mut self) {
+        self.eager_until = self.now() + EAGER_PERIOD;
+    }
+
+    fn poll_interval(&self, now: Moment) -> Duration {
+        let timing = self.served.context.timing;
+        if now < self.eager_until {
+            timing.max_retry_delay()
+        } else {
+            timing.renew_every()
         }
     }
 

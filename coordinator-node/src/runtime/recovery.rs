@@ -1,0 +1,217 @@
+//! The recovery policy for long-running work (T9).
+//!
+//! Work is *starting* until the store first answers it. Until then, a rejection is fatal, because it
+//! usually means that the work is misconfigured. Every later error can be repaired by an operator or
+//! by time, so the work retries it. Meanwhile, the error is listed in the health report, and logged
+//! whenever its cause changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::Mutex;
+use coordinator_core::__private::excerpt;
+use coordinator_core::{Clock, ErrorKind, Moment, with_causes};
+use tracing::{debug, info, warn};
+
+use crate::runtime::failures::FailedWork;
+
+/// How long an outage must last to be reported, so that a routine restart doesn't raise an alert.
+const OUTAGE_GRACE: Duration = Duration::from_secs(3);
+/// With this much work failing, only new causes are logged. A node can run thousands of schedules.
+const MAX_LOGGED: usize = 16;
+/// How many campaigns are remembered. Beyond this, every campaign counts as started.
+const MAX_REMEMBERED: usize = 16_384;
+
+/// A campaign's name and TTL.
+type CampaignId = (String, Duration);
+
+/// The errors that a node's work is retrying.
+pub(crate) struct Recoveries {
+    clock: Arc<dyn Clock>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    next_id: u64,
+    reported: BTreeMap<u64, Reported>,
+    started: BTreeSet<CampaignId>,
+}
+
+struct Reported {
+    failure: FailedWork,
+    cause: String,
+}
+
+impl Recoveries {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        let state = Mutex::default();
+        Self { clock, state }
+    }
+
+    /// Tracks work that is starting.
+    pub(crate) fn starting(self: &Arc<Self>, name: impl Into<String>) -> Recovery {
+        self.track(name.into(), false, None)
+    }
+
+    /// Tracks work that has no startup, because it has no caller to return an error to.
+    pub(crate) fn running(self: &Arc<Self>, name: impl Into<String>) -> Recovery {
+        self.track(name.into(), true, None)
+    }
+
+    /// Tracks one of an election's campaigns. Only the first is a startup, even if each campaign
+    /// uses a new handle.
+    pub(crate) fn campaign(self: &Arc<Self>, name: String, ttl: Duration) -> Recovery {
+        let id = (name, ttl);
+        let has_started = {
+            let started = &self.state.lock().started;
+            started.len() >= MAX_REMEMBERED || started.contains(&id)
+        };
+        self.track(id.0.clone(), has_started, (!has_started).then_some(id))
+    }
+
+    fn track(
+        self: &Arc<Self>,
+        name: String,
+        has_started: bool,
+        campaign: Option<CampaignId>,
+    ) -> Recovery {
+        let mut state = self.state.lock();
+        state.next_id += 1;
+        Recovery {
+            all: self.clone(),
+            id: state.next_id,
+            name,
+            progress: Mutex::new(Progress {
+                has_started,
+                campaign,
+                failing_since: None,
+            }),
+        }
+    }
+
+    /// Returns up to `limit` errors, one for each name.
+    pub(crate) fn current(&self, limit: usize) -> Vec<FailedWork> {
+        let state = self.state.lock();
+        let mut names = BTreeSet::new();
+        let failures = state.reported.values().map(|it| &it.failure);
+        let distinct = failures.filter(|failure| names.insert(&failure.name));
+        distinct.take(limit).cloned().collect()
+    }
+
+    /// Lists an error, and returns whether it is news that should be logged.
+    fn report(&self, id: u64, new: Reported) -> bool {
+        let reported = &mut self.state.lock().reported;
+        let is_crowded = reported.len() >= MAX_LOGGED;
+        let is_repeat = reported
+            .values()
+            .any(|it| it.cause == new.cause && (is_crowded || it.failure.name == new.failure.name));
+        reported.insert(id, new);
+        !is_repeat
+    }
+
+    /// Removes an error, and returns whether its end should be logged.
+    fn resolve(&self, id: u64) -> bool {
+        let reported = &mut self.state.lock().reported;
+        reported.remove(&id).is_some() && reported.len() < MAX_LOGGED
+    }
+}
+
+/// Tracks the requests of one piece of work. Dropping it removes its error from the health report.
+pub(crate) struct Recovery {
+    all: Arc<Recoveries>,
+    id: u64,
+    name: String,
+    progress: Mutex<Progress>,
+}
+
+struct Progress {
+    has_started: bool,
+    /// The campaign to remember once it has started.
+    campaign: Option<CampaignId>,
+    failing_since: Option<Moment>,
+}
+
+impl Recovery {
+    /// Returns whether the store has answered this work before.
+    pub(crate) fn has_started(&self) -> bool {
+        self.progress.lock().has_started
+    }
+
+    /// Returns whether the work must return this error instead of retrying.
+    pub(crate) fn is_fatal(&self, kind: ErrorKind) -> bool {
+        kind == ErrorKind::Rejected && !self.has_started()
+    }
+
+    /// Returns whether the last request failed.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.progress.lock().failing_since.is_some()
+    }
+
+    /// Records that the store answered, which ends the startup and any failure.
+    pub(crate) fn succeeded(&self) {
+        let mut progress = self.progress.lock();
+        progress.has_started = true;
+        if let Some(campaign) = progress.campaign.take() {
+            self.all.state.lock().started.insert(campaign);
+        }
+        if progress.failing_since.take().is_some() && self.all.resolve(self.id) {
+            info!(name = %self.name, "the store is accepting requests again");
+        }
+    }
+
+    /// Records a failed request. A [fatal](Self::is_fatal) error is left to the caller.
+    pub(crate) fn failed(&self, kind: ErrorKind, error: &(dyn Error + 'static)) {
+        if self.is_fatal(kind) {
+            return;
+        }
+        if let ErrorKind::Quarantined { .. } = kind {
+            // The store is working, and the health report has a field for its quarantine.
+            return self.clear();
+        }
+        let now = self.all.clock.now();
+        let since = *self.progress.lock().failing_since.get_or_insert(now);
+        if kind != ErrorKind::Rejected && now.since(since) < OUTAGE_GRACE {
+            return;
+        }
+        let (name, cause) = (&self.name, cause_of(error));
+        let error = excerpt(&with_causes(error)).into_owned();
+        let failure = FailedWork {
+            name: name.clone(),
+            error: error.clone(),
+        };
+        if self.all.report(self.id, Reported { failure, cause }) {
+            warn!(%name, %error, "store request failed; retrying until it succeeds");
+        } else {
+            debug!(%name, %error, "store request failed again");
+        }
+    }
+
+    /// Forgets the failure, because the work has stopped retrying it.
+    pub(crate) fn clear(&self) {
+        if self.progress.lock().failing_since.take().is_some() {
+            self.all.resolve(self.id);
+        }
+    }
+
+    /// Records a request that timed out or panicked.
+    pub(crate) fn unanswered(&self, why: &str) {
+        self.failed(ErrorKind::Indeterminate, &*Box::<dyn Error>::from(why));
+    }
+}
+
+impl Drop for Recovery {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}
+
+/// Returns what an error has in common with its retries. That excludes the operation, and numbers
+/// such as durations and ports.
+fn cause_of(error: &(dyn Error + 'static)) -> String {
+    let mut cause = with_causes(error.source().unwrap_or(error));
+    cause.retain(|it| !it.is_ascii_digit() && it != '.');
+    cause
+}
