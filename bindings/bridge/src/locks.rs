@@ -8,7 +8,8 @@ use crate::leases::Guard;
 use crate::protocol::{Acquire, LockKind, Seconds, configure};
 
 pub(crate) async fn acquire(node: &Node, options: Acquire) -> Result<Option<Guard>, Error> {
-    let config = configure!(LockConfig::new(&options.name), options, ttl, stall_limit);
+    let config =
+        configure!(LockConfig::new(&options.name), options, ttl, stall_limit; survive_restarts);
     let Some(Seconds(limit)) = options.timeout.filter(|_| options.wait) else {
         return Ok(request(node, options.kind, config, options.wait).await?);
     };

@@ -158,6 +158,7 @@ pub(crate) struct Acquire {
     pub(crate) timeout: Option<Seconds>,
     pub(crate) ttl: Option<Seconds>,
     pub(crate) stall_limit: Option<Seconds>,
+    pub(crate) survive_restarts: Option<bool>,
 }
 
 #[derive(Deserialize, Clone, Copy)]
@@ -194,6 +195,7 @@ pub(crate) struct Election {
     pub(crate) priority: Option<u32>,
     pub(crate) drain_timeout: Option<Seconds>,
     pub(crate) stall_limit: Option<Seconds>,
+    pub(crate) survive_restarts: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -208,6 +210,7 @@ pub(crate) struct Schedule {
     pub(crate) retries: Option<u32>,
     pub(crate) retry_delay: Option<Seconds>,
     pub(crate) retry_interrupted: Option<bool>,
+    pub(crate) retry_unknown: Option<bool>,
     pub(crate) spread: Option<bool>,
 }
 

@@ -35,7 +35,9 @@ impl Runner {
     async fn election(self, options: Election) -> Result<(), RunError> {
         let drain_timeout = self.drain_timeout(options.drain_timeout);
         let config = ElectionConfig::new(options.name);
-        let config = configure!(config, options, ttl, priority, drain_timeout, stall_limit);
+        let config = configure!(
+            config, options, ttl, priority, drain_timeout, stall_limit; survive_restarts
+        );
         let (cool_down, election) = (config.cool_down, self.node.election(config));
         loop {
             let work = |term| {
@@ -53,10 +55,12 @@ impl Runner {
     }
 
     async fn schedule(self, options: Schedule) -> Result<(), RunError> {
+        // The host's work can't pause, and a run that loses its lease isn't repeated (P17).
+        let schedule = self.node.schedule(options.name, options.cron);
         let schedule = configure!(
-            self.node.schedule(options.name, options.cron), options,
+            schedule.survive_restarts(), options,
             time_zone, timeout, skip_after, jitter, retries, retry_delay;
-            retry_interrupted, spread
+            retry_interrupted, retry_unknown, spread
         );
         let drain_timeout = self.leases.drain_timeout();
         let work = move |run| {

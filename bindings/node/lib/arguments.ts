@@ -117,6 +117,7 @@ export const CONNECT: Schema<Options.ConnectOptions> = {
 export const TRY_LOCK: Schema<Options.TryLockOptions> = {
   ttl: duration,
   stallLimit: duration,
+  surviveRestarts: flag,
   signal,
 }
 export const LOCK: Schema<Options.LockOptions> = { timeout: duration, ...TRY_LOCK }
@@ -126,6 +127,7 @@ export const ELECTION: Schema<Options.ElectionOptions> = {
   priority: integer,
   drainTimeout: duration,
   stallLimit: duration,
+  surviveRestarts: flag,
 }
 
 export const SCHEDULE: Schema<Options.ScheduleOptions> = {
@@ -137,6 +139,7 @@ export const SCHEDULE: Schema<Options.ScheduleOptions> = {
   retries: integer,
   retryDelay: duration,
   retryInterrupted: flag,
+  retryUnknown: flag,
   spread: flag,
 }
 

@@ -36,7 +36,7 @@ export class ClosedError extends CoordinatorError {
  * - `overran`: the work exceeded the `drainTimeout`.
  * - `released`: the work finished or was canceled.
  * - `store-reset`: the store lost its data.
- * - `unconfirmed`: the connection broke, so another process may take over.
+ * - `unconfirmed`: the connection broke, so another process may take over. See `surviveRestarts`.
  */
 export type LossReason =
   'expired' | 'superseded' | 'stalled' | 'overran' | 'released' | 'store-reset' | 'unconfirmed'

@@ -53,6 +53,11 @@ export interface StallOptions {
 export interface TryLockOptions extends StallOptions {
   /** Overrides the node's TTL. */
   ttl?: number
+  /**
+   * Keeps the lease while Postgres restarts, instead of losing it immediately. In exchange, a
+   * crashed holder blocks the others for up to one TTL. It has no effect on other stores.
+   */
+  surviveRestarts?: boolean
   /** Cancels the acquire, which rejects with the signal's reason. It doesn't affect a held lock. */
   signal?: AbortSignal
 }
@@ -71,6 +76,11 @@ export interface ElectionOptions extends StallOptions {
   priority?: number
   /** Overrides the node's drain timeout. */
   drainTimeout?: number
+  /**
+   * Keeps the lease while Postgres restarts, instead of losing it immediately. In exchange, a
+   * crashed holder blocks the others for up to one TTL. It has no effect on other stores.
+   */
+  surviveRestarts?: boolean
 }
 
 /** Options for `schedule`. Durations are in milliseconds. */
@@ -94,6 +104,11 @@ export interface ScheduleOptions {
   retryDelay?: number
   /** Also retries runs that a crash or deploy interrupted. Set it if the job is safe to repeat. */
   retryInterrupted?: boolean
+  /**
+   * Runs a due time whose record the store may have lost, so the job can run twice. Unlike
+   * `retryInterrupted`, it doesn't repeat runs that are known to have been interrupted.
+   */
+  retryUnknown?: boolean
   /** Gives each run to a random member instead of a permanent leader. */
   spread?: boolean
 }

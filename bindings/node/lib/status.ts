@@ -26,7 +26,7 @@ export interface Health {
   membership: 'joining' | 'member' | 'left'
   /** The names of the work in progress. */
   work: string[]
-  /** The services, shards and items that are failing. */
+  /** The services, shards and items that are failing, and store errors that are being retried. */
   failures: { name: string; error: string }[]
   /** If the store is new or may have lost data, the milliseconds until it grants leases. */
   quarantine: number | null

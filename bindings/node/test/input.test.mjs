@@ -78,9 +78,9 @@ test('synchronous methods throw where the mistake is made', async t => {
 test('the bridge accepts every service option', async t => {
   const node = await t.connect({ waitForStore: 1000, keepHistory: true, member: undefined })
   const limits = { drainTimeout: 5000, stallLimit: 60_000 }
-  const timing = { timeZone: 'Europe/Berlin', skipAfter: 60_000, jitter: 10 }
+  const timing = { timeZone: 'Europe/Berlin', skipAfter: 60_000, jitter: 10, retryUnknown: true }
   const services = [
-    node.election('e', { ttl: 5000, priority: 1, ...limits }, work),
+    node.election('e', { ttl: 5000, priority: 1, surviveRestarts: true, ...limits }, work),
     node.schedule('@daily', { name: 'j', retryInterrupted: true, spread: true, ...timing }, work),
     node.shards('s', { gracePeriod: 0, ...limits }, work),
     node.items('i', [], { gracePeriod: 0, ...limits }, work),

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { LeaseLostError } from 'coordinator-fleet'
 import { Pool } from 'pg'
 
-import { aborted, firstResult, next, setting, test, until } from './support/harness.mjs'
+import { aborted, firstResult, gate, next, setting, test, until } from './support/harness.mjs'
 import { POSTGRES, postgresClient, usePostgres } from './support/stores.mjs'
 
 async function setUp(t, parameters) {
@@ -90,6 +90,31 @@ test('terminated sessions abort the work, and the node recovers', POSTGRES, asyn
   await Promise.all([aborted(signal), aborted(terms[0].signal)])
   await assert.rejects(held.release(), LeaseLostError)
   await until(() => terms.at(-1).token > terms[0].token)
+})
+
+test('runs and surviveRestarts leases outlast closed connections', POSTGRES, async t => {
+  const { node, admin, schema } = await setUp(t)
+  const options = { surviveRestarts: true }
+  const [term, run, finished] = [gate(), gate(), gate()]
+  node.election('e', options, lease => (term.resolve(lease), finished))
+  node.schedule('@every 1s', { name: 'job' }, lease => (run.resolve(lease), finished))
+  t.defer(finished.resolve)
+  const kept = [await term, await run, await node.lock('a', options)]
+  const plain = await node.lock('b')
+  await admin.query(
+    'select pg_terminate_backend(pid) from pg_stat_activity where starts_with(application_name, $1)',
+    [schema],
+  )
+  assert.equal((await aborted(plain.signal)).reason, 'unconfirmed')
+  await assert.rejects(plain.release(), LeaseLostError)
+  // Only a renewal can extend the trust window.
+  for (const lease of kept) {
+    let lowest = Infinity
+    await until(
+      () => (lease.check(), lease.trustLeft > (lowest = Math.min(lowest, lease.trustLeft))),
+    )
+  }
+  await kept[2].release()
 })
 
 test('a durable subscription resumes from a cursor', POSTGRES, async t => {

@@ -30,6 +30,7 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
         timeout: float | None = None,
         ttl: float | None = None,
         stall_limit: float | None = None,
+        survive_restarts: bool = False,
     ) -> LockT:
         """Return an exclusive lock to use as a context manager or decorator. It isn't reentrant.
 
@@ -40,17 +41,26 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
             ttl: Overrides the node's TTL.
             stall_limit: Lets the lease expire if the work goes this long without calling `progress`
                 or iterating over `every`. Off by default.
+            survive_restarts: Whether to keep the lock while Postgres restarts. In exchange, a
+                crashed holder blocks the lock for up to one TTL instead of freeing it immediately.
         """
-        return self._lock(_acquire("lock", name, timeout=timeout, ttl=ttl, stall_limit=stall_limit))
+        return self._lock(_acquire("lock", name, timeout, ttl, stall_limit, survive_restarts))
 
     def try_lock(
-        self, name: str, *, ttl: float | None = None, stall_limit: float | None = None
+        self,
+        name: str,
+        *,
+        ttl: float | None = None,
+        stall_limit: float | None = None,
+        survive_restarts: bool = False,
     ) -> TryLockT:
         """Like `lock`, but the context manager yields `None` if the lock is held.
 
         The block runs either way, so check the value.
         """
-        return self._try_lock(_acquire("lock", name, wait=False, ttl=ttl, stall_limit=stall_limit))
+        return self._try_lock(
+            _acquire("lock", name, None, ttl, stall_limit, survive_restarts, wait=False)
+        )
 
     def semaphore(
         self,
@@ -60,15 +70,14 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
         timeout: float | None = None,
         ttl: float | None = None,
         stall_limit: float | None = None,
+        survive_restarts: bool = False,
     ) -> SemaphoreT:
         """Like `lock`, but allows up to `limit` holders (at most 256).
 
         Every process must use the same limit.
         """
         kind = {"semaphore": {"limit": limit}}
-        return self._semaphore(
-            _acquire(kind, name, timeout=timeout, ttl=ttl, stall_limit=stall_limit)
-        )
+        return self._semaphore(_acquire(kind, name, timeout, ttl, stall_limit, survive_restarts))
 
     def read_lock(
         self,
@@ -77,9 +86,10 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
         timeout: float | None = None,
         ttl: float | None = None,
         stall_limit: float | None = None,
+        survive_restarts: bool = False,
     ) -> LockT:
         """Like `lock`, but allows up to 64 readers while no process holds the `write_lock`."""
-        return self._lock(_acquire("read", name, timeout=timeout, ttl=ttl, stall_limit=stall_limit))
+        return self._lock(_acquire("read", name, timeout, ttl, stall_limit, survive_restarts))
 
     def write_lock(
         self,
@@ -88,11 +98,10 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
         timeout: float | None = None,
         ttl: float | None = None,
         stall_limit: float | None = None,
+        survive_restarts: bool = False,
     ) -> LockT:
         """Like `lock`, but also excludes holders of the `read_lock`. It is slower to acquire."""
-        return self._lock(
-            _acquire("write", name, timeout=timeout, ttl=ttl, stall_limit=stall_limit)
-        )
+        return self._lock(_acquire("write", name, timeout, ttl, stall_limit, survive_restarts))
 
     @abstractmethod
     def _lock(self, request: str) -> LockT: ...
@@ -104,8 +113,26 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
     def _semaphore(self, request: str) -> SemaphoreT: ...
 
 
-def _acquire(kind: object, name: str, *, wait: bool = True, **options: object) -> str:
-    return encode("acquire", kind=kind, name=name, wait=wait, **options)
+def _acquire(
+    kind: object,
+    name: str,
+    timeout: float | None,
+    ttl: float | None,
+    stall_limit: float | None,
+    survive_restarts: bool,
+    *,
+    wait: bool = True,
+) -> str:
+    return encode(
+        "acquire",
+        kind=kind,
+        name=name,
+        wait=wait,
+        timeout=timeout,
+        ttl=ttl,
+        stall_limit=stall_limit,
+        survive_restarts=survive_restarts,
+    )
 
 
 def calling_generator() -> object:

@@ -35,6 +35,7 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
         priority: int | None = None,
         drain_timeout: float | None = None,
         stall_limit: float | None = None,
+        survive_restarts: bool = False,
     ) -> Decorator[LeaseT, ResultT]:
         """Run the decorated function with a `Lease` each time this node becomes the leader.
 
@@ -48,6 +49,8 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
             drain_timeout: Overrides the node's drain timeout.
             stall_limit: Lets the term expire if the work goes this long without calling `progress`
                 or iterating over `every`. Off by default.
+            survive_restarts: Whether to keep the term while Postgres restarts. In exchange, a
+                crashed leader is replaced after up to one TTL instead of immediately.
         """
         return self._declare(
             "election",
@@ -56,6 +59,7 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
             priority=priority,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
+            survive_restarts=survive_restarts,
         )
 
     def schedule(
@@ -70,6 +74,7 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
         retries: int | None = None,
         retry_delay: float | None = None,
         retry_interrupted: bool = False,
+        retry_unknown: bool = False,
         spread: bool = False,
     ) -> Decorator[RunT, ResultT]:
         """Run the decorated function with a `Run` on one member each time it is due.
@@ -87,6 +92,8 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
             retry_delay: The first delay between attempts, which then doubles. Defaults to 10.
             retry_interrupted: Whether to also retry after a crash, shutdown or lost lease. Turn
                 this on if the job is safe to repeat.
+            retry_unknown: Whether to run a due time whose record the store may have lost, so the
+                job can run twice. This doesn't repeat runs that are known to have been interrupted.
             spread: Whether to give each run to a random member instead of a permanent leader.
         """
         return self._declare(
@@ -100,6 +107,7 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
             retries=retries,
             retry_delay=retry_delay,
             retry_interrupted=retry_interrupted,
+            retry_unknown=retry_unknown,
             spread=spread,
         )
 

@@ -63,7 +63,7 @@ class Health(NamedTuple):
         draining: Whether the node is shutting down.
         membership: The node's status in its group.
         work: The names of the work in progress.
-        failures: Failed services and failing work.
+        failures: Failed services, failing work, and store errors that are being retried.
         quarantine: The seconds until a new or restored store starts granting leases.
         login_refused: The store's error, if it is rejecting the node's credentials.
     """

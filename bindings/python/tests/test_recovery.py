@@ -1,0 +1,159 @@
+"""Work on a Postgres that restarts, or that revokes a privilege for a while."""
+
+import asyncio
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import pytest
+
+from coordinator_fleet import Invalid, LeaseLost, connect, sync
+from support import DEADLINE, block_until, until
+
+
+class Server:
+    """A private Postgres, since the shared one can't be restarted."""
+
+    def __init__(self, binaries: Path, directory: str) -> None:
+        self._binaries, self._directory = binaries, directory
+        # Postgres refuses to run as root.
+        self._user = "nobody" if os.geteuid() == 0 else None
+        if self._user:
+            shutil.chown(directory, self._user)
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self._port = free.getsockname()[1]
+        self._run("initdb", "--auth=trust", "--username=admin", "--no-sync", "--locale=C")
+
+    def url(self, user: str = "admin") -> str:
+        return f"postgres://{user}@127.0.0.1:{self._port}/postgres"
+
+    def execute(self, statements: str) -> None:
+        with psycopg.connect(self.url(), autocommit=True) as connection:
+            connection.execute(statements)
+
+    def start(self) -> None:
+        options = f"-h 127.0.0.1 -p {self._port} -k {self._directory}"
+        self._run("pg_ctl", "start", "--log=log", "--options", options)
+
+    def stop(self) -> None:
+        self._run("pg_ctl", "stop", "--mode=fast")
+
+    def restart(self) -> None:
+        self.stop()
+        time.sleep(1)
+        self.start()
+
+    def _run(self, program: str, *arguments: str) -> None:
+        command = [self._binaries / program, "--pgdata=data", *arguments]
+        subprocess.run(command, cwd=self._directory, user=self._user, check=True, timeout=DEADLINE)
+
+
+@pytest.fixture
+def server(postgres: psycopg.Connection[Any]) -> Iterator[Server]:
+    query = "select setting from pg_config where name = 'BINDIR'"
+    binaries = Path(postgres.execute(query).fetchall()[0][0])
+    if not (binaries / "initdb").exists():
+        pytest.skip("the Postgres binaries are on another machine")
+    with tempfile.TemporaryDirectory() as directory:
+        server = Server(binaries, directory)
+        server.start()
+        yield server
+        server.stop()
+
+
+def wait_for_renewal(lease: Any) -> None:
+    """Wait until the trust window grows, and raise `LeaseLost` if it ends first."""
+    lowest = lease.trust_left
+
+    def has_grown() -> bool:
+        nonlocal lowest
+        lease.check()
+        left = lease.trust_left
+        lowest = min(lowest, left)
+        return bool(left > lowest)
+
+    block_until(has_grown)
+
+
+async def test_runs_and_opted_in_leases_survive_a_restart(server: Server) -> None:
+    url = f"{server.url()}?trust_empty_store=true"
+    kept: dict[str, Any] = {}
+    finished = threading.Event()
+
+    def hold(name: str, lease: Any) -> None:
+        kept.setdefault(name, lease)
+        finished.wait(DEADLINE)
+
+    async with AsyncExitStack() as stack:
+        node = await stack.enter_async_context(connect(url, group="asyncio"))
+        blocking = stack.enter_context(sync.Node(url, group="blocking"))
+        stack.callback(finished.set)
+
+        @node.schedule("@every 1s", name="job", retry_unknown=True)
+        async def job(run: Any) -> None:
+            await asyncio.to_thread(hold, "run", run)
+
+        @node.election("leader", survive_restarts=True)
+        async def lead(term: Any) -> None:
+            await asyncio.to_thread(hold, "term", term)
+
+        blocking.schedule("@every 1s", name="job")(lambda run: hold("blocking run", run))
+        blocking.start()
+        kept["lock"] = await stack.enter_async_context(node.lock("a", survive_restarts=True))
+        kept["permit"] = stack.enter_context(blocking.semaphore("b", 2, survive_restarts=True))
+        await until(lambda: len(kept) == 5)
+
+        with pytest.raises(LeaseLost, match="unconfirmed"), blocking.lock("plain") as plain:
+            await asyncio.to_thread(server.restart)
+            plain.check()
+        await asyncio.gather(*(asyncio.to_thread(wait_for_renewal, it) for it in kept.values()))
+
+
+async def test_a_fleet_recovers_when_its_role_regains_a_privilege(server: Server) -> None:
+    server.execute("create role app login; grant create on database postgres to app")
+    url = f"{server.url('app')}?schema=fleet&trust_empty_store=true"
+    working: dict[str, Any] = {}
+
+    def is_working(name: str) -> bool:
+        return name in working and working[name].trust_left > 0
+
+    async def lead(term: Any) -> None:
+        working["term"] = term
+        await term.wait_for_drain()
+
+    async def own(shard: Any) -> None:
+        working["shard"] = shard
+        await shard.wait_for_drain()
+
+    def is_denied(node: Any) -> bool:
+        failures = {it.name: it.error for it in node.health().failures}
+        return "permission denied" in failures.get("election/leader", "")
+
+    async with connect(url, group="test", ttl=4) as a, connect(url, group="test", ttl=4) as b:
+        for node in [a, b]:
+            node.election("leader")(lead)
+            node.shards("orders", count=1)(own)
+        await until(lambda: is_working("term") and is_working("shard"))
+        # By the first renewal, the store has answered the standby too.
+        await asyncio.to_thread(wait_for_renewal, working["term"])
+
+        server.execute("revoke usage on schema fleet from app")
+        await until(lambda: not is_working("term") and not is_working("shard"))
+        await until(lambda: is_denied(a) and is_denied(b))
+        with pytest.raises(Invalid, match="permission denied"):
+            async with a.lock("a"):
+                pass
+
+        server.execute("grant usage on schema fleet to app")
+        await until(lambda: is_working("term") and is_working("shard"))
+        await until(lambda: not a.health().failures and not b.health().failures)
+        await until(lambda: a.health().ready and b.health().ready)
