@@ -32,3 +32,4 @@ mod signals;
 #[path = "../support/skew.rs"]
 mod skew;
 mod startup;
+mod store_errors;

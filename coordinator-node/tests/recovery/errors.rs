@@ -18,14 +18,19 @@ async fn a_fleet_resumes_when_a_privilege_is_restored() {
     for seconds in [8.0, 12.0, 60.0] {
         let store = FaultyStore::new();
         let fleet = Fleet::start(vec![store.node("a").await, store.node("b").await]).await;
-        // The last renewal is as old as it can be.
+        // Start the fault just before a renewal.
         pass(3.2).await;
         store.reject(DENIED);
         pass(seconds).await;
-        assert!(!fleet.has_leader());
+        assert!(seconds < 10.0 || !fleet.has_leader());
         for node in &fleet.nodes {
             let failing = failing(node);
-            for name in ["election/e", "membership", "assignment/orders"] {
+            // A standby sends no request until the leader's lease is due to expire.
+            let election = (seconds > 20.0).then_some("election/e");
+            for name in ["membership", "assignment/orders"]
+                .into_iter()
+                .chain(election)
+            {
                 assert!(failing.iter().any(|it| it == name), "{failing:?}");
             }
             let failures = node.health().failures;
@@ -109,7 +114,7 @@ async fn a_rejected_campaign_can_be_canceled_or_shut_down() {
 
     let running = tokio::spawn(a.election("e").run(async |_| Ok(())));
     pass(5.0).await;
-    let (shut_down, ran) = within(0.1, async { tokio::join!(a.shutdown(), running) }).await;
+    let (shut_down, ran) = tokio::join!(a.shutdown(), within(0.01, running));
     shut_down.unwrap();
     ran.unwrap().unwrap();
 }
@@ -140,6 +145,7 @@ async fn a_planner_whose_swaps_are_rejected_reports_it_and_recovers() {
     store.fault().only = Some("swap");
     store.reject("read-only");
     serve(&a, &shards, ShardConfig::new("orders", 1), Duration::ZERO);
+    until(|| store.fault().rejected_requests > 0).await;
     for _ in 0..100 {
         pass(0.4).await;
         assert_eq!(failing(&a), ["planner/orders"]);

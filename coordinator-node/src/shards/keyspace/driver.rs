@@ -359,6 +359,7 @@ impl Driver {
         let within = request.config.drain_timeout;
         info!(keyspace = %self.served.keyspace, "stopped serving");
         self.planning = None;
+        self.recovery.clear();
         if how == Stop::Drop {
             for run in self.runs.values() {
                 run.state.lose(LostCause::Released);

@@ -470,18 +470,29 @@ impl Driver {
     ) {
         let (context, keyspace) = (self.context.clone(), self.keyspace.clone());
         let (sent_at, rounds) = (context.now(), self.rounds.clone());
+        let term = match &self.lease {
+            PlannerLease::Leading { held, .. } => Some(held.state.clone()),
+            PlannerLease::CoolingDown(_) | PlannerLease::Campaigning(_) => None,
+        };
         self.in_flight.push(Box::pin(async move {
-            let answer = match context.response(sent_at, call).await {
+            let answer = context.response(sent_at, call).await;
+            // A request that outlives its term isn't retried, so nothing would clear its error.
+            let rounds = term.is_some_and(|it| it.token().is_ok()).then_some(rounds);
+            let answer = match answer {
                 Ok(answer) => answer,
                 Err(why) => {
-                    rounds.unanswered(&why);
+                    if let Some(rounds) = rounds {
+                        rounds.unanswered(&why);
+                    }
                     return event(Err(ErrorKind::Indeterminate));
                 }
             };
             event(answer.map_err(|error| {
                 let kind = kind_of(&error);
                 debug!(%keyspace, error = %error, ?kind, "planner request failed");
-                rounds.failed(kind, &error);
+                if let Some(rounds) = rounds {
+                    rounds.failed(kind, &error);
+                }
                 kind
             }))
         }));

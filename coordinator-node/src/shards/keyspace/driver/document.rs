@@ -77,7 +77,10 @@ impl Driver {
             }
             Err(error) => {
                 debug!(keyspace = %self.served.keyspace, error = %error, "failed to read the assignment");
-                self.recovery.failed(error.kind(), &error);
+                // The driver outlives the service, whose errors are no longer of interest.
+                if self.serving.is_some() {
+                    self.recovery.failed(error.kind(), &error);
+                }
                 self.poll_eagerly();
                 self.read_at = now + self.backoff.next(&mut self.random);
             }
