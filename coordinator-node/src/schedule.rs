@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{BoxError, check_name};
+use coordinator_core::{BoxError, ErrorKind, check_name};
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::time::{Instant, timeout};
 
@@ -240,10 +240,13 @@ impl Schedule {
     /// Calls `work` at each due time while this member is the leader, until the node shuts down.
     /// Draining and cancellation work as in [`Election::run`].
     ///
+    /// Once the schedule has started, every store error is retried, even a missing privilege. The
+    /// error is logged and listed in [`Health::failures`](crate::Health::failures) until it is repaired.
+    ///
     /// # Errors
-    /// - [`AcquireError::Rejected`] if a setting is invalid.
+    /// - [`AcquireError::Rejected`] if a setting is invalid, or the store rejects the lease at startup.
     /// - [`AcquireError::MissingPart`] if the backend lacks `locks` or `checkpoints`.
-    /// - [`RunError::Work`] if the checkpoint is rejected or unreadable.
+    /// - [`RunError::Work`] if the checkpoint is rejected or unreadable at startup.
     /// - [`RunError::Lost`] if the work exceeds its drain timeout during shutdown.
     pub async fn run<F, Fut>(self, work: F) -> Result<(), RunError>
     where
@@ -311,6 +314,8 @@ impl Schedule {
                 instance: context.instance.to_string(),
                 ttl: context.timing.ttl(),
             },
+            requests: context.recoveries.starting(&name),
+            contents: context.recoveries.starting(&name),
             node: self.node,
             store,
             keyspace: name.into(),
@@ -349,7 +354,14 @@ async fn run_terms<Fut: Future<Output = WorkResult>>(
         if let Some(fitness) = term.close().await {
             standby.set_fitness(fitness);
         }
-        ended.map(drop)?;
+        match ended {
+            // The store's own errors have been retried, so the record is unreadable (T9).
+            Err(RunError::Work { source, .. }) if scheduler.contents.has_started() => {
+                scheduler.contents.failed(ErrorKind::Rejected, &*source);
+                standby.back_off();
+            }
+            ended => drop(ended?),
+        }
     }
     drop(timeout(context.timing.ttl(), standby.retire()).await);
     Ok(())

@@ -8,7 +8,10 @@ mod fleet;
 mod minimal_store;
 mod operators;
 mod random;
+mod recovery;
 mod regressions;
+mod rejections;
+mod restores;
 mod runs;
 mod spread;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coordinator_core::{BoxError, with_causes};
-use coordinator_node::ScheduledRun;
+use coordinator_core::{BoxError, CheckpointError, with_causes};
+use coordinator_node::{AcquireError, RunError, ScheduledRun};
 use futures_util::FutureExt as _;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
@@ -12,6 +12,9 @@ use tracing::{info, warn};
 use super::job::Job;
 use crate::exec::{MemberOptions, Supervisor};
 
+/// The delay before restarting a schedule that the store rejected.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The delay after any other error. Each such attempt acquires the lease.
 const RESTART_DELAY: Duration = Duration::from_secs(30);
 
 pub(super) struct Worker {
@@ -24,10 +27,12 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Runs until stopped. Errors are retried unless the node is shutting down.
+    /// Runs until stopped. Errors are retried unless the node is shutting down, because a reload can
+    /// start a job at any time (T9).
     pub(super) async fn run(self) -> anyhow::Result<()> {
         let (node, job) = (self.supervisor.node(), &self.job);
         self.supervisor.track_schedule(&job.name);
+        let mut logged = String::new();
         loop {
             let schedule = node.schedule(&job.name, job.expression());
             let schedule = job.settings.apply(schedule, &self.member);
@@ -38,12 +43,15 @@ impl Worker {
             if node.draining().now_or_never().is_some() {
                 return Err(error.into());
             }
-            let (name, error) = (&job.name, with_causes(&error));
-            warn!("cannot schedule job `{name}`: {error}; retrying in {RESTART_DELAY:?}");
+            let (name, delay, error) = (&job.name, restart_delay(&error), with_causes(&error));
+            if error != logged {
+                warn!("cannot schedule job `{name}`: {error}; retrying every {delay:?}");
+                logged = error;
+            }
             tokio::select! {
                 () = node.draining() => return Ok(()),
                 () = stopped(self.stop.clone()) => return Ok(()),
-                () = sleep(RESTART_DELAY) => {}
+                () = sleep(delay) => {}
             }
         }
     }
@@ -87,6 +95,14 @@ impl Worker {
             .node()
             .election(&*format!("schedule/{previous}"));
         election.campaign().await.is_ok()
+    }
+}
+
+fn restart_delay(error: &RunError) -> Duration {
+    match error {
+        RunError::Acquire(AcquireError::Rejected { .. }) => RETRY_DELAY,
+        RunError::Work { source, .. } if source.is::<CheckpointError>() => RETRY_DELAY,
+        _ => RESTART_DELAY,
     }
 }
 

@@ -49,6 +49,7 @@ impl MemberOptions {
         } else {
             "warn,coordinator_node::runtime::clock=off,coordinator_node::runtime::failures=off,\
              kube_client=off,coordinator::=info,coordinator_node::schedule=info,\
+             coordinator_node::runtime::recovery=info,\
              coordinator_node::election::handover=info"
         }
     }

@@ -143,6 +143,30 @@ fn redis_restarts_empty(ttl: i64, outage: i64) {
     }
 }
 
+/// J6
+#[test]
+fn a_cron_job_that_is_due_while_redis_restarts_empty_runs_late() {
+    let Some((mut server, url)) = start_redis(30) else {
+        return;
+    };
+    let lab = Lab::new();
+    let crontab = "@every 6s echo job-due=$COORDINATOR_DUE";
+    std::fs::write(lab.0.path().join("crontab"), crontab).unwrap();
+    let mut command = lab.command("cron crontab --ttl 30s");
+    command.env("COORDINATOR_URL", url);
+    command.env("COORDINATOR_LOG", "coordinator_node::schedule=debug");
+    let mut member = Process::start(command);
+    let due = member.after("holds its lease and is waiting for the next run, due at");
+    let due = due.parse::<Timestamp>().unwrap().as_second();
+    server.crash().unwrap();
+    until(|| now() > due);
+    server.start_again().unwrap();
+    // On a slow machine, a later due time takes the place of this one.
+    assert!(next_run(&mut member) >= due);
+    stop(&mut member);
+    assert!(!member.seen.contains(LOSS_WARNING), "{}", member.seen);
+}
+
 #[test]
 fn a_missed_run_is_caught_up_after_postgres_crashes() {
     let Some(mut server) = start_postgres(&[]) else {

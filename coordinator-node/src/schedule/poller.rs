@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{Backoff, CheckpointError, CheckpointStore, Clock, ErrorKind, StoreTime};
+use coordinator_core::trust::DEFAULT_TTL;
+use coordinator_core::{CheckpointError, CheckpointStore, Clock, ErrorKind, StoreTime};
 use jiff::Timestamp;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::DropGuard;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use crate::runtime::backend_call::call_within;
 use crate::runtime::context::Context;
@@ -26,6 +27,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_DRIFT: Duration = Duration::from_millis(100);
 /// The difference between the local clock and the store's that triggers a warning.
 const MAX_SKEW: Duration = Duration::from_mins(1);
+
+/// Returns how long to wait for a checkpoint request. A long TTL must not delay the retry (T9).
+pub(super) fn request_timeout(context: &Context) -> Duration {
+    context.timing.ttl().min(DEFAULT_TTL)
+}
 
 /// What the store reported, as it applies to one schedule.
 #[derive(Clone, Copy)]
@@ -49,12 +55,13 @@ impl Reading {
         context: &Context,
         store: &dyn CheckpointStore,
     ) -> Result<Self, CheckpointError> {
-        Self::read_after(None, context, store).await
+        Self::read_after(None, &AtomicBool::new(false), context, store).await
     }
 
     /// Reuses the requests in `previous` if the store knows of no change since then.
     async fn read_after(
         previous: Option<Arc<Self>>,
+        can_list: &AtomicBool,
         context: &Context,
         store: &dyn CheckpointStore,
     ) -> Result<Self, CheckpointError> {
@@ -69,9 +76,18 @@ impl Reading {
                 return Ok(same.requests.clone());
             }
             match Table::read(store, &context.group).await {
-                // Stores don't have to support listing.
-                Err(error) if error.kind() == ErrorKind::Rejected => Ok(BTreeMap::new()),
-                table => table.map(|table| table.rows),
+                Ok(table) => {
+                    can_list.store(true, Ordering::SeqCst);
+                    Ok(table.rows)
+                }
+                // Stores don't have to support listing. If this one does, ignoring the error could
+                // start a run that an operator has paused.
+                Err(error)
+                    if error.kind() == ErrorKind::Rejected && !can_list.load(Ordering::SeqCst) =>
+                {
+                    Ok(BTreeMap::new())
+                }
+                Err(error) => Err(error),
             }
         };
         let ((time, received), requests) = futures_util::future::try_join(time, requests).await?;
@@ -107,6 +123,8 @@ pub(crate) struct Poller {
     subscribers: Mutex<Subscribers>,
     /// Whether the catalog is known to list every subscriber.
     is_listed: AtomicBool,
+    /// Whether the store has ever listed checkpoints.
+    can_list: AtomicBool,
     polls_started: AtomicU64,
     poll_wanted: Notify,
     /// Whether the next poll must read the requests even if they appear to be unchanged.
@@ -130,6 +148,7 @@ impl Poller {
         Arc::new(Self {
             subscribers: Mutex::default(),
             is_listed: AtomicBool::new(false),
+            can_list: AtomicBool::new(false),
             polls_started: AtomicU64::new(0),
             poll_wanted: Notify::new(),
             is_read_wanted: AtomicBool::new(false),
@@ -159,30 +178,28 @@ impl Poller {
     }
 
     async fn run(self: Arc<Self>, context: Arc<Context>, store: Arc<dyn CheckpointStore>) {
-        let mut backoff = Backoff::new(Duration::from_millis(20), POLL_INTERVAL);
-        let (mut is_skewed, mut is_rejected) = (false, false);
+        let mut backoff = context.retry_backoff();
+        let recovery = context.recoveries.running("schedules");
+        let (mut is_skewed, mut is_unlisted) = (false, false);
         let mut previous = None;
         loop {
             let poll = self.polls_started.fetch_add(1, Ordering::SeqCst) + 1;
             let is_read_wanted = self.is_read_wanted.swap(false, Ordering::SeqCst);
             let reusable = previous.take().filter(|_| !is_read_wanted);
-            let read = Reading::read_after(reusable, &context, &*store);
-            match call_within(context.timing.ttl(), read).await {
+            let read = Reading::read_after(reusable, &self.can_list, &context, &*store);
+            match call_within(request_timeout(&context), read).await {
                 Ok(Ok(reading)) => {
+                    recovery.succeeded();
                     warn_about_skew(&context, &reading, &mut is_skewed);
                     self.publish(poll, previous.insert(Arc::new(reading)).clone());
-                    self.update_catalog(&context, &*store).await;
+                    self.update_catalog(&context, &*store, &mut is_unlisted)
+                        .await;
                     backoff.reset();
-                    is_rejected = false;
                     drop(timeout(POLL_INTERVAL, self.poll_wanted.notified()).await);
                     continue;
                 }
-                Ok(Err(error)) if error.kind() == ErrorKind::Rejected && !is_rejected => {
-                    is_rejected = true;
-                    warn!(%error, "schedules can't run until the store's clock is readable");
-                }
-                Ok(Err(error)) => debug!(%error, "cannot read the store's clock"),
-                Err(error) => debug!(error, "cannot read the store's clock"),
+                Ok(Err(error)) => recovery.failed(error.kind(), &error),
+                Err(error) => recovery.unanswered(&error),
             }
             sleep(backoff.next(&mut context.fork_random())).await;
         }
@@ -202,7 +219,12 @@ impl Poller {
         self.announced.send_replace(Some(new));
     }
 
-    async fn update_catalog(&self, context: &Context, store: &dyn CheckpointStore) {
+    async fn update_catalog(
+        &self,
+        context: &Context,
+        store: &dyn CheckpointStore,
+        has_warned: &mut bool,
+    ) {
         if self.is_listed.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -212,14 +234,20 @@ impl Poller {
             (table.rows).extend(names.into_iter().map(|name| (name, Listing {})));
             table.write(store, &context.group).await
         };
-        match call_within(context.timing.ttl(), update).await {
-            Ok(Ok(true)) => {}
-            Ok(Err(error)) if error.kind() == ErrorKind::Rejected => {
-                warn!(%error, "schedules will run, but operator tools may not list them");
+        match call_within(request_timeout(context), update).await {
+            Ok(Ok(true)) => {
+                *has_warned = false;
+                return;
             }
-            // Try again after the next poll.
-            Ok(_) | Err(_) => self.is_listed.store(false, Ordering::SeqCst),
+            Ok(Err(error)) if error.kind() == ErrorKind::Rejected => {
+                if !std::mem::replace(has_warned, true) {
+                    warn!(%error, "schedules will run, but operator tools may not list them");
+                }
+            }
+            Ok(_) | Err(_) => {}
         }
+        // Try again after the next poll.
+        self.is_listed.store(false, Ordering::SeqCst);
     }
 }
 
@@ -270,6 +298,15 @@ impl Subscription {
             let left = left.unsigned_abs().min(Duration::from_hours(24));
             drop(timeout(left, announced.changed()).await);
         }
+    }
+
+    /// Returns `true` if the store is known to support listing checkpoints.
+    pub(crate) fn can_list(&self) -> bool {
+        self.poller.can_list.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn record_listing(&self) {
+        self.poller.can_list.store(true, Ordering::SeqCst);
     }
 
     /// Returns `true` if this node runs another schedule with the same name.

@@ -1,12 +1,9 @@
 //! The state that one member keeps for a schedule across terms.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{
-    Backoff, BoxError, CheckpointError, CheckpointStore, ErrorKind, Keyspace, Position,
-};
+use coordinator_core::{BoxError, CheckpointError, CheckpointStore, ErrorKind, Keyspace, Position};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use tokio::sync::SemaphorePermit;
@@ -15,12 +12,13 @@ use tracing::debug;
 
 use super::known::Known;
 use super::plan::{Definition, Plan, earlier};
-use super::poller::{Subscription, View};
-use super::record::Record;
+use super::poller::{Subscription, View, request_timeout};
+use super::record::{Record, SHARD};
 use crate::election::Election;
 use crate::node::inner::NodeInner;
 use crate::runtime::backend_call::call_within;
 use crate::runtime::logins::Request;
+use crate::runtime::recovery::Recovery;
 
 pub(super) type StopSignal = Shared<BoxFuture<'static, ()>>;
 
@@ -58,6 +56,10 @@ pub(super) struct Scheduler {
     pub(super) stop: StopSignal,
     pub(super) started: Instant,
     pub(super) known: Mutex<Known>,
+    /// Tracks checkpoint requests that fail.
+    pub(super) requests: Recovery,
+    /// Tracks a checkpoint that doesn't contain a schedule.
+    pub(super) contents: Recovery,
 }
 
 impl Scheduler {
@@ -71,13 +73,14 @@ impl Scheduler {
     }
 
     pub(super) fn decode(&self, position: Option<&Position>) -> Result<Option<Record>, BoxError> {
-        position.map(Record::decode).transpose().map_err(|error| {
-            let text = format!(
+        let record = position.map(Record::decode).transpose().map_err(|error| {
+            format!(
                 "checkpoint `{}` does not contain a schedule ({error}); choose a different name",
                 self.keyspace
-            );
-            text.into()
-        })
+            )
+        })?;
+        self.contents.succeeded();
+        Ok(record)
     }
 
     pub(super) fn is_stopped(&self) -> bool {
@@ -86,7 +89,17 @@ impl Scheduler {
         stop.now_or_never().is_some()
     }
 
-    /// Retries an idempotent request until it succeeds or is rejected.
+    /// Reads the record without the lease.
+    pub(super) async fn peek(&self) -> Result<Option<Record>, BoxError> {
+        let list = || self.store.list(&self.node.context.group, &self.keyspace);
+        // Until a listing has succeeded, a rejection may mean that the store doesn't support it.
+        let is_fatal = || !self.views.can_list() || !self.requests.has_started();
+        let stored = self.retry_unless(is_fatal, list).await?.remove(&SHARD);
+        self.views.record_listing();
+        self.decode(stored.and_then(|it| it.position).as_ref())
+    }
+
+    /// Retries an idempotent request until it succeeds, or is rejected at startup (T9).
     pub(super) async fn retry<T, Fut>(
         &self,
         request: impl Fn() -> Fut,
@@ -94,19 +107,42 @@ impl Scheduler {
     where
         Fut: Future<Output = Result<T, CheckpointError>>,
     {
+        let is_fatal = || !self.requests.has_started();
+        self.retry_unless(is_fatal, request).await
+    }
+
+    async fn retry_unless<T, Fut>(
+        &self,
+        is_rejection_fatal: impl Fn() -> bool,
+        request: impl Fn() -> Fut,
+    ) -> Result<T, CheckpointError>
+    where
+        Fut: Future<Output = Result<T, CheckpointError>>,
+    {
         let (context, name) = (&self.node.context, &self.keyspace);
-        let mut backoff = Backoff::new(Duration::from_millis(20), context.timing.renew_every());
+        let mut backoff = context.retry_backoff();
         loop {
-            let response = call_within(context.timing.ttl(), request()).await;
+            let response = call_within(request_timeout(context), request()).await;
             if let Ok(response) = &response {
                 context.logins.observe(Request::Checkpoint, response);
             }
             match response {
-                Ok(Err(error)) if error.kind() != ErrorKind::Rejected => {
-                    debug!(%name, %error, "checkpoint request failed");
+                Ok(Ok(response)) => {
+                    self.requests.succeeded();
+                    return Ok(response);
                 }
-                Ok(response) => return response,
-                Err(error) => debug!(%name, error, "checkpoint request failed"),
+                Ok(Err(error)) if error.kind() == ErrorKind::Rejected && is_rejection_fatal() => {
+                    self.requests.clear();
+                    return Err(error);
+                }
+                Ok(Err(error)) => {
+                    debug!(%name, %error, "checkpoint request failed");
+                    self.requests.failed(error.kind(), &error);
+                }
+                Err(error) => {
+                    debug!(%name, error, "checkpoint request failed");
+                    self.requests.unanswered(&error);
+                }
             }
             sleep(backoff.next(&mut context.fork_random())).await;
         }

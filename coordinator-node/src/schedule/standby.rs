@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::trust::DEFAULT_TTL;
-use coordinator_core::{BoxError, Key, Member, MemberId};
+use coordinator_core::{BoxError, ErrorKind, Key, LockError, Member, MemberId};
 use jiff::Timestamp;
 use rand::RngExt;
 use tokio::sync::SemaphorePermit;
@@ -15,8 +15,8 @@ use tracing::{debug, warn};
 
 use super::early::EarlyHold;
 use super::plan::later;
-use super::poller::View;
-use super::record::{Record, SHARD};
+use super::poller::{View, request_timeout};
+use super::record::Record;
 use super::scheduler::{Fitness, Scheduler, Tenure};
 use super::slots::Frequency;
 use super::writer::Writer;
@@ -25,6 +25,7 @@ use crate::errors::AcquireError;
 use crate::members::Members;
 use crate::runtime::backend_call::call_within;
 use crate::runtime::failures::Listed;
+use crate::runtime::recovery::Recovery;
 
 /// The longest random delay before a member competes for a run of a spread schedule.
 const RACE_WINDOW: Duration = Duration::from_millis(250);
@@ -42,16 +43,23 @@ pub(super) struct Standby<'a> {
     fitness: Fitness,
     /// Whether to let other members go first after the latest term.
     must_yield: bool,
+    /// Whether to wait before retrying a term that failed.
+    must_back_off: bool,
+    /// Tracks attempts to acquire a spread schedule's lease that fail.
+    attempts: Recovery,
     /// The conflicting expression and time zone that were last logged.
     conflict: Option<(String, String)>,
 }
 
 impl<'a> Standby<'a> {
     pub(super) fn new(scheduler: &'a Scheduler) -> Self {
+        let recoveries = &scheduler.node.context.recoveries;
         Self {
             scheduler,
             fitness: Fitness::Fit,
             must_yield: false,
+            must_back_off: false,
+            attempts: recoveries.campaign(scheduler.election.name(), scheduler.definition.ttl),
             conflict: None,
         }
     }
@@ -65,6 +73,10 @@ impl<'a> Standby<'a> {
         };
     }
 
+    pub(super) fn back_off(&mut self) {
+        self.must_back_off = true;
+    }
+
     /// Waits for the next term.
     pub(super) fn acquire(
         &mut self,
@@ -72,6 +84,9 @@ impl<'a> Standby<'a> {
         Precompiled::new(async move {
             let scheduler = self.scheduler;
             let context = &scheduler.node.context;
+            if std::mem::take(&mut self.must_back_off) {
+                sleep(self.poll_interval()).await;
+            }
             let is_alone = context.backend.members.is_some() && self.peers().is_empty();
             if std::mem::take(&mut self.must_yield) && !is_alone {
                 sleep(self.yield_time()).await;
@@ -149,6 +164,9 @@ impl<'a> Standby<'a> {
                     }
                     Err(refused) => refusal = Some(refused),
                 }
+            } else {
+                // The startup is over, and no failed attempt is left to retry.
+                self.attempts.succeeded();
             }
             drop((permit, slot));
             let delay = match (refusal, deadline) {
@@ -192,13 +210,24 @@ impl<'a> Standby<'a> {
     }
 
     async fn try_campaign(&self) -> Result<Result<Leadership, Refusal>, AcquireError> {
-        match self.scheduler.election.try_campaign().await {
-            Err(error @ AcquireError::Unavailable { .. }) => {
-                debug!(name = %self.scheduler.keyspace, %error, "cannot acquire the schedule's lease");
-                Ok(Err(Refusal::Unavailable))
+        let (kind, error) = match self.scheduler.election.try_campaign().await {
+            Err(AcquireError::Unavailable { source, .. }) => {
+                let kind = source.downcast_ref().map(LockError::kind);
+                (kind.unwrap_or(ErrorKind::Indeterminate), source)
             }
-            result => Ok(result?.ok_or(Refusal::Held)),
-        }
+            // See T9.
+            Err(AcquireError::Rejected { source, .. }) if self.attempts.has_started() => {
+                (ErrorKind::Rejected, source)
+            }
+            result => {
+                let leadership = result?;
+                self.attempts.succeeded();
+                return Ok(leadership.ok_or(Refusal::Held));
+            }
+        };
+        debug!(name = %self.scheduler.keyspace, %error, "cannot acquire the schedule's lease");
+        self.attempts.failed(kind, &*error);
+        Ok(Err(Refusal::Unavailable))
     }
 
     /// Returns how long other members need to notice that the lease is free.
@@ -237,11 +266,8 @@ impl<'a> Standby<'a> {
     }
 
     async fn read(&self) -> Result<(Option<Record>, View), BoxError> {
-        let scheduler = self.scheduler;
-        let list = || (scheduler.store).list(&scheduler.node.context.group, &scheduler.keyspace);
-        let stored = scheduler.retry(list).await?.remove(&SHARD);
-        let stored = scheduler.decode(stored.and_then(|it| it.position).as_ref())?;
-        Ok((stored, scheduler.views.latest().await))
+        let stored = self.scheduler.peek().await?;
+        Ok((stored, self.scheduler.views.latest().await))
     }
 
     /// Returns `true`, and reports the conflict, if another live member runs the schedule with a
@@ -292,7 +318,7 @@ impl<'a> Standby<'a> {
         }
         let key = Key::scoped(&context.group, "election", scheduler.keyspace.as_str());
         let holder = context.backend.locks.as_ref()?.holder(&key);
-        let holder = call_within(context.timing.ttl(), holder)
+        let holder = call_within(request_timeout(context), holder)
             .await
             .ok()?
             .ok()??;

@@ -10,7 +10,7 @@ use coordinator_core::{BoxError, LostCause};
 use futures_util::future::try_join;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::attempt::{self, ScheduledRun};
 use super::early::EarlyHold;
@@ -87,6 +87,10 @@ impl<'a> Term<'a> {
             let status = status_of(&plan);
             if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
                 *permit = None;
+                debug!(
+                    "schedule `{}` holds its lease and {status}",
+                    scheduler.definition.name
+                );
             } else if status != announced {
                 info!("schedule `{}` {status}", scheduler.definition.name);
                 announced = status;
@@ -118,11 +122,16 @@ impl<'a> Term<'a> {
 
     /// Returns whether to wait for the next attempt instead of releasing the lease.
     fn keeps_lease(&self, plan: &Plan<'_>, now: Timestamp) -> bool {
+        let (definition, views) = (&self.scheduler.definition, &self.scheduler.views);
         match &self.tenure {
-            Tenure::Standing => self.fitness.is_none_or(|it| it == Fitness::Fit),
+            // A spread schedule only has a standing leader while its record can't be read otherwise.
+            Tenure::Standing => {
+                let can_spread = definition.settings.spread && views.can_list();
+                !can_spread && self.fitness.is_none_or(|it| it == Fitness::Fit)
+            }
             // A pause or a reset can call off the attempt that the lease was acquired for (J6).
             Tenure::OneAttempt { slot, .. } => {
-                let hold = || EarlyHold::new(&self.scheduler.definition, &plan.record);
+                let hold = || EarlyHold::new(definition, &plan.record);
                 slot.is_some() && hold().is_some_and(|hold| hold.has_begun(now))
             }
         }

@@ -12,11 +12,15 @@ use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::rejections::Rejections;
+
 pub(super) const MIDNIGHT: &str = "2025-01-01T00:00Z";
 pub(super) const BEFORE_MIDNIGHT: &str = "2024-12-31T23:59Z";
 
 pub(super) struct Fleet {
     pub(super) store: MemoryStore,
+    /// Applies to the members, but not to operators.
+    pub(super) rejections: Rejections,
     ttl: Duration,
     origin: (Instant, Timestamp),
     starts: Arc<Mutex<Vec<Start>>>,
@@ -43,6 +47,7 @@ impl Fleet {
                 .start_time(UNIX_EPOCH + secs(time.as_second().cast_unsigned()))
                 .max_ttl(ttl.max(MAX_TTL))
                 .build(),
+            rejections: Rejections::default(),
             ttl,
             origin: (Instant::now(), time),
             starts: Arc::default(),
@@ -52,7 +57,7 @@ impl Fleet {
     pub(super) async fn node(&self, name: &str) -> Node {
         let builder = Node::builder("g").member(name).ttl(self.ttl);
         builder
-            .backend(self.store.connect(name))
+            .backend(self.rejections.wrap(self.store.connect(name)))
             .start()
             .await
             .unwrap()
@@ -71,11 +76,22 @@ impl Fleet {
         &self,
         name: &str,
         schedule: impl FnOnce(&Node) -> Schedule,
-        mut work: impl FnMut(ScheduledRun) -> Fut + Send + 'static,
+        work: impl FnMut(ScheduledRun) -> Fut + Send + 'static,
     ) -> Node {
-        let (node, link) = (self.node(name).await, self.store.link(name));
-        let (starts, origin, member) = (self.starts.clone(), self.origin.0, name.to_owned());
-        let runs = schedule(&node).run(move |run| {
+        let node = self.node(name).await;
+        self.run_on(&node, schedule, work).await;
+        node
+    }
+
+    pub(super) async fn run_on<Fut: Future<Output = WorkResult> + Send + 'static>(
+        &self,
+        node: &Node,
+        schedule: impl FnOnce(&Node) -> Schedule,
+        mut work: impl FnMut(ScheduledRun) -> Fut + Send + 'static,
+    ) {
+        let (link, member) = (self.store.link(node.id()), node.id().to_string());
+        let (starts, origin) = (self.starts.clone(), self.origin.0);
+        let runs = schedule(node).run(move |run| {
             starts.lock().unwrap().push(Start {
                 due: run.due,
                 attempt: run.attempt,
@@ -87,7 +103,6 @@ impl Fleet {
         tokio::spawn(async move { link.run(Box::pin(runs)).await });
         // Advance virtual time, so that members campaign in the order in which they start.
         sleep(Duration::from_millis(1)).await;
-        node
     }
 
     pub(super) async fn until(&self, seconds: f64) {
