@@ -9,6 +9,7 @@ mod notify_throttle;
 mod rows;
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -430,13 +431,13 @@ impl Connection {
         let bytes: usize = batch.rows.iter().map(|row| row.payload.len()).sum();
         let large = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);
         let limit = SEND_TIMEOUT + Duration::from_secs(large);
-        let round_trip = async {
+        let round_trip = pin!(async {
             self.notify(&batch.packets).await?;
             if batch.rows.is_empty() && batch.notify_topics.is_empty() {
                 return Ok(());
             }
             self.store(&batch.rows, &batch.notify_topics).await
-        };
+        });
         let sent = {
             // Create the timer on the backend's runtime because the round trip may outlive the
             // caller's runtime.
