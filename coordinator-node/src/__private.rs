@@ -15,6 +15,14 @@ pub fn stop_early(mut builder: NodeBuilder, leases: EarlyStop) -> NodeBuilder {
     builder
 }
 
+/// Sets a member name that no other process has ever used. Unlike a static name, it can join during
+/// a quarantine (K1).
+pub fn unique_name(builder: NodeBuilder, name: &str) -> NodeBuilder {
+    let mut builder = builder.member(name.to_owned());
+    builder.has_unique_name = true;
+    builder
+}
+
 /// Returns the instance that the store records in the node's leases and membership.
 pub fn instance(node: &Node) -> Instance {
     node.inner.context.instance

@@ -64,6 +64,8 @@ pub struct NodeBuilder {
     keeps_history: bool,
     drains_on_request: bool,
     pub(crate) early_stop: Option<EarlyStop>,
+    /// Whether `member` was generated for this process, so that it isn't a static name.
+    pub(crate) has_unique_name: bool,
 }
 
 impl NodeBuilder {
@@ -83,6 +85,7 @@ impl NodeBuilder {
             keeps_history: false,
             drains_on_request: false,
             early_stop: None,
+            has_unique_name: false,
         }
     }
 
@@ -345,6 +348,7 @@ impl NodeBuilder {
         let mut context = context.map_err(|error| self.rejected("randomness", error))?;
         context.drain_timeout = self.drain_timeout;
         context.early_stop = self.early_stop;
+        context.has_static_name &= !self.has_unique_name;
         context.required = self.required;
         context.history = self.keeps_history.then(Arc::default);
         context.drain_requested = self.drains_on_request.then(CancellationToken::new);

@@ -202,6 +202,10 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
          rule",
     ),
     (
+        "T9",
+        "no simulated fault makes the store reject requests; the node's tests revoke and restore access",
+    ),
+    (
         "T8",
         "the memory backend has no connections to replace; tests silence the connections to real \
          servers",

@@ -8,7 +8,7 @@ use std::{fs, process};
 
 use anyhow::{Context as _, ensure};
 use coordinator_core::trust::{MAX_TTL, MIN_TTL};
-use coordinator_node::__private::{EarlyStop, stop_early};
+use coordinator_node::__private::{EarlyStop, stop_early, unique_name};
 use coordinator_node::{Backend, Node, NodeBuilder, StartError};
 use tracing::info;
 
@@ -19,6 +19,9 @@ use crate::target::{Access, Target};
 
 /// The inode number that Linux reserves for the host's PID namespace.
 const HOST_PID_NAMESPACE: u64 = 0xEFFF_FFFC;
+
+/// How long joining can take before the user is told why.
+const SLOW_JOIN: Duration = Duration::from_secs(3);
 
 /// What a member runs.
 #[derive(PartialEq, Eq)]
@@ -49,7 +52,8 @@ pub(super) async fn join(
             ("exec", "lock")
         }
     };
-    let member = options.member.clone().map_or_else(default_name, Ok)?;
+    let is_unique = options.member.is_none() && is_fleet_quarantined(target, &backend).await;
+    let member = (options.member.clone()).map_or_else(|| default_name(is_unique), Ok)?;
     let attempt = || {
         let mut builder = Node::builder(target.group.as_str())
             .backend(backend.clone())
@@ -63,6 +67,9 @@ pub(super) async fn join(
             .drain_on_request()
             .ttl(options.ttl)
             .drain_timeout(options.stop_timeout());
+        if is_unique {
+            builder = unique_name(builder, &member);
+        }
         let mut leases = EarlyStop::Leases;
         if let Role::Program(_, profile, held) = role {
             builder = profile.apply(builder);
@@ -91,11 +98,27 @@ fn check_ttl(ttl: Duration, max_ttl: Duration) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns `HOST-PID`. Containers can share both, so their names also get a random part.
-fn default_name() -> nix::Result<String> {
+/// Returns whether the group has had members since a quarantine began, one of which may hand its
+/// lease to us (I9). `HOST-PID` can recur, so that name would have to wait for the quarantine (K1).
+async fn is_fleet_quarantined(target: &Target, backend: &Backend) -> bool {
+    let (Some(locks), Some(members)) = (&backend.locks, &backend.members) else {
+        return false;
+    };
+    let check = async {
+        locks.store_status().await.ok()?.quarantine?;
+        let snapshot = members.snapshot(&target.group.as_str().into()).await.ok()?;
+        Some(!snapshot.members.is_empty())
+    };
+    // If the store is unusable, joining reports that.
+    tokio::time::timeout(SLOW_JOIN, check).await == Ok(Some(true))
+}
+
+/// Returns `HOST-PID`, with a random part if the name must be unique. Containers can share both the
+/// host name and the PID, so their names always get one.
+fn default_name(is_unique: bool) -> nix::Result<String> {
     let (host, pid) = (nix::unistd::gethostname()?, process::id());
     let namespace = fs::metadata("/proc/self/ns/pid");
-    if pid == 1 || namespace.is_ok_and(|it| it.ino() != HOST_PID_NAMESPACE) {
+    if is_unique || pid == 1 || namespace.is_ok_and(|it| it.ino() != HOST_PID_NAMESPACE) {
         let random = RandomState::new().hash_one(pid) & 0xFF_FFFF;
         return Ok(format!("{}-{random:06x}-{pid}", host.display()));
     }
@@ -104,7 +127,7 @@ fn default_name() -> nix::Result<String> {
 
 async fn start(builder: NodeBuilder, max_ttl: Duration) -> anyhow::Result<Node> {
     let mut start = pin!(builder.start());
-    let started = tokio::time::timeout(Duration::from_secs(3), &mut start).await;
+    let started = tokio::time::timeout(SLOW_JOIN, &mut start).await;
     let started = if let Ok(started) = started {
         started
     } else {

@@ -136,8 +136,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[expression(
             LIVE,
-            "tokio::join!(votes, self.store.renew(claim, token))",
-            "(votes.await, Ok::<_, LockError>(Renewal::Renewed))",
+            "tokio::join!(votes, self.store.renew_with_identity(claim, token))",
+            "(votes.await, Ok::<_, LockError>((Renewal::Renewed, None)))",
         )],
     },
 ];
