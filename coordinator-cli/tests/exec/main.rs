@@ -8,6 +8,8 @@
     reason = "tests may panic and print measurements"
 )]
 
+#[cfg(target_os = "linux")]
+mod availability;
 mod checkpoints;
 #[allow(dead_code, reason = "shared with other test targets")]
 #[path = "../support/command.rs"]

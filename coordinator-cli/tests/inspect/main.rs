@@ -17,5 +17,6 @@ mod scene;
 mod schedules;
 #[path = "../support/postgres.rs"]
 mod servers;
+mod store;
 mod stores;
 mod transfers;
