@@ -41,7 +41,8 @@ const MAX_ITEM_CHECKPOINT_REQUESTS: usize = 32;
 const MAX_SLOT_READS: usize = 128;
 
 /// Which of a node's leases cover work that is stopped before the trust window ends, and must
-/// therefore be renewed more often (T6).
+/// therefore be renewed more often.
+// See T6.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EarlyStop {
     /// Elections, locks and scheduled runs.

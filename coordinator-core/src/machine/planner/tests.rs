@@ -691,6 +691,20 @@ fn no_member_is_ended_for_one_ttl_after_an_outage() {
     assert_eq!(only_swap(&actions).ended, [life("b", 1)]);
 }
 
+/// G4, I10.
+#[test]
+fn a_member_that_has_rejoined_gets_its_shards_back_during_the_recovery_period() {
+    let (mut harness, _) = settled(config(4), vec![member("a", 1), member("b", 1)]);
+    harness.members[1].state = MemberState::Due;
+    harness.members.push(member("b", 2));
+    harness.now += 10_000;
+    let actions = harness.beat("memory");
+    let swap = only_swap(&harness.serve(actions));
+    assert_eq!(swap.ended, [life("b", 1)]);
+    let document = Document::decode(Epoch::new(900), &swap.document).unwrap();
+    assert_eq!(render(&document), "abab");
+}
+
 /// G4: a planner is notified of an outage even if the planner was created afterward.
 #[test]
 fn a_planner_created_after_an_outage_honors_the_recovery_period() {

@@ -114,13 +114,20 @@ impl<'a> PlanningView<'a> {
             Some(records[at.ok()?])
         };
         let found: Vec<Option<&Member>> = input.members().iter().map(find).collect();
+        let status = |record: &Option<&Member>| {
+            let has_rejoined = record.is_some_and(|record| {
+                let end = records.partition_point(|it| it.id <= record.id);
+                records[end - 1].incarnation > record.incarnation
+            });
+            input.status(*record, has_rejoined)
+        };
         let keyspace = &input.config.keyspace;
         let report = |record: Option<&'a Member>| record?.report.get(keyspace);
         let live = input.reply.snapshot.live().map(|member| &member.profile);
         let readers = live.filter(|profile| profile.keyspaces.contains(keyspace));
         let mut view = Self {
             input,
-            statuses: found.iter().map(|record| input.status(*record)).collect(),
+            statuses: found.iter().map(status).collect(),
             reports: found.iter().copied().map(report).collect(),
             participants: Vec::new(),
             format: readers.fold(DOCUMENT_FORMAT, |format, reader| format.min(reader.format)),
@@ -345,11 +352,14 @@ impl<'a> PlanningInput<'a> {
         self.document.map_or(&[], |document| &document.members)
     }
 
-    fn status(&self, record: Option<&Member>) -> OwnerStatus {
+    fn status(&self, record: Option<&Member>, has_rejoined: bool) -> OwnerStatus {
+        // A member that has rejoined needs no more time to reconnect (G4). Its old incarnation is
+        // still due if it rejoined during a quarantine.
+        let is_protected = self.recovery_until.is_some() && !has_rejoined;
         match record.map(|member| member.state) {
             Some(MemberState::Live { evicted: false, .. }) => OwnerStatus::Live,
             Some(MemberState::Live { evicted: true, .. }) => OwnerStatus::Evicted,
-            Some(MemberState::Due) if self.recovery_until.is_some() => OwnerStatus::Recovering,
+            Some(MemberState::Due) if is_protected => OwnerStatus::Recovering,
             Some(MemberState::Due | MemberState::Ended { .. }) => OwnerStatus::Ended,
             None if self.reply.sent_at >= self.known_at => OwnerStatus::Missing,
             None => OwnerStatus::Unknown,
