@@ -176,6 +176,8 @@ const EXTENDED: &[(&str, &str, &str)] = &[
     // The faults that every store shares, on the two stores whose servers can't run beside others.
     ("tests/integration", "kubernetes_faults", "common::"),
     ("tests/integration", "mysql_faults", "common::"),
+    // Outages that last longer, or need a MySQL or Kubernetes server.
+    ("coordinator-cli", "exec", "availability::extended::"),
     // Further runs of the whole demo.
     ("examples/demo", "coordinator_demo", "run::tests::"),
     // Checks that the clockless model's scopes and assumptions aren't vacuous.
