@@ -37,8 +37,8 @@ pub(crate) struct Store {
 enum Change {
     /// Raise the longest TTL that the store allows, without stopping any work
     ///
-    /// Holders keep working through an outage of up to 60% of their TTL, so a TTL of 100s survives
-    /// a 60s failover.
+    /// Holders keep working through an outage of half their TTL, and a TTL of 100s survives a
+    /// 60s failover.
     #[command(after_help = help::MAX_TTL)]
     MaxTtl {
         /// The new limit, such as 100s or 5m

@@ -43,7 +43,8 @@ pub enum ErrorKind {
         /// The maximum time until the quarantine ends.
         ends_within: Duration,
     },
-    /// The request can never succeed. Do not retry.
+    /// The request can't succeed until its input or the store's setup changes. Single calls return
+    /// this error, but long-running work retries it once it has started.
     Rejected,
 }
 
@@ -90,8 +91,8 @@ macro_rules! backend_errors {
                 /// The maximum time until the quarantine ends.
                 ends_within: Duration,
             },
-            /// The request can never succeed, for example because of an invalid name, a missing
-            /// table or a missing privilege. Do not retry.
+            /// The request can't succeed until its input or the store's setup changes, for example
+            /// because of an invalid name, a missing table or a missing privilege.
             #[error("cannot {operation} {} `{}`: {}", $what, excerpt(&.$field.to_string()), with_causes(&**source))]
             Rejected {
                 /// The operation.
@@ -119,7 +120,8 @@ macro_rules! backend_errors {
                 Self::Quarantined { operation, $field: $field.into(), ends_within }
             }
 
-            /// Creates an error for a request that can never succeed.
+            /// Creates an error for a request that can't succeed until its input or the store's
+            /// setup changes.
             pub fn rejected(operation: &'static str, $field: impl Into<$subject>, source: impl Into<BoxError>) -> Self {
                 Self::Rejected { operation, $field: $field.into(), source: source.into() }
             }

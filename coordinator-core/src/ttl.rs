@@ -10,8 +10,8 @@ pub const MIN_TTL: Duration = Duration::from_millis(200);
 /// quarantine after data loss.
 pub const MAX_TTL: Duration = Duration::from_secs(30);
 
-const HOW_TO_RAISE: &str = "; to allow a longer TTL, raise `max_ttl_seconds` in every process's \
-    store URL, then run `coordinator store max-ttl`";
+const HOW_TO_RAISE: &str = "; if that is the store's limit, upgrade every process, raise \
+    `max_ttl_seconds` in every store URL, and then run `coordinator store max-ttl`";
 
 /// An invalid TTL or safety margin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -17,8 +17,8 @@ const MARGIN: Duration = Duration::from_secs(2);
 pub(crate) struct MemberOptions {
     /// How long a lease lasts without renewal, which determines failover time
     ///
-    /// Must be between 200ms and the URL's max_ttl_seconds (30s by default). If renewals fail, the
-    /// program receives SIGTERM at 70% of the TTL and SIGKILL at 85%.
+    /// Must be between 200ms and the store's max_ttl (30s by default; see `coordinator store
+    /// max-ttl`). If renewals fail, the program receives SIGTERM at 70% of the TTL and SIGKILL at 85%.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
     pub(crate) ttl: Duration,
     /// How long the program has to finish during a shutdown or handoff

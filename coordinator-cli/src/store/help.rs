@@ -54,7 +54,8 @@ Examples:
 
 pub(super) const RESTORED: &str = "Price:
   No new leases or shards are granted for max_ttl (30s by default), in any group. Scheduled runs that
-  were due since the backup are recorded as unknown instead of being repeated.
+  were due since the backup are recorded as unknown instead of being repeated. On Kubernetes, or
+  with --retry-unknown or --retry-interrupted, they can repeat.
 
 Risk:
   Running this is always safe. If you skip it, a restore can go unnoticed or look like a lossless

@@ -31,7 +31,7 @@
 //! # The trust window
 //!
 //! The holder may rely on the lease until `ttl − margin` after it *sent* its request, so it always
-//! stops before the store expires the lease (T1). It renews three times per TTL (T6), and each
+//! stops before the store expires the lease (T1). It renews at least three times per TTL (T6). Each
 //! successful renewal extends the window (T4). Once the window expires, the term is over,
 //! regardless of any response that arrives later (T2). If a grant arrives after its window has
 //! already expired, the machine stays in `Confirming` until a renewal opens a new window (T3).
@@ -393,7 +393,7 @@ impl LeaseMachine {
         self.tick(now);
     }
 
-    /// Schedules the next renewal a third of a TTL into the trust window that ends at `until`.
+    /// Schedules the next renewal one interval into the trust window that ends at `until`.
     fn renewal_after(&self, until: Moment, now: Moment) -> RenewalState {
         let sent_at = until - self.config.trust.window();
         RenewalState::At((sent_at + self.config.trust.renew_every()).max(now))

@@ -288,7 +288,8 @@ fn detects_a_takeover_caused_by_replacing_silent_sessions() {
     }
 }
 
-/// P17: a holder may skip the pause only if the takeover skips its lease.
+/// P17: a holder may skip the pause only if the takeover skips its lease. The other process
+/// takes over as version 0.1.2 does, because both versions call the same SQL functions.
 #[test]
 fn a_lease_that_survives_restarts_is_safe_from_takeover_without_pausing() {
     let faults = NO_FAULTS.double_closes(1).restarts(1);
