@@ -20,8 +20,8 @@ use crate::target::{Access, Target};
 /// The inode number that Linux reserves for the host's PID namespace.
 const HOST_PID_NAMESPACE: u64 = 0xEFFF_FFFC;
 
-/// How long joining can take before the user is told why.
-const SLOW_JOIN: Duration = Duration::from_secs(3);
+/// How often to check whether a quarantine is what delays the join.
+const QUARANTINE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What a member runs.
 #[derive(PartialEq, Eq)]
@@ -52,12 +52,12 @@ pub(super) async fn join(
             ("exec", "lock")
         }
     };
-    let is_unique = options.member.is_none() && is_fleet_quarantined(target, &backend).await;
-    let member = (options.member.clone()).map_or_else(|| default_name(is_unique), Ok)?;
-    let attempt = || {
+    let member = options.member.clone();
+    let member = member.map_or_else(|| default_name(false), Ok)?;
+    let attempt = |member: &str, is_unique: bool| {
         let mut builder = Node::builder(target.group.as_str())
             .backend(backend.clone())
-            .member(member.clone())
+            .member(member.to_owned())
             .metadata("program", program)
             .metadata(
                 "version",
@@ -68,7 +68,7 @@ pub(super) async fn join(
             .ttl(options.ttl)
             .drain_timeout(options.stop_timeout());
         if is_unique {
-            builder = unique_name(builder, &member);
+            builder = unique_name(builder, member);
         }
         let mut leases = EarlyStop::Leases;
         if let Role::Program(_, profile, held) = role {
@@ -77,7 +77,14 @@ pub(super) async fn join(
         }
         start(stop_early(builder, leases), max_ttl)
     };
-    let node = target.retry(attempt).await?;
+    let node = tokio::select! {
+        biased;
+        node = Box::pin(target.retry(|| attempt(&member, false))) => node?,
+        () = until_fleet_is_quarantined(target, &backend), if options.member.is_none() => {
+            let member = default_name(true)?;
+            Box::pin(target.retry(|| attempt(&member, true))).await?
+        }
+    };
     Ok((node, backend))
 }
 
@@ -98,19 +105,23 @@ fn check_ttl(ttl: Duration, max_ttl: Duration) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns whether the group has had members since a quarantine began, one of which may hand its
-/// lease to us (I9). `HOST-PID` can recur, so that name would have to wait for the quarantine (K1).
-async fn is_fleet_quarantined(target: &Target, backend: &Backend) -> bool {
+/// Waits until the store is quarantined and the group has members, one of which may hand its lease
+/// to us (I9). `HOST-PID` can recur, so that name would have to wait for the quarantine to end (K1).
+async fn until_fleet_is_quarantined(target: &Target, backend: &Backend) {
     let (Some(locks), Some(members)) = (&backend.locks, &backend.members) else {
-        return false;
+        return std::future::pending().await;
     };
-    let check = async {
-        locks.store_status().await.ok()?.quarantine?;
-        let snapshot = members.snapshot(&target.group.as_str().into()).await.ok()?;
-        Some(!snapshot.members.is_empty())
-    };
-    // If the store is unusable, joining reports that.
-    tokio::time::timeout(SLOW_JOIN, check).await == Ok(Some(true))
+    let group = target.group.as_str().into();
+    loop {
+        tokio::time::sleep(QUARANTINE_CHECK_INTERVAL).await;
+        // Ignore errors, because the attempt to join reports them.
+        let status = locks.store_status().await;
+        if status.is_ok_and(|it| it.quarantine.is_some())
+            && (members.snapshot(&group).await).is_ok_and(|it| !it.members.is_empty())
+        {
+            return;
+        }
+    }
 }
 
 /// Returns `HOST-PID`, with a random part if the name must be unique. Containers can share both the
@@ -127,7 +138,7 @@ fn default_name(is_unique: bool) -> nix::Result<String> {
 
 async fn start(builder: NodeBuilder, max_ttl: Duration) -> anyhow::Result<Node> {
     let mut start = pin!(builder.start());
-    let started = tokio::time::timeout(SLOW_JOIN, &mut start).await;
+    let started = tokio::time::timeout(Duration::from_secs(3), &mut start).await;
     let started = if let Ok(started) = started {
         started
     } else {

@@ -165,9 +165,6 @@ pub(super) fn a_leader_hands_off_in_a_quarantine(kind: Kind, fault: Fault) {
         let leader = fleet.candidate("election")?;
         let old = fleet.wait_for_holder("election")?;
         let outage = fault.inject(&mut fleet.store)?;
-        // A process only skips the wait to join if the store lists a member.
-        let has_member = || fleet.run("members --json").is_ok_and(|it| it != "[]");
-        fleet.wait_for("the leader to be a member", |_| has_member())?;
         fleet.candidate("election")?;
         outlive_leases(fleet, outage);
         let is_kept = fleet.history()?.is_kept_since("election", outage.start);
