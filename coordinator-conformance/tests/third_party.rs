@@ -134,6 +134,9 @@ fn a_missing_capability_is_reported_as_skipped() {
             "lock::an_older_holder_does_not_register_over_a_newer",
             "lock::a_grant_without_trust_does_not_register",
             "lock::tokens_rise_over_lost_writes",
+            "lock::a_release_without_the_identity_ends_no_quarantine",
+            "lock::a_release_with_the_identity_hands_off",
+            "lock::a_handoff_ends_with_its_identity",
             "lock::a_cut_client_is_not_answered",
         ]
     );

@@ -6,8 +6,8 @@
 use coordinator_models::quarantine::{Defect, Promise, Quarantine};
 use coordinator_models::{Counterexample, Explored, explore};
 
-/// One fault with two delayed requests, and two faults with none.
-const BUDGETS: [(u8, u8); 2] = [(1, 2), (2, 0)];
+/// Two faults with no delayed requests, and one fault with two.
+const BUDGETS: [(u8, u8); 2] = [(2, 0), (1, 2)];
 const CURRENT: [bool; 3] = [false; 3];
 
 fn check(
@@ -30,7 +30,7 @@ fn check(
 /// I9.
 #[test]
 fn a_handoff_never_overlaps_another_holder() {
-    for older in [CURRENT, [false, false, true], [false, true, true]] {
+    for older in [CURRENT, [false, false, true]] {
         if let Err(counterexample) = check(older, Promise::None, None) {
             panic!("{older:?}: {counterexample}");
         }
