@@ -6,7 +6,7 @@ use coordinator_servers::{Redis, RedisProgram};
 
 use crate::fixture::{Fleet, found};
 use crate::live::{Server, watch_until};
-use crate::servers::start_postgres;
+use crate::servers::{psql, start_postgres};
 
 fn start_redis() -> Option<Redis> {
     Some(Redis::start(&found("redis-bin", RedisProgram::find())?, &[]).unwrap())
@@ -64,6 +64,23 @@ async fn the_views_show_a_restore() {
         .await;
     let metrics = Server::start(&fleet).await.body("/metrics").await;
     assert!(metrics.contains(r#",cause="restored"} 1"#), "{metrics}");
+}
+
+#[tokio::test]
+async fn a_restore_keeps_its_cause_when_a_process_notices_it() {
+    // A process that saw the old identity before the restore committed restarts the quarantine.
+    const NOTICE: &str = "select loss is not null \
+        from coordinator.check_continuity('old', null, clock_timestamp(), null, null)";
+    let Some(postgres) = start_postgres(&[]) else {
+        return;
+    };
+    let fleet = Fleet::at(postgres.url() + "?max_ttl_seconds=600");
+    fleet.assert_output("migrate", 0, "created").await;
+    for (line, cause) in [("store", "server-changed"), ("restored", "restored")] {
+        fleet.assert_output(line, 0, "quarantine").await;
+        assert_eq!(psql(&postgres, NOTICE), "t");
+        assert_eq!(fleet.json("store").await["quarantine"]["cause"], cause);
+    }
 }
 
 fn seconds_left(metrics: &str) -> u64 {

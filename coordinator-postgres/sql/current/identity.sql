@@ -237,6 +237,7 @@ declare
     -- The start of the last full quarantine, which covers all earlier grants.
     covered timestamptz;
     is_trusted boolean;
+    known_cause text;
 begin
     loss := {schema}.check_database();
     current_identity := ({schema}.terms()).memory;
@@ -253,9 +254,12 @@ begin
     if known_identity <> current_identity then
         if (covered = '-infinity' or covered < known_at) and is_trusted is not true then
             loss := 'this process has seen other data at this address';
+            -- A quarantine that is already running keeps its cause.
+            select nullif(d.cause, 'unknown') into known_cause from {schema}.quarantine_details as d
+                where d.since = covered and {schema}.quarantine_left(false) > 0;
             update {schema}.identity set since = clock_timestamp();
             update {schema}.deleted_token set leases_lost = true;
-            perform {schema}.record_quarantine('server-changed');
+            perform {schema}.record_quarantine(coalesce(known_cause, 'server-changed'));
         elsif not {schema}.caller_checks_writes() then
             -- An older version can't tell whether its writes are missing (I10).
             perform {schema}.restore_full_quarantine(null);
