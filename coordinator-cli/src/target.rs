@@ -216,8 +216,10 @@ async fn connect_to_postgres(url: &str, access: Access) -> anyhow::Result<Backen
     let config = cleanup::postgres_config(url)?;
     let config = match access {
         // Inspection commands must not create a schema if its name is mistyped, or upgrade one that
-        // is in use.
-        Access::Inspect | Access::Administer | Access::Follow => config.migrate(false),
+        // is in use. They must also work on a fleet that hasn't been upgraded yet.
+        Access::Inspect | Access::Administer | Access::Follow => {
+            postgres::__private::accept_schema_version_3(config.migrate(false))
+        }
         // On a direct connection, a standby takes over as soon as the holder disconnects, which
         // would race with the watchdog. Make standbys wait for a release or the TTL instead.
         Access::Own => config.direct(false),

@@ -144,6 +144,8 @@ pub struct PostgresConfig {
     pub fast_death: bool, // G5
     /// Whether to create or upgrade the schema on connect.
     pub migrate: bool,
+    /// Set by [`accept_schema_version_3`](crate::__private::accept_schema_version_3).
+    pub(crate) accepts_version_3: bool,
     /// Whether to skip the quarantine of a new or emptied schema. **Unsafe** if a process may still
     /// hold a lease from the previous data.
     pub trust_empty_store: bool, // I5
@@ -213,6 +215,7 @@ impl PostgresConfig {
             max_ttl: MAX_TTL,
             fast_death: true,
             migrate: true,
+            accepts_version_3: false,
             trust_empty_store: false,
             quarantine_new_schema: false,
             evict_writers: false,

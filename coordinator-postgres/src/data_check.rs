@@ -4,7 +4,7 @@
 
 mod writes;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
@@ -22,10 +22,15 @@ use crate::session::Session;
 use crate::store_error::{microseconds, milliseconds, unsigned};
 use writes::Writes;
 
-/// The statement for [`Check::parameters`].
-pub(crate) const CHECK_DATA: &str = "select is_standby, loss, current_identity, current_position, \
+const CHECK_DATA: &str = "select is_standby, loss, current_identity, current_position, \
     is_quarantined, clock, clock_step, shortened, grace, stored_max_ttl, is_lossless \
     from {schema}.check_data_and_writes($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
+/// Replaces [`CHECK_DATA`] on a version 3 schema, and reports when that has been migrated.
+const CHECK_DATA_V3: &str = "select is_standby, loss, current_identity, current_position, \
+    is_quarantined, clock, clock_step, shortened, grace, \
+    coalesce((select max_ttl from {schema}.identity), $1) as stored_max_ttl, false as is_lossless, \
+    pg_catalog.to_regproc('{schema}.check_data_and_writes') is not null as is_migrated \
+    from {schema}.check_data($1, $2, $3, $4, $5, $6, $7, $8, $9)";
 
 /// The longest grace period to wait out at startup. A longer one is reported as a quarantine.
 const MAX_GRACE_WAIT: Duration = Duration::from_secs(5);
@@ -39,6 +44,7 @@ pub(crate) struct DataCheck {
     max_ttl: AtomicU64,
     /// Whether the store is promised to be lossless (I10).
     pub(crate) is_lossless: watch::Sender<bool>,
+    is_version_3: AtomicBool,
     leases: &'static str,
     trusts_empty: bool,
     known: Mutex<Known>,
@@ -69,6 +75,7 @@ struct Observation {
 /// A check in flight.
 pub(crate) struct Check<'a> {
     owner: &'a DataCheck,
+    is_version_3: bool,
     sent_at: Instant,
     max_ttl_millis: i64,
     identity: Option<String>,
@@ -98,10 +105,21 @@ impl DataCheck {
             configured_max_ttl: config.max_ttl,
             max_ttl: unsigned(milliseconds(config.max_ttl)).into(),
             is_lossless: watch::Sender::new(false),
+            is_version_3: AtomicBool::new(false),
             leases: config.leases.as_str(),
             trusts_empty: config.trusts_empty(),
             known: Mutex::default(),
         }
+    }
+
+    pub(crate) fn set_schema_version(&self, version: i32) {
+        self.is_version_3.store(version == 3, Ordering::Relaxed);
+    }
+
+    /// Returns whether the schema was still at version 3 at the last check. Only the `coordinator`
+    /// command accepts such a schema.
+    pub(crate) fn is_version_3(&self) -> bool {
+        self.is_version_3.load(Ordering::Relaxed)
     }
 
     /// Returns the longest TTL that this process may use.
@@ -154,6 +172,7 @@ impl DataCheck {
         };
         Check {
             owner: self,
+            is_version_3: self.is_version_3(),
             sent_at,
             max_ttl_millis: milliseconds(self.max_ttl()),
             identity: last.map(|last| last.identity.clone()),
@@ -181,7 +200,15 @@ impl Check<'_> {
         !self.write_identities.is_empty()
     }
 
-    /// Returns the parameters for [`CHECK_DATA`].
+    pub(crate) const fn statement(&self) -> &'static str {
+        if self.is_version_3 {
+            CHECK_DATA_V3
+        } else {
+            CHECK_DATA
+        }
+    }
+
+    /// Returns the parameters for [`statement`](Self::statement).
     pub(crate) fn parameters(&self) -> [&dyn Param; 12] {
         [
             &self.max_ttl_millis,
@@ -206,6 +233,9 @@ impl Check<'_> {
                 is_standby: true,
                 ..Checked::default()
             });
+        }
+        if self.is_version_3 && row.try_get("is_migrated")? {
+            self.owner.is_version_3.store(false, Ordering::Relaxed);
         }
         let max_ttl = self
             .configured_max_ttl_millis
@@ -237,7 +267,7 @@ impl Check<'_> {
     }
 
     async fn run(self, session: &Session) -> Result<Checked, Error> {
-        let statement = session.tag(&self.owner.schema.sql(CHECK_DATA));
+        let statement = session.tag(&self.owner.schema.sql(self.statement()));
         let parameters = self.parameters();
         let parameters = typed(&parameters);
         let row = session.client().query_typed_one(&statement, &parameters);

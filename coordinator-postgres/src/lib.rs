@@ -211,3 +211,16 @@ pub use probe::{NetworkPath, Probe};
 pub use role::role_sql;
 pub use schema::migration_sql;
 pub use transaction::PgTx;
+
+/// Internals for the `coordinator` command. They can change in any release.
+#[doc(hidden)]
+pub mod __private {
+    use crate::PostgresConfig;
+
+    /// Uses a version 3 schema without migrating it, so that an operator can manage a fleet that
+    /// hasn't been upgraded. The backend can't renew leases on such a schema.
+    pub fn accept_schema_version_3(mut config: PostgresConfig) -> PostgresConfig {
+        config.accepts_version_3 = true;
+        config
+    }
+}

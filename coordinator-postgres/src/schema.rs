@@ -128,16 +128,16 @@ fn record_version(schema: &Schema, version: i32) -> String {
 }
 
 /// Migrates the schema if it is older than this build. Safe to run from many processes
-/// concurrently.
+/// concurrently. Returns the resulting version.
 pub(crate) async fn prepare(
     client: &Client,
     schema: &Schema,
     config: &PostgresConfig,
     pooled: bool,
-) -> Result<(), ConnectError> {
+) -> Result<i32, ConnectError> {
     let recorded = recorded_version(client, schema).await?;
     let found = version_or_inferred(client, schema, recorded).await?;
-    if found >= VERSION {
+    if found >= VERSION || (found == 3 && config.accepts_version_3) {
         // This build doesn't need the history, so start even if the role can't write to it.
         if recorded == Some(0)
             && let Err(error) = client.batch_execute(&refill_history(schema)).await
@@ -147,7 +147,7 @@ pub(crate) async fn prepare(
                 "cannot rebuild the migration history"
             );
         }
-        return Ok(());
+        return Ok(found);
     }
     let not_migrated = || ConnectError::NotMigrated {
         schema: schema.as_str().to_owned(),
@@ -167,7 +167,7 @@ pub(crate) async fn prepare(
         debug!("migration timed out waiting for a lock; retrying");
         sleep(RETRY_DELAY).await;
     };
-    migrated.map_err(|error| match error {
+    migrated.map(|()| VERSION).map_err(|error| match error {
         // Only the owner can alter an existing schema, so suggesting a grant would be misleading.
         ConnectError::NoRights { .. } if found > 0 => not_migrated(),
         error => error,

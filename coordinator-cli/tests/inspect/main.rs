@@ -11,6 +11,7 @@ mod live;
 mod live_schedules;
 mod logins;
 mod mistakes;
+mod old_schema;
 mod placement;
 mod retention;
 mod scene;

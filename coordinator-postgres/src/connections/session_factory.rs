@@ -91,7 +91,8 @@ impl SessionFactory {
         let handshake = server_info::handshake(&session, &self.target);
         let server_info = self.with_setup_timeout(handshake).await?;
         let pooled = server_info::reject_pooler(&session, &server_info, &self.target).is_err();
-        schema::prepare(session.client(), &self.schema, &self.config, pooled).await?;
+        let version = schema::prepare(session.client(), &self.schema, &self.config, pooled).await?;
+        self.data_check.set_schema_version(version);
         self.with_setup_timeout(self.set_up_control(&session, server_info))
             .await?;
         Ok(session)

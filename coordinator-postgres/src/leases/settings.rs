@@ -10,12 +10,25 @@ use crate::query::ReadColumn as _;
 use crate::store_error::{StoreError, milliseconds, unsigned};
 
 const STATUS: &str = "select max_ttl, lossless, quarantine, cause from {schema}.store_status()";
+/// Replaces [`STATUS`] on a version 3 schema, which records neither a promise nor a cause.
+const STATUS_V3: &str = "select max_ttl, false, quarantine, \
+    case when quarantine > 0 then 'unknown' end \
+    from {schema}.identity, lateral (select case when memory <> {schema}.memory() then max_ttl \
+        when since = '-infinity' then 0 \
+        else greatest(0, \
+            max_ttl + least(0, ceil(extract(epoch from since - clock_timestamp()) * 1000))) \
+    end::bigint as quarantine) as q";
 const RAISE_MAX_TTL: &str = "select {schema}.raise_max_ttl($1 * interval '1 millisecond')";
 const SET_LOSSLESS: &str = "select {schema}.set_lossless($1)";
 const RESTORED: &str = "select {schema}.restored()";
 
 pub(super) async fn status(connections: &Connections) -> Result<StoreStatus, StoreError> {
-    let row = connections.call_row(STATUS, &[]).await?;
+    let statement = if connections.data_check.is_version_3() {
+        STATUS_V3
+    } else {
+        STATUS
+    };
+    let row = connections.call_row(statement, &[]).await?;
     let mut status = StoreStatus::new(Duration::from_millis(unsigned(row.read(0)?)));
     status.lossless = row.read(1)?;
     let ends_within = Duration::from_millis(unsigned(row.read(2)?));
@@ -30,6 +43,15 @@ pub(super) async fn change(
     change: StoreChange,
 ) -> Result<Option<()>, StoreError> {
     match change {
+        StoreChange::RaiseMaxTtl(_) | StoreChange::Lossless(_)
+            if connections.data_check.is_version_3() =>
+        {
+            return Err(StoreError::rejected(format!(
+                "schema `{}` is at version 3, which doesn't support this change; upgrade your \
+                 processes first, and run `coordinator migrate` if they use `migrate=false`",
+                connections.schema.as_str()
+            )));
+        }
         StoreChange::RaiseMaxTtl(max_ttl) => {
             let (wanted, ours) = (milliseconds(max_ttl), connections.config.max_ttl);
             // This process would be locked out, and so would any other with the same URL (I4).
