@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{BoxError, ErrorKind, check_name};
+use coordinator_core::{BoxError, CheckpointError, ErrorKind, check_name};
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::time::{Instant, timeout};
 
@@ -355,7 +355,14 @@ async fn run_terms<Fut: Future<Output = WorkResult>>(
             standby.set_fitness(fitness);
         }
         match ended {
-            // The store's own errors have been retried, so the record is unreadable (T9).
+            // The leader gave up on a rejected request, so that another member can try (T9).
+            Err(RunError::Work { source, .. })
+                if source.is::<CheckpointError>() && scheduler.requests.has_started() =>
+            {
+                scheduler.requests.failed(ErrorKind::Rejected, &*source);
+                standby.back_off();
+            }
+            // Any other error means that the record is unreadable.
             Err(RunError::Work { source, .. }) if scheduler.contents.has_started() => {
                 scheduler.contents.failed(ErrorKind::Rejected, &*source);
                 standby.back_off();

@@ -1,9 +1,12 @@
 //! The state that one member keeps for a schedule across terms.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{BoxError, CheckpointError, CheckpointStore, ErrorKind, Keyspace, Position};
+use coordinator_core::{
+    BoxError, CheckpointError, CheckpointStore, ErrorKind, Keyspace, Member, Position,
+};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use tokio::sync::SemaphorePermit;
@@ -15,10 +18,14 @@ use super::plan::{Definition, Plan, earlier};
 use super::poller::{Subscription, View, request_timeout};
 use super::record::{Record, SHARD};
 use crate::election::Election;
+use crate::members::Members;
 use crate::node::inner::NodeInner;
 use crate::runtime::backend_call::call_within;
 use crate::runtime::logins::Request;
 use crate::runtime::recovery::Recovery;
+
+/// How long a leader retries a rejected request before it lets another member try.
+const REJECTION_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) type StopSignal = Shared<BoxFuture<'static, ()>>;
 
@@ -89,6 +96,18 @@ impl Scheduler {
         stop.now_or_never().is_some()
     }
 
+    /// Returns the other live members.
+    pub(super) fn peers(&self) -> Vec<Member> {
+        let members = Members::new(&self.node.membership).current();
+        let own = &self.node.context.member_id;
+        members.iter().filter(|it| it.id != *own).cloned().collect()
+    }
+
+    /// Returns whether this is known to be the only member.
+    pub(super) fn is_alone(&self) -> bool {
+        self.node.context.backend.members.is_some() && self.peers().is_empty()
+    }
+
     /// Reads the record without the lease.
     pub(super) async fn peek(&self) -> Result<Option<Record>, BoxError> {
         let list = || self.store.list(&self.node.context.group, &self.keyspace);
@@ -99,7 +118,8 @@ impl Scheduler {
         self.decode(stored.and_then(|it| it.position).as_ref())
     }
 
-    /// Retries an idempotent request until it succeeds, or is rejected at startup (T9).
+    /// Retries a leader's idempotent request until it succeeds, or is rejected at startup (T9). A
+    /// lasting rejection also fails if there are other members, because their requests may work.
     pub(super) async fn retry<T, Fut>(
         &self,
         request: impl Fn() -> Fut,
@@ -107,7 +127,10 @@ impl Scheduler {
     where
         Fut: Future<Output = Result<T, CheckpointError>>,
     {
-        let is_fatal = || !self.requests.has_started();
+        let began = Instant::now();
+        let is_fatal = || {
+            !self.requests.has_started() || (began.elapsed() >= REJECTION_LIMIT && !self.is_alone())
+        };
         self.retry_unless(is_fatal, request).await
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::trust::DEFAULT_TTL;
-use coordinator_core::{BoxError, ErrorKind, Key, LockError, Member, MemberId};
+use coordinator_core::{BoxError, ErrorKind, Key, LockError, MemberId};
 use jiff::Timestamp;
 use rand::RngExt;
 use tokio::sync::SemaphorePermit;
@@ -22,7 +22,6 @@ use super::slots::Frequency;
 use super::writer::Writer;
 use crate::election::Leadership;
 use crate::errors::AcquireError;
-use crate::members::Members;
 use crate::runtime::backend_call::call_within;
 use crate::runtime::failures::Listed;
 use crate::runtime::recovery::Recovery;
@@ -83,11 +82,10 @@ impl<'a> Standby<'a> {
     ) -> Precompiled<'_, Result<(Leadership, Tenure<'a>), AcquireError>> {
         Precompiled::new(async move {
             let scheduler = self.scheduler;
-            let context = &scheduler.node.context;
             if std::mem::take(&mut self.must_back_off) {
                 sleep(self.poll_interval()).await;
             }
-            let is_alone = context.backend.members.is_some() && self.peers().is_empty();
+            let is_alone = scheduler.is_alone();
             if std::mem::take(&mut self.must_yield) && !is_alone {
                 sleep(self.yield_time()).await;
             }
@@ -313,7 +311,7 @@ impl<'a> Standby<'a> {
             if *writer == scheduler.definition.instance {
                 return is_duplicate.then(|| context.member_id.clone());
             }
-            let mut peers = self.peers().into_iter();
+            let mut peers = self.scheduler.peers().into_iter();
             return Some(peers.find(|it| it.instance.to_string() == *writer)?.id);
         }
         let key = Key::scoped(&context.group, "election", scheduler.keyspace.as_str());
@@ -323,13 +321,5 @@ impl<'a> Standby<'a> {
             .ok()?
             .ok()??;
         (is_duplicate || holder.owner != context.member_id).then_some(holder.owner)
-    }
-
-    /// Returns the group's other live members.
-    fn peers(&self) -> Vec<Member> {
-        let node = &self.scheduler.node;
-        let members = Members::new(&node.membership).current();
-        let peers = members.iter().filter(|it| it.id != node.context.member_id);
-        peers.cloned().collect()
     }
 }

@@ -54,6 +54,24 @@ async fn a_run_starts_soon_after_a_rejection_is_repaired() {
 
 /// T9
 #[tokio::test(start_paused = true)]
+async fn a_leader_whose_checkpoints_are_rejected_lets_another_member_run() {
+    for operations in [&["load"], &["save"]] {
+        for mode in BOTH_MODES {
+            let mut fleet = Fleet::at(MIDNIGHT);
+            fleet.start_with("a", mode, succeed).await;
+            fleet.until(30.0).await;
+            // Only the members that have already started are affected.
+            std::mem::take(&mut fleet.rejections).set(operations, "permission denied");
+            fleet.until(59.0).await;
+            fleet.start_with("b", mode, succeed).await;
+            fleet.until(80.0).await;
+            assert_eq!(fleet.starts(|it| it.member), ["b"], "{operations:?}");
+        }
+    }
+}
+
+/// T9
+#[tokio::test(start_paused = true)]
 async fn an_error_is_logged_again_only_if_its_cause_changes() {
     for operations in [&["acquire"], &["save"]] {
         let logs = Logs::capture();
