@@ -8,6 +8,7 @@
 --   {'conflict', max_ttl}  the namespace already has a higher `max_ttl`
 local envelope = require('envelope')
 local identity = require('identity')
+local numbers = require('numbers')
 
 local change, value = ARGV[1], ARGV[2]
 
@@ -22,6 +23,10 @@ if change == 'max_ttl' then
   end
   redis.call('HSET', store.key, 'max_ttl', value)
   envelope.max_ttl = tonumber(value)
+  if store.full_quarantine == 0 then
+    -- The raise must not start a quarantine that has ended (see `identity.lua`).
+    redis.call('HSET', store.key, 'covered', numbers.format(envelope.data_birth) .. ' 0 ' .. value)
+  end
 elseif change == 'lossless' then
   redis.call('HSET', store.key, 'lossless', value)
   envelope.lossless = tonumber(value)

@@ -9,6 +9,8 @@
 --   birth     when this identity was created
 --   since     when the quarantine started, or `-` if an empty store was trusted to be new
 --   origin    why the quarantine started, and whether it is short (see `quarantine.lua`)
+--   covered   "<birth> <length> <max_ttl>": the longest quarantine that any client has required of
+--             this identity, and the namespace's `max_ttl` at the time
 --   lossless  '1' if an operator has promised that the store never loses an acknowledged write
 --   max_ttl   the namespace's maximum TTL, in milliseconds
 --   store     a random name that identifies the store regardless of its address
@@ -37,6 +39,24 @@ local function agree_on_max_ttl(key, stored, known, configured, status)
   if stored <= configured and (status ~= 'required' or stored == known) then
     return stored
   end
+end
+
+-- Returns whether the quarantine has run for as long as every client required at the time, so that
+-- a client whose configured `max_ttl` was raised later doesn't start it again (I4). Otherwise,
+-- records this client's `length`. A client that comes from another identity may know of longer
+-- leases, and so may one that has just restored `max_ttl`. The times exclude the replica lag.
+local function is_waited_out(key, covered, birth, max_ttl, length, elapsed, seen_birth)
+  local own_birth, longest, own_max_ttl = string.match(covered or '', '^(%d+) (%d+) (%d+)$')
+  if tonumber(own_birth or -1) == birth and tonumber(own_max_ttl) >= max_ttl then
+    longest = tonumber(longest)
+    if length <= longest then
+      return false
+    elseif elapsed >= longest and (seen_birth == 0 or seen_birth == birth) then
+      return true
+    end
+  end
+  redis.call('HSET', key, 'covered', string.format('%.0f %.0f %.0f', birth, length, max_ttl))
+  return false
 end
 
 -- Checks the identity hash at `key`, and replaces the identity if data may have been lost.
@@ -84,8 +104,9 @@ local function check(key, args, is_restored)
   local replid2 = offset and string.match(info, '^%x+', offset + 1) or ''
   local followed = run_id .. ' ' .. replid2
   local stored_run_id, stored_birth, since, stored_max_ttl, stored_name, stored_followed,
-    stored_writes, deleted, origin, lossless = unpack(redis.call('HMGET', key, 'run_id', 'birth',
-      'since', 'max_ttl', 'store', 'followed', 'writes', 'deleted', 'origin', 'lossless'))
+    stored_writes, deleted, origin, lossless, covered = unpack(redis.call('HMGET', key, 'run_id',
+      'birth', 'since', 'max_ttl', 'store', 'followed', 'writes', 'deleted', 'origin', 'lossless',
+      'covered'))
 
   stored_max_ttl = stored_max_ttl and tonumber(stored_max_ttl)
   local is_binding = max_ttl_status ~= 'provisional'
@@ -95,7 +116,8 @@ local function check(key, args, is_restored)
     return nil, redis.error_reply('OTHERTTL ' .. stored_max_ttl)
   end
   -- The lost writes may include a raise of `max_ttl`, but never beyond the configured value.
-  local full_length = math.max(max_ttl, is_binding and configured_max_ttl or 0) + tonumber(lag)
+  local longest_ttl = math.max(max_ttl, is_binding and configured_max_ttl or 0)
+  local full_length = longest_ttl + tonumber(lag)
 
   -- Older releases only record `max_ttl` when the stored run ID doesn't match the server's, so add
   -- a suffix to force a mismatch until `max_ttl` is recorded.
@@ -156,7 +178,12 @@ local function check(key, args, is_restored)
       since = now
       redis.call('HSET', key, 'since', numbers.format(now))
     end
-    full_quarantine = math.max(0, math.ceil((since - now) / 1000) + full_length)
+    local elapsed = math.floor((now - since) / 1000)
+    full_quarantine = math.max(0, full_length - elapsed)
+    if is_binding and (full_quarantine > 0 or not covered)
+      and is_waited_out(key, covered, birth, max_ttl, longest_ttl, elapsed - lag, seen_birth) then
+      full_quarantine = 0
+    end
   end
   local store = {
     key = key,

@@ -68,3 +68,26 @@ async fn a_quarantine_covers_a_raise_that_may_have_been_lost() {
     );
     assert_quarantined(&newcomer, "x").await;
 }
+
+/// I4.
+#[tokio::test]
+async fn a_raise_does_not_restart_a_quarantine_that_has_ended() -> anyhow::Result<()> {
+    let Some(space) = fresh_space() else {
+        return Ok(());
+    };
+    let before = locks(trusting(&space).max_ttl(LONG)).await;
+    before.change_store(StoreChange::Restored).await?;
+    let earlier = format!("-{}", 2 * LONG.as_micros());
+    ask(
+        &space,
+        &["HINCRBY", &identity_key(&space), "since", &earlier],
+    );
+    let after = locks(trusting(&space).max_ttl(FAR)).await;
+    grant(&after, &claim("x", 1, LONG)).await;
+    after.change_store(StoreChange::RaiseMaxTtl(FAR)).await?;
+    grant(&after, &claim("y", 2, FAR)).await;
+
+    after.change_store(StoreChange::Restored).await?;
+    assert_quarantined(&after, "z").await;
+    Ok(())
+}
