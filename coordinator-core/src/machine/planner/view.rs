@@ -114,12 +114,12 @@ impl<'a> PlanningView<'a> {
             Some(records[at.ok()?])
         };
         let found: Vec<Option<&Member>> = input.members().iter().map(find).collect();
-        let status = |record: &Option<&Member>| {
+        let status = |record: Option<&Member>| {
             let has_rejoined = record.is_some_and(|record| {
                 let end = records.partition_point(|it| it.id <= record.id);
                 records[end - 1].incarnation > record.incarnation
             });
-            input.status(*record, has_rejoined)
+            input.status(record, has_rejoined)
         };
         let keyspace = &input.config.keyspace;
         let report = |record: Option<&'a Member>| record?.report.get(keyspace);
@@ -127,7 +127,7 @@ impl<'a> PlanningView<'a> {
         let readers = live.filter(|profile| profile.keyspaces.contains(keyspace));
         let mut view = Self {
             input,
-            statuses: found.iter().map(status).collect(),
+            statuses: found.iter().copied().map(status).collect(),
             reports: found.iter().copied().map(report).collect(),
             participants: Vec::new(),
             format: readers.fold(DOCUMENT_FORMAT, |format, reader| format.min(reader.format)),
