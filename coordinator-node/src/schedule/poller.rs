@@ -29,7 +29,7 @@ const MAX_DRIFT: Duration = Duration::from_millis(100);
 const MAX_SKEW: Duration = Duration::from_mins(1);
 
 /// Returns how long to wait for a checkpoint request. A long TTL must not delay the retry (T9).
-pub(super) fn request_timeout(context: &Context) -> Duration {
+pub(crate) fn request_timeout(context: &Context) -> Duration {
     context.timing.ttl().min(DEFAULT_TTL)
 }
 
@@ -134,7 +134,7 @@ pub(crate) struct Poller {
     /// The latest reading that sleeping schedules needed to know about.
     announced: watch::Sender<Option<Arc<Reading>>>,
     /// Kept here because the poller is what a node's schedules share.
-    pub(super) slots: Slots,
+    pub(crate) slots: Slots,
 }
 
 #[derive(Default)]

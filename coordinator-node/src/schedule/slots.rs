@@ -7,18 +7,18 @@ const INFREQUENT_SLOTS: usize = 256;
 
 /// Each class has its own slots, so that jobs that run every minute can't displace a daily one.
 #[derive(Clone, Copy)]
-pub(super) enum Frequency {
+pub(crate) enum Frequency {
     Frequent,
     Infrequent,
 }
 
-pub(super) struct Slots {
+pub(crate) struct Slots {
     frequent: Semaphore,
     infrequent: Semaphore,
 }
 
 impl Slots {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             frequent: Semaphore::const_new(FREQUENT_SLOTS),
             infrequent: Semaphore::const_new(INFREQUENT_SLOTS),
@@ -26,7 +26,7 @@ impl Slots {
     }
 
     /// Waits for a free slot. The semaphores are never closed, so this doesn't return `None`.
-    pub(super) async fn acquire(&self, frequency: Frequency) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn acquire(&self, frequency: Frequency) -> Option<SemaphorePermit<'_>> {
         let slots = match frequency {
             Frequency::Frequent => &self.frequent,
             Frequency::Infrequent => &self.infrequent,
