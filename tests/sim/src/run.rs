@@ -306,7 +306,10 @@ impl Stage {
     /// Takes the store away for less than half the TTL, and waits until every lease would have
     /// noticed. A vote has its own, shorter window, and the bus has no leases.
     async fn short_outage(&mut self) {
-        if self.timing.window.is_some() || self.plan.kind() == Kind::Bus || self.is_over() {
+        let kind = self.plan.kind();
+        // Items report no progress while they wait to save, so a stall limit rightly moves them.
+        let may_stall = self.timing.stall.is_some() && matches!(kind, Kind::Items | Kind::Operator);
+        if self.timing.window.is_some() || kind == Kind::Bus || may_stall || self.is_over() {
             return;
         }
         let fault = short_outage(self.plan.seed, &self.timing, self.began.elapsed());
