@@ -189,11 +189,11 @@ impl LeaseMachine {
         let until = self.config.trust.until(sent_at);
         if self.intent.is_withdrawn() {
             self.release(now, token, None);
-        } else if now < until {
+        } else if now + self.config.trust.request_timeout() <= until {
             self.lead(now, token, until);
         } else {
-            // The trust window has already expired, so renew the lease before starting the term
-            // (T3).
+            // The trust window would end before a slow renewal completes, so renew the lease before
+            // starting the term (T3).
             self.confirm(now, token);
         }
     }

@@ -191,6 +191,19 @@ fn a_denied_acquire_does_not_shorten_the_next_trust_window() {
 
 /// T3.
 #[test]
+fn a_grant_with_little_trust_left_is_renewed_before_its_term_starts() {
+    for (arrives_at, is_elected) in [(5.6, true), (5.7, false), (8.999, false)] {
+        let mut lease = campaign(config(Patience::Wait));
+        let request = request_of(&lease.step(at(0.0), Event::Tick));
+        let token = TOKEN;
+        let actions = lease.step(at(arrives_at), Event::Granted { request, token });
+        let elected = |it: &Action| matches!(it, Action::Elected { .. });
+        assert_eq!(actions.iter().any(elected), is_elected, "{actions:?}");
+    }
+}
+
+/// T3.
+#[test]
 fn a_late_grant_is_trusted_only_after_a_renewal() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
