@@ -2,21 +2,19 @@
 --
 -- KEYS: identity, then the leases
 -- ARGV: none
--- Reply: a flat list with five values for each held lease: its 0-based index, token, owner, instance
---        and time left
+-- Reply: "<0-based index> <token> <instance> <time left> <owner>" for each held lease. One string
+--        is much cheaper to send and parse than five values.
 local leases = require('leases')
 local now = require('clock').now
 
-local held, count = {}, 0
+local held = {}
 for i = 2, #KEYS do
   local token, owner, instance, expires, released, ttl = unpack(
     redis.call('HMGET', KEYS[i], 'token', 'owner', 'instance', 'expires', 'released', 'ttl'))
   if released == '0' then
     expires = leases.checked_expiry(KEYS[1], KEYS[i], token, tonumber(expires), ttl)
     if expires > now then
-      held[count + 1], held[count + 2], held[count + 3], held[count + 4], held[count + 5] =
-        i - 2, token, owner, instance, expires - now
-      count = count + 5
+      held[#held + 1] = string.format('%d %s %s %d ', i - 2, token, instance, expires - now) .. owner
     end
   end
 end

@@ -258,10 +258,12 @@ impl LeaseRequests for Requests {
             .run(&HOLDERS, &tag, &leases, vec![])
             .await?;
         let mut holders = vec![None; keys.len()];
-        for parts in reply.list()?.chunks(5) {
-            let index = usize::try_from(part(parts, 0)?.number()?).ok();
-            if let Some(slot) = index.and_then(|index| holders.get_mut(index)) {
-                *slot = Some(holder(&parts[1..])?);
+        for held in reply.list()? {
+            let text = held.text()?;
+            let (index, holder) =
+                packed_holder(text).ok_or_else(|| StoreError::unreadable(text))?;
+            if let Some(slot) = holders.get_mut(index) {
+                *slot = Some(holder);
             }
         }
         Ok(Some(holders))
@@ -372,6 +374,17 @@ fn holder(parts: &[Value]) -> Result<Holder, StoreError> {
     let owner = MemberId::from(part(parts, 1)?.text()?);
     let instance = part(parts, 2)?.instance()?;
     Ok(Holder::new(owner, instance, token).free_in(part(parts, 3)?.duration()?))
+}
+
+/// Parses one entry of the reply from `lease_holders.lua`.
+fn packed_holder(text: &str) -> Option<(usize, Holder)> {
+    let mut fields = text.splitn(5, ' ');
+    let index = fields.next()?.parse().ok()?;
+    let token = FencingToken::new(fields.next()?.parse().ok()?);
+    let instance = fields.next()?.parse().ok()?;
+    let free_in = Duration::from_micros(fields.next()?.parse().ok()?);
+    let holder = Holder::new(fields.next()?.into(), instance, token);
+    Some((index, holder.free_in(free_in)))
 }
 
 #[cfg(test)]

@@ -448,15 +448,20 @@ set enable_hashjoin = off set enable_mergejoin = off as $$
 declare
     store constant record := {schema}.terms();
     nobody constant uuid := '00000000-0000-0000-0000-000000000000';
-    free uuid[];
+    lease_rows tid[];
+    fence_rows tid[];
     number bigint;
     moment timestamptz;
 begin
     if store.quarantine > 0 then
         return;
     end if;
-    select coalesce(array_agg(l.id), '{}'), max(l.token) into free, number from (
-        select r.id, greatest(r.token, f.token) as token
+    -- A locked row can't move. Updating it by its address avoids a second pass over its old
+    -- versions, of which a busy write lock has many.
+    select array_agg(l.lease_row), array_agg(l.fence_row), max(l.token)
+        into lease_rows, fence_rows, number
+    from (
+        select r.ctid as lease_row, f.ctid as fence_row, greatest(r.token, f.token) as token
         from {schema}.row_lease as r, {schema}.fence as f
         where r.id = any (ids) and r.released and f.id = r.id and f.path = 'row'
         for update skip locked
@@ -470,12 +475,14 @@ begin
         return;
     end if;
     perform {schema}.commit_durably();
-    update {schema}.row_lease as r
-        set token = number, released_at = moment, next = null, memory = store.memory
-        where r.id = any (free);
-    update {schema}.fence as f set token = number where f.id = any (free);
-    return query select unnest(free);
-    if pg_catalog.cardinality(free) = pg_catalog.cardinality(ids) then
+    return query with leased as (
+        update {schema}.row_lease as r
+            set token = number, released_at = moment, next = null, memory = store.memory
+            where r.ctid = any (lease_rows) returning r.id
+    ), fenced as (
+        update {schema}.fence as f set token = number where f.ctid = any (fence_rows) returning f.id
+    ) select leased.id from leased intersect select fenced.id from fenced;
+    if pg_catalog.cardinality(lease_rows) = pg_catalog.cardinality(ids) then
         return;
     end if;
     return query with leased as (
