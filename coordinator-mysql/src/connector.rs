@@ -26,6 +26,8 @@ pub(crate) struct Session {
     pub(crate) connection: Connection,
     /// The server's ID for the connection.
     pub(crate) id: u64,
+    /// The server's fingerprint.
+    pub(crate) server: u64,
     pub(crate) opened_at: Instant,
 }
 
@@ -137,10 +139,12 @@ impl Connector {
         let address = self.config.address();
         match Server::set_up(&mut connection, &self.config).await {
             Ok((server, id)) if server.is_writable || self.config.accepts_replica => {
+                let fingerprint = server.fingerprint;
                 *self.server.lock() = server;
                 Ok(Session {
                     connection,
                     id,
+                    server: fingerprint,
                     opened_at: Instant::now(),
                 })
             }

@@ -118,7 +118,9 @@ impl Identity {
     /// valid identity.
     pub(crate) async fn read(&self, statement: Statement) -> StoreResult<(View, Vec<Row>)> {
         if self.checking.try_lock().is_ok() {
-            self.check(ROUTINE_CHECK).await?;
+            // On a slow link, every step of a request would otherwise need a check of its own.
+            let max_age = ROUTINE_CHECK.max(self.pool.round_trip() * 10);
+            self.check(max_age).await?;
         }
         self.read_current(statement).await
     }
@@ -238,6 +240,7 @@ impl Identity {
             self.accept(store, &read_only::preview(&self.pool, found).await?, began);
             return Ok(true);
         }
+        self.pool.affinity.prefer(found.recorded.server);
         let contest = self
             .rivalry
             .may_take_over(&self.pool, (known, &found), began);
@@ -297,7 +300,8 @@ impl Identity {
 
     fn accept(&self, store: u64, found: &Found, checked: Instant) {
         self.evidence.advance(found.generation);
-        let is_pinned = found.pin != 0 && !self.pool.config().is_read_only;
+        let is_pinned = (found.pin != 0 || self.pool.affinity.is_balanced())
+            && !self.pool.config().is_read_only;
         let mut known = self.known.lock();
         *known = Known {
             store,
@@ -423,6 +427,7 @@ impl Identity {
         let is_replaced = self.pool.write(successor.update()).await?;
         if is_replaced {
             warn(loss, successor.quarantine);
+            self.pool.affinity.prefer(found.actual.server);
             if found.is_foreign() {
                 // A connection to the previous server would take the identity back (I11).
                 self.pool.retire();

@@ -115,7 +115,7 @@ pub(crate) struct Origin {
 pub(crate) struct Found {
     pub(crate) now: Moment,
     pub(crate) actual: Origin,
-    recorded: Origin,
+    pub(crate) recorded: Origin,
     pub(crate) store: u64,
     /// Zero if the row is missing.
     pub(crate) generation: u64,

@@ -48,7 +48,6 @@ mod janitor;
 mod leases;
 mod members;
 mod messages;
-mod pacing;
 mod poller;
 mod pool;
 mod read_only;

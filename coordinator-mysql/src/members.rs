@@ -20,7 +20,6 @@ use crate::identity::View;
 use crate::poller::Watch;
 use crate::pool::Priority;
 use crate::records::{Attempts, Body, Change, Counter, CounterChange, Records, Stored};
-use crate::statement::Statement;
 
 impl Body for GroupRecord {
     fn times(&mut self) -> Option<&mut dyn TimedRecord> {
@@ -70,7 +69,7 @@ impl Members {
     async fn admit(&self, join: &Join) -> StoreResult<Joined> {
         let (address, mut attempts) = (Address::member(&join.group, &join.id), Attempts::default());
         loop {
-            let old = self.0.read::<GroupRecord>(&address).await?;
+            let (old, live) = self.0.read_and_count::<GroupRecord>(&address).await?;
             let mut member = old.body.clone();
             let joined = member.join(join, &old.view.memory(), old.view.context)?;
             let mut change = member.change(&old);
@@ -79,7 +78,6 @@ impl Members {
             {
                 // Each concurrent join adds one to the counter, so this enforces the limit (S10)
                 // without making joins conflict while there is room.
-                let live = self.count_live(&address, old.view.context.now).await?;
                 let spare = (MAX_MEMBERS as u64)
                     .checked_sub(live + 1)
                     .ok_or(Refusal::GroupFull)?;
@@ -94,15 +92,6 @@ impl Members {
                 return Ok(joined);
             }
         }
-    }
-
-    async fn count_live(&self, address: &Address, now: Moment) -> StoreResult<u64> {
-        let sql = "SELECT COUNT(*) FROM {p}_record WHERE kind = ? AND scope = ? AND held_until > ?";
-        let count = Statement::new(sql)
-            .bytes(address.kind)
-            .bytes(&address.scope)
-            .time(now);
-        self.0.pool.read_one(count).await?.number(0)
     }
 }
 

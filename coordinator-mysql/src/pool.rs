@@ -4,6 +4,7 @@
 //! each statement runs in a task that owns its connection, so canceling a caller never leaves a
 //! half-read response in the pool.
 
+mod affinity;
 mod orphans;
 mod pace;
 mod permits;
@@ -16,10 +17,11 @@ use std::time::Duration;
 
 use coordinator_backend_kit::{Mutex, StoreError, lenient_timeout};
 use coordinator_core::ErrorKind;
-use sqlx::{Executor as _, MySqlConnection};
+use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep};
 
+use self::affinity::Affinity;
 use self::orphans::Orphans;
 use self::pace::Pace;
 pub(crate) use self::permits::Priority;
@@ -38,8 +40,13 @@ const ABANDONED_GRACE: Duration = Duration::from_millis(1500);
 /// Idle connections are closed before a firewall or `wait_timeout` would drop them.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// From this round trip on, statements are sent as text, because each connection would spend
+/// another round trip to prepare them.
+const SLOW_LINK: Duration = Duration::from_millis(100);
+
 pub(crate) struct Pool {
     pub(crate) spawner: Spawner,
+    pub(crate) affinity: Affinity,
     connector: Connector,
     /// The most recently used connection is at the back.
     idle: Mutex<VecDeque<(Session, Instant)>>,
@@ -74,6 +81,7 @@ impl Pool {
     pub(crate) fn new(config: MySqlConfig) -> Arc<Self> {
         let pool = Arc::new(Self {
             spawner: Spawner::new(),
+            affinity: Affinity::default(),
             idle: Mutex::default(),
             retired_at: Mutex::default(),
             limits: Limits::new(config.max_connections),
@@ -99,6 +107,11 @@ impl Pool {
 
     pub(crate) fn server(&self) -> Server {
         self.connector.server.lock().clone()
+    }
+
+    /// Returns how long the latest read took.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.pace.round_trip()
     }
 
     pub(crate) async fn read(self: &Arc<Self>, statement: Statement) -> StoreResult<Vec<Row>> {
@@ -266,7 +279,10 @@ impl Pool {
         access: Access,
     ) -> StoreResult<Response> {
         let (sent_at, prefix) = (Instant::now(), &self.config().prefix);
-        let response = execute(&mut session.connection, statement, prefix, access).await;
+        let as_text =
+            statement.is_text() || (self.round_trip() >= SLOW_LINK && !statement.is_large());
+        let sql = as_text.then(|| AssertSqlSafe(statement.inlined(prefix)));
+        let response = execute(&mut session.connection, (statement, sql), prefix, access).await;
         if response.is_ok() && !statement.is_large() {
             self.pace.record(sent_at, access == Access::Read);
         }
@@ -317,17 +333,16 @@ async fn abandoned(caller: &mut Caller) {
 
 async fn execute(
     connection: &mut MySqlConnection,
-    statement: &Statement,
+    (statement, text): (&Statement, Option<AssertSqlSafe<String>>),
     prefix: &str,
     access: Access,
 ) -> StoreResult<Response> {
     let failed = |error| classify(&error, access.if_unknown());
     match access {
         Access::Read => {
-            let rows = if statement.is_text() {
-                connection.fetch_all(statement.sql(prefix))
-            } else {
-                connection.fetch_all(statement.query(prefix))
+            let rows = match text {
+                Some(text) => connection.fetch_all(text),
+                None => connection.fetch_all(statement.query(prefix)),
             };
             Ok((
                 rows.await.map_err(failed)?.into_iter().map(Row).collect(),
@@ -335,10 +350,9 @@ async fn execute(
             ))
         }
         Access::Write => {
-            let done = if statement.is_text() {
-                connection.execute(statement.sql(prefix))
-            } else {
-                connection.execute(statement.query(prefix))
+            let done = match text {
+                Some(text) => connection.execute(text),
+                None => connection.execute(statement.query(prefix)),
             };
             Ok((Vec::new(), done.await.map_err(failed)?.rows_affected()))
         }

@@ -13,9 +13,10 @@ mod vacate;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Pacing;
 use coordinator_backend_kit::{StoreError, lenient_timeout};
 use coordinator_core::__private::excerpt;
-use coordinator_core::rules::{Codec, LEASE_RETENTION, TimedRecord};
+use coordinator_core::rules::{Codec, LEASE_RETENTION, RequestContext, TimedRecord};
 use coordinator_core::{ErrorKind, Moment};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
@@ -26,7 +27,6 @@ use crate::batcher::Batcher;
 use crate::blockers::{Blockers, FenceRow};
 use crate::error::{Class, StoreResult};
 use crate::identity::{HEADER, Identity, STEP_TOLERANCE, View};
-use crate::pacing::pace;
 use crate::poller::{Poller, Watch};
 use crate::pool::{Pool, Priority, back_off};
 use crate::statement::{Hex, Row, Statement, micros};
@@ -40,6 +40,8 @@ const MIN_GRANT_WAIT: Duration = Duration::from_secs(2);
 const MAX_GRANT_WAIT: Duration = Duration::from_millis(7_500);
 
 const COLUMNS: &str = "r.revision, r.generation, r.body, c.number, c.reports";
+const ONE_RECORD: &str = "FROM {p}_identity i LEFT JOIN {p}_counter c ON c.id = ? \
+    LEFT JOIN {p}_record r ON r.id = ? WHERE i.id = 1";
 const SET: &str = "r.revision = ?, r.generation = ?, r.held_until = ?, r.body = ?";
 const UNCHANGED: &str = "r.id = ? AND r.revision = ? AND {now} < ? AND {writable} AND EXISTS \
     (SELECT 1 FROM {p}_identity i WHERE i.id = 1 AND i.generation = ? AND {same_server})";
@@ -154,16 +156,35 @@ impl Records {
     }
 
     pub(crate) async fn read<B: Body>(&self, address: &Address) -> StoreResult<Stored<B>> {
+        let select = Statement::new(format!("SELECT {HEADER}, {COLUMNS} {ONE_RECORD}"));
+        Ok(self.read_one(address, select).await?.0)
+    }
+
+    /// Like [`Self::read`], but also counts the records that are held in the same scope.
+    pub(crate) async fn read_and_count<B: Body>(
+        &self,
+        address: &Address,
+    ) -> StoreResult<(Stored<B>, u64)> {
         let select = Statement::new(format!(
-            "SELECT {HEADER}, {COLUMNS} FROM {{p}}_identity i LEFT JOIN {{p}}_counter c \
-             ON c.id = ? \
-             LEFT JOIN {{p}}_record r ON r.id = ? WHERE i.id = 1"
+            "SELECT {HEADER}, {COLUMNS}, (SELECT COUNT(*) FROM {{p}}_record h \
+             WHERE h.kind = ? AND h.scope = ? AND h.held_until > {{now}}) {ONE_RECORD}"
         ));
+        let select = select.bytes(address.kind).bytes(&address.scope);
+        let (stored, row) = self.read_one(address, select).await?;
+        Ok((stored, row.number(10)?))
+    }
+
+    async fn read_one<B: Body>(
+        &self,
+        address: &Address,
+        select: Statement,
+    ) -> StoreResult<(Stored<B>, Row)> {
         let select = select
             .bytes(address.counter.unwrap_or_default())
             .bytes(address.id);
-        let (view, rows) = self.identity.read(select).await?;
-        Stored::from_row(&rows[0], view, &address.name)
+        let (view, mut rows) = self.identity.read(select).await?;
+        let row = rows.swap_remove(0);
+        Ok((Stored::from_row(&row, view, &address.name)?, row))
     }
 
     /// Lists the records in a scope whose names start with `prefix.name` and that match `filter`.
@@ -254,7 +275,8 @@ impl Records {
                 self.rely_on(address, &new)?;
                 let number = new.body.last_number();
                 if number > old.body.last_number() {
-                    pace(number, new.view.context).await;
+                    let RequestContext { now, max_ttl, .. } = new.view.context;
+                    (Pacing::Quarantine.pace_number(number, now.as_duration(), max_ttl)).await;
                 }
                 return Ok(Some(new));
             }

@@ -62,7 +62,12 @@ impl Rivalry {
         (known, found): (Known, &Found),
         read_at: Instant,
     ) -> StoreResult<bool> {
-        let verdict = self.0.lock().judge(known, found, read_at);
+        let verdict = if pool.affinity.is_balanced() {
+            // The pool either reaches the identity's server, or concludes that it is gone.
+            Verdict::LookAgain
+        } else {
+            self.0.lock().judge(known, found, read_at)
+        };
         match verdict {
             Verdict::TakeOver => Ok(true),
             Verdict::LookAgain => {
@@ -119,14 +124,25 @@ impl State {
     }
 }
 
-/// Renews the pin if it is on this server, unless another process has just done so.
+/// Renews the pin if it is on this server, unless another process has just done so. Behind a load
+/// balancer, this also creates the pin, or every new process could take the identity over.
 pub(crate) async fn renew_pin(pool: &Arc<Pool>) -> StoreResult<()> {
     // A renewal from the future is due as well, because the clock was set back.
     let update = Statement::new(format!(
         "UPDATE {{p}}_record SET announced = {{now}} WHERE id = {QUARANTINE_ROW} \
-         AND announced <> 0 AND ABS({{now}} - announced) >= {} AND {{writable}} \
+         AND (announced <> 0 OR {}) AND ABS({{now}} - announced) >= {} AND {{writable}} \
          AND generation = (SELECT i.generation FROM {{p}}_identity i WHERE {{same_server}})",
+        pool.affinity.is_balanced(),
         micros(RENEWAL_INTERVAL)
     ));
-    pool.write(update).await.map(drop)
+    if !pool.write(update).await? && pool.affinity.is_balanced() {
+        // A store that has never had a quarantine lacks the row.
+        let insert = Statement::new(format!(
+            "INSERT IGNORE INTO {{p}}_record (id, kind, scope, name, revision, generation, announced) \
+             SELECT {QUARANTINE_ROW}, 'store', '', 'quarantine', 0, i.generation, {{now}} \
+             FROM {{p}}_identity i WHERE {{same_server}} AND {{writable}}"
+        ));
+        pool.write(insert).await?;
+    }
+    Ok(())
 }

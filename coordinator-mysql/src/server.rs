@@ -27,7 +27,7 @@ const SET_UP: &str = "\
     SHOW GLOBAL STATUS LIKE 'Uptime'; \
     SELECT UNIX_TIMESTAMP(), VERSION(), {writable} AND NOT @@innodb_read_only, \
         @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, \
-        CONNECTION_ID()";
+        CONNECTION_ID(), {server}";
 
 /// Makes the server reject writes, and requests accept an identity from any server.
 const READ_ONLY: &str = "SET @coordinator_read_only = 1; SET SESSION TRANSACTION READ ONLY";
@@ -36,6 +36,7 @@ const READ_ONLY: &str = "SET @coordinator_read_only = 1; SET SESSION TRANSACTION
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Server {
     pub(crate) version: String,
+    pub(crate) fingerprint: u64,
     pub(crate) is_writable: bool,
     pub(crate) max_packet_bytes: u64,
     flush_log: u64,
@@ -74,6 +75,7 @@ impl Server {
             }
             let server = Self {
                 version,
+                fingerprint: row.number(8)?,
                 is_writable: row.number(2)? == 1,
                 max_packet_bytes: row.number(3)?,
                 flush_log: row.number(4)?,

@@ -116,6 +116,9 @@ impl Statement {
 
     /// Returns the SQL with the parameters as literals.
     pub(crate) fn inlined(&self, prefix: &str) -> String {
+        if self.is_text() {
+            return self.sql(prefix).0;
+        }
         let mut literals = self.parameters.iter().map(|parameter| match parameter {
             Parameter::Number(number) => number.to_string(),
             Parameter::Bytes(bytes) => Hex(bytes).to_string(),

@@ -56,6 +56,10 @@ impl Pace {
         }
     }
 
+    pub(super) fn round_trip(&self) -> Duration {
+        self.state.lock().round_trip
+    }
+
     /// Waits until a statement that was just sent has been overdue for `extra`.
     pub(super) async fn until_overdue(&self, extra: Duration) {
         let sent_at = Instant::now();

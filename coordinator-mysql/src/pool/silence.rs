@@ -31,11 +31,24 @@ impl Pool {
         let attempts = |credentials: Option<Credentials>| async move {
             tokio::select! {
                 biased;
-                session = self.log_in(credentials, access) => session,
+                session = self.log_in_to_one_server(credentials, access) => session,
                 session = self.borrow_connection() => Ok(session),
             }
         };
         self.connector.connect(attempts).await
+    }
+
+    async fn log_in_to_one_server(
+        &self,
+        credentials: Option<Credentials>,
+        access: Access,
+    ) -> Result<Session, ConnectError> {
+        loop {
+            let session = self.log_in(credentials.clone(), access).await?;
+            if self.config().is_read_only || self.affinity.admits(session.server) {
+                return Ok(session);
+            }
+        }
     }
 
     /// Starts over whenever the attempt is overdue. One attempt per pool keeps running instead, in

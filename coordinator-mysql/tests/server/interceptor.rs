@@ -11,7 +11,7 @@ use coordinator_mysql::MySqlConfig;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
 use crate::sandbox::Sandbox;
@@ -32,6 +32,8 @@ struct State {
     response_delay: Duration,
     connections: usize,
     is_other_node: bool,
+    alternates: bool,
+    disconnect: Arc<Notify>,
 }
 
 struct Breakpoint {
@@ -73,6 +75,15 @@ impl Interceptor {
     /// node.
     pub(crate) fn lead_to_other_node(&self, is_other_node: bool) {
         self.state.lock().is_other_node = is_other_node;
+    }
+
+    /// Sends new connections to the two nodes in turn.
+    pub(crate) fn alternate(&self, alternates: bool) {
+        self.state.lock().alternates = alternates;
+    }
+
+    pub(crate) fn disconnect(&self) {
+        self.state.lock().disconnect.notify_waiters();
     }
 
     /// Returns the number of open connections.
@@ -121,7 +132,9 @@ async fn relay(mut client: TcpStream, server: String, state: Arc<Mutex<State>>) 
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
     state.lock().connections += 1;
+    let disconnect = state.lock().disconnect.clone();
     let closed = tokio::select! {
+        () = disconnect.notified() => Ok(()),
         closed = forward_requests(from_client, to_server, &state) => closed,
         closed = forward_responses(from_server, to_client, &state) => closed,
     };
@@ -154,7 +167,11 @@ async fn forward_requests(
     state: &Mutex<State>,
 ) -> io::Result<()> {
     let (mut statements, mut last_prepared) = (BTreeMap::new(), Vec::new());
-    let is_other_node = state.lock().is_other_node;
+    let is_other_node = {
+        let mut state = state.lock();
+        state.is_other_node ^= state.alternates;
+        state.is_other_node
+    };
     loop {
         // Three bytes of length, then a sequence number that is zero for a command.
         let header = client.read_u32_le().await?;

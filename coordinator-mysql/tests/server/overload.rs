@@ -8,7 +8,7 @@ use coordinator_backend_kit::__private::Blocked;
 use coordinator_core::rules::LeaseRecord;
 use coordinator_core::{
     Acquisition, Claim, FencingToken, Heartbeat, HeartbeatOutcome, Instance, Join, Joined,
-    LockBackend, LockError, Release, Renewal,
+    LockBackend, LockError, MemberState, Release, Renewal,
 };
 use futures_util::future::join_all;
 use sqlx::Executor as _;
@@ -250,4 +250,44 @@ async fn a_quiet_group_is_polled_a_tenth_as_often() {
     changed.unwrap().unwrap();
     // The first poll that was counted may have started earlier.
     assert!(elapsed >= INTERVAL * 10 * (POLLS - 2), "{elapsed:?}");
+}
+
+/// T1: the caller counts its trust window from when it sent the join.
+#[tokio::test]
+async fn a_slow_join_takes_few_round_trips_and_reports_its_whole_ttl() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    let proxy = Interceptor::start(&sandbox).await;
+    let members = connect(proxy.config()).await.members.unwrap();
+    let join = |id: &str| Join::new("g".into(), id.into(), Instance::from_random(1), TTL);
+    members.join(&join("a")).await.unwrap();
+    proxy.delay_responses(Duration::from_millis(120));
+    members.snapshot(&"g".into()).await.unwrap();
+    proxy.take_requests();
+    let Ok(Joined::Member {
+        incarnation,
+        snapshot,
+        ..
+    }) = members.join(&join("b")).await
+    else {
+        panic!("the join failed");
+    };
+    let state = snapshot.get(&"b".into(), incarnation).unwrap().state;
+    assert!(
+        matches!(
+            state,
+            MemberState::Live {
+                expires_in: TTL,
+                ..
+            }
+        ),
+        "{state:?}"
+    );
+    let mut requests = proxy.take_requests();
+    requests.retain(|it| it.contains("_record") && !it.contains("information_schema"));
+    // A statement with parameters would have needed another round trip to be prepared.
+    assert!(requests.iter().all(|it| !it.contains('?')), "{requests:#?}");
+    requests.dedup();
+    assert_eq!(requests.len(), 5, "{requests:#?}");
 }

@@ -7,6 +7,8 @@ use coordinator_core::{Acquisition, LockBackend, Renewal, with_causes};
 use coordinator_mysql::__private::{diagnose, read_only};
 use coordinator_mysql::{ConnectError, MySqlBackend, MySqlConfig};
 
+use futures_util::future::join_all;
+
 use crate::interceptor::Interceptor;
 use crate::sandbox::{Sandbox, claim, connect, private_server, take, until};
 
@@ -113,4 +115,32 @@ async fn a_process_follows_a_failover_although_the_old_node_still_works() {
     assert_eq!(holder.renew(&held, token).await.unwrap(), Renewal::Renewed);
     assert_eq!(sandbox.number(GENERATION).await, generation);
     assert_eq!(sandbox.number(PINS).await, 0);
+}
+
+/// I11
+#[tokio::test]
+async fn a_process_behind_a_round_robin_balancer_settles_on_one_node() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    let balancer = Interceptor::start(&sandbox).await;
+    balancer.alternate(true);
+    let locks = locks_at(balancer.config().max_ttl(QUARANTINE)).await;
+    // Concurrent requests keep opening connections.
+    let key = "k".into();
+    let burst = async || join_all((0..8).map(|_| locks.holders(&key))).await;
+    until(async || burst().await.iter().all(Result::is_ok) && sandbox.number(PINS).await == 1)
+        .await;
+    let generation = sandbox.number(GENERATION).await;
+    until(async || burst().await.iter().all(Result::is_ok) && is_granted(&locks).await).await;
+    assert_eq!(sandbox.number(GENERATION).await, generation);
+
+    // The process moves on once its node is out of the rotation. One of the two must be.
+    balancer.alternate(false);
+    for is_other_node in [true, false] {
+        balancer.lead_to_other_node(is_other_node);
+        balancer.disconnect();
+        until(async || burst().await.iter().all(Result::is_ok)).await;
+    }
+    assert!(sandbox.number(GENERATION).await > generation);
 }
