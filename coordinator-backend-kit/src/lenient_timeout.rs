@@ -30,6 +30,23 @@ pub async fn lenient_timeout<T>(
     Err(TimedOut)
 }
 
+/// Like [`lenient_timeout`], but starts over for as long as `progress` keeps changing. Use it for a
+/// response that may be queued behind other data.
+pub async fn timeout_without_progress<F: Future>(
+    limit: Duration,
+    progress: impl Fn() -> u64,
+    future: F,
+) -> Option<F::Output> {
+    let mut future = std::pin::pin!(future);
+    loop {
+        let before = progress();
+        let output = lenient_timeout(limit, &mut future).await.ok();
+        if output.is_some() || progress() == before {
+            return output;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, duplex};

@@ -72,6 +72,7 @@ mod credentials;
 mod dial;
 mod duration;
 mod fetch_queue;
+mod keyed_queues;
 mod lenient_timeout;
 mod listeners;
 mod login_backoff;
@@ -79,6 +80,7 @@ mod max_ttl;
 mod mutex;
 mod new_quarantine;
 mod outage;
+mod pacing;
 mod per_runtime;
 mod poll_once;
 mod precompiled;
@@ -142,9 +144,12 @@ pub mod __private {
     pub use crate::closer::{Closable, Closer, InUse, Sharing};
     pub use crate::duration::parse_duration;
     pub use crate::fetch_queue::FetchQueue;
+    pub use crate::keyed_queues::KeyedQueues;
+    pub use crate::lenient_timeout::timeout_without_progress;
     pub use crate::login_backoff::LoginBackoff;
     pub use crate::max_ttl::{check_max_ttl, check_raise};
     pub use crate::new_quarantine::NewQuarantine;
+    pub use crate::pacing::Pacing;
     pub use crate::poll_once::poll_once;
     pub use crate::precompiled::Precompiled;
     #[cfg(feature = "tls")]

@@ -5,7 +5,6 @@ mod identity;
 mod janitor;
 mod liveness;
 mod namespace;
-mod pacing;
 mod requests;
 mod settings;
 mod store;

@@ -9,10 +9,10 @@ use coordinator_core::{
     Acquisition, AssignmentError, AssignmentStore, BadRequest, BoxError, Checkpoint,
     CheckpointError, CheckpointStore, Claim, Epoch, Eviction, FencingToken, Group, Guarantees,
     Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
-    LockBackend, LockCapabilities, LockError, MAX_POSITION_BYTES, MemberId, MembershipError,
-    MembershipStore, MemoryId, PlannerFence, Position, Release, Renewal, Save, ShardId, Snapshot,
-    StoreChange, StoreId, StoreStatus, StoreTime, StoredCheckpoint, StoredDocument, Swap, Swapped,
-    Versions, async_trait, check_key, check_keyspace, check_member,
+    LockBackend, LockCapabilities, LockError, MAX_DOCUMENT_BYTES, MAX_POSITION_BYTES, MemberId,
+    MembershipError, MembershipStore, MemoryId, PlannerFence, Position, Release, Renewal, Save,
+    ShardId, Snapshot, StoreChange, StoreId, StoreStatus, StoreTime, StoredCheckpoint,
+    StoredDocument, Swap, Swapped, Versions, async_trait, check_key, check_keyspace, check_member,
 };
 
 use crate::store_error::StoreError;
@@ -179,6 +179,10 @@ pub trait AssignmentRequests: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<BTreeSet<Keyspace>>, StoreError>> + Send {
         async { Ok(None) }
     }
+    /// See [`AssignmentStore::max_document_bytes`].
+    fn max_document_bytes(&self) -> usize {
+        MAX_DOCUMENT_BYTES
+    }
     /// Only implemented for stores without a clock. Not part of the public API.
     #[doc(hidden)]
     fn __is_mirrored(&self) -> bool {
@@ -238,6 +242,16 @@ pub trait CheckpointRequests: Send + Sync + 'static {
         _keyspace: &Keyspace,
         _shard: ShardId,
         _new: &StoredCheckpoint,
+    ) -> impl Future<Output = Result<Option<bool>, StoreError>> + Send {
+        async { Ok(None) }
+    }
+    /// See [`CheckpointStore::delete`]. Returns `None` (the default) if unsupported.
+    fn delete(
+        &self,
+        _group: &Group,
+        _keyspace: &Keyspace,
+        _shard: ShardId,
+        _up_to: FencingToken,
     ) -> impl Future<Output = Result<Option<bool>, StoreError>> + Send {
         async { Ok(None) }
     }
@@ -528,6 +542,10 @@ impl<R: AssignmentRequests, S: StoreInfo> AssignmentStore for StoreAdapter<R, S>
         keyspaces.map_err(|error| error.into_assignment_error("list", &"*".into()))
     }
 
+    fn max_document_bytes(&self) -> usize {
+        self.requests.max_document_bytes()
+    }
+
     fn __is_mirrored(&self) -> bool {
         self.requests.__is_mirrored()
     }
@@ -605,6 +623,18 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
         let check = check.and_then(|()| Ok(check_position(position)?));
         let replaced = optional(check, self.requests.replace(group, keyspace, shard, new)).await;
         replaced.map_err(|error| error.into_checkpoint_error("replace", keyspace))
+    }
+
+    async fn delete(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        up_to: FencingToken,
+    ) -> Result<bool, CheckpointError> {
+        let delete = self.requests.delete(group, keyspace, shard, up_to);
+        let deleted = optional(check_keyspace(group, keyspace), delete).await;
+        deleted.map_err(|error| error.into_checkpoint_error("delete", keyspace))
     }
 
     async fn store_time(&self, group: &Group) -> Result<Option<StoreTime>, CheckpointError> {

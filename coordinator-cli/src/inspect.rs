@@ -216,7 +216,7 @@ Causes:
   coordinator resize orders --count 128 --from 1500
   coordinator resize orders --count 128 --from-beginning")]
     Resize(positions::Resize),
-    /// Inspect, reset, load or save checkpoints
+    /// Inspect, reset, delete, load or save checkpoints
     #[command(after_help = "Examples:
   coordinator checkpoint list
   coordinator checkpoint reset orders/17 --to 1500")]
@@ -274,7 +274,10 @@ impl Command {
     fn access(&self) -> Access {
         match self {
             Self::Watch(_) | Self::Serve(_) | Self::Bus(bus::Command::Tail(_)) => Access::Follow,
-            Self::Resize(_) | Self::Checkpoint(checkpoint::Command::Reset(_)) => Access::Intervene,
+            Self::Resize(_)
+            | Self::Checkpoint(checkpoint::Command::Reset(_) | checkpoint::Command::Delete(_)) => {
+                Access::Intervene
+            }
             _ => Access::Inspect,
         }
     }

@@ -184,6 +184,12 @@ pub trait AssignmentStore: Send + Sync + 'static {
         Err(AssignmentError::rejected("list", "*", UNSUPPORTED))
     }
 
+    /// Returns the size of the largest document that the store accepts. Planners limit item sets
+    /// to fit. The default is [`MAX_DOCUMENT_BYTES`].
+    fn max_document_bytes(&self) -> usize {
+        MAX_DOCUMENT_BYTES
+    }
+
     /// Returns whether every process receives every swap, so that `changed` never misses one and
     /// costs no requests. Not part of the public API.
     #[doc(hidden)]

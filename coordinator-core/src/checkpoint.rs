@@ -189,6 +189,8 @@ impl StoreTime {
 /// 8. `store_time` is optional. If it returns a reading, all connections see the same clock and the
 ///    same `intact_since`, which is never in the future. After data loss, `intact_since` is no
 ///    earlier than the last lost write.
+/// 9. `delete` is optional. It never deletes a checkpoint whose fence is above `up_to`. A deleted
+///    checkpoint counts as never claimed.
 ///
 /// # Fencing
 /// A former owner is fenced off only once a higher token has *claimed* the shard, so call `load`
@@ -271,6 +273,25 @@ pub trait CheckpointStore: Send + Sync + 'static {
     ) -> Result<bool, CheckpointError> {
         let _ = (group, shard, new);
         Err(CheckpointError::rejected("replace", keyspace, UNSUPPORTED))
+    }
+
+    /// `async fn delete(&self, group, keyspace, shard, up_to) -> Result<bool, CheckpointError>`
+    ///
+    /// Atomically deletes a shard's position and fence, unless the fence is above `up_to`. This is
+    /// for work that no longer has an owner, such as a removed item. Returns `true` if the checkpoint
+    /// is gone, even if there was none.
+    ///
+    /// The default implementation returns `Rejected`, and callers then only clear the position. Keep
+    /// it if the fence also guards the application's own writes, which a former owner may still send.
+    async fn delete(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        up_to: FencingToken,
+    ) -> Result<bool, CheckpointError> {
+        let _ = (group, shard, up_to);
+        Err(CheckpointError::rejected("delete", keyspace, UNSUPPORTED))
     }
 
     /// `async fn store_time(&self, group) -> Result<Option<StoreTime>, CheckpointError>`

@@ -90,6 +90,30 @@ impl CheckpointRequests for Connection {
         .await
     }
 
+    async fn delete(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        up_to: FencingToken,
+    ) -> Result<Option<bool>, StoreError> {
+        let key = (group.clone(), keyspace.clone(), shard);
+        let changes = self.server.changes.clone();
+        self.request(move |state| {
+            let checkpoints = &mut state.data.checkpoints;
+            if checkpoints
+                .get(&key)
+                .is_some_and(|it| it.is_claimed_above(up_to))
+            {
+                return Ok(Some(false));
+            }
+            checkpoints.remove(&key);
+            changes.notify();
+            Ok(Some(true))
+        })
+        .await
+    }
+
     async fn store_time(&self, _: &Group) -> Result<Option<StoreTime>, StoreError> {
         self.request(|state| Ok(Some(state.store_time()))).await
     }

@@ -145,7 +145,7 @@
 //!   hundred bytes per key used in that time.
 //! - Member tombstones are kept for an hour, and incarnation numbers for a week. A group can have
 //!   up to 4,096 members.
-//! - Assignments, checkpoints and links are never deleted. There is one per keyspace, shard and
+//! - Assignments, checkpoints and links never expire. There is one per keyspace, shard and
 //!   member ID, respectively.
 //! - [`feed_limit`](MemoryStoreBuilder::feed_limit) caps each feed's queue, by default at 65,536
 //!   messages or 64 MiB plus one batch. Further messages are dropped and reported as a gap.

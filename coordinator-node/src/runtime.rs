@@ -10,7 +10,6 @@ pub(crate) mod control_store;
 pub(crate) mod failures;
 pub(crate) mod history;
 pub(crate) mod local_claims;
-pub(crate) mod local_queues;
 pub(crate) mod logins;
 pub(crate) mod opened_store;
 pub(crate) mod polling;

@@ -74,6 +74,7 @@ pub(crate) type Fetch = Box<dyn Fn(SharedSubscribers<Topic>, PendingFetch) + Sen
 #[derive(Default)]
 pub(crate) struct Notifier {
     waiters: Mutex<Waiters<(NotificationKind, String)>>,
+    notifications: AtomicU64,
     log_notifications: AtomicU64,
     /// Raw channels and their subscriber counts.
     channels: Mutex<BTreeMap<String, usize>>,
@@ -87,6 +88,11 @@ pub(crate) struct Notifier {
 }
 
 impl Notifier {
+    /// Returns the total number of notifications received.
+    pub(crate) fn notifications(&self) -> u64 {
+        self.notifications.load(Ordering::Relaxed)
+    }
+
     /// Returns the total number of log notifications received.
     pub(crate) fn log_notifications(&self) -> u64 {
         self.log_notifications.load(Ordering::Relaxed)
@@ -143,6 +149,7 @@ impl Notifier {
     pub(crate) fn receive_from(self: &Arc<Self>, session: &Session, own_channel: String) {
         let notifier = self.clone();
         session.on_notification(Box::new(move |notification| {
+            notifier.notifications.fetch_add(1, Ordering::Relaxed);
             if notification.channel() == own_channel {
                 notifier.received(notification.payload());
             } else {

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::__private::Pacing;
 use coordinator_backend_kit::__private::{Closer, Precompiled};
 use coordinator_backend_kit::{DialOnce, Mutex, StoreError, StoreInfo};
 use coordinator_core::{Guarantees, KnownMembers, StoreId};
@@ -23,7 +24,6 @@ use crate::guarantees::{self, Settings};
 use crate::identity::IdentityCheck;
 use crate::names::{Names, Tag};
 use crate::notifier::Notifier;
-use crate::pacing::pace;
 use crate::pubsub_mode;
 use crate::read_only;
 use crate::reply::Value;
@@ -299,7 +299,7 @@ impl Connections {
             self.index_tag(tag);
         }
         let reply = self.identity_check.eval(client, script, keys, args).await?;
-        pace(reply.lead, reply.max_ttl).await;
+        Pacing::Quarantine.pace(reply.lead, reply.max_ttl).await;
         Ok(reply.value)
     }
 

@@ -220,7 +220,6 @@ mod members;
 mod names;
 mod netstring;
 mod notifier;
-mod pacing;
 mod probe;
 mod pubsub_mode;
 mod queued_claims;

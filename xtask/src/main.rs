@@ -11,6 +11,7 @@
 mod artifacts;
 mod background;
 mod bench;
+mod beside;
 mod bindings;
 mod ci;
 mod docs;
@@ -91,6 +92,8 @@ Usage: cargo xtask <command> [arguments]
                          Run node processes under random faults, then check for overlapping holders,
                          lost messages and leaks. Defaults to 30 minutes on Postgres
                            --beside PROGRAM  Run half of the nodes on another version
+  beside [REVISION]      Build a past release's command (default: 0.1.2), and check that its semaphores
+                         and read-write locks exclude this version's on every store
   sim [ARGS]             Simulate fleets under faults, checking invariants at every step. Defaults to
                          2,000 fresh seeds. Prints commands that replay the run and any violation:
                            cargo xtask sim --seeds 200000 --first 5000 --jobs 4
@@ -137,6 +140,7 @@ Usage: cargo xtask <command> [arguments]
                            simulation        The large models and 14,000 seeds, in release mode
                            packages          The `packages` command
                            hosts             The `hosts --run` command
+                           beside            The `beside` command
                            lints             Clippy with fewer features, and the `docs` command
                            mysql             The MySQL tests on MySQL 8.4 instead of MariaDB
                            msrv              `cargo check` with the oldest supported Rust
@@ -174,6 +178,7 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
         "servers" => provision::run(&arguments),
         "examples" => examples::run(&arguments),
         "bench" => bench::run(&arguments),
+        "beside" => beside::run(&arguments),
         "bindings" => bindings::run(&arguments),
         "sim" => sim::run(&arguments),
         "soak" => soak::run(&arguments),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use coordinator_core::rules::{AssignmentRecord, GroupRecord, Refusal};
 use coordinator_core::{
-    Epoch, FencingToken, Group, Incarnation, Keyspace, MemberId, PlannerFence, StoredDocument,
-    Swap, Swapped,
+    Epoch, FencingToken, Group, Incarnation, Keyspace, MAX_DOCUMENT_BYTES, MemberId, PlannerFence,
+    StoredDocument, Swap, Swapped,
 };
 
 use super::handle::Handle;
@@ -19,6 +19,10 @@ use super::update::{Body, Check, Records, View};
 use crate::mutex::Mutex;
 use crate::store_adapter::AssignmentRequests;
 use crate::store_error::StoreError;
+
+/// Room for the two headers that precede an item set's document. One has the set's name, escaped as
+/// JSON.
+const HEADER_BYTES: usize = 1280;
 
 impl Body for AssignmentRecord {
     const KIND: Kind = Kind::Assignment;
@@ -134,6 +138,11 @@ impl AssignmentRequests for Assignments {
             .iter()
             .map(|(name, it)| name.unescape().unwrap_or_else(|| it.header.key.clone()));
         Ok(Some(names.map(Keyspace::from).collect()))
+    }
+
+    fn max_document_bytes(&self) -> usize {
+        let limit = self.handle.records().namespace.store.max_value_bytes();
+        limit.saturating_sub(HEADER_BYTES).min(MAX_DOCUMENT_BYTES)
     }
 
     fn __is_mirrored(&self) -> bool {

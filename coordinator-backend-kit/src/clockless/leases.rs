@@ -134,6 +134,22 @@ impl LeaseRequests for Leases {
         try_join_all(reads).await.map(Some)
     }
 
+    /// Q8.
+    async fn vacate(&self, keys: &[Key]) -> StoreResult<Vec<bool>> {
+        let records = self.0.records();
+        let decide = |lease: &mut LeaseRecord, view: &View| {
+            let high_water = FencingToken::new(view.identity.high_water());
+            lost_lease_ends_in(records).is_none()
+                && foreign_holder(view).is_none()
+                && lease.vacate(high_water, view.context())
+        };
+        let vacated = Box::pin(records.update_each(keys, decide)).await?;
+        if vacated.contains(&true) && lost_lease_ends_in(records).is_some() {
+            return Err(lost_in_flight());
+        }
+        Ok(vacated)
+    }
+
     async fn wait_turn(&self, claim: &Claim) -> StoreResult<()> {
         let (records, name) = (self.0.records(), RecordName::of_lease(&claim.key));
         let _following = records.follow(topic(claim));

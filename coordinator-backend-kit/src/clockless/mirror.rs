@@ -193,6 +193,13 @@ impl Mirror {
         }
     }
 
+    /// Drops a record that isn't watched, so that nothing is concluded from its next state.
+    pub(super) fn forget(&mut self, name: &RecordName) {
+        if !name.is_watched() {
+            self.slots.remove(name);
+        }
+    }
+
     /// Drops state that is no longer needed.
     pub(super) fn prune(&mut self, now: Moment) {
         self.signals.retain(|_, it| Arc::strong_count(it) > 1);

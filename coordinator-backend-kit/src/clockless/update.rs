@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::rules::{Codec, Refusal, RequestContext, TimedRecord};
-use coordinator_core::{Bytes, Guarantees, StoreId};
+use coordinator_core::{Bytes, Guarantees, Key, StoreId};
+use futures_util::future::try_join_all;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
 
@@ -100,6 +101,13 @@ impl View {
         }
         Ok(body)
     }
+}
+
+/// A successful swap that hasn't been confirmed yet.
+struct Written {
+    name: RecordName,
+    view: View,
+    header: Header,
 }
 
 /// The state that requests and background tasks share.
@@ -234,7 +242,7 @@ impl Records {
                 .await?
             {
                 if !is_shortcut && check != Check::RevisionOnly {
-                    self.confirm(&name, &view, &header).await?;
+                    self.confirm(&[Written { name, view, header }]).await?;
                 }
                 return Ok(response?);
             }
@@ -256,6 +264,56 @@ impl Records {
         Err(StoreError::unavailable(format!(
             "record `{name}` changed during each of {MAX_ATTEMPTS} attempts to write it"
         )))
+    }
+
+    /// Tries once to apply `decide` to each record, like a [`Check::Grant`] whose identity reads are
+    /// shared by the batch (Y2). Returns which records were written.
+    pub(super) async fn update_each<B: Body>(
+        &self,
+        keys: &[Key],
+        decide: impl Fn(&mut B, &View) -> bool,
+    ) -> StoreResult<Vec<bool>> {
+        let identity = self.identity.read().await?;
+        let mut attempts = Vec::new();
+        for key in keys {
+            attempts.push(self.swap_once(key, identity.clone(), &decide));
+        }
+        let attempts = try_join_all(attempts).await?;
+        let results = attempts.iter().map(Option::is_some).collect();
+        let written: Vec<_> = attempts.into_iter().flatten().collect();
+        if !written.is_empty() {
+            self.confirm(&written).await?;
+        }
+        Ok(results)
+    }
+
+    /// A swap only succeeds if the mirror's record is current, so it needs no load.
+    async fn swap_once<B: Body>(
+        &self,
+        key: &Key,
+        identity: Arc<Identity>,
+        decide: &impl Fn(&mut B, &View) -> bool,
+    ) -> StoreResult<Option<Written>> {
+        let key = [key.as_str()];
+        let name = B::KIND.name(&key);
+        let record = match self.namespace.cached(&name) {
+            None => self.namespace.load(&name).await?,
+            known => known,
+        };
+        let view = View {
+            record,
+            identity,
+            now: self.namespace.clocks.now(),
+        };
+        let mut body: B = view.decode(&name)?;
+        if !decide(&mut body, &view) {
+            return Ok(None);
+        }
+        let mut header = self.next_header(&key, &view, Check::Grant);
+        let write = self.encode(&mut header, body)?;
+        let (namespace, expected) = (&self.namespace, view.record.as_deref());
+        let is_written = (namespace.swap(&name, expected, write, view.now.steady)).await?;
+        Ok(is_written.then_some(Written { name, view, header }))
     }
 
     /// Starts waiting for a topic, which lets the mirror serve later reads of it.
@@ -345,32 +403,37 @@ impl Records {
         }
     }
 
-    /// Checks that a swap didn't succeed only because a competing record was lost or cleaned up
-    /// while it was in flight (Y2).
-    async fn confirm(&self, name: &RecordName, view: &View, written: &Header) -> StoreResult<()> {
-        // The swap succeeded, so report `Indeterminate`, not `Unavailable`.
-        if self
-            .namespace
-            .cached(name)
-            .is_none_or(|it| it.header != *written)
-        {
-            // Another state arrived during the swap. A load reveals whether it is newer or was lost.
-            let reload = self.namespace.load(name).await;
-            reload.map_err(StoreError::indeterminate)?;
+    /// Checks that no swap succeeded only because a competing record was lost or cleaned up while it
+    /// was in flight (Y2).
+    async fn confirm(&self, swaps: &[Written]) -> StoreResult<()> {
+        // The swaps succeeded, so report `Indeterminate`, not `Unavailable`.
+        for Written { name, header, .. } in swaps {
+            if self
+                .namespace
+                .cached(name)
+                .is_none_or(|it| it.header != *header)
+            {
+                // Another state arrived during the swap. A load reveals whether it is newer or was
+                // lost.
+                let reload = self.namespace.load(name).await;
+                reload.map_err(StoreError::indeterminate)?;
+            }
         }
         let identity = self
             .identity
             .read()
             .await
             .map_err(StoreError::indeterminate)?;
-        if identity.id() != view.identity.id() {
-            return Err(lost_in_flight());
-        }
-        let overtaken = view.identity.high_water() + 1..=identity.high_water();
-        if view.record.is_none() && overtaken.contains(&written.number) {
-            return Err(StoreError::indeterminate(
-                "the request was delayed past a cleanup",
-            ));
+        for Written { view, header, .. } in swaps {
+            if identity.id() != view.identity.id() {
+                return Err(lost_in_flight());
+            }
+            let overtaken = view.identity.high_water() + 1..=identity.high_water();
+            if view.record.is_none() && overtaken.contains(&header.number) {
+                return Err(StoreError::indeterminate(
+                    "the request was delayed past a cleanup",
+                ));
+            }
         }
         // This process may exit before its janitor runs. If the write fails, the next one repeats it.
         self.identity.end_quarantine(&identity).await.ok();

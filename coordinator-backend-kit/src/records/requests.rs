@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use coordinator_core::rules::{
     AssignmentRecord, BadRecord, CheckpointRecord, Codec, GroupRecord, LeaseRecord, Refusal,
+    RequestContext,
 };
 use coordinator_core::{
     Acquisition, Bytes, Checkpoint, Claim, Epoch, Eviction, FencingToken, Group, Heartbeat,
@@ -15,14 +16,16 @@ use coordinator_core::{
     StoreChange, StoreStatus, StoreTime, StoredCheckpoint, StoredDocument, Swap, Swapped, Versions,
 };
 use futures_util::future::try_join_all;
+use tokio::sync::Semaphore;
 
 use super::janitor::Janitor;
 use super::liveness::Liveness;
 use super::namespace::{Namespace, with_timeout};
-use super::pacing::pace;
 use super::settings;
 use super::stored_record::Kind;
 use super::table::{Attempt, Table, sleep_up_to};
+use crate::pacing::Pacing;
+use crate::per_runtime::PerRuntime;
 use crate::store_adapter::{AssignmentRequests, CheckpointRequests, LeaseRequests, MemberRequests};
 use crate::store_error::StoreError;
 use crate::turns::Turns;
@@ -34,6 +37,9 @@ const MAX_HINT_DELAY: Duration = Duration::from_secs(4);
 /// covers two restarts of the largest supported group. A planner that needs an older entry
 /// waits for `max_ttl` instead (G7).
 const MAX_DEPARTED: usize = 128;
+
+/// Enough concurrent acquisitions to share a commit efficiently.
+const MAX_ACQUISITIONS: usize = 256;
 
 type StoreResult<T> = Result<T, StoreError>;
 
@@ -47,6 +53,15 @@ pub(super) struct Tables {
     janitor: Janitor,
     liveness: Liveness,
     turns: Turns,
+    admission: PerRuntime<Admission>,
+}
+
+struct Admission(Semaphore);
+
+impl Default for Admission {
+    fn default() -> Self {
+        Self(Semaphore::new(MAX_ACQUISITIONS))
+    }
 }
 
 /// Written when a group's versions change. Members watch this record instead of the group, so
@@ -82,6 +97,7 @@ impl Tables {
             janitor: Janitor::start(namespace),
             liveness,
             turns: Turns::default(),
+            admission: PerRuntime::default(),
         }
     }
 
@@ -98,6 +114,14 @@ impl Tables {
             .await
     }
 
+    /// Runs a request that may start a lease. Only a few run at once, so that a flood of them never
+    /// delays renewals and heartbeats in the store's queue.
+    async fn admitted<T>(&self, request: impl Future<Output = T>) -> T {
+        let admission = self.admission.current();
+        let _permit = admission.0.acquire().await;
+        request.await
+    }
+
     /// Waits until `claim` could acquire its lease.
     async fn until_available(&self, claim: &Claim) -> StoreResult<()> {
         loop {
@@ -110,7 +134,7 @@ impl Tables {
                     at.revision,
                 )
             });
-            let (response, proof, revision) = tried.await?;
+            let (response, proof, revision) = self.admitted(tried).await?;
             let (free_in, proof) = match response {
                 Ok(Acquisition::HeldBy(holder)) => (holder.free_in, proof),
                 Err(Refusal::Quarantined(left)) => (Some(left), None),
@@ -169,6 +193,13 @@ impl Tables {
     }
 }
 
+async fn pace(number: impl Into<u64>, context: RequestContext) {
+    let (clock, pacing) = (context.now.as_duration(), Pacing::MaySkipQuarantine);
+    pacing
+        .pace_number(number.into(), clock, context.max_ttl)
+        .await;
+}
+
 /// Acquires the lease if it is free or its holder is dead. A dead holder's grant stays in place
 /// until a new grant replaces it, so other processes can still wait for it to expire (R6).
 fn acquire(
@@ -207,9 +238,9 @@ fn grant(lease: &mut LeaseRecord, claim: &Claim, at: Attempt) -> Result<Acquisit
 
 impl LeaseRequests for Tables {
     async fn acquire(&self, claim: &Claim) -> StoreResult<Acquisition> {
-        let acquired = self.on_lease(claim, |lease, claim, at, liveness| {
+        let acquired = self.admitted(self.on_lease(claim, |lease, claim, at, liveness| {
             (acquire(lease, claim, at, liveness), at.context)
-        });
+        }));
         let (response, context) = acquired.await?;
         if let Ok(Acquisition::Granted(token)) = response {
             pace(token, context).await;
@@ -292,7 +323,9 @@ impl LeaseRequests for Tables {
             |lease: &mut LeaseRecord, at: Attempt| lease.vacate(at.identity.high_water, at.context);
         let mut requests = Vec::new();
         for key in keys {
-            requests.push(async move { self.leases.apply(&[key.as_str()], vacate).await });
+            requests.push(
+                self.admitted(async move { self.leases.apply(&[key.as_str()], vacate).await }),
+            );
         }
         try_join_all(requests).await
     }
@@ -540,6 +573,18 @@ impl CheckpointRequests for Tables {
         self.checkpoints
             .apply(&key, move |it, _| Some(it.replace(&new)))
             .await
+    }
+
+    async fn delete(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        up_to: FencingToken,
+    ) -> StoreResult<Option<bool>> {
+        let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
+        let is_obsolete = move |it: &CheckpointRecord| !it.is_claimed_above(up_to);
+        self.checkpoints.remove_if(&key, is_obsolete).await
     }
 
     async fn store_time(&self, _: &Group) -> StoreResult<Option<StoreTime>> {

@@ -194,7 +194,8 @@ pub trait RecordStore: Send + Sync + 'static {
 }
 
 /// Lets the kit delete the records of released locks, so that a store doesn't grow with the number
-/// of lock names. Enable it with [`RecordStore::record_cleanup`].
+/// of lock names, and lets operators delete checkpoints. Enable it with
+/// [`RecordStore::record_cleanup`].
 ///
 /// The kit decides which records to delete and keeps fencing tokens increasing. Each process runs a
 /// sweep every 30 s.

@@ -91,6 +91,27 @@ impl<R: Kind> Table<R> {
         response.lock().take().ok_or_else(dropped)
     }
 
+    /// Deletes a record that matches a condition. Returns whether the record is gone, or `None` if
+    /// the store can't delete records.
+    pub(super) async fn remove_if(
+        self: &Arc<Self>,
+        key: &[&str],
+        matches: impl Fn(&R) -> bool + Send + 'static,
+    ) -> Result<Option<bool>, StoreError> {
+        let Some(cleanup) = self.namespace.store.record_cleanup() else {
+            return Ok(None);
+        };
+        let found = self.apply(key, move |it, at| at.revision.filter(|_| matches(it)));
+        let name = Self::name(key);
+        if let Some(revision) = found.await? {
+            let removed = cleanup.remove(vec![(name.clone(), revision)]);
+            with_timeout(async { removed.await.map_err(StoreError::from_write) }).await?;
+        }
+        Ok(Some(
+            with_timeout(self.namespace.load(&name)).await?.is_none(),
+        ))
+    }
+
     /// Reads the records directly under `parent` whose last key segment starts with `prefix`. That
     /// segment is passed to `pick`.
     pub(super) async fn list<T, C: FromIterator<T>>(

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::fleet::{self, Keyspace, none, part};
 use super::output::{Output, fit, print_data, print_json};
-use super::positions::Reset;
+use super::positions::{Delete, Reset};
 use super::work::{WORK_HELP, WorkId, WorkName};
 use crate::exec::{Work, request_checkpoint};
 
@@ -47,6 +47,12 @@ pub(crate) enum Command {
   coordinator checkpoint reset tenants/acme --to 1500 --live
   coordinator checkpoint reset --all orders --live")]
     Reset(Reset),
+    /// Delete the checkpoints of items that have been removed from their set
+    ///
+    /// This prints the old positions. An item that is added again starts from the beginning.
+    #[command(after_help = "Examples:
+  coordinator checkpoint delete tenants/acme tenants/initech")]
+    Delete(Delete),
     #[command(flatten)]
     Program(ProgramCommand),
 }
@@ -120,6 +126,7 @@ impl Command {
             Self::List { keyspace, output } => list(operator, keyspace.as_deref(), output).await,
             Self::Show { work, output } => show(operator, &work, output).await,
             Self::Reset(command) => command.run(operator).await,
+            Self::Delete(command) => command.run(operator).await,
             Self::Program(command) => command.run().await,
         }
     }

@@ -1,10 +1,11 @@
-//! `checkpoint reset` and `resize`. Both overwrite saved positions, so they print the previous ones.
+//! `checkpoint reset`, `checkpoint delete` and `resize`. They discard saved positions, so they print
+//! the previous ones.
 
 use std::collections::BTreeMap;
 use std::sync::Once;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use coordinator_core::{FencingToken, Position, ShardId, StoredCheckpoint};
 use coordinator_node::{Operator, Placement, PlacementError, StartPositions, Work};
 use serde::Serialize;
@@ -191,6 +192,40 @@ fn note_wait(owner: &str) {
     note(&format!(
         "waiting up to one TTL to see whether {owner} is still running"
     ));
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Delete {
+    /// The removed items, such as tenants/acme
+    #[arg(value_name = "SET/ITEM", required = true)]
+    items: Vec<WorkName>,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Delete {
+    /// Prints each result immediately, so that a failure doesn't hide the earlier positions.
+    pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        for name in &self.items {
+            let located = name.locate(operator).await?;
+            let (work, Work::Item(item)) = (located.id(), &located.work) else {
+                bail!(
+                    "{} is a shard; use `coordinator checkpoint reset` instead",
+                    located.id()
+                );
+            };
+            let placement = operator.placement();
+            let previous = placement.delete_checkpoint(&*located.keyspace.name, item);
+            match previous.await?.map(|it| it.to_string()) {
+                previous if self.output.json => print_json(&Entry { work, previous }),
+                Some(old) => print(&format!(
+                    "deleted the checkpoint of {work}; previous position: {old}"
+                )),
+                None => print(&format!("{work} has no saved position")),
+            }?;
+        }
+        Ok(())
+    }
 }
 
 #[derive(clap::Args)]

@@ -75,7 +75,14 @@ async fn items_are_addressed_by_name_even_after_removal() {
         .assert_outputs(&[
             ("status", 0, "tenants: 2 items ─"),
             ("checkpoint show tenants/acme", 0, "5a\n"),
-            ("checkpoint reset tenants/acme", 0, "previous position: 5a"),
+            (
+                "checkpoint reset tenants/acme --to 6",
+                0,
+                "previous position: 5a",
+            ),
+            ("checkpoint delete tenants/17", 1, "still in the set"),
+            ("checkpoint delete tenants/acme", 0, "previous position: 6"),
+            ("checkpoint delete tenants/acme", 0, "has no saved position"),
             ("controls", 0, "pin tenants/acme a not in the keyspace"),
             ("unpin tenants/acme", 0, "unpinned tenants/acme"),
         ])

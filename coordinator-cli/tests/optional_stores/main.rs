@@ -2,6 +2,7 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
+mod beside;
 #[allow(dead_code, reason = "shared with other test targets")]
 #[path = "../support/command.rs"]
 mod command;
@@ -12,3 +13,6 @@ mod kubernetes;
 #[path = "../exec/lab.rs"]
 mod lab;
 mod mysql;
+#[allow(dead_code, reason = "shared with other test targets")]
+#[path = "../support/postgres.rs"]
+mod postgres;

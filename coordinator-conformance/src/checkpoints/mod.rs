@@ -2,6 +2,7 @@
 
 mod claims;
 mod client;
+mod deletion;
 mod model;
 mod positions;
 mod saves;
@@ -55,6 +56,9 @@ macro_rules! __checkpoints_checks {
             positions::connections_name_their_store ["checkpoints store"]
                 "The store ID is the same for all connections to a namespace, and differs \
                  between namespaces.";
+            deletion::a_deletion_spares_newer_claims ["checkpoints 9", "N5"]
+                "If the store deletes checkpoints, it keeps one that a higher token has claimed, and \
+                 treats a deleted one as never claimed.";
             time::connections_share_a_clock ["checkpoints 8"]
                 "If the store reports its time, all connections read the same advancing clock, in \
                  Unix milliseconds.";

@@ -99,6 +99,8 @@ crate::saboteurs! {
     positions_are_trimmed = Trims => [a_position_is_kept_as_it_is];
     /// Reports a different store ID for each connection.
     store_ids_differ_between_connections = StoresAreConnections => [connections_name_their_store];
+    /// Deletes a checkpoint whatever its fence.
+    newer_claims_are_deleted = DeletesAnything => [a_deletion_spares_newer_claims];
     /// Doesn't implement `store_time`, which is allowed.
     a_store_without_a_clock_passes = NoClock => [];
     /// Reports each client's own time.
@@ -303,6 +305,22 @@ impl CheckpointStore for Saboteur {
             note.at = Some(Instant::now());
         });
         Ok(Save::Saved)
+    }
+
+    /// Most flaws keep notes that would outlive a deletion, so those stores don't support it.
+    async fn delete(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        up_to: FencingToken,
+    ) -> Result<bool, CheckpointError> {
+        let up_to = match self.flaw {
+            Flaw::Nothing => up_to,
+            Flaw::DeletesAnything => FencingToken::new(u64::MAX),
+            _ => return Err(CheckpointError::rejected("delete", keyspace, "unsupported")),
+        };
+        self.inner.delete(group, keyspace, shard, up_to).await
     }
 
     async fn store_time(&self, group: &Group) -> Result<Option<StoreTime>, CheckpointError> {

@@ -108,6 +108,18 @@ impl Document {
             return Err(BadDocument::Format { found: format });
         }
         self.check()?;
+        let out = self.write();
+        if out.len() > MAX_DOCUMENT_BYTES {
+            return Err(BadDocument::TooLarge { bytes: out.len() });
+        }
+        Ok(out.finish())
+    }
+
+    pub(crate) fn encoded_len(&self) -> usize {
+        self.write().len()
+    }
+
+    fn write(&self) -> Writer {
         let mut out = Writer::with_capacity(64 + self.members.len() * 48 + self.slots.len() * 3);
         out.byte(if self.is_item_set() { ITEMS_FORMAT } else { 1 });
         self.write_head(&mut out);
@@ -116,10 +128,7 @@ impl Document {
         for name in self.items.as_deref().unwrap_or_default() {
             out.text(name.as_deref().unwrap_or_default());
         }
-        if out.len() > MAX_DOCUMENT_BYTES {
-            return Err(BadDocument::TooLarge { bytes: out.len() });
-        }
-        Ok(out.finish())
+        out
     }
 
     /// Decodes a document stored at `epoch`, and fills in its epoch placeholders.

@@ -41,6 +41,7 @@
 mod dense;
 pub(crate) mod directives;
 mod fixed;
+mod item_space;
 mod items;
 mod next_deadline;
 mod pins;
@@ -55,7 +56,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::assignment::{PlannerFence, StoredDocument, Swapped};
+use crate::assignment::{MAX_DOCUMENT_BYTES, PlannerFence, StoredDocument, Swapped};
 use crate::document::{BadDocument, Document, Layout, MemberLife, Mismatch};
 use crate::errors::ErrorKind;
 use crate::items::ItemList;
@@ -109,6 +110,8 @@ pub struct PlannerConfig {
     pub items: bool,
     /// The members' stall limit, which determines how long a stall is penalized (N4).
     pub stall_limit: Option<Duration>,
+    /// The store's limit on the size of a document. Items that don't fit are skipped (S10).
+    pub max_document_bytes: usize,
 }
 
 impl PlannerConfig {
@@ -125,6 +128,7 @@ impl PlannerConfig {
             ttl: crate::trust::DEFAULT_TTL,
             items: false,
             stall_limit: None,
+            max_document_bytes: MAX_DOCUMENT_BYTES,
         }
     }
 }
@@ -389,6 +393,11 @@ impl Planner {
     /// Returns whether this is the active planner and its latest round has completed.
     pub fn is_settled(&self) -> bool {
         self.term.as_deref().is_some_and(PlannerTerm::is_settled)
+    }
+
+    /// Returns how many of the listed items the latest plan had no room for.
+    pub fn skipped_items(&self) -> usize {
+        self.term.as_deref().map_or(0, PlannerTerm::skipped_items)
     }
 
     /// Returns the latest known document. If this planner is active, the result matches the stored

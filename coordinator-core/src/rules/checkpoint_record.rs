@@ -6,7 +6,7 @@ use super::unknown::Unknown;
 use crate::checkpoint::{Checkpoint, Load, Position, Save, StoredCheckpoint};
 use crate::numbers::FencingToken;
 
-/// A shard's position and fence. This record is never deleted.
+/// A shard's position and fence. Cleanup never deletes this record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CheckpointRecord {
     /// The highest token that has claimed the shard (C2).
@@ -73,6 +73,11 @@ impl CheckpointRecord {
             self.position.clone_from(&new.position);
         }
         is_higher
+    }
+
+    /// Returns whether a token above `token` has claimed the shard.
+    pub fn is_claimed_above(&self, token: FencingToken) -> bool {
+        self.fence > Some(token)
     }
 
     fn claim(&mut self, token: FencingToken) {

@@ -72,7 +72,7 @@ impl RwLock {
     }
 
     /// Returns a handle for exclusive access. Acquiring it checks every reader slot, which takes
-    /// one request on Postgres and Redis, a few on MySQL, and one or more per slot on other stores.
+    /// one request on Postgres and Redis, a few on MySQL, and one write per slot on other stores.
     pub fn write(&self) -> Lock {
         self.0.clone()
     }

@@ -40,6 +40,19 @@ macro_rules! with_credentials {
     };
 }
 
+/// Returns the feature that a URL needs, and the scheme to name if it is disabled.
+fn required_feature(url: &str) -> Option<(&'static str, &str)> {
+    Some(match url.split_once(':').map(|(scheme, _)| scheme) {
+        Some("memory") => ("memory", "memory"),
+        Some("sqlite" | "sqlite3" | "sqlite+aiosqlite" | "sqlite+pysqlite") => ("sqlite", "sqlite"),
+        Some(scheme) if is_mysql(scheme) => ("mysql", scheme),
+        Some("kubernetes") => ("kubernetes", "kubernetes"),
+        _ if is_postgres(url) => ("postgres", "postgres"),
+        Some(scheme) if is_redis(scheme) => ("redis", "redis"),
+        _ => return None,
+    })
+}
+
 #[allow(
     clippy::needless_pass_by_value,
     unused_variables,
@@ -50,33 +63,27 @@ pub(crate) fn connect_store(
     credentials: Option<CredentialProvider>,
 ) -> Precompiled<'_, Result<(Backend, StoreHandle), ConnectError>> {
     Precompiled::new(async move {
-        match url.split_once(':') {
+        let Some((feature, scheme)) = required_feature(url) else {
+            let url = without_passwords(url);
+            return Err(ConnectError::BadUrl { url });
+        };
+        match feature {
             #[cfg(feature = "memory")]
-            Some(("memory", name)) => Ok((super::memory_stores::connect(name), None)),
-            #[cfg(not(feature = "memory"))]
-            Some(("memory", _)) => Err(ConnectError::MissingFeature {
-                scheme: "memory".into(),
-                feature: "memory",
-            }),
-            _ if NoRuntime::check().is_err() => Err(ConnectError::Rejected {
-                url: without_passwords(url),
-                source: NoRuntime.into(),
-            }),
+            "memory" => Ok((super::memory_stores::connect(&url["memory:".len()..]), None)),
+            _ if feature != "memory" && NoRuntime::check().is_err() => {
+                Err(ConnectError::Rejected {
+                    url: without_passwords(url),
+                    source: NoRuntime.into(),
+                })
+            }
             #[cfg(feature = "sqlite")]
-            Some(("sqlite" | "sqlite3" | "sqlite+aiosqlite" | "sqlite+pysqlite", _)) => {
+            "sqlite" => {
                 use coordinator_sqlite::{__private, ConnectError, SqliteConfig};
                 let store = async { __private::open(SqliteConfig::from_url(url)?).await };
                 connected(url, store.await, ConnectError::is_transient)
             }
-            #[cfg(not(feature = "sqlite"))]
-            Some(("sqlite" | "sqlite3" | "sqlite+aiosqlite" | "sqlite+pysqlite", _)) => {
-                Err(ConnectError::MissingFeature {
-                    scheme: "sqlite".into(),
-                    feature: "sqlite",
-                })
-            }
             #[cfg(feature = "mysql")]
-            Some((scheme, _)) if is_mysql(scheme) => {
+            "mysql" => {
                 use coordinator_mysql::{ConnectError, MySqlBackend, MySqlConfig};
                 let store = async {
                     let config = with_credentials!(MySqlConfig::from_url(url)?, credentials);
@@ -84,24 +91,14 @@ pub(crate) fn connect_store(
                 };
                 connected(url, store.await, ConnectError::is_transient)
             }
-            #[cfg(not(feature = "mysql"))]
-            Some((scheme, _)) if is_mysql(scheme) => Err(ConnectError::MissingFeature {
-                scheme: scheme.into(),
-                feature: "mysql",
-            }),
             #[cfg(feature = "kubernetes-unversioned")]
-            Some(("kubernetes", _)) => {
+            "kubernetes" => {
                 use coordinator_kubernetes::{__private, ConnectError, KubernetesConfig};
                 let store = async { __private::open(KubernetesConfig::from_url(url)?).await };
                 connected(url, store.await, ConnectError::is_transient)
             }
-            #[cfg(not(feature = "kubernetes-unversioned"))]
-            Some(("kubernetes", _)) => Err(ConnectError::MissingFeature {
-                scheme: "kubernetes".into(),
-                feature: "kubernetes",
-            }),
             #[cfg(feature = "postgres")]
-            _ if is_postgres(url) => {
+            "postgres" => {
                 use coordinator_postgres::{ConnectError, PostgresBackend, PostgresConfig};
                 let store = async {
                     let config = with_credentials!(PostgresConfig::from_url(url)?, credentials);
@@ -109,13 +106,8 @@ pub(crate) fn connect_store(
                 };
                 connected(url, store.await, ConnectError::is_transient)
             }
-            #[cfg(not(feature = "postgres"))]
-            _ if is_postgres(url) => Err(ConnectError::MissingFeature {
-                scheme: "postgres".into(),
-                feature: "postgres",
-            }),
             #[cfg(feature = "redis")]
-            Some((scheme, _)) if is_redis(scheme) => {
+            "redis" => {
                 use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
                 let store = async {
                     let config = with_credentials!(RedisConfig::from_url(url)?, credentials);
@@ -123,13 +115,9 @@ pub(crate) fn connect_store(
                 };
                 connected(url, store.await, ConnectError::is_transient)
             }
-            #[cfg(not(feature = "redis"))]
-            Some((scheme, _)) if is_redis(scheme) => Err(ConnectError::MissingFeature {
-                scheme: "redis".into(),
-                feature: "redis",
-            }),
-            _ => Err(ConnectError::BadUrl {
-                url: without_passwords(url),
+            _ => Err(ConnectError::MissingFeature {
+                scheme: scheme.into(),
+                feature,
             }),
         }
     })

@@ -1,9 +1,9 @@
-//! Reads and overwrites the checkpoints of shards and items.
+//! Reads, overwrites and deletes the checkpoints of shards and items.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator_backend_kit::__private::Precompiled;
-use coordinator_core::__private::{item_checkpoint, work_in};
+use coordinator_core::__private::{excerpt, item_checkpoint, work_in};
 use coordinator_core::{
     Checkpoint, CheckpointError, Epoch, FencingToken, Keyspace, Load, MAX_POSITION_BYTES, Position,
     Save, ShardId, StoredCheckpoint, Work,
@@ -45,6 +45,65 @@ impl Placement {
             .into_values()
             .next())
     }
+
+    /// Deletes the checkpoint of an item that has been removed from its set, and returns its position.
+    /// If the item is added again, it starts from the beginning.
+    ///
+    /// Postgres, MySQL and Redis keep the item's fence, which is one small row, so that they still
+    /// reject a former owner's fenced writes.
+    ///
+    /// # Errors
+    /// Returns [`PlacementError::Rejected`] if the item is still in the set, which includes the time
+    /// that its owner takes to drain it.
+    pub async fn delete_checkpoint(
+        &self,
+        set: impl Into<Keyspace>,
+        item: impl Into<String>,
+    ) -> Result<Option<Position>> {
+        delete(&self.store, &set.into(), &item.into()).await
+    }
+}
+
+/// N5.
+fn delete<'f>(
+    store: &'f Store,
+    set: &'f Keyspace,
+    item: &'f str,
+) -> Precompiled<'f, Result<Option<Position>>> {
+    Precompiled::new(async move {
+        let (checkpoints, kind) = (store.checkpoints()?, CheckpointError::kind);
+        let (group, (keyspace, shard)) = (store.group(), item_checkpoint(set, item));
+        let mut retries = store.retries();
+        loop {
+            let document = store.document(set).await?;
+            check_work(set, &document, &Work::Item(item.to_owned()))?;
+            if document.slot_of(item).is_some() {
+                return Err(PlacementError::rejected(format!(
+                    "`{}` is still in the set `{set}`; remove it from the list, and wait until it \
+                     has stopped",
+                    excerpt(item)
+                )));
+            }
+            let stored = call(checkpoints.peek(group, &keyspace, shard), kind).await?;
+            let position = stored.and_then(|it| it.position);
+            let delete = checkpoints.delete(group, &keyspace, shard, document.epoch.into());
+            let is_done = match call(delete, kind).await {
+                Err(PlacementError::Rejected { .. }) if position.is_none() => true,
+                Err(PlacementError::Rejected { .. }) => {
+                    let cleared = StoredCheckpoint {
+                        fence: FencingToken::new(document.epoch.get() + 1),
+                        position: None,
+                    };
+                    call(checkpoints.replace(group, &keyspace, shard, &cleared), kind).await?
+                }
+                deleted => deleted?,
+            };
+            if is_done {
+                return Ok(position);
+            }
+            retries.wait().await?;
+        }
+    })
 }
 
 fn location(keyspace: &Keyspace, work: &Work) -> (Keyspace, ShardId) {

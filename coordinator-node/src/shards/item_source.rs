@@ -31,7 +31,8 @@ use crate::runtime::tasks::catch_panic;
 /// A name must be 1 to 400 bytes long and can't contain NUL. A set holds up to 896 KiB, counting
 /// each name's length plus 24 bytes, which is about 15,000 UUIDs. A fixed list that exceeds these
 /// limits is rejected. Other sources skip the names that are invalid or don't fit, and report the
-/// problem in [`Health::failures`](crate::Health::failures).
+/// problem in [`Health::failures`](crate::Health::failures). Kubernetes holds about 4,400 UUIDs.
+/// Names beyond a store's own limit are skipped and reported, even in a fixed list.
 #[derive(Clone)]
 pub struct ItemSource(Kind);
 
@@ -125,6 +126,9 @@ impl SourceConfig {
         };
         ItemFeed {
             lists,
+            context: context.clone(),
+            name: format!("item-set/{set}"),
+            skipped: 0,
             _reader: context.spawn_until_dropped(reader.run()),
         }
     }
@@ -133,6 +137,10 @@ impl SourceConfig {
 /// The lists read during one planner term. Dropping the feed stops reading.
 pub(crate) struct ItemFeed {
     lists: mpsc::Receiver<ItemList>,
+    context: Arc<Context>,
+    /// The set's name in logs and health reports.
+    name: String,
+    skipped: usize,
     _reader: DropGuard,
 }
 
@@ -141,6 +149,31 @@ impl ItemFeed {
     /// should try. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<ItemList> {
         self.lists.recv().await
+    }
+
+    /// Reports how many of the latest list's items the store has no room for.
+    pub(crate) fn report_skipped(&mut self, count: usize) {
+        match (std::mem::replace(&mut self.skipped, count), count) {
+            (before, _) if before == count => {}
+            (_, 0) => self.context.failures.restarted(&self.name),
+            (before, _) => {
+                let error = format!(
+                    "the store has no room for {count} of the items, so they aren't running; use \
+                     shorter names or several sets"
+                );
+                let failures = &self.context.failures;
+                failures.list(&self.name, &error, Listed::UntilRestart);
+                if before == 0 {
+                    warn!(name = %self.name, %error, "item set is full");
+                }
+            }
+        }
+    }
+}
+
+impl Drop for ItemFeed {
+    fn drop(&mut self) {
+        self.report_skipped(0);
     }
 }
 

@@ -114,8 +114,9 @@ async fn a_permit_takes_two_requests_however_many_are_held() {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_single_attempts_shares_its_reads_and_fills_every_slot() {
-    // Several nodes race for the same slots, but a caller rarely loses more than one race.
-    for (nodes, max_acquires) in [(1, 100), (5, 1_000)] {
+    // A node's callers never race each other, so each node tries a slot at most once per read. Its
+    // first read sees them all free, and its second only those whose grants are in flight.
+    for (nodes, max_acquires) in [(1, 100), (5, 2 * 5 * 100)] {
         let (store, counts) = (MemoryStore::new(), Arc::default());
         let mut attempts = Vec::new();
         for number in 0..nodes {

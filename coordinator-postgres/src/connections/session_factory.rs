@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::timeout_without_progress;
 use coordinator_backend_kit::{Mutex, lenient_timeout};
 use coordinator_core::StoreId;
 use tokio::sync::Notify;
@@ -326,7 +327,8 @@ impl Dialer for ListenerDialer {
     fn session_started(&self, session: &Arc<Session>) {
         self.0.notifier.connected();
         let (data_check, reconnected) = (self.0.data_check.clone(), self.0.reconnected.clone());
-        tokio::spawn(probe(Arc::downgrade(session), data_check, reconnected));
+        let (session, notifier) = (Arc::downgrade(session), self.0.notifier.clone());
+        tokio::spawn(probe(session, notifier, data_check, reconnected));
     }
 
     fn session_ended(&self) {
@@ -339,7 +341,12 @@ impl Dialer for ListenerDialer {
 ///
 /// On failure the session is abandoned but not closed, because it remains part of the liveness
 /// proof until the proof is withdrawn (P14).
-async fn probe(session: Weak<Session>, data_check: Arc<DataCheck>, reconnected: Arc<Notify>) {
+async fn probe(
+    session: Weak<Session>,
+    notifier: Arc<Notifier>,
+    data_check: Arc<DataCheck>,
+    reconnected: Arc<Notify>,
+) {
     let mut ticks = interval(PROBE_INTERVAL);
     loop {
         tokio::select! {
@@ -351,12 +358,14 @@ async fn probe(session: Weak<Session>, data_check: Arc<DataCheck>, reconnected: 
             return;
         };
         let response = data_check.probe(&session);
-        let reason = match lenient_timeout(PROBE_TIMEOUT, response).await {
-            Ok(Ok(true)) => DEMOTED,
-            Ok(Ok(false)) => continue,
+        // The response arrives after any notifications that the server is still sending.
+        let received = || notifier.notifications();
+        let reason = match timeout_without_progress(PROBE_TIMEOUT, received, response).await {
+            Some(Ok(true)) => DEMOTED,
+            Some(Ok(false)) => continue,
             // Even an error shows that the server is responding.
-            Ok(Err(error)) if error.as_db_error().is_some() => continue,
-            Ok(Err(_)) | Err(_) => "the health check got no response",
+            Some(Err(error)) if error.as_db_error().is_some() => continue,
+            Some(Err(_)) | None => "the health check got no response",
         };
         session.abandon(reason);
         return;

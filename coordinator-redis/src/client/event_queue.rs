@@ -42,6 +42,7 @@ impl EventSender {
         let mut buffer = self.0.buffer.lock();
         match event {
             ListenEvent::Message { channel, payload } => {
+                buffer.received += 1;
                 buffer.message(self.0.max_bytes, channel, payload);
             }
             other => buffer.event(other),
@@ -55,6 +56,11 @@ impl EventSender {
     pub(crate) fn report_overflow(&self) {
         self.0.buffer.lock().overflow();
         self.0.changed.notify_one();
+    }
+
+    /// Returns how many messages the connection has received.
+    pub(crate) fn received(&self) -> u64 {
+        self.0.buffer.lock().received
     }
 
     /// Returns whether the receiver was dropped.
@@ -109,6 +115,8 @@ struct Buffer {
     /// Count and total size of the `Message` events.
     messages: usize,
     bytes: usize,
+    /// Counts every message that was sent, even if it was dropped.
+    received: u64,
     /// Whether the current run of dropped messages has already been reported.
     has_overflowed: bool,
     sender_dropped: bool,

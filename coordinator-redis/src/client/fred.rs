@@ -3,6 +3,7 @@
 mod connect_options;
 mod connection;
 mod listen_connection;
+mod messages;
 mod value;
 
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::__private::timeout_without_progress;
 use coordinator_backend_kit::{Outage, StoreError, lenient_timeout};
 use coordinator_core::{Backoff, with_causes};
 use tokio::sync::{mpsc, watch};
@@ -237,11 +238,13 @@ impl<C: Connector> ListenerTask<C> {
         (sink, stream): &mut Connection<C>,
         limit: Duration,
     ) -> Result<(), StoreError> {
-        let probed = lenient_timeout(limit, sink.probe(self.channels.len()));
-        let timed_out = |_| StoreError::unavailable("liveness probe timed out");
+        // The reply arrives after any messages that the server is still sending.
+        let received = || self.events.received();
+        let probed = timeout_without_progress(limit, received, sink.probe(self.channels.len()));
+        let timed_out = || StoreError::unavailable("liveness probe timed out");
         self.while_forwarding(stream, probed)
             .await?
-            .map_err(timed_out)?
+            .ok_or_else(timed_out)?
     }
 
     /// Retries denied channels. Returns an error only if the connection broke.

@@ -7,6 +7,7 @@ mod clock;
 #[cfg(any(target_os = "linux", target_os = "macos"))]
 mod crashes;
 mod other_programs;
+mod overload;
 mod replacement;
 mod store_time;
 

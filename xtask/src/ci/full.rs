@@ -10,11 +10,11 @@ use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::provision::{mysql, rust};
 use crate::report::Steps;
-use crate::{bindings, docs, hosts, models, packages, sim, test};
+use crate::{beside, bindings, docs, hosts, models, packages, sim, test};
 
 type Part = (&'static str, fn(&mut Steps));
 
-const PARTS: [Part; 11] = [
+const PARTS: [Part; 12] = [
     ("required", required),
     ("extended", extended),
     ("soak", soak),
@@ -23,6 +23,7 @@ const PARTS: [Part; 11] = [
     ("simulation", simulation),
     ("packages", packaged),
     ("hosts", in_host_applications),
+    ("beside", beside_a_release),
     ("lints", other_lints),
     ("mysql", on_mysql),
     ("msrv", on_oldest_rust),
@@ -118,6 +119,10 @@ fn in_host_applications(steps: &mut Steps) {
     steps.step("run host applications", || {
         hosts::run(&["--run".to_owned()])
     });
+}
+
+fn beside_a_release(steps: &mut Steps) {
+    steps.step("beside a past release", || beside::run(&[]));
 }
 
 fn other_lints(steps: &mut Steps) {

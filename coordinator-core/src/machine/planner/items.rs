@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::proposal::Proposal;
 use super::view::{Participant, PlanningView};
-use super::{fixed, stalls};
+use super::{fixed, item_space, stalls};
 use crate::document::{Document, MemberIndex, Slot};
 use crate::items::{ITEM_SET_BYTES, ItemList, item_bytes};
 use crate::numbers::FencingToken;
@@ -36,7 +36,8 @@ pub(super) fn propose(
     let start = stalls::without_stalled(view, known.unwrap_or(&empty));
     let mut table = start.items.as_deref().unwrap_or(&[None]).to_vec();
     if let Some(list) = list {
-        add_items(&mut table, list);
+        let room = item_space::room(&start, config.max_document_bytes);
+        add_items(&mut table, list, room);
     }
     let is_listed = |name: &Arc<str>| list.is_none_or(|list| list.contains(name));
     let listed: Vec<Name> = table
@@ -49,8 +50,10 @@ pub(super) fn propose(
     let mut proposal = fixed::advance(view, &current, participants, expanded(placed, &listed));
 
     remove_items(&mut table, &listed, &proposal.document.slots);
-    proposal.summary.items_changed = stored.and_then(|it| it.items.as_deref()) != Some(&table[..]);
     proposal.document = proposal.document.with_items(table);
+    item_space::fit(&mut proposal, config.max_document_bytes);
+    let items = proposal.document.items.as_deref();
+    proposal.summary.items_changed = stored.and_then(|it| it.items.as_deref()) != items;
     Some(proposal)
 }
 
@@ -70,7 +73,7 @@ pub(super) fn target(
 
 /// Gives each new item a vacant slot, skipping those that don't fit in the document. An item that
 /// returns while it is still draining keeps its slot (N1).
-fn add_items(table: &mut Vec<Name>, list: &ItemList) {
+fn add_items(table: &mut Vec<Name>, list: &ItemList, mut room: usize) {
     let present: BTreeSet<_> = table.iter().flatten().collect();
     let added: Vec<_> = list.iter().filter(|name| !present.contains(name)).collect();
     let mut vacant: Vec<_> = (0..table.len())
@@ -80,10 +83,13 @@ fn add_items(table: &mut Vec<Name>, list: &ItemList) {
     let mut bytes: usize = table.iter().flatten().map(|name| item_bytes(name)).sum();
     for name in added {
         let still_vacant = vacant.len().saturating_sub(1);
-        if bytes + item_bytes(name) + still_vacant * VACANT_BYTES > ITEM_SET_BYTES {
+        if bytes + item_bytes(name) + still_vacant * VACANT_BYTES > ITEM_SET_BYTES
+            || item_space::new_item_bytes(name) > room
+        {
             continue;
         }
         bytes += item_bytes(name);
+        room -= item_space::new_item_bytes(name);
         match vacant.pop() {
             Some(at) => table[at] = Some(name.clone()),
             None => table.push(Some(name.clone())),

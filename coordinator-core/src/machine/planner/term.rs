@@ -11,7 +11,7 @@ use super::stalls::StallPenalties;
 use super::view::{OwnerStatus, PlanningInput, PlanningView, SnapshotReply};
 use super::{
     EvictCause, MIN_REFRESH_INTERVAL, PlannedSwap, Planner, PlannerAction, ResignCause, dense,
-    fixed, items,
+    fixed, item_space, items,
 };
 use crate::document::{BadDocument, Document, Layout, MemberLife};
 use crate::errors::ErrorKind;
@@ -112,6 +112,7 @@ struct PlanState {
     directives: Option<Arc<Directives>>,
     /// The latest list from an item set's source.
     items: Option<ItemList>,
+    skipped_items: usize,
 }
 
 /// Timers for evicting unresponsive members.
@@ -256,6 +257,10 @@ impl PlannerTerm {
     pub(super) fn replan(&mut self) {
         self.members_changed();
         self.plan.dirty = true;
+    }
+
+    pub(super) fn skipped_items(&self) -> usize {
+        self.plan.skipped_items
     }
 
     pub(super) fn set_items(&mut self, list: ItemList) {
@@ -500,6 +505,8 @@ impl Planner {
             }
             Layout::Dense => dense::propose(&view, &mut term.plan.members, &mut next_deadline),
         };
+        term.plan.skipped_items = (proposal.as_ref().zip(term.plan.items.as_ref()))
+            .map_or(0, |(it, list)| item_space::skipped(&it.document, list));
         term.refresh_by(view.refresh_at);
         term.plan.dirty = false;
         let Some(proposal) = proposal.filter(|proposal| !proposal.summary.is_empty()) else {

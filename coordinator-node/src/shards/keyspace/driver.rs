@@ -348,6 +348,7 @@ impl Driver {
         config.ttl = context.timing.ttl();
         config.items = served.items.is_some();
         config.stall_limit = served.stall_limit;
+        config.max_document_bytes = self.served.store.max_document_bytes();
         let (strategy, source) = (served.strategy.clone(), served.items.clone());
         planner::serve(context, membership, config, strategy, source)
     }

@@ -342,6 +342,9 @@ impl Driver {
         if self.machine.is_settled() {
             self.rounds.succeeded();
         }
+        if let Some(items) = &mut self.items {
+            items.report_skipped(self.machine.skipped_items());
+        }
     }
 
     /// Performs an action without blocking. Responses arrive later as events.

@@ -17,11 +17,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
 use coordinator_core::ErrorKind;
-use fred::types::{Message, Resp3Frame as Frame, Value};
-use tokio::sync::broadcast::{self, error::RecvError};
+use fred::types::{Resp3Frame as Frame, Value};
 
 use super::connect_options::{ConnectOptions, connect_error};
 use super::connection::Connection;
+use super::messages::{Messages, drain};
 use super::value::{error_text, read, server_error};
 use crate::client::library::{MessageStream, PROBE_INTERVAL, SubscribeError, SubscriptionSink};
 use crate::client::{EventSender, ListenEvent, PubSubMode};
@@ -45,7 +45,7 @@ pub(super) struct Sink {
 /// The receiving half.
 pub(super) struct Stream {
     connection: Arc<Connection>,
-    messages: broadcast::Receiver<Message>,
+    messages: Messages,
 }
 
 pub(super) async fn connect(
@@ -56,7 +56,7 @@ pub(super) async fn connect(
     let connection = Arc::new(opened.map_err(|error| connect_error(&options.host, error))?);
     let stream = Stream {
         connection: connection.clone(),
-        messages: connection.messages(),
+        messages: drain(connection.messages()),
     };
     let sink = Sink {
         connection,
@@ -73,13 +73,13 @@ impl MessageStream for Stream {
             received = self.messages.recv() => received,
             // The last message may have arrived since the first branch was polled.
             () = self.connection.ended() => if self.messages.is_empty() {
-                Err(RecvError::Closed)
+                None
             } else {
                 self.messages.recv().await
             },
         };
         match received {
-            Ok(message) => {
+            Some(Some(message)) => {
                 let payload = match message.value {
                     Value::Bytes(bytes) => bytes,
                     Value::String(text) => text.into_inner(),
@@ -89,8 +89,8 @@ impl MessageStream for Stream {
                 let channel = message.channel.into_inner();
                 to.send(ListenEvent::Message { channel, payload });
             }
-            Err(RecvError::Lagged(_)) => to.report_overflow(),
-            Err(RecvError::Closed) => {
+            Some(None) => to.report_overflow(),
+            None => {
                 return Err(StoreError::unavailable("connection closed"));
             }
         }

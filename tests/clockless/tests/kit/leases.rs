@@ -178,3 +178,20 @@ async fn a_renewal_during_the_identity_read_confirms_the_holder() {
     });
     assert!(!holder.unconfirmed);
 }
+
+/// Q8, Y2.
+#[tokio::test(start_paused = true)]
+async fn a_vacate_that_is_overtaken_by_data_loss_fails() {
+    let (world, x, y) = World::with_two().await;
+    let keys = ["k".into(), "other".into()];
+    y.stop_background();
+    y.delay_next_swap("lease", SECOND);
+    let reader = async {
+        sleep(SECOND / 2).await;
+        x.granted().await;
+        world.server.wipe();
+    };
+    let (vacated, ()) = tokio::join!(y.locks.vacate(&keys), reader);
+    let kind = vacated.unwrap_err().kind();
+    assert_eq!(kind, coordinator_core::ErrorKind::Indeterminate);
+}

@@ -1,10 +1,16 @@
 //! Limits on the checkpoint rate and on record sizes.
 
-use coordinator_core::{Checkpoint, ErrorKind, FencingToken, Position, Save, ShardId};
-use futures_util::future::join_all;
-use tokio::time::{Instant, timeout};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use crate::support::{SECOND, World, settle};
+use coordinator_backend_kit::Mutex;
+use coordinator_core::{Checkpoint, ErrorKind, FencingToken, Position, Save, ShardId};
+use coordinator_node::Node;
+use futures_util::future::join_all;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::support::{Process, SECOND, TTL, World, settle};
 
 #[tokio::test(start_paused = true)]
 async fn checkpoints_are_paced_after_a_burst_and_canceled_saves_are_free() {
@@ -49,6 +55,75 @@ async fn an_oversized_record_is_rejected_without_a_write() {
     let swapped = x.swap(|it| it.document = vec![0; 2_000].into()).await;
     assert_eq!(swapped, Err(ErrorKind::Rejected));
     assert_eq!(world.server.records("assignment"), []);
+}
+
+/// A member that records the items that it is running.
+struct Poller {
+    node: Node,
+    running: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl Poller {
+    async fn start(process: &Process, list: &watch::Sender<Vec<String>>) -> Self {
+        let node = Node::builder("g").backend(process.backend.clone());
+        let (node, running) = (
+            node.start().await.unwrap(),
+            Arc::<Mutex<BTreeSet<_>>>::default(),
+        );
+        let names = running.clone();
+        tokio::spawn(node.items("set", list.subscribe()).run(async move |item| {
+            names.lock().insert(item.name().to_owned());
+            item.draining().await;
+            names.lock().remove(item.name());
+            Ok(())
+        }));
+        Self { node, running }
+    }
+
+    fn count(&self) -> usize {
+        self.running.lock().len()
+    }
+}
+
+/// S10. The short names make the slots, which grow as items move, a large part of the document.
+#[tokio::test(start_paused = true)]
+async fn an_item_set_that_outgrows_the_store_still_fails_over_and_rebalances() {
+    for (width, least) in [(36, 150), (3, 650)] {
+        let (world, x, y) = World::with_two().await;
+        world.server.limit_values(8 * 1024);
+        let names = |count| {
+            (0..count)
+                .map(|it: usize| format!("{it:0width$x}"))
+                .collect()
+        };
+        let list = watch::Sender::new(names(20));
+        let (_first, second) = (
+            Poller::start(&x, &list).await,
+            Poller::start(&y, &list).await,
+        );
+        // Items that arrive one by one share no tokens, so a failover changes the most bytes.
+        for count in (20..100).chain([1_500]) {
+            list.send_replace(names(count));
+            sleep(SECOND / 10).await;
+        }
+        sleep(TTL).await;
+        x.machine.crash();
+        sleep(TTL * 3).await;
+        let (total, failures) = (second.count(), second.node.health().failures);
+        assert!(total >= least, "{total} items are running");
+        let report = format!("no room for {} of the items", 1_500 - total);
+        assert!(format!("{failures:?}").contains(&report), "{failures:?}");
+
+        let third = Poller::start(&world.start(0).await, &list).await;
+        sleep(TTL * 3).await;
+        let counts = (second.count(), third.count());
+        assert!(counts.0.abs_diff(counts.1) <= 1, "{counts:?}");
+        assert!(counts.0 + counts.1 >= least, "{counts:?}");
+
+        list.send_replace(names(10));
+        sleep(TTL * 3).await;
+        assert_eq!(second.count() + third.count(), 10);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -60,8 +60,7 @@ async fn conflicting_holders_never_overlap() -> Tested {
 async fn free_slots_are_vacated_together() -> Tested {
     for sandbox in Sandbox::each_kind_of_lease() {
         let sandbox = sandbox.with_long_ttl();
-        let url = sandbox.url();
-        let backend = connect(&url).await?;
+        let backend = connect(&sandbox.url()).await?;
         let locks = backend.locks.clone().unwrap();
         let node = Node::builder("g")
             .backend(backend)
@@ -74,8 +73,7 @@ async fn free_slots_are_vacated_together() -> Tested {
         for _ in 0..2 {
             let reader = node.rw_lock("index").read().acquire().await?;
             let vacated = locks.vacate(&slots).await?.into_iter().filter(|it| *it);
-            let expected = if url.starts_with("kubernetes") { 0 } else { 63 };
-            assert_eq!(vacated.count(), expected);
+            assert_eq!(vacated.count(), 63);
             reader.release().await?;
         }
         node.shutdown().await?;

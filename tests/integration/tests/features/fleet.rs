@@ -20,7 +20,7 @@ use crate::servers::{Server, Store};
 /// Shorter than the test runner's limit, so that a hung scenario can report its state.
 const MAX_WAIT: Duration = Duration::from_secs(200);
 
-/// Nodes use the default settings, including the 10 s TTL.
+/// Nodes use the default settings, including the 10 s TTL, unless the manual says otherwise.
 pub(crate) struct Fleet {
     pub(crate) store: Store,
     pub(crate) round_trip: Duration,
@@ -79,7 +79,12 @@ impl Fleet {
     }
 
     pub(crate) fn builder(&self, member: &str) -> NodeBuilder {
-        Node::builder("fleet").url(&self.url).member(member)
+        let builder = Node::builder("fleet").url(&self.url).member(member);
+        // The manual says to raise the TTL for such a slow link to MySQL.
+        if matches!(self.store, Store::MySql) && self.round_trip >= Duration::from_secs(1) {
+            return builder.ttl(Duration::from_secs(30));
+        }
+        builder
     }
 
     pub(crate) async fn start(&self, builder: NodeBuilder) -> Result<Node> {

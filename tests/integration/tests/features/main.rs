@@ -47,9 +47,4 @@ features! {
     [Yes, Yes,   SPILL, Yes,     Yes,     Yes,     Yes, No ] bus::sharded_topic "Sharded topics"
 }
 
-// A join takes too many round trips on MySQL to fit in its timeout.
-delayed!(
-    rtt_1s, 1_000, [election failover fixed_shards dense_shards],
-    (postgres Postgres, pgbouncer PgBouncer, redis Redis, sentinel Sentinel, cluster Cluster,
-        kubernetes Kubernetes)
-);
+delayed!(rtt_1s, 1_000, [election failover fixed_shards dense_shards], all);

@@ -7,7 +7,7 @@ use coordinator_core::{
     Backend, ClusterBus, Cursor, Feed, FeedEvent, Frame, GapCause, Instance, MemberId, Start, Topic,
 };
 use coordinator_harness::redis::{Space, fresh_space};
-use coordinator_harness::{Proxy, Redis};
+use coordinator_harness::{Direction, Mode, Proxy, Redis};
 use coordinator_node::{Incoming, Node};
 use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::RedisConnection;
@@ -363,16 +363,30 @@ async fn raw_channels_support_publish_and_subscribe() {
 /// U8.
 #[tokio::test]
 async fn a_burst_on_a_raw_channel_arrives_in_full() {
+    for client in [by_redis, by_fred] {
+        receive_burst(client, Mode::Pass).await;
+    }
+}
+
+/// U5. The reply to a probe is stuck behind the burst for longer than the probe's timeout.
+#[tokio::test]
+async fn a_burst_over_a_slow_link_is_not_mistaken_for_a_dead_connection() {
+    receive_burst(by_redis, Mode::Throttle(300_000)).await;
+}
+
+async fn receive_burst(client: fn(RedisConfig) -> RedisConfig, link: Mode) {
     const PUBLISH: &str =
         "for n = 1, 20000 do redis.call('publish', ARGV[1], string.format('0%099d', n)) end";
     let Some(space) = fresh_space() else { return };
-    let config = RedisConfig::new(space.url()).namespace(space.name());
-    let backend = RedisBackend::connect(by_redis(config)).await;
+    let proxy = Proxy::before(space.url()).await.expect("a proxy");
+    let config = RedisConfig::new(proxy.url(space.url())).namespace(space.name());
+    let backend = RedisBackend::connect(client(config)).await;
     let node = Node::builder("g").backend(backend.expect("a backend"));
     let node = node.operator().await.expect("the node should start");
     let topic = Topic::<String>::channel_named(space.name());
     let mut events = node.bus().subscribe(&topic).await.expect("subscribed");
     let mut connection = RedisConnection::to(space.url()).expect("a connection");
+    proxy.set(Direction::ToClient, link);
     let published = connection.ask(&["EVAL", PUBLISH, "0", space.name()]);
     published.expect("the script should run");
     for number in 1..=20_000 {

@@ -17,8 +17,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[
             statement(
                 ITEMS,
-                "add_items(&mut table, list);",
-                "add_items(&mut table, list); \
+                "add_items(&mut table, list, room);",
+                "add_items(&mut table, list, room); \
                  for (at, slot) in start.slots.iter().enumerate() { \
                      if let (Slot::Revoking { next: None, .. }, Some(name)) = (slot, table[at].clone()) \
                          && list.contains(&name) { table.push(Some(name)); } \

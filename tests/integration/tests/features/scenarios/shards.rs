@@ -82,6 +82,7 @@ pub(crate) async fn items(fleet: &Fleet) -> Result<()> {
         fleet.spawn(
             node.items("tenants", list.subscribe())
                 .run(|item| async move {
+                    item.save(1).await?;
                     ledger
                         .work(member, item.view(), vec![item.name().to_owned()])
                         .await
@@ -94,11 +95,30 @@ pub(crate) async fn items(fleet: &Fleet) -> Result<()> {
     serve(&b);
     fleet.ledger.until_held(2, &["a", "b"]).await?;
     list.send(names(["y", "z"]))?;
-    fleet
-        .ledger
-        .until(|owners| owners.keys().eq(["y", "z"]))
-        .await
-        .map(drop)
+    let is_replaced = fleet.ledger.until(|owners| owners.keys().eq(["y", "z"]));
+    is_replaced.await?;
+
+    // N5. The removed item stays in the set until its owner's ack has been planned.
+    let operator = fleet.builder("operator").operator().await?;
+    let placement = operator.placement();
+    let deleted = loop {
+        match placement.delete_checkpoint("tenants", "x").await {
+            Err(error) if error.to_string().contains("still in the set") => {
+                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            }
+            deleted => break deleted?,
+        }
+    };
+    ensure!(deleted.is_some());
+    ensure!(placement.delete_checkpoint("tenants", "x").await?.is_none());
+    ensure!(placement.delete_checkpoint("tenants", "y").await.is_err());
+    list.send(names(["x", "y"]))?;
+    let has_returned = fleet.ledger.until(|owners| owners.keys().eq(["x", "y"]));
+    has_returned.await?;
+    if let Some(locks) = &operator.backend().locks {
+        ensure!(locks.store_status().await?.quarantine.is_none());
+    }
+    Ok(())
 }
 
 /// A cordon and a pin move shards, and a freeze overrides a cordon.

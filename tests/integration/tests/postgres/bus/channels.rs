@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use coordinator_harness::{Direction, Mode, Proxy};
 use coordinator_node::{Bus, GapCause, Incoming, Node, Subscription, Topic};
-use coordinator_postgres::Spill;
+use coordinator_postgres::{PostgresBackend, Spill};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -113,10 +114,24 @@ async fn raw_channels_support_publish_and_subscribe() {
 /// U8.
 #[tokio::test]
 async fn a_burst_from_one_statement_arrives_in_full() {
+    receive_burst(Mode::Pass).await;
+}
+
+/// U5. The response to a probe is stuck behind the burst for longer than the probe's timeout.
+#[tokio::test]
+async fn a_burst_over_a_slow_link_is_not_mistaken_for_a_dead_connection() {
+    receive_burst(Mode::Throttle(300_000)).await;
+}
+
+async fn receive_burst(link: Mode) {
     let Some(kit) = Kit::new(|config| config) else {
         return;
     };
-    let node = Node::builder("g").backend(kit.backend().await).operator();
+    let proxy = Proxy::before(kit.schema.url()).await.expect("a proxy");
+    let mut config = kit.config.clone();
+    config.url = proxy.url(kit.schema.url());
+    let backend = PostgresBackend::connect(config).await.expect("a backend");
+    let node = Node::builder("g").backend(backend).operator();
     let node = node.await.expect("cannot start the node");
     let topic: Topic<String> = Topic::channel_named(kit.schema.name());
     let mut events = node.bus().subscribe(&topic).await.expect("subscribed");
@@ -124,6 +139,7 @@ async fn a_burst_from_one_statement_arrives_in_full() {
     let notify = kit.sql(
         "select pg_notify('{schema}', lpad(n::text, 100, '0')) from generate_series(1, 20000) n",
     );
+    proxy.set(Direction::ToClient, link);
     client.batch_execute(&notify).await.expect("notified");
     for number in 1..=20_000 {
         assert_eq!(next(&mut events).await, format!("{number:0100}"));

@@ -1,19 +1,25 @@
-//! Queues a node's own callers, so that only the first one sends requests to the store.
+//! Queues a process's own callers, so that only the first one sends requests to the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinator_backend_kit::Mutex;
+use crate::mutex::Mutex;
 
 type Queue = Arc<tokio::sync::Mutex<()>>;
 
 /// FIFO queues by name. A queue only exists while it has callers.
-#[derive(Default)]
-pub(crate) struct LocalQueues(Mutex<BTreeMap<String, (Queue, usize)>>);
+#[derive(Debug)]
+pub struct KeyedQueues<K>(Mutex<BTreeMap<K, (Queue, usize)>>);
 
-impl LocalQueues {
+impl<K> Default for KeyedQueues<K> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Ord + Clone> KeyedQueues<K> {
     /// Runs `call` once every earlier call with this name has finished or been canceled.
-    pub(crate) async fn run<T>(&self, name: String, call: impl Future<Output = T>) -> T {
+    pub async fn run<T>(&self, name: K, call: impl Future<Output = T>) -> T {
         let queue = {
             let mut queues = self.0.lock();
             let (queue, callers) = queues.entry(name.clone()).or_default();
@@ -26,12 +32,12 @@ impl LocalQueues {
     }
 }
 
-struct Caller<'a> {
-    queues: &'a LocalQueues,
-    name: String,
+struct Caller<'a, K: Ord> {
+    queues: &'a KeyedQueues<K>,
+    name: K,
 }
 
-impl Drop for Caller<'_> {
+impl<K: Ord> Drop for Caller<'_, K> {
     fn drop(&mut self) {
         let mut queues = self.queues.0.lock();
         match queues.get_mut(&self.name) {
@@ -51,7 +57,7 @@ mod tests {
 
     #[test]
     fn a_queue_lasts_until_its_last_caller_is_gone() {
-        let queues = LocalQueues::default();
+        let queues = KeyedQueues::<String>::default();
         let runs = |name: &str| queues.run(name.into(), async {}).now_or_never().is_some();
         let mut first = Box::pin(queues.run("a".into(), pending::<()>()));
         assert!(first.as_mut().now_or_never().is_none());

@@ -1,0 +1,117 @@
+//! Keeps an item set within a store whose documents are smaller than usual (S10).
+//!
+//! A document grows as its items move, because neighboring slots stop sharing a token. Reserving the
+//! worst case would waste a third of the space, so this goes by the encoded size.
+
+use super::proposal::Proposal;
+use crate::assignment::MAX_DOCUMENT_BYTES;
+use crate::document::{Document, Slot};
+use crate::items::ItemList;
+use crate::numbers::Epoch;
+
+/// How much a slot grows when it stops sharing its token. New items leave that much room.
+const GROWTH_BYTES: usize = 3;
+/// The share of the limit that only revocations may use, so that items can always be removed.
+const REVOCATION_SHARE: usize = 64;
+
+/// Returns how many bytes are available to new items.
+pub(super) fn room(document: &Document, limit: usize) -> usize {
+    if limit >= MAX_DOCUMENT_BYTES {
+        return usize::MAX;
+    }
+    let used = document.encoded_len() + document.slots.len() * GROWTH_BYTES;
+    (limit - limit / REVOCATION_SHARE).saturating_sub(used)
+}
+
+/// Returns the room that an item needs for its name, its owner and its growth.
+pub(super) fn new_item_bytes(name: &str) -> usize {
+    name.len() + 4 + GROWTH_BYTES
+}
+
+/// Returns how many of the listed items aren't in the document.
+pub(super) fn skipped(document: &Document, list: &ItemList) -> usize {
+    let names = document.items.as_deref().unwrap_or_default().iter();
+    list.len() - names.flatten().filter(|name| list.contains(*name)).count()
+}
+
+/// Makes a proposal fit, so that the rest of it still takes effect. This first postpones new
+/// revocations, and then drops items that were about to be granted, which nobody is running (N1).
+pub(super) fn fit(proposal: &mut Proposal, limit: usize) {
+    if limit >= MAX_DOCUMENT_BYTES {
+        return;
+    }
+    let (document, summary) = (&mut proposal.document, &mut proposal.summary);
+    let fits = |it: &Document| it.encoded_len() <= limit;
+    // Moves are postponed before removals, which make room.
+    let new_revocations = [true, false].map(|is_move| {
+        slots_where(document, |slot| {
+            matches!(slot, Slot::Revoking { since, next, .. }
+                if is_new(*since) && next.is_some() == is_move)
+        })
+    });
+    let postponed = undo_until(document, &new_revocations.concat(), keep_owners, fits);
+    summary.revoked = summary.revoked.saturating_sub(postponed);
+
+    let leaves_room = |it: &Document| {
+        let mut settled = it.clone();
+        keep_owners(&mut settled, &slots_where(it, |_| true));
+        fits(it) && settled.encoded_len() <= limit - limit / REVOCATION_SHARE
+    };
+    let is_new_grant = |slot: &Slot| matches!(slot, Slot::Owned { token, .. } if is_new(*token));
+    let new_grants = slots_where(document, is_new_grant);
+    let dropped = undo_until(document, &new_grants, drop_items, leaves_room);
+    summary.granted = summary.granted.saturating_sub(dropped);
+}
+
+/// Returns whether an epoch is the placeholder for the proposal's own.
+fn is_new(epoch: Epoch) -> bool {
+    epoch == Epoch::default()
+}
+
+/// Lists the matching slots, from last to first.
+fn slots_where(document: &Document, matches: impl Fn(&Slot) -> bool) -> Vec<usize> {
+    let slots = (0..document.slots.len()).rev();
+    slots.filter(|at| matches(&document.slots[*at])).collect()
+}
+
+/// Undoes a short prefix of `changes` that is enough, or else all of them. Returns its length.
+fn undo_until(
+    document: &mut Document,
+    changes: &[usize],
+    undo: fn(&mut Document, &[usize]),
+    is_enough: impl Fn(&Document) -> bool,
+) -> usize {
+    if changes.is_empty() || is_enough(document) {
+        return 0;
+    }
+    let (mut too_few, mut enough) = (0, changes.len());
+    while too_few + 1 < enough {
+        let (count, mut trial) = (too_few.midpoint(enough), document.clone());
+        undo(&mut trial, &changes[..count]);
+        if is_enough(&trial) {
+            enough = count;
+        } else {
+            too_few = count;
+        }
+    }
+    undo(document, &changes[..enough]);
+    enough
+}
+
+fn keep_owners(document: &mut Document, slots: &[usize]) {
+    for &at in slots {
+        if let Slot::Revoking { member, token, .. } = document.slots[at] {
+            document.slots[at] = Slot::Owned { member, token };
+        }
+    }
+}
+
+fn drop_items(document: &mut Document, slots: &[usize]) {
+    let mut table = document.items.as_deref().unwrap_or_default().to_vec();
+    for &at in slots {
+        (table[at], document.slots[at]) = (None, Slot::Free { reserved: None });
+    }
+    // A fixed layout has at least one slot.
+    table.truncate(table.iter().rposition(Option::is_some).unwrap_or(0) + 1);
+    *document = document.clone().with_items(table);
+}

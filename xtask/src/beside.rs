@@ -1,0 +1,36 @@
+//! `cargo xtask beside [REVISION]`: runs shared locks in a fleet that includes a past release.
+
+use std::fs;
+use std::process::Command;
+
+use crate::error::Error;
+use crate::process::{self, cargo};
+
+/// Version 0.1.2.
+const LATEST_RELEASE: &str = "39d64bfd";
+
+pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
+    let revision = match arguments {
+        [] => LATEST_RELEASE,
+        [revision] => revision,
+        _ => return Err(Error::Usage("usage: cargo xtask beside [REVISION]".into())),
+    };
+    let directory = process::target_dir().join("beside").join(revision);
+    if !directory.join("Cargo.toml").exists() {
+        fs::create_dir_all(&directory).map_err(Error::io("create the release's directory"))?;
+        let (archive, mut git) = (directory.join("source.tar"), Command::new("git"));
+        git.current_dir(process::root()).args(["archive", "-o"]);
+        process::run(git.arg(&archive).arg(revision))?;
+        let mut tar = Command::new("tar");
+        process::run(tar.current_dir(&directory).arg("-xf").arg(&archive))?;
+    }
+    let (target, mut build) = (directory.join("target"), cargo(["build", "--locked"]));
+    build.args([
+        "--package=coordinator-cli",
+        "--all-features",
+        "--target-dir",
+    ]);
+    process::run(build.arg(&target).current_dir(&directory))?;
+    let mut test = cargo(["xtask", "test", "--slow", "optional_stores"]);
+    process::run(test.env("COORDINATOR_TEST_OLD_CLI", target.join("debug/coordinator")))
+}
