@@ -15,7 +15,8 @@ const TICK: Duration = Duration::from_millis(1);
 pub enum Pacing {
     /// It always waits for a full quarantine.
     Quarantine,
-    /// It may skip the quarantine if no running process reports the loss (I5).
+    /// It may skip the quarantine if no running process reports the loss.
+    // See I5.
     MaySkipQuarantine,
 }
 

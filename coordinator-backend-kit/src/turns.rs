@@ -8,7 +8,8 @@ use crate::keyed_queues::KeyedQueues;
 use crate::per_runtime::PerRuntime;
 
 /// The queues of one backend. Each owner has its own, because a released lease may be reserved for
-/// one of them (P10).
+/// one of them.
+// See P10.
 #[derive(Default)]
 pub struct Turns(PerRuntime<KeyedQueues<(Key, MemberId)>>);
 

@@ -8,7 +8,7 @@ mod transitions;
 use std::collections::BTreeSet;
 use std::fmt;
 
-pub use codec::{BadDocument, DOCUMENT_FORMAT, MEMBER_FORMAT};
+pub use codec::{BadDocument, DOCUMENT_FORMAT, HOLDING_FORMATS, MEMBER_FORMAT};
 pub(crate) use item_table::ItemTable;
 pub use transitions::{Evidence, IllegalStep};
 

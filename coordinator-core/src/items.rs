@@ -12,7 +12,7 @@ pub const MAX_ITEM_NAME_BYTES: usize = 400;
 /// keyspace name.
 const MAX_SET_NAME_BYTES: usize = 100;
 /// The prefix of the keyspaces that hold item checkpoints.
-const CHECKPOINT_PREFIX: &str = "$item/";
+pub const CHECKPOINT_PREFIX: &str = "$item/";
 
 /// The share of a document available to items. The rest is reserved for the member table.
 pub const ITEM_SET_BYTES: usize = 896 * 1024;

@@ -138,11 +138,12 @@ pub use wire::WireError;
 pub mod __private {
     pub use crate::checkpoint::SCHEDULE_REQUESTS;
     pub use crate::controls::{ControlRecord, Restart, work_in};
+    pub use crate::document::HOLDING_FORMATS;
     pub use crate::document::resizing::{RESIZE_UNFINISHED, resize_placeholder, resizing_from};
     pub use crate::excerpt::excerpt;
     pub use crate::items::{
-        ITEM_SET_BYTES, ItemList, MAX_ITEM_NAME_BYTES, check_item, check_item_set, checkpoint_item,
-        item_bytes, item_checkpoint,
+        CHECKPOINT_PREFIX, ITEM_SET_BYTES, ItemList, MAX_ITEM_NAME_BYTES, check_item,
+        check_item_set, checkpoint_item, item_bytes, item_checkpoint,
     };
     pub use crate::lock::STORE_KEY;
     pub use crate::lock::first_change;

@@ -39,8 +39,10 @@ struct State {
 #[derive(Clone, Copy)]
 struct Sighting {
     pin: u64,
+    server: u64,
     at: Instant,
-    /// Whether it saw the previous value shortly before.
+    /// Whether it saw the previous value shortly before, through the same server. Behind a load
+    /// balancer, the next login may lead to the pinned server instead.
     is_renewal: bool,
 }
 
@@ -108,10 +110,12 @@ impl State {
             Some(same) if same.is_renewal => Verdict::Refuse { is_news: false },
             Some(_) => Verdict::LookAgain,
             None => {
-                let (pin, at, is_renewal) = (found.pin, Instant::now(), recent.is_some());
+                let server = found.actual.server;
+                let is_renewal = recent.is_some_and(|it| it.server == server);
                 self.sighting = Some(Sighting {
-                    pin,
-                    at,
+                    pin: found.pin,
+                    server,
+                    at: Instant::now(),
                     is_renewal,
                 });
                 if is_renewal {

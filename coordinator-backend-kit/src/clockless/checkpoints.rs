@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coordinator_core::__private::{SCHEDULE_REQUESTS, checkpoint_item};
+use coordinator_core::__private::SCHEDULE_REQUESTS;
 use coordinator_core::rules::CheckpointRecord;
 use coordinator_core::{
     Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoredCheckpoint,
@@ -83,14 +83,6 @@ impl Checkpoints {
         *paid_until = next;
     }
 
-    /// Forgets an item's checkpoint, so that its deletion isn't mistaken for data loss (N5, Y3).
-    fn allow_deletion(&self, group: &Group, keyspace: &Keyspace) {
-        if checkpoint_item(keyspace.as_str()).is_some() {
-            let name = record_name(group, keyspace, ShardId::new(0));
-            self.handle.records().namespace.mirror.lock().forget(&name);
-        }
-    }
-
     async fn update<T: Send>(
         &self,
         (group, keyspace, shard): (&Group, &Keyspace, ShardId),
@@ -113,7 +105,6 @@ impl CheckpointRequests for Checkpoints {
         shard: ShardId,
         token: FencingToken,
     ) -> StoreResult<Load> {
-        self.allow_deletion(group, keyspace);
         self.update((group, keyspace, shard), |it| it.load(token))
             .await
     }
@@ -129,7 +120,6 @@ impl CheckpointRequests for Checkpoints {
         group: &Group,
         keyspace: &Keyspace,
     ) -> StoreResult<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
-        self.allow_deletion(group, keyspace);
         let (records, mut stored) = (self.handle.records(), BTreeMap::new());
         let folder = Kind::Checkpoint.folder(&[group.as_str(), keyspace.as_str()]);
         for (name, record) in records.namespace.list(&folder).await? {
@@ -146,7 +136,6 @@ impl CheckpointRequests for Checkpoints {
         keyspace: &Keyspace,
         shard: ShardId,
     ) -> StoreResult<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
-        self.allow_deletion(group, keyspace);
         let name = record_name(group, keyspace, shard);
         let view = self.handle.records().peek(&name).await?;
         let stored = view.decode::<CheckpointRecord>(&name)?.stored();
@@ -176,7 +165,6 @@ impl CheckpointRequests for Checkpoints {
     ) -> StoreResult<Option<bool>> {
         let records = self.handle.records();
         let name = record_name(group, keyspace, shard);
-        records.namespace.mirror.lock().forget(&name);
         let view = records.peek(&name).await?;
         let is_claimed = view
             .decode::<CheckpointRecord>(&name)?
@@ -184,7 +172,6 @@ impl CheckpointRequests for Checkpoints {
         let Some(record) = view.record.filter(|_| !is_claimed) else {
             return Ok(Some(!is_claimed));
         };
-        records.namespace.mirror.lock().forget(&name);
         let deleted = records.namespace.delete(&name, &record.entry.revision);
         deleted.await.map(Some)
     }

@@ -193,13 +193,6 @@ impl Mirror {
         }
     }
 
-    /// Drops a record that isn't watched, so that nothing is concluded from its next state.
-    pub(super) fn forget(&mut self, name: &RecordName) {
-        if !name.is_watched() {
-            self.slots.remove(name);
-        }
-    }
-
     /// Drops state that is no longer needed.
     pub(super) fn prune(&mut self, now: Moment) {
         self.signals.retain(|_, it| Arc::strong_count(it) > 1);
@@ -266,8 +259,7 @@ fn was_lost(name: &RecordName, known: &Record, found: Option<&Record>, now: Mome
         return found.header.sequence <= known.header.sequence
             && found.entry.value != known.entry.value;
     }
-    let is_permanent = matches!(name.kind(), Some(Kind::Assignment | Kind::Checkpoint));
-    is_permanent
+    name.is_permanent()
         || known
             .held_until()
             .is_some_and(|until| now < until + CLEANUP_DELAY)

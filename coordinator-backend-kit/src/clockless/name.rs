@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use coordinator_core::__private::SCHEDULE_REQUESTS;
+use coordinator_core::__private::{CHECKPOINT_PREFIX, SCHEDULE_REQUESTS};
 use coordinator_core::Key;
 
 use crate::safe_name::safe_name;
@@ -92,6 +92,15 @@ impl RecordName {
     /// Returns whether the record holds a lease.
     pub fn is_lease(&self) -> bool {
         self.kind() == Some(Kind::Lease)
+    }
+
+    /// Returns whether nothing ever deletes the record. An item's checkpoint can be deleted (N5).
+    pub(super) fn is_permanent(&self) -> bool {
+        let keyspace = self.0.split('.').nth(2).unwrap_or_default();
+        match self.kind() {
+            Some(Kind::Checkpoint) => !keyspace.starts_with(&safe_name(CHECKPOINT_PREFIX)),
+            kind => kind == Some(Kind::Assignment),
+        }
     }
 
     pub(super) fn kind(&self) -> Option<Kind> {

@@ -38,6 +38,9 @@ pub const DOCUMENT_FORMAT: u16 = 1;
 /// incarnation as the fencing token when they rejoin and reclaim their dense shard.
 // See S5.
 pub const MEMBER_FORMAT: u16 = 2;
+/// The formats of members that keep a revoked shard for as long as its work is running.
+// See W11.
+pub const HOLDING_FORMATS: [u16; 2] = [6, 7];
 /// The format of item sets. Older releases reject it, so they never run items as numbered shards.
 /// Formats 2 and 3 are taken by member profiles (P10).
 const ITEMS_FORMAT: u8 = 4;

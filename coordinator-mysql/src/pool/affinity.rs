@@ -10,6 +10,8 @@ use tokio::time::Instant;
 const MEMORY: Duration = Duration::from_mins(1);
 /// After this many logins in a row to other servers, the wanted one counts as gone.
 const MAX_MISSES: u32 = 32;
+/// The same limit if logins haven't alternated lately, so that an old event can't delay a failover.
+const MAX_MISSES_WHEN_STEADY: u32 = 4;
 
 /// Servers are identified by their fingerprints.
 #[derive(Default)]
@@ -22,7 +24,8 @@ struct State {
     latest: u64,
     /// When each server was last reached.
     reached: BTreeMap<u64, Instant>,
-    is_balanced: bool,
+    /// When a login last returned to an earlier server.
+    alternated_at: Option<Instant>,
     misses: u32,
 }
 
@@ -33,7 +36,7 @@ impl Affinity {
 
     /// Returns whether logins alternate between servers, and can still reach the wanted one.
     pub(crate) fn is_balanced(&self) -> bool {
-        self.0.lock().is_balanced
+        self.0.lock().alternated_at.is_some()
     }
 
     /// Records a login, and returns whether to keep its connection.
@@ -42,20 +45,41 @@ impl Affinity {
         state.reached.retain(|_, at| at.elapsed() < MEMORY);
         let is_known = state.reached.insert(server, Instant::now()).is_some();
         let has_returned = std::mem::replace(&mut state.latest, server) != server && is_known;
-        if has_returned && !std::mem::replace(&mut state.is_balanced, true) {
+        if has_returned && state.alternated_at.replace(Instant::now()).is_none() {
             tracing::warn!(
                 "connections to MySQL alternate between servers, so only those to one server are \
                  kept; make your load balancer use the other servers only for failover"
             );
         }
-        if !state.is_balanced || server == state.wanted || state.wanted == 0 {
+        if state.alternated_at.is_none() || server == state.wanted || state.wanted == 0 {
             state.misses = 0;
             return true;
         }
         state.misses += 1;
-        if state.misses >= MAX_MISSES {
+        let is_steady = state.alternated_at.is_some_and(|at| at.elapsed() >= MEMORY);
+        if state.misses >= MAX_MISSES || (is_steady && state.misses >= MAX_MISSES_WHEN_STEADY) {
             *state = State::default();
         }
-        !state.is_balanced
+        state.alternated_at.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn logins_until_failover(affinity: &Affinity) -> usize {
+        (0..100).take_while(|_| !affinity.admits(3)).count() + 1
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_recent_alternation_delays_a_failover() {
+        for (age, expected) in [(Duration::ZERO, 32), (MEMORY, 4)] {
+            let affinity = Affinity::default();
+            affinity.prefer(1);
+            assert_eq!([1, 2, 1].map(|server| affinity.admits(server)), [true; 3]);
+            tokio::time::advance(age).await;
+            assert_eq!(logins_until_failover(&affinity), expected);
+        }
     }
 }

@@ -85,21 +85,23 @@ fn delete<'f>(
                 )));
             }
             let stored = call(checkpoints.peek(group, &keyspace, shard), kind).await?;
-            let position = stored.and_then(|it| it.position);
             let delete = checkpoints.delete(group, &keyspace, shard, document.epoch.into());
+            let cleared = StoredCheckpoint {
+                fence: FencingToken::new(document.epoch.get() + 1),
+                position: None,
+            };
+            let is_clear = (stored.as_ref())
+                .is_some_and(|it| it.position.is_none() && it.fence >= cleared.fence);
             let is_done = match call(delete, kind).await {
-                Err(PlacementError::Rejected { .. }) if position.is_none() => true,
+                Err(PlacementError::Rejected { .. }) if is_clear => true,
+                // Even an empty checkpoint needs the fence, which stops a former owner's first save.
                 Err(PlacementError::Rejected { .. }) => {
-                    let cleared = StoredCheckpoint {
-                        fence: FencingToken::new(document.epoch.get() + 1),
-                        position: None,
-                    };
                     call(checkpoints.replace(group, &keyspace, shard, &cleared), kind).await?
                 }
                 deleted => deleted?,
             };
             if is_done {
-                return Ok(position);
+                return Ok(stored.and_then(|it| it.position));
             }
             retries.wait().await?;
         }

@@ -78,21 +78,23 @@ impl MessageStream for Stream {
                 self.messages.recv().await
             },
         };
-        match received {
-            Some(Some(message)) => {
-                let payload = match message.value {
-                    Value::Bytes(bytes) => bytes,
-                    Value::String(text) => text.into_inner(),
-                    // Payloads are always byte strings.
-                    _ => return Ok(()),
-                };
-                let channel = message.channel.into_inner();
-                to.send(ListenEvent::Message { channel, payload });
-            }
-            Some(None) => to.report_overflow(),
-            None => {
-                return Err(StoreError::unavailable("connection closed"));
-            }
+        let first = received.ok_or_else(|| StoreError::unavailable("connection closed"))?;
+        // Only `to` has a size limit. Awaiting each message would move fewer per turn than `fred`
+        // parses, so the backlog could grow forever.
+        let backlog = (0..self.messages.len()).map_while(|_| self.messages.try_recv().ok());
+        for message in std::iter::once(first).chain(backlog) {
+            let Some(message) = message else {
+                to.report_overflow();
+                continue;
+            };
+            let payload = match message.value {
+                Value::Bytes(bytes) => bytes,
+                Value::String(text) => text.into_inner(),
+                // Payloads are always byte strings.
+                _ => continue,
+            };
+            let channel = message.channel.into_inner();
+            to.send(ListenEvent::Message { channel, payload });
         }
         Ok(())
     }
