@@ -79,6 +79,9 @@ pub struct Blocked {
     hint: &'static str,
 }
 
+/// How the message of a [`Blocked`] starts.
+pub const BLOCKED: &str = "blocked by an open transaction";
+
 impl Blocked {
     /// Passes this error to the caller that is polling the current request, if it is observing.
     pub fn report(&self) {
@@ -93,7 +96,7 @@ impl Blocked {
 
 impl fmt::Display for Blocked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("blocked by an open transaction")?;
+        f.write_str(BLOCKED)?;
         if self.sessions.is_empty() {
             return write!(f, "; {}", self.hint);
         }

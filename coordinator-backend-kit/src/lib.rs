@@ -136,7 +136,7 @@ pub mod __private {
     /// so it must not change.
     pub const HELD_LEASE_TEXT: &str = r#""grant":"#;
 
-    pub use crate::blocked::{Blocked, BlockedRows, BlockingSession, observe_blocked};
+    pub use crate::blocked::{BLOCKED, Blocked, BlockedRows, BlockingSession, observe_blocked};
     #[cfg(feature = "clockless")]
     pub use crate::clockless::backend::{closed_by, read_only_clockless, without_probe};
     #[cfg(feature = "clockless")]
@@ -154,8 +154,8 @@ pub mod __private {
     pub use crate::precompiled::Precompiled;
     #[cfg(feature = "tls")]
     pub use crate::tls::{
-        NoCryptoProvider, TlsVerification, crypto_provider, server_verifier, verifier_with_roots,
-        warn_that_sqlx_lacks_tls,
+        NoCryptoProvider, TlsVerification, crypto_provider, server_verifier, trust_extra_roots,
+        verifier_with_roots, warn_that_sqlx_lacks_tls,
     };
     pub use crate::turns::Turns;
     pub use crate::virtual_time::is_time_virtual;

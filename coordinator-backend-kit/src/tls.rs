@@ -8,7 +8,7 @@ mod x509;
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 
 use coordinator_core::__private::excerpt;
 use rustls::client::WantsClientCert;
@@ -55,12 +55,23 @@ impl TlsFile {
     }
 }
 
+static EXTRA_ROOTS: OnceLock<RootCertStore> = OnceLock::new();
+
+/// Trusts the certificates in a file wherever the system trust store is used. Only the first
+/// successful call has an effect.
+pub fn trust_extra_roots(path: &Path) -> Result<(), TlsFileError> {
+    let roots = root_certificates(Some(path))?;
+    EXTRA_ROOTS.get_or_init(|| roots);
+    Ok(())
+}
+
 /// Loads root certificates from `path`, or from the system trust store if `path` is `None`. The
 /// result is empty only if the system trust store has no usable certificates.
 pub fn root_certificates(path: Option<&Path>) -> Result<RootCertStore, TlsFileError> {
     let mut store = RootCertStore::empty();
     let Some(path) = path else {
         store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        store.extend(EXTRA_ROOTS.get().iter().flat_map(|it| it.roots.clone()));
         return Ok(store);
     };
     for certificate in certificates(TlsFile::Roots, path)? {

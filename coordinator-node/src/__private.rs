@@ -1,9 +1,13 @@
 //! Internals for other crates in this workspace. They can change in any release.
 
-use coordinator_core::Instance;
+use coordinator_backend_kit::__private::BLOCKED;
+#[cfg(any(feature = "rustls", feature = "tls"))]
+pub use coordinator_backend_kit::__private::trust_extra_roots;
+use coordinator_core::__private::excerpt;
+use coordinator_core::{Instance, MemberId};
 
 use crate::errors::StartError;
-pub use crate::lease::shard_signals;
+pub use crate::lease::{drain_requested, shard_signals};
 pub use crate::lock::{LockKeys, LockLease, LockLeaseKind};
 use crate::node::Node;
 use crate::node::builder::NodeBuilder;
@@ -15,6 +19,48 @@ pub use crate::shards::forward_shards;
 pub fn stop_early(mut builder: NodeBuilder, leases: EarlyStop) -> NodeBuilder {
     builder.early_stop = Some(leases);
     builder
+}
+
+/// Makes the node keep each lease until its guard is dropped, however long a drain or shutdown
+/// takes (W11). The caller must enforce the drain timeouts.
+pub fn hold_leases(mut builder: NodeBuilder) -> NodeBuilder {
+    builder.holds_leases = true;
+    builder
+}
+
+/// Generates a member name for [`with_generated_name`].
+pub fn generate_name() -> Result<MemberId, impl std::error::Error> {
+    use rand::TryRng as _;
+
+    let mut bytes = [0; 16];
+    let filled = rand::rngs::SysRng.try_fill_bytes(&mut bytes);
+    let instance = Instance::from_random(u128::from_le_bytes(bytes));
+    filled.map(|()| format!("member-{instance}").into())
+}
+
+/// Sets the name that the node has if it has no static one.
+pub fn with_generated_name(mut builder: NodeBuilder, name: MemberId) -> NodeBuilder {
+    builder.generated_name = Some(name);
+    builder
+}
+
+/// Returns the error if an open transaction blocks this node from acquiring the named lock.
+pub fn blockage(node: &Node, lock: &str) -> Option<String> {
+    let lock = excerpt(lock);
+    let failures = node.inner.context.recoveries.current(usize::MAX);
+    let found = failures.into_iter().find(|it| {
+        it.name
+            .split_once('/')
+            .is_some_and(|(_, name)| name == lock)
+            && it.error.contains(BLOCKED)
+    });
+    found.map(|it| it.error)
+}
+
+/// Returns what [`Operator::schedule`] would, using the node's connections.
+#[cfg(feature = "schedule")]
+pub fn schedule_control(node: &Node, name: String) -> crate::ScheduleControl {
+    crate::ScheduleControl::new(node.inner.context.clone(), name)
 }
 
 /// Lets a node with a static name start during a quarantine, so that it can receive a handoff (I9).

@@ -250,7 +250,9 @@ pub(super) fn members(report: &mut Report, group: &Group, members: impl Iterator
         );
         settings.extend(member.version.map(|version| format!(", version {version}")));
         by_settings.entry(settings).or_default().push(member.name);
-        formats.insert(member.format);
+        // Python and Node members of the same version advertise a format that is higher by two.
+        let is_holding = coordinator_core::__private::HOLDING_FORMATS.contains(&member.format);
+        formats.insert(member.format - 2 * u16::from(is_holding));
     }
     if by_settings.is_empty() {
         report.ok("members", format!("none in group `{group}` (see --group)"));

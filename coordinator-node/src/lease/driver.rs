@@ -394,7 +394,7 @@ impl Driver {
         if !self.config.role.is_work() {
             return;
         }
-        let within = self.config.drain_timeout;
+        let within = self.context.drain_limit(self.config.drain_timeout);
         self.dispatch(Event::Drain { within, next });
     }
 

@@ -166,3 +166,8 @@ impl_lease_view!(LeaseView);
 pub fn shard_signals(view: &LeaseView) -> Option<u64> {
     view.0.signals()
 }
+
+/// Like [`LeaseView::draining`], but doesn't make a scheduled run count as interrupted.
+pub async fn drain_requested(view: &LeaseView) {
+    view.0.drain_requested().await;
+}

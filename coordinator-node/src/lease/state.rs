@@ -393,8 +393,13 @@ impl LeaseState {
 
     /// Waits until the work is asked to drain.
     pub(crate) async fn draining(&self) {
-        self.draining.cancelled().await;
+        self.drain_requested().await;
         self.drain_observed.store(true, Ordering::Release);
+    }
+
+    /// Like [`Self::draining`], for a supervisor. The work doesn't count as having seen the signal.
+    pub(crate) async fn drain_requested(&self) {
+        self.draining.cancelled().await;
     }
 
     #[cfg(feature = "schedule")]

@@ -65,8 +65,10 @@ pub struct NodeBuilder {
     keeps_history: bool,
     drains_on_request: bool,
     pub(crate) early_stop: Option<EarlyStop>,
-    /// Whether `member` was generated for this process, so that it isn't a static name.
     pub(crate) starts_in_quarantine: bool,
+    pub(crate) holds_leases: bool,
+    /// The name to use without a static one, if it must be known before the node starts.
+    pub(crate) generated_name: Option<MemberId>,
 }
 
 impl NodeBuilder {
@@ -87,6 +89,8 @@ impl NodeBuilder {
             drains_on_request: false,
             early_stop: None,
             starts_in_quarantine: false,
+            holds_leases: false,
+            generated_name: None,
         }
     }
 
@@ -238,7 +242,7 @@ impl NodeBuilder {
             self.check_parts(&backend)?;
             let shutdown_on = self.shutdown_on.take();
             let mut profile = std::mem::take(&mut self.profile);
-            profile.format = profile_format::advertised(&backend);
+            profile.format = profile_format::advertised(&backend, self.holds_leases);
             let context = self.into_context(backend, timing)?;
             let inner = Arc::new(NodeInner::start(context, profile, store.clone()).await?);
             let node = Node { inner, store };
@@ -351,6 +355,10 @@ impl NodeBuilder {
         context.drain_timeout = self.drain_timeout;
         context.early_stop = self.early_stop;
         context.starts_in_quarantine = self.starts_in_quarantine;
+        context.holds_leases = self.holds_leases;
+        if let Some(name) = self.generated_name.filter(|_| self.member.is_none()) {
+            context.member_id = name;
+        }
         context.required = self.required;
         context.history = self.keeps_history.then(Arc::default);
         context.drain_requested = self.drains_on_request.then(CancellationToken::new);

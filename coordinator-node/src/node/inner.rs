@@ -214,7 +214,7 @@ impl NodeServices {
     async fn drain(&self, deadline: Moment) -> Result<(), ShutdownError> {
         let (context, work) = (&self.context, &self.context.work);
         let max_wait = deadline.since(context.now());
-        let max_wait = max_wait.max(context.max_drain_timeout());
+        let max_wait = context.drain_limit(max_wait.max(context.max_drain_timeout()));
         let drained = async {
             let closed = work.close_when_drained();
             context.clock.timeout_at(deadline, closed).await;

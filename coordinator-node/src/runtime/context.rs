@@ -61,6 +61,8 @@ pub(crate) struct Context {
     pub(crate) has_static_name: bool,
     /// Whether the node starts without a membership if a quarantine refuses its name (I9).
     pub(crate) starts_in_quarantine: bool,
+    /// Whether drains have no time limit, because the work can't be canceled (W11).
+    pub(crate) holds_leases: bool,
     pub(crate) instance: Instance,
     pub(crate) backend: Backend,
     pub(crate) clock: Arc<WatchedClock>,
@@ -134,6 +136,7 @@ impl Context {
             has_static_name: static_name.is_some(),
             member_id: static_name.unwrap_or_else(|| format!("member-{instance}").into()),
             starts_in_quarantine: false,
+            holds_leases: false,
             instance,
             backend,
             clock: Arc::new(WatchedClock::new(clock.clone())),
@@ -209,6 +212,16 @@ impl Context {
     /// Returns the longest drain timeout among the node and its running work.
     pub(crate) fn max_drain_timeout(&self) -> Duration {
         self.work.max_drain_timeout().max(self.drain_timeout)
+    }
+
+    /// Returns how long to keep renewing a lease whose work has `timeout` to drain (W1, W11).
+    pub(crate) fn drain_limit(&self, timeout: Duration) -> Duration {
+        const TEN_YEARS: Duration = Duration::from_hours(10 * 365 * 24);
+        if self.holds_leases {
+            TEN_YEARS
+        } else {
+            timeout
+        }
     }
 
     /// Returns the time until the drain deadline, if draining has begun.

@@ -68,10 +68,7 @@ fn store_error(error: impl Into<BoxError>) -> ScheduleError {
 impl Operator {
     /// Returns a handle for inspecting and controlling a schedule. Requires the `schedule` feature.
     pub fn schedule(&self, name: impl Into<String>) -> ScheduleControl {
-        ScheduleControl {
-            context: self.context().clone(),
-            name: name.into(),
-        }
+        ScheduleControl::new(self.context().clone(), name.into())
     }
 
     /// Returns a report for each of the group's schedules, sorted by name. A schedule is listed until
@@ -136,6 +133,10 @@ pub struct ScheduleControl {
 }
 
 impl ScheduleControl {
+    pub(crate) fn new(context: Arc<Context>, name: String) -> Self {
+        Self { context, name }
+    }
+
     /// Returns the schedule's status and recent runs.
     pub async fn report(&self) -> Result<ScheduleReport, ScheduleError> {
         portable(async {

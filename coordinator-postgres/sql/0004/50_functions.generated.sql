@@ -71,6 +71,36 @@ begin
         from {schema}.renew_leases_with_identity(ids, instances, tokens, ttls, are_trusted) as r;
 end $$;
 
+create or replace function {schema}.fence(the_key text, its_token bigint)
+returns void language plpgsql volatile as $$
+declare
+    at record;
+    the_id uuid;
+    known bigint;
+    announced bigint;
+begin
+    select * into at from {schema}.shard_of_key(the_key);
+    if at.its_shard is not null then
+        perform {schema}.fence_shard(the_key, at.its_group, at.its_keyspace, at.its_shard,
+            its_token);
+        return;
+    end if;
+    select f.id, f.token into the_id, known from {schema}.fence as f
+        where f.key = the_key for share;
+    if not found and current_setting('transaction_isolation') in ('repeatable read', 'serializable')
+    then
+        raise exception 'no lease found for "%" in this transaction''s snapshot', the_key
+            using errcode = 'CO003', detail = 'snapshot',
+                hint = 'Acquire the lease before the transaction runs its first query.';
+    elsif not found then
+        perform {schema}.refuse_unknown(the_key);
+    end if;
+    select c.token into announced from {schema}.closing as c where c.id = the_id;
+    if greatest(known, announced) > its_token then
+        perform {schema}.refuse(the_key, its_token, greatest(known, announced));
+    end if;
+end $$;
+
 create or replace function {schema}.terms(out memory text, out quarantine bigint)
 language plpgsql volatile as $$
 declare

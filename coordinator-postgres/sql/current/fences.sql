@@ -2,7 +2,8 @@
 -- so that a stale holder's transaction can't commit.
 
 -- Checks a lock, election or shard token, and blocks takeovers until the caller's transaction ends.
--- Raises `CO002` if the token is stale, or `CO003` if the key is unknown.
+-- Raises `CO002` if the token is stale, or `CO003` if the key is unknown. The detail is `snapshot`
+-- if the key may just be newer than the transaction's snapshot.
 create or replace function {schema}.fence(the_key text, its_token bigint)
 returns void language plpgsql volatile as $$
 declare
@@ -19,7 +20,12 @@ begin
     end if;
     select f.id, f.token into the_id, known from {schema}.fence as f
         where f.key = the_key for share;
-    if not found then
+    if not found and current_setting('transaction_isolation') in ('repeatable read', 'serializable')
+    then
+        raise exception 'no lease found for "%" in this transaction''s snapshot', the_key
+            using errcode = 'CO003', detail = 'snapshot',
+                hint = 'Acquire the lease before the transaction runs its first query.';
+    elsif not found then
         perform {schema}.refuse_unknown(the_key);
     end if;
     select c.token into announced from {schema}.closing as c where c.id = the_id;

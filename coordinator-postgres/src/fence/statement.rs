@@ -65,6 +65,7 @@ impl FenceStatement {
                 token: lease.token,
                 higher: detail.parse().unwrap_or_default(),
             },
+            Some("CO003") if detail == "snapshot" => FenceError::Conflict { key, source },
             Some("CO003") => FenceError::NoRow { key },
             Some("CO004") => FenceError::OtherStore {
                 lease: lease.store.clone(),

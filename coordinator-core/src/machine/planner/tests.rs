@@ -642,6 +642,28 @@ fn a_member_that_misses_its_ack_is_evicted_but_keeps_its_shards_until_expiry() {
     assert_eq!(render(&document), "bb");
 }
 
+/// W11: a member that holds its leases is evicted only if it hasn't seen the revocation.
+#[test]
+fn a_holding_member_keeps_a_shard_that_it_reports_as_draining() {
+    for has_seen in [true, false] {
+        let mut holder = acked("a", 1, if has_seen { 1_000_000 } else { 0 }, &[]);
+        holder.profile.format = crate::document::HOLDING_FORMATS[1];
+        let (mut harness, _) = settled(config(2), vec![member("a", 1)]);
+        let actions = harness.change(vec![member("a", 1), member("b", 1)]);
+        harness.store(&actions);
+        holder
+            .report
+            .get_mut(&keyspace())
+            .unwrap()
+            .draining
+            .insert(ShardId::new(1));
+        let mut actions = harness.change(vec![holder, member("b", 1)]);
+        actions.extend(harness.advance(60_000));
+        let is_evicted = matches!(actions[..], [PlannerAction::Evict { .. }]);
+        assert!(is_evicted != has_seen && actions.is_empty() == has_seen);
+    }
+}
+
 /// G7: a missing record does not prove that a member has ended.
 #[test]
 fn a_member_without_a_record_is_evicted_before_its_shards_move() {

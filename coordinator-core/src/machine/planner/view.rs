@@ -8,7 +8,9 @@ use std::time::Duration;
 use super::directives::Directives;
 use super::next_deadline::NextDeadline;
 use super::{MIN_REFRESH_INTERVAL, PlannerConfig};
-use crate::document::{DOCUMENT_FORMAT, Document, MemberIndex, MemberKey, MemberLife, Slot};
+use crate::document::{
+    DOCUMENT_FORMAT, Document, HOLDING_FORMATS, MemberIndex, MemberKey, MemberLife, Slot,
+};
 use crate::member::{EndReason, KeyspaceReport, Member, MemberState, Snapshot};
 use crate::names::MemberId;
 use crate::numbers::{Epoch, ShardId};
@@ -179,13 +181,23 @@ impl<'a> PlanningView<'a> {
         })
     }
 
-    /// Returns the unacked revocations of live owners, as (owner, revocation epoch).
+    /// Returns whether the member has seen a revocation, and decides for itself when to ack (W11).
+    fn is_holding(&self, member: MemberIndex, since: Epoch) -> bool {
+        let at = usize::from(member);
+        let report = self.reports.get(at).copied().flatten();
+        let record = self.input.members().get(at).and_then(|it| self.record(it));
+        report.is_some_and(|it| it.seen >= since)
+            && record.is_some_and(|it| HOLDING_FORMATS.contains(&it.profile.format))
+    }
+
+    /// Returns the revocations that live owners must ack in time, as (owner, revocation epoch).
     pub(super) fn unacked(&self) -> BTreeSet<(MemberLife, Epoch)> {
         let mut unacked = BTreeSet::new();
         for (shard, slot) in self.numbered() {
             if let Slot::Revoking { member, since, .. } = slot
                 && self.status(*member) == OwnerStatus::Live
                 && !self.acked(shard, *member, *since)
+                && !self.is_holding(*member, *since)
             {
                 unacked.insert((*member, *since));
             }
