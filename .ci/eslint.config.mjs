@@ -9,4 +9,5 @@ export default [
     languageOptions: { globals: globals.nodeBuiltin },
     rules: { "no-unused-vars": ["error", { varsIgnorePattern: "^_$" }] },
   },
+  { files: ["bindings/**/*.cjs"], languageOptions: { globals: globals.node } },
 ];

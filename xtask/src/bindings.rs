@@ -13,7 +13,7 @@ mod tools;
 pub(crate) use self::bench::run as bench;
 use self::build::Profile;
 pub(crate) use self::lint::{clippy, scripts as lint_scripts};
-pub(crate) use self::suites::{build_for_ci, test_for_ci};
+pub(crate) use self::suites::{build_for_ci, test_for_ci, test_other_pythons};
 use crate::error::Error;
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
@@ -22,7 +22,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         [command] if command == "lint" => lint::run(),
         [command, names @ ..] if command == "test" => suites::run(names),
         _ => Err(Error::Usage(
-            "usage: cargo xtask bindings [lint | test [python|node|fleet]..]".to_owned(),
+            "usage: cargo xtask bindings [lint | test [python|node|fleet|apps]..]".to_owned(),
         )),
     }
 }

@@ -84,9 +84,9 @@ Usage: cargo xtask <command> [arguments]
                          compare it with another revision of Coordinator
   bindings               Build the Python wheel and the npm tarball in target/bindings/dist. Requires
                          Python 3.10+ and Node 20+
-  bindings test [python|node|fleet]
-                         Install debug builds outside the checkout, and run the packages' tests and
-                         the mixed-fleet test on temporary servers
+  bindings test [python|node|fleet|apps]
+                         Install debug builds outside the checkout, and run the packages' tests, the
+                         mixed-fleet test and the applications on temporary servers
   bindings lint          Run rustfmt, clippy, ruff, mypy, eslint and tsc on the bindings
   soak [--backend postgres|redis|sqlite] [--minutes N] [--seed S] [--trace]
                          Run node processes under random faults, then check for overlapping holders,

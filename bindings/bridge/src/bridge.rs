@@ -13,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, Kind};
 use crate::events::{Event, Events, Waiter};
-use crate::protocol::{Operation, Service, parse};
+use crate::protocol::{Operation, Service};
 use crate::session::Session;
+use crate::settings::parse;
 use crate::table::{Handle, lock};
 use crate::{fork, logs};
 
@@ -33,7 +34,6 @@ pub struct Bridge {
 
 struct Inner {
     session: Arc<Session>,
-    runtime: runtime::Handle,
     stopping: CancellationToken,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -53,12 +53,13 @@ impl Bridge {
             .build()
             .map_err(failed)?;
         let inner = Arc::new(Inner {
-            session: Arc::new(Session::new(Events::new(Box::new(wake)))),
-            runtime: runtime.handle().clone(),
+            session: Arc::new(Session::new(Events::new(Box::new(wake)), &runtime)),
             stopping: CancellationToken::new(),
             thread: Mutex::default(),
         });
         sqlite::reject_shared_files();
+        #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+        crate::sqlite_locks::install();
         fork::register(&inner.session.watchdog);
         let shared = inner.clone();
         let thread = thread::Builder::new()
@@ -103,7 +104,6 @@ impl Bridge {
         if inner.stopping.is_cancelled() {
             return Err(Error::closed());
         }
-        let _context = inner.runtime.enter();
         Ok(inner
             .session
             .clone()
@@ -112,9 +112,7 @@ impl Bridge {
 
     /// Makes a request that needs no I/O, and returns its result as JSON.
     pub fn call(&self, call: &str) -> Result<String, Error> {
-        let inner = self.inner()?;
-        let _context = inner.runtime.enter();
-        Ok(inner.session.call(parse(call)?)?.to_string())
+        Ok(self.inner()?.session.call(parse(call)?)?.to_string())
     }
 
     /// Returns a lease's fencing token, after checking the lease against the clock.

@@ -4,7 +4,8 @@ use std::fmt;
 
 use coordinator_node::core::{ErrorKind, with_causes};
 use coordinator_node::{
-    AcquireError, BusError, ConnectError, Lost, RunError, SaveError, ShutdownError, StartError,
+    AcquireError, BusError, ConnectError, Lost, LostCause, RunError, SaveError, ShutdownError,
+    StartError,
 };
 use serde::Serialize;
 
@@ -45,6 +46,10 @@ impl Error {
         }
     }
 
+    pub(crate) fn is_loss(&self, cause: LostCause) -> bool {
+        self.cause == Some(cause.to_string())
+    }
+
     pub(crate) fn closed() -> Self {
         Self::new(Kind::Closed, "the node is closed")
     }
@@ -80,7 +85,8 @@ impl From<StartError> for Error {
             StartError::Connect(
                 ConnectError::BadUrl { url, .. } | ConnectError::MissingFeature { scheme: url, .. },
             ) => {
-                let expected = "`postgres://…`, `redis://…`, `mysql://…`, `sqlite:…` or `memory:`";
+                let expected = "`postgres://…`, `redis://…`, `mysql://…`, `sqlite:…`, \
+                                `kubernetes:…` or `memory:`";
                 let message = format!("unsupported store URL `{url}`; expected {expected}");
                 Self::new(Kind::Invalid, message)
             }

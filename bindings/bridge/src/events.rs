@@ -6,7 +6,7 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 
 use coordinator_node::Bytes;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::error::Error;
 use crate::table::{Handle, lock};
@@ -56,6 +56,8 @@ pub(crate) enum Notice {
     Log {
         level: String,
         message: String,
+        /// The values at the end of the message, by name.
+        fields: Map<String, Value>,
     },
 }
 

@@ -1,40 +1,76 @@
-//! Fences a transaction that the host runs on its own Postgres connection.
+//! Fences a transaction that the host runs on its own connection.
+//!
+//! The host runs the statements that each step lists, and sends back all of the answers so far. The
+//! bridge keeps nothing between steps, so the host can give up at any point.
+
+mod blockage;
+mod mysql;
+mod postgres;
 
 use coordinator_node::core::with_causes;
-use coordinator_node::postgres::{FenceError, FenceStatement};
-use coordinator_node::{Lost, LostCause};
-use serde_json::{Value, json};
+use serde::Serialize;
 
+pub(crate) use self::blockage::Fenced;
 use crate::error::{Error, Kind};
 use crate::leases::HeldLease;
-use crate::protocol::FenceAction;
+use crate::protocol::Fence;
 
-pub(crate) fn statement(held: &HeldLease, action: FenceAction) -> Result<Value, Error> {
-    let lease = held.lease()?;
-    let statement = match action {
-        FenceAction::Fence => FenceStatement::fence(lease),
-        FenceAction::Load => FenceStatement::load(lease),
-        FenceAction::Save(position) => FenceStatement::save(lease, position),
-    };
-    let statement = statement.map_err(|error| invalid(&error))?;
-    Ok(json!({"sql": statement.sql(), "parameters": statement.parameters()}))
+#[derive(Serialize)]
+#[serde(tag = "step", rename_all = "snake_case")]
+pub(crate) enum Step {
+    /// Run these in order, until one fails.
+    Run { statements: Vec<Statement> },
+    /// The transaction is fenced. `position` is the result of `load`.
+    Done { position: Option<String> },
+    /// The memory store has no transactions. Use `load` or `save` for a checkpoint.
+    Local,
+    /// Raise the first error that the database client raised.
+    Rethrow,
 }
 
-/// Fails if the statement's error concerns the lease rather than the user's connection.
-pub(crate) fn check_failure(
-    held: &HeldLease,
-    code: Option<&str>,
-    detail: Option<&str>,
-) -> Result<(), Error> {
-    let statement = FenceStatement::fence(held.lease()?).map_err(|error| invalid(&error))?;
-    match statement.error(code, detail, "the statement failed".into()) {
-        FenceError::Refused { key, .. } => Err(held.lose(Lost::new(key, LostCause::Superseded))),
-        FenceError::NoRow { key, .. } => Err(held.lose(Lost::new(key, LostCause::StoreReset))),
-        error @ FenceError::OtherStore { .. } => Err(invalid(&error)),
-        _ => Ok(()),
+#[derive(Serialize)]
+pub(crate) struct Statement {
+    sql: String,
+    parameters: Vec<String>,
+    /// Whether it returns at most one row, whose only column is text and is named `value`.
+    is_query: bool,
+}
+
+impl Statement {
+    fn plain(sql: &str, is_query: bool) -> Self {
+        Self {
+            sql: sql.to_owned(),
+            parameters: Vec::new(),
+            is_query,
+        }
     }
 }
 
-fn invalid(error: &FenceError) -> Error {
+pub(crate) fn step(held: &HeldLease, request: &Fence, fenced: &Fenced) -> Result<Step, Error> {
+    let store = &held.lease()?.store;
+    let (step, session) = match store.as_str().split(':').next() {
+        Some("postgres") => postgres::step(held, request)?,
+        Some("mysql") => (mysql::step(held, request)?, None),
+        Some(memory) if memory.starts_with("memory") => return Ok(Step::Local),
+        _ => {
+            let message = "the lease was not granted by Postgres or MySQL, so it can't fence a \
+                           transaction; send its `token` with your writes instead";
+            return Err(Error::new(Kind::Invalid, message));
+        }
+    };
+    if let Step::Done { .. } = step {
+        fenced.record(&held.terms.name, session);
+    }
+    Ok(step)
+}
+
+fn invalid(error: &(dyn std::error::Error + 'static)) -> Error {
     Error::new(Kind::Invalid, with_causes(error))
+}
+
+/// Outside a transaction, a fence would succeed but protect nothing.
+fn no_transaction() -> Error {
+    let message = "fencing requires a transaction; use your library's transaction block, or run \
+                   `BEGIN` on this connection first";
+    Error::new(Kind::Invalid, message)
 }

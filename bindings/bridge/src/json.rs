@@ -1,7 +1,12 @@
 //! The JSON forms of the library's types.
 
-use coordinator_node::{Bytes, Cursor, Health, Incoming, MemberId, Members, MembershipHealth};
+use coordinator_node::{
+    Bytes, Cursor, Health, Incoming, MemberId, Members, MembershipHealth, ScheduleReport,
+};
 use serde_json::{Value, json};
+
+use crate::connection::State;
+use crate::leases::STUCK;
 
 pub(crate) fn members(members: &Members) -> Value {
     let members = members.current().into_iter().map(|member| {
@@ -15,7 +20,26 @@ pub(crate) fn members(members: &Members) -> Value {
     members.collect()
 }
 
-pub(crate) fn health(health: &Health) -> Value {
+pub(crate) fn health(state: State, stuck: &[String]) -> Value {
+    let (membership, error) = match state {
+        State::Connected(node) => return node_health(&node.health(), stuck),
+        State::Connecting(error) => ("joining", error),
+        State::Closed => ("left", None),
+    };
+    let failures = error.map(|error| json!({"name": "connect", "error": error}));
+    json!({
+        "ready": false,
+        "draining": membership == "left",
+        "membership": membership,
+        "work": [],
+        "failures": failures.as_slice(),
+        "quarantine": null,
+        "login_refused": null,
+        "stuck": [],
+    })
+}
+
+fn node_health(health: &Health, stuck: &[String]) -> Value {
     let membership = match health.membership {
         MembershipHealth::Member { .. }
         | MembershipHealth::Alone
@@ -34,14 +58,46 @@ pub(crate) fn health(health: &Health) -> Value {
         };
         json!({"name": name, "error": it.error})
     });
+    let hung = stuck.iter().map(|it| json!({"name": it, "error": STUCK}));
     json!({
         "ready": health.is_ready(),
         "draining": health.draining,
         "membership": membership,
         "work": health.work,
-        "failures": failed.chain(failing).collect::<Value>(),
+        "failures": failed.chain(failing).chain(hung).collect::<Value>(),
         "quarantine": health.quarantine.map(|left| left.as_secs_f64()),
         "login_refused": health.login_refused.as_ref().map(ToString::to_string),
+        "stuck": stuck,
+    })
+}
+
+/// Times are in Unix milliseconds.
+pub(crate) fn schedule(report: &ScheduleReport) -> Value {
+    macro_rules! time {
+        ($time:expr) => {
+            $time.map(|it| it.as_millisecond())
+        };
+    }
+    let runs = report.runs.iter().map(|run| {
+        json!({
+            "due": run.due.as_millisecond(),
+            "through": time!(run.through),
+            "attempt": run.attempt,
+            "manual": run.manual,
+            "member": run.member.as_ref().map(MemberId::as_str),
+            "began": time!(run.began),
+            "ended": time!(run.ended),
+            "outcome": run.outcome,
+            "detail": run.detail,
+        })
+    });
+    json!({
+        "status": report.status,
+        "paused": report.paused,
+        "leader": report.leader.as_ref().map(MemberId::as_str),
+        "next_run": time!(report.state.next),
+        "last_success": time!(report.last_success),
+        "runs": runs.collect::<Value>(),
     })
 }
 

@@ -5,10 +5,10 @@
 //! can't delay a renewal. `protocol.rs` lists the requests, and `events.rs` lists the events.
 //!
 //! This protocol is private to the packages in this workspace.
-#![forbid(unsafe_code)]
 
 mod bridge;
 mod callbacks;
+mod connection;
 mod error;
 mod events;
 mod fence;
@@ -18,9 +18,14 @@ mod leases;
 mod locks;
 mod logs;
 mod memory;
+mod metrics;
 mod protocol;
+mod queries;
 mod services;
 mod session;
+mod settings;
+#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+mod sqlite_locks;
 mod streams;
 mod table;
 mod watchdog;

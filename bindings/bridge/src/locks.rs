@@ -1,64 +1,123 @@
 //! Acquires locks and permits.
 
+use std::future::pending;
+use std::time::Duration;
+
 use coordinator_node::{AcquireError, LockConfig, Node};
-use tokio::time::timeout;
+use serde_json::Value;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, Kind};
 use crate::leases::Guard;
-use crate::protocol::{Acquire, LockKind, Seconds, configure};
+use crate::protocol::{Acquire, LockKind};
+use crate::session::Session;
+use crate::settings::configure;
+use crate::table::Handle;
 
-pub(crate) async fn acquire(node: &Node, options: Acquire) -> Result<Option<Guard>, Error> {
-    let config =
-        configure!(LockConfig::new(&options.name), options, ttl, stall_limit; survive_restarts);
-    let Some(Seconds(limit)) = options.timeout.filter(|_| options.wait) else {
-        return Ok(request(node, &options, config, options.wait).await?);
+/// Returns the description of the lease, or null if it is taken.
+pub(crate) async fn acquire(
+    session: &Session,
+    (id, canceled): (Handle, CancellationToken),
+    mut options: Acquire,
+) -> Result<Value, Error> {
+    if let LockKind::All { names } = &mut options.kind {
+        names.sort();
+        names.dedup();
+        options.name = names.join(", ");
+    }
+    let Some(guard) = wait(session, &options).await? else {
+        return Ok(Value::Null);
     };
-    let guard = if limit.is_zero() {
-        request(node, &options, config, false).await?
-    } else {
-        timeout(limit, request(node, &options, config, true))
-            .await
-            .unwrap_or(Ok(None))?
+    let mut terms = session.leases.terms(&options.name, options.stall_limit);
+    (terms.canceled, terms.is_handle) = (canceled, options.is_handle == Some(true));
+    Ok(session.leases.hold(id, guard, terms).1)
+}
+
+async fn wait(session: &Session, options: &Acquire) -> Result<Option<Guard>, Error> {
+    let limit = options.timeout.map(Duration::from);
+    if !options.wait || limit == Some(Duration::ZERO) {
+        let guard = request(&session.connection.soon().await?, options, false).await?;
+        let is_error = guard.is_none() && options.wait;
+        return if is_error {
+            Err(timed_out(session, options))
+        } else {
+            Ok(guard)
+        };
+    }
+    let acquire = async {
+        let node = session.connection.eventually().await?;
+        tokio::select! {
+            biased;
+            guard = request(&node, options, true) => Ok(guard?),
+            error = session.fenced.self_blockage(&node, &options.name) => Err(error),
+        }
     };
-    guard.map(Some).ok_or_else(|| {
-        let reason = node.health().quarantine.map_or(String::new(), |left| {
+    let expire = async {
+        match limit {
+            Some(limit) => sleep(limit).await,
+            None => pending().await,
+        }
+    };
+    tokio::select! {
+        biased;
+        guard = acquire => guard,
+        () = expire => Err(timed_out(session, options)),
+    }
+}
+
+fn timed_out(session: &Session, options: &Acquire) -> Error {
+    let reason = match session
+        .connection
+        .now()
+        .map(|node| node.health().quarantine)
+    {
+        Ok(None) => String::new(),
+        Ok(Some(left)) => {
             format!("; the store is new or may have lost data, and grants no leases for {left:.0?}")
-        });
-        let message = format!(
-            "timed out after {limit:?} waiting for `{}`{reason}",
-            options.name
-        );
-        Error::new(Kind::Timeout, message)
-    })
+        }
+        Err(error) => format!("; {}", error.message),
+    };
+    let (limit, name) = (
+        options.timeout.map_or(Duration::ZERO, Duration::from),
+        &options.name,
+    );
+    let message = format!("timed out after {limit:?} waiting for `{name}`{reason}");
+    Error::new(Kind::Timeout, message)
 }
 
 async fn request(
     node: &Node,
     options: &Acquire,
-    config: LockConfig,
     wait: bool,
 ) -> Result<Option<Guard>, AcquireError> {
-    let lock = match options.kind {
+    macro_rules! acquire {
+        ($lock:expr) => {{
+            let lock = $lock;
+            if wait {
+                Some(lock.acquire().await?)
+            } else {
+                lock.try_acquire().await?
+            }
+        }};
+    }
+    let config_of = |name: &String| configure!(LockConfig::new(name), options, ttl, stall_limit; survive_restarts);
+    let config = config_of(&options.name);
+    let lock = match &options.kind {
         LockKind::Lock => node.lock(config),
         LockKind::Read => node.rw_lock(config).read(),
         LockKind::Write => node.rw_lock(config).write(),
         LockKind::Semaphore { limit } => {
-            let mut semaphore = node.semaphore(config, limit);
+            let mut semaphore = node.semaphore(config, *limit);
             if options.allow_other_limits == Some(true) {
                 semaphore = semaphore.allow_other_limits();
             }
-            let permit = if wait {
-                Some(semaphore.acquire().await?)
-            } else {
-                semaphore.try_acquire().await?
-            };
-            return Ok(permit.map(Guard::Permit));
+            return Ok(acquire!(semaphore).map(Guard::Permit));
+        }
+        LockKind::All { names } => {
+            let guard = acquire!(node.locks(names.iter().map(config_of)));
+            return Ok(guard.map(|it| Guard::Locks(it, names.clone())));
         }
     };
-    let guard = if wait {
-        Some(lock.acquire().await?)
-    } else {
-        lock.try_acquire().await?
-    };
-    Ok(guard.map(Guard::Lock))
+    Ok(acquire!(lock).map(Guard::Lock))
 }

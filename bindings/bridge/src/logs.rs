@@ -4,6 +4,7 @@ use std::fmt::{self, Write as _};
 use std::sync::{Arc, Mutex, Once};
 use std::thread::{self, ThreadId};
 
+use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
@@ -71,10 +72,11 @@ impl Subscriber for Forwarder {
         };
         let mut line = Line::default();
         event.record(&mut line);
-        let message = without_rust_advice(&line.message).to_owned() + &line.fields;
+        let message = without_rust_advice(&line.message).to_owned() + &line.suffix;
         events.push(&Notice::Log {
             level: level.as_str().to_lowercase(),
             message,
+            fields: line.fields,
         });
     }
 
@@ -97,14 +99,33 @@ fn without_rust_advice(message: &str) -> &str {
 #[derive(Default)]
 struct Line {
     message: String,
-    fields: String,
+    suffix: String,
+    fields: Map<String, Value>,
+}
+
+impl Line {
+    fn add(&mut self, field: &Field, value: Value) {
+        let name = field.name();
+        match &value {
+            Value::String(text) if name == "message" => return text.clone_into(&mut self.message),
+            Value::String(text) => write!(self.suffix, " {name}={text}").ok(),
+            other => write!(self.suffix, " {name}={other}").ok(),
+        };
+        self.fields.insert(name.to_owned(), value);
+    }
 }
 
 impl Visit for Line {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        write!(self.suffix, " {}={value:?}", field.name()).ok();
+        self.fields.insert(field.name().to_owned(), value.into());
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.add(field, value.into());
+    }
+
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        match field.name() {
-            "message" => write!(self.message, "{value:?}").ok(),
-            name => write!(self.fields, " {name}={value:?}").ok(),
-        };
+        self.add(field, format!("{value:?}").into());
     }
 }

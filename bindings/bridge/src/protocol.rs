@@ -1,16 +1,16 @@
 //! The host's requests, such as `{"release": {"lease": 7}}` or `"close"`.
 //!
 //! Durations are in seconds. An optional setting that is missing or null gets the Rust library's
-//! default.
+//! default. `tests/docs` checks both packages against this file and `events.rs`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::path::PathBuf;
 
+use coordinator_node::Quorum;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::error::{Error, Kind};
+use crate::settings::Seconds;
 use crate::table::Handle;
 
 /// A request whose result arrives as an event.
@@ -19,7 +19,8 @@ use crate::table::Handle;
 pub(crate) enum Operation {
     /// Starts the node, and returns `{id, group}`. Call this first, and only once.
     Connect(Box<Connect>),
-    /// Drains the work, releases the leases and leaves the group.
+    /// Drains the work, releases the leases and leaves the group. If work doesn't stop in time,
+    /// this fails, and the node keeps that work's leases until the host finishes them.
     Close,
     /// Returns when the node starts shutting down, which `coordinator drain` can also cause.
     Closing,
@@ -52,6 +53,12 @@ pub(crate) enum Operation {
     },
     /// Emits `work` events until the node shuts down.
     Serve(Service),
+    /// Ends a service, or all of them, after asking the work to drain. Returns once the work has
+    /// finished or run out of time.
+    StopServices {
+        only: Option<Handle>,
+    },
+    Query(Query),
     /// Publishes the request's payload. Messages are sent in call order.
     Publish {
         topic: String,
@@ -103,18 +110,16 @@ pub(crate) enum Call {
         lease: Handle,
         key: String,
     },
-    /// Returns `{sql, parameters}` to run in the user's Postgres transaction. For `load`, the
-    /// second column of the result is the position.
-    Fence {
+    /// Returns the token of one of several locks.
+    TokenOf {
         lease: Handle,
-        action: FenceAction,
+        name: String,
     },
-    /// Fails with the error that a fence statement's SQLSTATE stands for. Returns null if the host
-    /// should raise the database client's own error.
-    FenceFailed {
-        lease: Handle,
-        code: Option<String>,
-        detail: Option<String>,
+    /// Returns the next step in fencing the user's transaction. `fence.rs` defines the steps.
+    Fence(Fence),
+    /// Ends the leases of the named lock or service, for a test.
+    LoseLease {
+        name: String,
     },
     Members,
     /// Replaces this member's metadata.
@@ -122,9 +127,11 @@ pub(crate) enum Call {
         metadata: BTreeMap<String, String>,
     },
     Health,
+    /// Returns the metrics in Prometheus's text format.
+    Metrics,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Clone)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Connect {
     pub(crate) url: String,
@@ -135,7 +142,14 @@ pub(crate) struct Connect {
     pub(crate) weight: Option<u32>,
     pub(crate) ttl: Option<Seconds>,
     pub(crate) drain_timeout: Option<Seconds>,
+    /// How long stuck work keeps its lease. By default, there is no limit.
+    pub(crate) abandon_after: Option<Seconds>,
     pub(crate) wait_for_store: Option<Seconds>,
+    /// Whether to return immediately, and keep trying to reach the store.
+    pub(crate) background: Option<bool>,
+    pub(crate) metrics: Option<bool>,
+    /// A file of certificates to trust in addition to the system's. Node only.
+    pub(crate) extra_roots: Option<PathBuf>,
     /// How long the host may ignore events. Defaults to 60 s or three TTLs, whichever is longer.
     pub(crate) stall_limit: Option<Seconds>,
     pub(crate) keep_history: Option<bool>,
@@ -161,9 +175,11 @@ pub(crate) struct Acquire {
     pub(crate) survive_restarts: Option<bool>,
     /// Only applies to a semaphore.
     pub(crate) allow_other_limits: Option<bool>,
+    /// Whether the user holds the lease outside any callback or block.
+    pub(crate) is_handle: Option<bool>,
 }
 
-#[derive(Deserialize, Clone, Copy)]
+#[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum LockKind {
     Lock,
@@ -172,6 +188,10 @@ pub(crate) enum LockKind {
     /// The lease has a `slot`.
     Semaphore {
         limit: u16,
+    },
+    /// Several locks, held as one. The request's own name is ignored.
+    All {
+        names: Vec<String>,
     },
 }
 
@@ -185,8 +205,41 @@ pub(crate) enum Service {
     Schedule(Schedule),
     /// Leases have `id` and `count`.
     Shards(Shards),
+    /// Leases have `index` and `count`.
+    DenseShards(Shards),
     /// Leases have a `name`.
     Items(Items),
+}
+
+impl Service {
+    /// Returns the kind, the name, and whether the service replaces another with both.
+    pub(crate) fn identity(&self) -> (&'static str, &str, bool) {
+        let (kind, name, replace) = match self {
+            Self::Election(it) => ("election", &it.name, it.replace),
+            Self::Schedule(it) => ("schedule", &it.name, it.replace),
+            Self::Shards(it) | Self::DenseShards(it) => ("shards", &it.name, it.replace),
+            Self::Items(it) => ("items", &it.name, it.replace),
+        };
+        (kind, name, replace == Some(true))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Voters {
+    Fixed(Vec<String>),
+    Live,
+    Urgent,
+}
+
+impl From<Voters> for Quorum {
+    fn from(voters: Voters) -> Self {
+        match voters {
+            Voters::Fixed(names) => Self::fixed(names),
+            Voters::Live => Self::Live,
+            Voters::Urgent => Self::Urgent,
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -195,9 +248,11 @@ pub(crate) struct Election {
     pub(crate) name: String,
     pub(crate) ttl: Option<Seconds>,
     pub(crate) priority: Option<u32>,
+    pub(crate) voters: Option<Voters>,
     pub(crate) drain_timeout: Option<Seconds>,
     pub(crate) stall_limit: Option<Seconds>,
     pub(crate) survive_restarts: Option<bool>,
+    pub(crate) replace: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -214,6 +269,7 @@ pub(crate) struct Schedule {
     pub(crate) retry_interrupted: Option<bool>,
     pub(crate) retry_unknown: Option<bool>,
     pub(crate) spread: Option<bool>,
+    pub(crate) replace: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -224,6 +280,7 @@ pub(crate) struct Shards {
     pub(crate) grace_period: Option<Seconds>,
     pub(crate) drain_timeout: Option<Seconds>,
     pub(crate) stall_limit: Option<Seconds>,
+    pub(crate) replace: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -236,6 +293,7 @@ pub(crate) struct Items {
     pub(crate) grace_period: Option<Seconds>,
     pub(crate) drain_timeout: Option<Seconds>,
     pub(crate) stall_limit: Option<Seconds>,
+    pub(crate) replace: Option<bool>,
 }
 
 /// What a stream yields. `json.rs` defines the items.
@@ -254,7 +312,41 @@ pub(crate) enum Source {
     /// The member list, now and after each change.
     Members,
     /// `{leader, token}` when a term starts, and null when it ends.
-    Leader { name: String },
+    Leader {
+        name: String,
+        /// Whether to start with null if there is no leader.
+        initial: Option<bool>,
+        /// The next two describe an election by vote.
+        voters: Option<Voters>,
+        ttl: Option<Seconds>,
+    },
+}
+
+/// A request about the group. `json.rs` and `queries.rs` define the results.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(crate) enum Query {
+    LeaderOf {
+        name: String,
+    },
+    /// Returns the owner of the shard that `key` maps to, or of the item with that name.
+    OwnerOf {
+        name: String,
+        key: String,
+    },
+    /// Returns the manual run's due time.
+    RunSchedule {
+        name: String,
+    },
+    PauseSchedule {
+        name: String,
+    },
+    ResumeSchedule {
+        name: String,
+    },
+    ScheduleReport {
+        name: String,
+    },
 }
 
 #[derive(Deserialize)]
@@ -265,78 +357,47 @@ pub(crate) enum StartAt {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Fence {
+    pub(crate) lease: Handle,
+    pub(crate) action: FenceAction,
+    pub(crate) placeholders: Placeholders,
+    /// Whether the database client has confirmed this, which saves two statements on Postgres.
+    pub(crate) is_in_transaction: bool,
+    /// One for each statement that the host has run.
+    pub(crate) answers: Vec<Answer>,
+}
+
+/// How the database client marks parameters. MySQL's statements never have any.
+#[derive(Deserialize, Clone, Copy)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Placeholders {
+    /// `$1`.
+    Dollar,
+    /// `%s`. Python only.
+    Percent,
+    /// `:p1`. Python only.
+    Colon,
+    /// The values are part of the SQL. Node only.
+    None,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Answer {
+    /// Null if there was no row.
+    Value(Option<String>),
+    /// `code` is the SQLSTATE on Postgres, and the error number on MySQL.
+    Error {
+        code: Option<String>,
+        detail: Option<String>,
+    },
+}
+
+#[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FenceAction {
     Fence,
     Load,
     Save(String),
 }
-
-#[derive(Deserialize, Clone, Copy)]
-#[serde(try_from = "f64")]
-pub(crate) struct Seconds(pub(crate) Duration);
-
-impl TryFrom<f64> for Seconds {
-    type Error = &'static str;
-
-    fn try_from(seconds: f64) -> Result<Self, Self::Error> {
-        // Cap durations at about 30 years, so that adding one to a clock can't overflow.
-        let duration = Duration::try_from_secs_f64(seconds.min(1e9));
-        duration.map(Self).or(Err("must not be negative"))
-    }
-}
-
-impl From<Seconds> for Duration {
-    fn from(seconds: Seconds) -> Self {
-        seconds.0
-    }
-}
-
-/// Parses a request. Errors name the offending setting.
-pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
-    // Going through `Value` keeps line and column numbers out of the message.
-    let value: Value = serde_json::from_str(json).map_err(|_| {
-        Error::new(
-            Kind::Invalid,
-            "text must be valid Unicode, and numbers must be finite",
-        )
-    })?;
-    serde_path_to_error::deserialize(value).map_err(|error| {
-        let setting = error.path().iter().next_back().map(ToString::to_string);
-        let problem = (error.inner().to_string())
-            .replace("expected u16", "expected an integer from 1 to 65535")
-            .replace("expected u32", "expected an integer from 0 to 4294967295")
-            .replace("expected f64", "expected a number");
-        Error::new(
-            Kind::Invalid,
-            format!("{}: {problem}", setting.unwrap_or_default()),
-        )
-    })
-}
-
-/// For each listed option that is set, calls the builder method with the same name. The options
-/// after the semicolon are flags, whose methods take no argument.
-macro_rules! configure {
-    ($builder:expr, $options:expr, $($setting:ident),* $(; $($flag:ident),*)?) => {{
-        let mut builder = $builder;
-        $(if let Some(value) = $options.$setting {
-            builder = builder.$setting($crate::protocol::Setting::value(value));
-        })*
-        $($(if $options.$flag == Some(true) {
-            builder = builder.$flag();
-        })*)?
-        builder
-    }};
-}
-pub(crate) use configure;
-
-/// Converts an option to the type that a builder expects.
-pub(crate) trait Setting<T>: Into<T> {
-    fn value(self) -> T {
-        self.into()
-    }
-}
-
-impl Setting<Duration> for Seconds {}
-impl Setting<String> for String {}
-impl Setting<u32> for u32 {}

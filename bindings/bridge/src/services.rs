@@ -1,6 +1,10 @@
 //! Elections, schedules, shards and items whose work runs in the host.
 
+mod registry;
+mod work;
+
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use coordinator_node::{
@@ -8,99 +12,209 @@ use coordinator_node::{
 };
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tracing::warn;
 
-use crate::callbacks::Callbacks;
-use crate::leases::{Guard, Leases};
-use crate::protocol::{Election, Items, Schedule, Seconds, Service, Shards, configure};
+use self::registry::Entry;
+pub(crate) use self::registry::Registry;
+use self::work::Worker;
+use crate::error::{Error, Kind};
+use crate::leases::{Guard, Terms};
+use crate::protocol::{Election, Items, Schedule, Service, Shards};
+use crate::session::Session;
+use crate::settings::{Seconds, configure};
 use crate::table::Handle;
 
-pub(crate) struct Runner {
-    pub(crate) id: Handle,
-    pub(crate) node: Node,
-    pub(crate) leases: Arc<Leases>,
-    pub(crate) callbacks: Arc<Callbacks>,
-    pub(crate) canceled: CancellationToken,
+/// The bridge ends a run's lease at its timeout, and the node waits for the work to stop (W11).
+const UNLIMITED: Duration = Duration::from_secs(1_000_000_000);
+
+/// Runs a service until it fails, or until it or the node is stopped.
+pub(crate) async fn serve(
+    session: &Session,
+    (id, canceled): (Handle, CancellationToken),
+    service: Service,
+) -> Result<(), Error> {
+    let (kind, name, replaces) = service.identity();
+    let entry = Arc::new(Entry {
+        id,
+        label: format!("{kind}/{name}"),
+        canceled,
+        stopping: CancellationToken::new(),
+        ended: CancellationToken::new(),
+    });
+    let registry = &session.services;
+    let others = registry.add(entry.clone());
+    let _registered = Registered(registry, id);
+    let prepare = async {
+        make_room(&service, &others, replaces).await?;
+        session.connection.eventually().await
+    };
+    let node = tokio::select! {
+        biased;
+        () = stop_signal(entry.clone()) => return Ok(()),
+        node = prepare => node?,
+    };
+    let runner = Runner {
+        session,
+        node,
+        entry: entry.clone(),
+    };
+    // Dropping a schedule would release its lease during a run, so it stops itself instead.
+    let is_droppable = !matches!(service, Service::Schedule(_));
+    let drained = async {
+        entry.stopping.cancelled().await;
+        registry.idle(id).await;
+    };
+    tokio::select! {
+        biased;
+        () = entry.canceled.cancelled(), if is_droppable => Ok(()),
+        () = drained, if is_droppable => Ok(()),
+        ended = runner.run(service) => Ok(ended?),
+    }
 }
 
-impl Runner {
-    pub(crate) async fn run(self, service: Service) -> Result<(), RunError> {
+/// Waits for the services with the same name that are stopping, or that this one replaces.
+async fn make_room(service: &Service, others: &[Arc<Entry>], replaces: bool) -> Result<(), Error> {
+    for other in others {
+        if replaces {
+            other.stopping.cancel();
+        }
+        if other.stopping.is_cancelled() || other.canceled.is_cancelled() {
+            other.ended.cancelled().await;
+            continue;
+        }
+        let problem = format!(
+            "`{}` is already declared on this node; use another name, or set `replace` to reload it",
+            other.label
+        );
+        if !matches!(service, Service::Election(_)) {
+            return Err(Error::new(Kind::Invalid, problem));
+        }
+        warn!("{problem}");
+    }
+    Ok(())
+}
+
+async fn stop_signal(entry: Arc<Entry>) {
+    (entry.canceled)
+        .run_until_cancelled(entry.stopping.cancelled())
+        .await;
+}
+
+struct Registered<'a>(&'a Registry, Handle);
+
+impl Drop for Registered<'_> {
+    fn drop(&mut self) {
+        self.0.remove(self.1);
+    }
+}
+
+struct Runner<'a> {
+    session: &'a Session,
+    node: Node,
+    entry: Arc<Entry>,
+}
+
+impl Runner<'_> {
+    async fn run(self, service: Service) -> Result<(), RunError> {
         match service {
             Service::Election(options) => self.election(options).await,
             Service::Schedule(options) => self.schedule(options).await,
-            Service::Shards(options) => self.shards(options).await,
+            Service::Shards(options) => self.shards(options, false).await,
+            Service::DenseShards(options) => self.shards(options, true).await,
             Service::Items(options) => self.items(options).await,
         }
     }
 
     async fn election(self, options: Election) -> Result<(), RunError> {
-        let drain_timeout = self.drain_timeout(options.drain_timeout);
-        let config = ElectionConfig::new(options.name);
+        let worker =
+            self.worker(self.terms(&options.name, options.drain_timeout, options.stall_limit));
+        let mut config = ElectionConfig::new(options.name);
+        config.by_vote = options.voters.map(Into::into);
         let config = configure!(
             config, options, ttl, priority, drain_timeout, stall_limit; survive_restarts
         );
         let (cool_down, election) = (config.cool_down, self.node.election(config));
         loop {
-            let work = |term| {
-                self.leases
-                    .clone()
-                    .work(self.id, Guard::Term(term), drain_timeout)
-            };
-            match election.run(work).await {
+            match election
+                .run(|term| worker.clone().run(Guard::Term(term)))
+                .await
+            {
                 // The node has logged the failure. Giving up would leave the fleet without a
                 // leader once every member had failed once.
                 Err(RunError::Work { .. }) => timeout(cool_down, self.node.draining()).await.ok(),
                 ended => return ended,
             };
+            if let Some(finished) = worker.registry.running(&self.entry.label) {
+                finished.run_until_cancelled(self.node.draining()).await;
+            }
         }
     }
 
     async fn schedule(self, options: Schedule) -> Result<(), RunError> {
+        let mut terms = self.terms(&options.name, None, None);
+        terms.timeout = options.timeout.map(Duration::from);
+        let worker = self.worker(terms);
         // The host's work can't pause, and a run that loses its lease isn't repeated (P17).
         let schedule = self.node.schedule(options.name, options.cron);
         let schedule = configure!(
-            schedule.survive_restarts(), options,
+            schedule.survive_restarts().timeout_grace(UNLIMITED), options,
             time_zone, timeout, skip_after, jitter, retries, retry_delay;
             retry_interrupted, retry_unknown, spread
         );
-        let drain_timeout = self.leases.drain_timeout();
-        let work = move |run| {
-            self.leases
-                .clone()
-                .work(self.id, Guard::Run(run), drain_timeout)
-        };
+        let schedule = schedule.stop_when(stop_signal(self.entry));
         schedule
-            .stop_when(self.canceled.cancelled_owned())
-            .run(work)
+            .run(move |run| worker.clone().run(Guard::Run(run)))
             .await
     }
 
-    async fn shards(self, options: Shards) -> Result<(), RunError> {
-        let drain_timeout = self.drain_timeout(options.drain_timeout);
+    async fn shards(self, options: Shards, is_dense: bool) -> Result<(), RunError> {
+        let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
         let config = ShardConfig::new(options.name, options.count.unwrap_or(DEFAULT_SHARDS))
-            .drain_timeout(drain_timeout);
-        let config = configure!(config, options, grace_period, stall_limit);
-        let work = move |shard| {
-            self.leases
-                .work(self.id, Guard::Shard(shard), drain_timeout)
-        };
-        self.node.sharding(config).run(work).await
+            .drain_timeout(terms.drain_timeout);
+        let sharding = self
+            .node
+            .sharding(configure!(config, options, grace_period, stall_limit));
+        let worker = self.worker(terms);
+        if is_dense {
+            sharding
+                .run_dense(move |it| worker.run(Guard::Dense(it)))
+                .await
+        } else {
+            sharding.run(move |it| worker.run(Guard::Shard(it))).await
+        }
     }
 
     async fn items(self, options: Items) -> Result<(), RunError> {
-        let drain_timeout = self.drain_timeout(options.drain_timeout);
-        let config = ItemConfig::new(options.name).drain_timeout(drain_timeout);
+        let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
+        let config = ItemConfig::new(options.name).drain_timeout(terms.drain_timeout);
         let config = configure!(config, options, refresh_every, grace_period, stall_limit);
-        let ask = move || {
-            self.callbacks
-                .ask::<Vec<String>>(self.id, "a list of strings")
-        };
+        let (callbacks, id) = (self.session.callbacks.clone(), self.entry.id);
+        let ask = move || callbacks.ask::<Vec<String>>(id, "a list of strings");
         let source = options.names.map_or_else(|| ask.into(), ItemSource::from);
-        let work = move |item| self.leases.work(self.id, Guard::Item(item), drain_timeout);
+        let worker = self.worker(terms);
+        let work = move |item| worker.run(Guard::Item(item));
         self.node.items(config, source).run(work).await
     }
 
-    /// Returns the service's own drain timeout, or else the node's.
-    fn drain_timeout(&self, own: Option<Seconds>) -> Duration {
-        own.map_or_else(|| self.leases.drain_timeout(), Duration::from)
+    fn terms(
+        &self,
+        name: &str,
+        drain_timeout: Option<Seconds>,
+        stall_limit: Option<Seconds>,
+    ) -> Terms {
+        let mut terms = self.session.leases.terms(name, stall_limit);
+        terms.drain_timeout = drain_timeout.map_or(terms.drain_timeout, Duration::from);
+        terms.stopping = self.entry.stopping.clone();
+        terms
+    }
+
+    fn worker(&self, terms: Terms) -> Arc<Worker> {
+        Arc::new(Worker {
+            service: self.entry.clone(),
+            registry: self.session.services.clone(),
+            leases: self.session.leases.clone(),
+            terms,
+            has_warned: AtomicBool::new(false),
+        })
     }
 }

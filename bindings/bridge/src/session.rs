@@ -1,54 +1,61 @@
 //! Executes the host's requests against the node.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use coordinator_node::{Bytes, Credentials, Node};
-use futures_util::{FutureExt as _, TryFutureExt as _};
-use serde::Deserialize;
+use coordinator_node::Bytes;
+use futures_util::FutureExt as _;
 use serde_json::{Value, json};
+use tokio::runtime::{self, Runtime};
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
 use crate::callbacks::Callbacks;
+use crate::connection::{Connection, State};
 use crate::error::{Error, Kind};
 use crate::events::{Events, Notice, Waiter};
+use crate::fence::Fenced;
 use crate::leases::Leases;
-use crate::protocol::{Call, Connect, Operation, Service, configure};
-use crate::services::Runner;
+use crate::metrics::Metrics;
+use crate::protocol::{Call, Connect, Operation, Source};
+use crate::services::Registry;
 use crate::streams::{Stream, topic};
-use crate::table::{Handle, Table, lock, new_handle};
+use crate::table::{Handle, Table, new_handle};
 use crate::watchdog::Watchdog;
-use crate::{fence, json, locks, logs, memory};
+use crate::{fence, json, locks, logs, queries, services};
 
 const DEFAULT_STALL_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Session {
     pub(crate) events: Arc<Events>,
     pub(crate) watchdog: Arc<Watchdog>,
+    pub(crate) connection: Arc<Connection>,
     pub(crate) leases: Arc<Leases>,
-    callbacks: Arc<Callbacks>,
-    node: Mutex<Option<Node>>,
+    pub(crate) callbacks: Arc<Callbacks>,
+    pub(crate) services: Arc<Registry>,
+    pub(crate) fenced: Fenced,
+    /// Don't enter this on a host's thread. That panics once the thread's locals are destroyed,
+    /// which uWSGI does before it finalizes Python.
+    runtime: runtime::Handle,
+    metrics: OnceLock<Metrics>,
     operations: Table<CancellationToken>,
     streams: Table<Arc<Stream>>,
 }
 
-#[derive(Deserialize)]
-struct Login {
-    user: Option<String>,
-    password: String,
-}
-
 impl Session {
-    pub(crate) fn new(events: Events) -> Self {
+    pub(crate) fn new(events: Events, runtime: &Runtime) -> Self {
         let events = Arc::new(events);
         Self {
             leases: Arc::new(Leases::new(events.clone())),
             callbacks: Arc::new(Callbacks::new(events.clone())),
             events,
             watchdog: Arc::default(),
-            node: Mutex::default(),
+            connection: Arc::new(Connection::new()),
+            services: Arc::default(),
+            fenced: Fenced::default(),
+            runtime: runtime.handle().clone(),
+            metrics: OnceLock::new(),
             operations: Table::default(),
             streams: Table::default(),
         }
@@ -63,9 +70,9 @@ impl Session {
     ) -> Handle {
         let (id, canceled) = (new_handle(), CancellationToken::new());
         self.operations.insert(id, canceled.clone());
-        // Dropping a schedule would release its lease during a run, so it stops itself instead.
-        let is_droppable = !matches!(operation, Operation::Serve(Service::Schedule(_)));
-        tokio::spawn(async move {
+        // A service stops itself.
+        let is_droppable = !matches!(operation, Operation::Serve(_));
+        self.runtime.clone().spawn(async move {
             let run = AssertUnwindSafe(self.run(id, operation, payload, &canceled)).catch_unwind();
             let result = tokio::select! {
                 biased;
@@ -94,17 +101,15 @@ impl Session {
         payload: Bytes,
         canceled: &CancellationToken,
     ) -> Result<(Value, Vec<Bytes>), Error> {
+        let (connection, this) = (&self.connection, (id, canceled.clone()));
         let value = match operation {
             Operation::Connect(options) => Box::pin(self.connect(id, *options)).await?,
-            Operation::Close => self.node()?.shutdown().await?.into(),
-            Operation::Closing => self.node()?.draining().await.into(),
-            Operation::Acquire(options) => {
-                let guard = Box::pin(locks::acquire(&self.node()?, options)).await?;
-                let drain_timeout = self.leases.drain_timeout();
-                guard
-                    .map(|guard| self.leases.hold(id, guard, canceled.clone(), drain_timeout))
-                    .into()
-            }
+            Operation::Close => match connection.stop_connecting() {
+                Some(node) => self.leases.close(&node).await?.into(),
+                None => Value::Null,
+            },
+            Operation::Closing => connection.eventually().await?.draining().await.into(),
+            Operation::Acquire(options) => Box::pin(locks::acquire(self, this, options)).await?,
             Operation::Release { lease } => self.leases.release(lease).await?.into(),
             Operation::Tick { lease, period, due } => {
                 let due = due.map(Duration::from);
@@ -115,20 +120,26 @@ impl Session {
             Operation::Save { lease, position } => {
                 self.leases.get(lease)?.save(position).await?.into()
             }
-            Operation::Serve(service) => Box::pin(self.runner(id, canceled)?.run(service))
-                .await?
-                .into(),
+            Operation::Serve(service) => {
+                Box::pin(services::serve(self, this, service)).await?.into()
+            }
+            Operation::StopServices { only } => self.services.stop(only).await.into(),
+            Operation::Query(query) => {
+                Box::pin(queries::run(&connection.soon().await?, query)).await?
+            }
             Operation::Publish {
                 topic: name,
                 channel,
-            } => self
-                .node()?
-                .bus()
-                .publish(&topic(name, channel), &payload)
-                .await?
-                .into(),
+            } => {
+                let bus = connection.soon().await?.bus();
+                bus.publish(&topic(name, channel), &payload).await?.into()
+            }
             Operation::Open(source) => {
-                let stream = Stream::open(&self.node()?, source).await?;
+                let node = match source {
+                    Source::Topic { .. } => connection.soon().await?,
+                    Source::Members | Source::Leader { .. } => connection.eventually().await?,
+                };
+                let stream = Box::pin(Stream::open(&node, source)).await?;
                 self.streams.insert(id, Arc::new(stream)).into()
             }
             Operation::Next { stream } => match self.streams.get(stream) {
@@ -158,28 +169,30 @@ impl Session {
             Call::IsDraining { lease } => held(lease)?.is_draining().into(),
             Call::Progress { lease } => held(lease)?.view.progress().into(),
             Call::Owns { lease, key } => held(lease)?.owns(&key)?.into(),
-            Call::Fence { lease, action } => fence::statement(&*held(lease)?, action)?,
-            Call::FenceFailed {
-                lease,
-                code,
-                detail,
-            } => fence::check_failure(&*held(lease)?, code.as_deref(), detail.as_deref())?.into(),
-            Call::Members => json::members(&self.node()?.members()),
+            Call::TokenOf { lease, name } => held(lease)?.part(&name)?.token.get().into(),
+            Call::Fence(it) => json!(fence::step(&*held(it.lease)?, &it, &self.fenced)?),
+            Call::LoseLease { name } => self.leases.lose(&name)?.into(),
+            Call::Members => match self.connection.state() {
+                State::Connecting(_) => json!([]),
+                _ => json::members(&self.connection.now()?.members()),
+            },
             Call::Announce { metadata } => {
-                let announced = self.node()?.members().announce(metadata);
+                let announced = self.connection.now()?.members().announce(metadata);
                 announced
                     .map_err(|error| Error::new(Kind::Invalid, error))?
                     .into()
             }
-            Call::Health => json::health(&self.node()?.health()),
+            Call::Health => json::health(self.connection.state(), &self.leases.stuck()),
+            Call::Metrics => self.render_metrics()?.into(),
         })
     }
 
     /// Releases everything without waiting for the host's work, and shuts the node down.
     pub(crate) async fn shut_down(&self) {
-        let Some(node) = lock(&self.node).take() else {
+        let Some(node) = self.connection.stop_connecting() else {
             return;
         };
+        self.connection.close();
         // Start draining first, so that no service starts more work.
         node.shutdown().now_or_never();
         self.operations.take_all().for_each(|it| it.cancel());
@@ -207,42 +220,24 @@ impl Session {
             ));
         }
         self.watchdog.set_stall_limit(stall_limit);
-        if let Some(timeout) = options.drain_timeout {
-            self.leases.set_drain_timeout(timeout.0);
+        self.leases.configure(&options);
+        if options.metrics == Some(true) {
+            self.metrics.set(Metrics::attach()?).ok();
         }
-        let builder = match options.url.strip_prefix("memory:") {
-            Some(name) => Node::builder(options.group).backend(memory::connect(name)),
-            None => Node::builder(options.group).url(options.url),
-        };
-        let mut builder = configure!(
-            builder, options,
-            member, zone, weight, ttl, drain_timeout, wait_for_store;
-            keep_history, drain_on_request
-        );
-        for (key, value) in options.metadata.unwrap_or_default() {
-            builder = builder.metadata(key, value);
-        }
-        if options.credentials == Some(true) {
-            let callbacks = self.callbacks.clone();
-            builder = builder.credentials(move || {
-                let login = callbacks
-                    .clone()
-                    .ask(id, "a password, or a user and a password");
-                login.map_ok(|Login { user, password }| match user {
-                    Some(user) => Credentials::new(user, password),
-                    None => Credentials::password(password),
-                })
-            });
-        }
-        let node = builder.start().await?;
-        let description = json!({"id": node.id().as_str(), "group": node.group().as_str()});
-        *lock(&self.node) = Some(node);
-        Ok(description)
+        let credentials = (self.callbacks.clone(), id);
+        self.connection.open(options, credentials).await
+    }
+
+    fn render_metrics(&self) -> Result<String, Error> {
+        let missing = || Error::new(Kind::Invalid, "set the node's `metrics` option first");
+        let is_ready = self.connection.now().is_ok_and(|it| it.health().is_ready());
+        let metrics = self.metrics.get().ok_or_else(missing)?;
+        Ok(metrics.render(is_ready, self.leases.stuck().len()))
     }
 
     fn cancel(self: Arc<Self>, id: Handle) {
         // On the node's thread, this can't race with the operation's completion.
-        tokio::spawn(async move {
+        self.runtime.clone().spawn(async move {
             if let Some(operation) = self.operations.remove(id) {
                 operation.cancel();
             }
@@ -251,19 +246,5 @@ impl Session {
             }
             self.leases.finish(id, None);
         });
-    }
-
-    fn runner(&self, id: Handle, canceled: &CancellationToken) -> Result<Runner, Error> {
-        Ok(Runner {
-            id,
-            node: self.node()?,
-            leases: self.leases.clone(),
-            callbacks: self.callbacks.clone(),
-            canceled: canceled.clone(),
-        })
-    }
-
-    fn node(&self) -> Result<Node, Error> {
-        lock(&self.node).clone().ok_or_else(Error::closed)
     }
 }

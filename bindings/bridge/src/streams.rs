@@ -1,9 +1,9 @@
 //! Subscriptions and watches. The host pulls their items, so a slow reader gets backpressure.
 
 use coordinator_node::core::check_name;
-use coordinator_node::{Bytes, Cursor, Node, Start, Topic};
+use coordinator_node::{Bytes, Cursor, ElectionConfig, Node, Start, Topic};
 use futures_util::StreamExt as _;
-use futures_util::stream::{BoxStream, unfold};
+use futures_util::stream::{BoxStream, iter, unfold};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -49,9 +49,20 @@ impl Stream {
                 request.await?.map(json::incoming).boxed()
             }
             Source::Members => members(node),
-            Source::Leader { name } => {
+            Source::Leader {
+                name,
+                initial,
+                voters,
+                ttl,
+            } => {
                 check_name("election", &name).map_err(|it| Error::new(Kind::Invalid, it))?;
-                terms(node, name)
+                // The store doesn't know who has won a vote, and the observer soon reports that.
+                let is_vacant = initial == Some(true)
+                    && (voters.is_some() || node.leader_of(&name).await?.is_none());
+                let mut config = ElectionConfig::new(name);
+                (config.by_vote, config.ttl) = (voters.map(Into::into), ttl.map(Into::into));
+                let vacancy = iter(is_vacant.then(|| (Value::Null, Bytes::new())));
+                vacancy.chain(terms(node, config)).boxed()
             }
         };
         let batches = Mutex::new(items.ready_chunks(MAX_BATCH).boxed());
@@ -87,9 +98,9 @@ fn members(node: &Node) -> BoxStream<'static, Item> {
     }))
 }
 
-fn terms(node: &Node, name: String) -> BoxStream<'static, Item> {
+fn terms(node: &Node, config: ElectionConfig) -> BoxStream<'static, Item> {
     Box::pin(unfold(
-        node.election(name).observe(),
+        node.election(config).observe(),
         async |mut observer| {
             let is_open = observer.changed().await;
             let term = observer.current();

@@ -38,6 +38,13 @@ impl<T> Table<T> {
         lock(&self.0).get(&handle).cloned()
     }
 
+    pub(crate) fn values(&self) -> Vec<T>
+    where
+        T: Clone,
+    {
+        lock(&self.0).values().cloned().collect()
+    }
+
     pub(crate) fn remove(&self, handle: Handle) -> Option<T> {
         lock(&self.0).remove(&handle)
     }

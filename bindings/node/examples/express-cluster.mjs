@@ -17,7 +17,7 @@ if (cluster.isPrimary) {
   const workers = Array.from({ length: Number(WORKERS) }, () => cluster.fork())
   onShutdown(() => workers.forEach(worker => worker.process.kill()))
 } else {
-  const node = await connect(DATABASE_URL, { group: 'shop' })
+  const node = await connect(DATABASE_URL, { group: 'shop', background: true })
   onShutdown(() => node.close())
 
   node.schedule('* * * * * *', { name: 'report' }, run => {

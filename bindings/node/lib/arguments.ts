@@ -79,6 +79,17 @@ function logger(value: unknown, name: string): undefined {
   expect(hasMethods(value, 'error', 'warn'), name, 'an object with `error` and `warn` methods')
 }
 
+/** Checks a function that the bridge knows nothing about. */
+function hook(value: unknown, name: string): undefined {
+  callback(value, name)
+}
+
+function voters(value: unknown, name: string): unknown {
+  if (value === 'live' || value === 'urgent') return value
+  expect(Array.isArray(value), name, "an array of member names, 'live' or 'urgent'")
+  return { fixed: value.map(it => text(it, 'each voter')) }
+}
+
 function start(value: unknown, name: string): unknown {
   if (value === 'oldest') return value
   expect(isRecord(value) && typeof value.after === 'string', name, "'oldest' or { after: cursor }")
@@ -110,7 +121,12 @@ export const CONNECT: Schema<Options.ConnectOptions> = {
   drainOnRequest: flag,
   credentials: callback,
   logger,
+  onLog: hook,
+  aroundRun: hook,
   debug: flag,
+  background: flag,
+  abandonAfter: duration,
+  metrics: flag,
   signal,
 }
 
@@ -123,12 +139,17 @@ export const TRY_LOCK: Schema<Options.TryLockOptions> = {
 export const LOCK: Schema<Options.LockOptions> = { timeout: duration, ...TRY_LOCK }
 export const SEMAPHORE: Schema<Options.SemaphoreOptions> = { ...LOCK, allowOtherLimits: flag }
 
-export const ELECTION: Schema<Options.ElectionOptions> = {
+export const LEADERSHIP: Schema<Options.LeadershipOptions> = {
   ttl: duration,
   priority: integer,
+  surviveRestarts: flag,
+  voters,
+  replace: flag,
+}
+export const ELECTION: Schema<Options.ElectionOptions> = {
+  ...LEADERSHIP,
   drainTimeout: duration,
   stallLimit: duration,
-  surviveRestarts: flag,
 }
 
 export const SCHEDULE: Schema<Options.ScheduleOptions> = {
@@ -142,13 +163,26 @@ export const SCHEDULE: Schema<Options.ScheduleOptions> = {
   retryInterrupted: flag,
   retryUnknown: flag,
   spread: flag,
+  replace: flag,
 }
 
-const HANDOFF = { gracePeriod: duration, drainTimeout: duration, stallLimit: duration }
+export const HANDOFF: Schema<Options.HandoffOptions> = {
+  gracePeriod: duration,
+  drainTimeout: duration,
+  stallLimit: duration,
+  replace: flag,
+}
 export const SHARDS: Schema<Options.ShardOptions> = { count: integer, ...HANDOFF }
 export const ITEMS: Schema<Options.ItemOptions> = { refreshEvery: duration, ...HANDOFF }
 
 export const WATCH: Schema<Options.WatchOptions> = { signal }
+export const WATCH_LEADER: Schema<Options.WatchLeaderOptions> = {
+  signal,
+  initial: flag,
+  voters,
+  ttl: duration,
+}
+export const STOP: Schema<Options.StopOptions> = { drain: flag }
 export const PUBLISH: Schema<Options.PublishOptions> = { channel: flag }
 export const SUBSCRIBE: Schema<Options.SubscribeOptions> = {
   start,

@@ -2,7 +2,8 @@ import * as timers from 'node:timers'
 
 import { addon, type NativeBridge } from './addon.js'
 import { ClosedError, type Failure, fromAddon, fromFailure, withOptionNames } from './errors.js'
-import { type Log, type Logger, stackTrace, summarize } from './logger.js'
+import type { Lease } from './lease.js'
+import { type Log, type LogRecord, stackTrace, summarize } from './logger.js'
 
 // Keep the real timers, in case the application's tests install fake ones.
 const { clearInterval, setImmediate, setInterval } = timers
@@ -16,6 +17,7 @@ export type Request = string | Record<string, unknown>
 export interface Grant {
   handle: number
   key: string
+  service?: string
 }
 
 /** Receives an operation's events. */
@@ -31,7 +33,7 @@ type Event =
   | { type: 'work'; service: number; lease: Grant }
   | { type: 'lost'; lease: number; error: Failure }
   | { type: 'callback'; id: number; owner: number }
-  | { type: 'log'; level: keyof Logger; message: string }
+  | ({ type: 'log' } & LogRecord)
 
 const running = new Set<NativeBridge>()
 
@@ -45,6 +47,8 @@ export class Bridge {
   readonly log: Log
   /** The user's credential and item callbacks, by operation. */
   readonly callbacks = new Map<number, { name: string; get: () => unknown }>()
+  /** The services that haven't ended, by name. */
+  readonly services = new Map<string, { name: string; call: (lease: Lease) => Promise<unknown> }>()
   readonly #native: NativeBridge
   readonly #keepAlive: NodeJS.Timeout
   readonly #handlers = new Map<number, Handler>()
@@ -56,7 +60,7 @@ export class Bridge {
     this.log = log
     // Node runs up to 1,000 thread-safe calls in a row. Dispatching from them directly would let
     // busy workers starve timers, signals and I/O.
-    this.#native = translate(() => new addon.Bridge(() => void setImmediate(this.#poll)))
+    this.#native = translate(() => new addon.Bridge(() => void setImmediate(this.poll)))
     this.#keepAlive = setInterval(() => undefined, MAX_DELAY)
     if (running.size === 0) process.on('exit', stopAll)
     running.add(this.#native)
@@ -105,7 +109,7 @@ export class Bridge {
   /** Fails the pending operations, and lets the process exit. */
   close(): void {
     this.#isClosed = true
-    this.#poll()
+    this.poll()
     for (const id of this.#handlers.keys()) this.#takeHandler(id)?.reject(new ClosedError())
     clearInterval(this.#keepAlive)
     this.#stopIfIdle()
@@ -137,7 +141,8 @@ export class Bridge {
     })
   }
 
-  readonly #poll = (): void => {
+  /** Dispatches the queued events. */
+  readonly poll = (): void => {
     for (const { json, payloads } of this.#native.takeEvents()) {
       this.#dispatch(JSON.parse(json) as Event, payloads)
     }
@@ -164,7 +169,7 @@ export class Bridge {
         void this.#reply(event.id, event.owner)
         break
       case 'log':
-        this.log(event.level, withOptionNames(event.message))
+        this.log(event.level, withOptionNames(event.message), event.fields)
     }
   }
 

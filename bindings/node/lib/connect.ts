@@ -4,11 +4,19 @@ import { createLog } from './logger.js'
 import { Node } from './node.js'
 import type { ConnectOptions } from './options.js'
 
+/** `pg` verifies the server's certificate for these URLs, but libpq and Coordinator don't. */
+const UNVERIFIED_TLS = /^postgres(ql)?:.*[?&](ssl=true|sslmode=require)(&|$)/
+const VERIFIED_TLS = /[?&](sslmode=(verify-|no-verify)|sslrootcert=|uselibpqcompat=true)/
+const UNVERIFIED_WARNING =
+  "unlike `pg`, Coordinator doesn't verify the server's certificate for `ssl=true` or " +
+  '`sslmode=require`; use `sslmode=verify-full`, or `sslmode=no-verify` to accept any certificate'
+
 /**
  * Connects to a store and joins a group. Open one node per process, and share it. The node keeps
  * the process alive until you close it.
  *
- * @param url `postgres://…`, `redis://…`, `mysql://…`, `sqlite:PATH`, or `memory:NAME` for tests.
+ * @param url `postgres://…`, `redis://…`, `mysql://…`, `sqlite:PATH`, `kubernetes:`, or
+ *   `memory:NAME` for tests.
  */
 export async function connect(url: string | URL, options: ConnectOptions): Promise<Node> {
   const settings = {
@@ -16,18 +24,26 @@ export async function connect(url: string | URL, options: ConnectOptions): Promi
     ...convert(CONNECT, options),
     group: text((options as ConnectOptions | undefined)?.group, 'the `group` option'),
   }
-  const { credentials, logger, debug, signal, drainTimeout } = options
-  const bridge = new Bridge(createLog(logger, debug))
+  const { credentials, logger, onLog, signal } = options
+  const bridge = new Bridge(createLog(options))
+  if (UNVERIFIED_TLS.test(settings.url) && !VERIFIED_TLS.test(settings.url)) {
+    bridge.log('warn', UNVERIFIED_WARNING)
+  }
   const get = async () => {
     const login = await credentials?.()
     return typeof login === 'string' ? { password: login } : login
   }
   try {
-    const quiet = logger?.info === undefined
-    const identity = await bridge.run({ connect: { ...settings, quiet } }, signal, id => {
-      bridge.callbacks.set(id, { name: 'the credentials callback', get })
-    })
-    return new Node(bridge, identity as Pick<Node, 'id' | 'group'>, drainTimeout)
+    const quiet = !onLog && logger?.info === undefined
+    const extra_roots = process.env.NODE_EXTRA_CA_CERTS || undefined
+    const identity = await bridge.run(
+      { connect: { ...settings, quiet, extra_roots } },
+      signal,
+      id => {
+        bridge.callbacks.set(id, { name: 'the credentials callback', get })
+      },
+    )
+    return new Node(bridge, identity as Pick<Node, 'id' | 'group'>, options)
   } catch (error) {
     bridge.close()
     throw error

@@ -1,26 +1,32 @@
 /** The base class of this package's errors. */
 export class CoordinatorError extends Error {
   override name = 'CoordinatorError'
+  /** Identifies the class where `instanceof` doesn't work, such as across Jest's realms. */
+  readonly code: string = 'COORDINATOR_ERROR'
 }
 
 /** An argument, a setting or the store's setup is wrong. Retrying won't help. */
 export class InvalidError extends CoordinatorError {
   override name = 'InvalidError'
+  override readonly code: string = 'COORDINATOR_INVALID'
 }
 
 /** The store can't serve the request now. The request may still have taken effect. */
 export class UnavailableError extends CoordinatorError {
   override name = 'UnavailableError'
+  override readonly code: string = 'COORDINATOR_UNAVAILABLE'
 }
 
 /** An acquire reached its `timeout`, or work didn't stop within the `drainTimeout`. */
 export class TimeoutError extends CoordinatorError {
   override name = 'TimeoutError'
+  override readonly code: string = 'COORDINATOR_TIMEOUT'
 }
 
 /** The node is closing or closed. */
 export class ClosedError extends CoordinatorError {
   override name = 'ClosedError'
+  override readonly code: string = 'COORDINATOR_CLOSED'
 
   constructor(message = 'the node is closed') {
     super(message)
@@ -44,6 +50,7 @@ export type LossReason =
 /** The lease has ended, and its work must stop. */
 export class LeaseLostError extends CoordinatorError {
   override name = 'LeaseLostError'
+  override readonly code: string = 'COORDINATOR_LEASE_LOST'
   /** Why the lease ended. */
   readonly reason: LossReason
 
@@ -88,7 +95,7 @@ export function fromAddon(cause: unknown): CoordinatorError {
 }
 
 const RUST_OPTION =
-  /\b(drain_(timeout|on_request)|grace_period|keep_history|refresh_every|retry_(delay|interrupted)|skip_after|stall_limit|time_zone|wait_for_store)\b/g
+  /\b(abandon_after|drain_(timeout|on_request)|grace_period|keep_history|refresh_every|retry_(delay|interrupted)|skip_after|stall_limit|time_zone|wait_for_store)\b/g
 
 /** Replaces the Rust library's option names with this package's. */
 export function withOptionNames(message: string): string {

@@ -1,5 +1,4 @@
 import { expect, hasMethods } from './arguments.js'
-import { InvalidError } from './errors.js'
 import type { Lease } from './lease.js'
 
 /** A `pg.Client`, or a client from `pool.connect()`. */
@@ -9,48 +8,98 @@ export interface PostgresClient {
     values?: string[]
     rowMode: 'array'
   }): Promise<{ rows: unknown[][] }>
-  /** Missing in older versions of `pg`, where fencing takes an extra round trip. */
+  /** Missing in older versions of `pg`, where fencing takes extra round trips. */
   getTransactionStatus?(): string | null
 }
 
-interface DatabaseError {
-  code?: string
-  detail?: string
+/**
+ * Runs one statement without parameters in your Postgres or MySQL transaction, and returns your
+ * library's result. For Knex, this is `sql => trx.raw(sql)`.
+ */
+export type QueryFunction = (sql: string) => PromiseLike<unknown>
+
+interface Statement {
+  sql: string
+  parameters: string[]
+  is_query: boolean
 }
 
-const NO_ACTIVE_TRANSACTION = '25P01'
+type Step =
+  | { step: 'run'; statements: Statement[] }
+  | { step: 'done'; position: string | null }
+  | { step: 'local' }
+  | { step: 'rethrow' }
 
-/** Runs a fence statement in the client's transaction. For `load`, returns the checkpoint. */
+type Answer = { value: string | null } | { error: { code?: string; detail?: string } }
+
+/**
+ * Relays the bridge's statements to the user's transaction. For `load`, returns the checkpoint.
+ * Returns `undefined` on the memory store, where there is nothing to run.
+ */
 export async function fence(
   lease: Lease,
-  client: PostgresClient,
+  client: PostgresClient | QueryFunction,
   action: 'fence' | 'load' | { save: string },
-): Promise<unknown> {
+): Promise<string | null | undefined> {
   lease.check()
-  const { bridge, handle } = lease
-  const statement = bridge.call({ fence: { lease: handle, action } })
-  const { sql, parameters } = statement as { sql: string; parameters: string[] }
-  await requireTransaction(client)
-  try {
-    const { rows } = await client.query({ text: sql, values: parameters, rowMode: 'array' })
-    return rows[0]?.[1]
-  } catch (error) {
-    const { code, detail } = error as DatabaseError
-    // This throws if the failure concerns the lease.
-    bridge.call({ fence_failed: { lease: handle, code, detail } })
-    throw error
+  const isFunction = typeof client === 'function'
+  const [answers, errors]: [Answer[], unknown[]] = [[], []]
+  const request = {
+    lease: lease.handle,
+    action,
+    placeholders: isFunction ? 'none' : 'dollar',
+    is_in_transaction:
+      hasMethods(client, 'getTransactionStatus') &&
+      (client as PostgresClient).getTransactionStatus?.() === 'T',
+    answers,
+  }
+  for (;;) {
+    const next = lease.bridge.call({ fence: request }) as Step
+    if (next.step === 'done') return next.position
+    if (next.step === 'local') return undefined
+    if (next.step === 'rethrow') throw errors[0]
+    checkClient(client)
+    for (const { sql, parameters: values, is_query } of next.statements) {
+      try {
+        const result = await (isFunction
+          ? client(sql)
+          : client.query({ text: sql, values, rowMode: 'array' }))
+        answers.push({ value: is_query ? valueOf(result) : null })
+      } catch (error) {
+        errors.push(error)
+        answers.push({ error: describe(error) })
+        break
+      }
+    }
   }
 }
 
-/** Outside a transaction, a fence would succeed but protect nothing. */
-async function requireTransaction(client: PostgresClient): Promise<void> {
-  expect(hasMethods(client, 'query'), 'client', 'a `pg` client')
-  expect(!('idleCount' in client), 'client', 'a connection from `pool.connect()`, not a pool')
-  if (client.getTransactionStatus?.() === 'T') return
-  try {
-    await client.query({ text: 'savepoint coordinator; release coordinator', rowMode: 'array' })
-  } catch (error) {
-    if ((error as DatabaseError).code !== NO_ACTIVE_TRANSACTION) throw error
-    throw new InvalidError('fencing requires a transaction; run `BEGIN` on this client first')
+function checkClient(client: unknown): void {
+  if (typeof client === 'function') {
+    // These are functions too, but they would only build a query.
+    const isBuilder = hasMethods(client, 'raw') || hasMethods(client, 'unsafe')
+    expect(!isBuilder, 'client', 'a function that runs SQL, such as `sql => trx.raw(sql)`')
+    return
   }
+  const expected = 'a `pg` client, or a function that runs SQL in your transaction'
+  expect(hasMethods(client, 'query') && !hasMethods(client, 'execute'), 'client', expected)
+  const isPool = 'idleCount' in (client as object)
+  expect(!isPool, 'client', 'a connection from `pool.connect()`, not a pool')
+}
+
+/** Finds the only value in `rows`, `{ rows }` or `[rows, fields]`. */
+function valueOf(result: unknown): string | null {
+  if (typeof result === 'string') return result
+  if (typeof result !== 'object' || result === null) return null
+  if (Array.isArray(result)) return valueOf(result[0])
+  const { rows, value } = result as { rows?: unknown; value?: unknown }
+  return valueOf(rows ?? value)
+}
+
+/** Finds the server's error, which some libraries wrap in their own. */
+function describe(error: unknown, depth = 5): { code?: string; detail?: string } {
+  const { errno, code, detail, cause } = Object(error) as Record<string, unknown>
+  if (typeof errno === 'number') return { code: String(errno) }
+  if (typeof code !== 'string') return cause && depth > 0 ? describe(cause, depth - 1) : {}
+  return { code, detail: typeof detail === 'string' ? detail : undefined }
 }

@@ -1,7 +1,7 @@
 import { duration } from './arguments.js'
 import type { Bridge, Grant, Request } from './bridge.js'
 import { isAbortOf, LeaseLostError } from './errors.js'
-import { fence, type PostgresClient } from './fence.js'
+import { fence, type PostgresClient, type QueryFunction } from './fence.js'
 
 /** A callback that runs under a lease. The lease is released when the callback settles. */
 export type Work<L, T = unknown> = (lease: L) => T | PromiseLike<T>
@@ -15,6 +15,8 @@ export type Work<L, T = unknown> = (lease: L) => T | PromiseLike<T>
 export class Lease {
   /** The lease's key in the store. */
   readonly key: string
+  /** The service that the work belongs to, such as `schedule/report`. `null` for a lock. */
+  readonly service: string | null
   readonly #bridge: Bridge
   readonly #handle: number
   #ended?: AbortController
@@ -24,8 +26,9 @@ export class Lease {
   #loss?: Error
 
   /** @internal */
-  constructor(bridge: Bridge, { handle, key }: Grant) {
+  constructor(bridge: Bridge, { handle, key, service }: Grant) {
     this.key = key
+    this.service = service ?? null
     this.#bridge = bridge
     this.#handle = handle
     bridge.track(handle, error => {
@@ -116,13 +119,15 @@ export class Lease {
   }
 
   /**
-   * Fences the open transaction on a `pg` client, so that it can't commit after another holder has
-   * taken over. The client must use the node's Postgres database. Roll back if this rejects.
+   * Fences an open transaction, so that it can't commit after another holder has taken over. It
+   * must be on the node's Postgres or MySQL database. Roll back if this rejects.
+   *
+   * @param client A `pg` client, or a function that runs SQL in the transaction.
    *
    * @throws {LeaseLostError} If the lease is lost.
    * @throws {InvalidError} If `client` is a pool, or isn't in a transaction.
    */
-  async fence(client: PostgresClient): Promise<void> {
+  async fence(client: PostgresClient | QueryFunction): Promise<void> {
     await fence(this, client, 'fence')
   }
 

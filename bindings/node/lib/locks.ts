@@ -48,8 +48,19 @@ export class Permit extends Lock {
   }
 }
 
+/** Several locks, held as one. `token` belongs to the name that sorts first. */
+export class MultiLock extends Lock {
+  /** Returns one lock's fencing token, or throws if any of the locks is lost. */
+  tokenOf(name: string): number {
+    this.check()
+    return this.bridge.call({
+      token_of: { lease: this.handle, name: text(name, 'name') },
+    }) as number
+  }
+}
+
 interface LockRequest {
-  kind: 'lock' | 'read' | 'write' | { semaphore: { limit: unknown } }
+  kind: 'lock' | 'read' | 'write' | { semaphore: { limit: unknown } } | { all: { names: string[] } }
   name: string
   wait: boolean
 }
@@ -62,15 +73,18 @@ export async function acquire(
 ): Promise<unknown> {
   text(request.name, 'name')
   const [options, work] = optionsAndWork(rest)
-  const isPermit = typeof request.kind !== 'string'
+  const isPermit = typeof request.kind !== 'string' && 'semaphore' in request.kind
   const schema = isPermit ? SEMAPHORE : request.wait ? LOCK : TRY_LOCK
-  const operation = { acquire: { ...request, ...convert(schema, options) } }
+  const operation = { acquire: { ...request, is_handle: !work, ...convert(schema, options) } }
   // An undefined callback would otherwise acquire a lock that is never released.
   if (rest.length > 1) callback(work, 'work')
   const signal = (options as LockOptions | undefined)?.signal
   const grant = (await bridge.run(operation, signal)) as Grant | null
   if (!grant) return null
-  const lock = isPermit ? new Permit(bridge, grant) : new Lock(bridge, grant)
+  const lock = new (typeof request.kind === 'string' ? Lock : isPermit ? Permit : MultiLock)(
+    bridge,
+    grant,
+  )
   try {
     signal?.throwIfAborted()
     lock.check()

@@ -1,5 +1,7 @@
 import { inspect, types } from 'node:util'
 
+import type { ConnectOptions } from './options.js'
+
 /** Receives the node's logs, one string per call. You can pass `console`. */
 export interface Logger {
   error(message: string): unknown
@@ -9,14 +11,22 @@ export interface Logger {
   debug?(message: string): unknown
 }
 
-/** Writes a log message, and never throws. */
-export type Log = (level: keyof Logger, message: string) => void
+/** A log message, and the values that it ends with, such as `key` and `token`. */
+export interface LogRecord {
+  level: keyof Logger
+  message: string
+  fields: Record<string, unknown>
+}
 
-/** Logs to `logger`. Without one, prints warnings and errors, or everything if `debug` is set. */
-export function createLog(logger: Logger | undefined, debug = false): Log {
-  return (level, message) => {
+/** Writes a log message, and never throws. */
+export type Log = (level: keyof Logger, message: string, fields?: LogRecord['fields']) => void
+
+/** Without `onLog` or `logger`, prints warnings and errors, or everything if `debug` is set. */
+export function createLog({ onLog, logger, debug }: ConnectOptions): Log {
+  const write = onLog ?? (logger && (({ level, message }: LogRecord) => logger[level]?.(message)))
+  return (level, message, fields = {}) => {
     const print = () => console.error(`coordinator ${level}: ${message}`)
-    if (logger) new Promise(resolve => resolve(logger[level]?.(message))).catch(print)
+    if (write) new Promise(resolve => resolve(write({ level, message, fields }))).catch(print)
     else if (debug || level === 'error' || level === 'warn') print()
   }
 }

@@ -1,13 +1,16 @@
 import * as args from './arguments.js'
 import type { Bridge } from './bridge.js'
 import { decodeIncoming, encodePayload, type Gap, type Message } from './bus.js'
+import { Leadership } from './leadership.js'
 import { Lease, type Work } from './lease.js'
-import { acquire, type Lock, type Permit } from './locks.js'
+import { acquire, type Lock, type MultiLock, type Permit } from './locks.js'
 import { summarize } from './logger.js'
 import type {
+  ConnectOptions,
   ElectionOptions,
   HandoffOptions,
   ItemOptions,
+  LeadershipOptions,
   LockOptions,
   PublishOptions,
   ScheduleOptions,
@@ -15,10 +18,19 @@ import type {
   ShardOptions,
   SubscribeOptions,
   TryLockOptions,
+  WatchLeaderOptions,
   WatchOptions,
 } from './options.js'
-import { ScheduledRun, Service } from './service.js'
-import { Item, itemNames, type ItemSource, Shard } from './shards.js'
+import { decodeReport, type Owner, query, type ScheduleReport } from './queries.js'
+import {
+  type Callbacks,
+  ScheduledRun,
+  serve,
+  type Service,
+  type ServiceKind,
+  type Settings,
+} from './service.js'
+import { DenseShard, Item, itemNames, type ItemSource, Shard } from './shards.js'
 import { type Health, type Member, readHealth, type Term } from './status.js'
 import { Stream } from './stream.js'
 
@@ -31,16 +43,20 @@ export class Node implements AsyncDisposable {
   /** Resolves when the node has closed, after `close` or `coordinator drain`. Never rejects. */
   readonly closed: Promise<void>
   readonly #bridge: Bridge
-  readonly #drainTimeout: number
+  readonly #options: Pick<ConnectOptions, 'drainTimeout' | 'aroundRun'>
   #closing?: Promise<void>
   #finalHealth?: Health
 
   /** @internal */
-  constructor(bridge: Bridge, { id, group }: Pick<Node, 'id' | 'group'>, drainTimeout = 10_000) {
+  constructor(
+    bridge: Bridge,
+    { id, group }: Pick<Node, 'id' | 'group'>,
+    { drainTimeout, aroundRun }: ConnectOptions,
+  ) {
     this.id = id
     this.group = group
     this.#bridge = bridge
-    this.#drainTimeout = drainTimeout
+    this.#options = { drainTimeout, aroundRun }
     const close = () => this.close().catch(() => undefined)
     this.closed = bridge.run('closing').then(close, close)
   }
@@ -106,6 +122,24 @@ export class Node implements AsyncDisposable {
     return acquire(this.#bridge, { kind: 'write', name, wait: true }, rest)
   }
 
+  /** Like `lock`, but holds up to 256 locks as one. Their order can't cause a deadlock. */
+  locks<T>(names: readonly string[], work: Work<MultiLock, T>): Promise<T>
+  /** Runs `work` under the locks, with options such as `timeout` and `signal`. */
+  locks<T>(names: readonly string[], options: LockOptions, work: Work<MultiLock, T>): Promise<T>
+  /** Waits for several locks. Release them with `release` or `await using`. */
+  locks(names: readonly string[], options?: LockOptions): Promise<MultiLock>
+  async locks(names: unknown, ...rest: unknown[]): Promise<unknown> {
+    args.expect(Array.isArray(names), 'names', 'an array of strings')
+    const kind = { all: { names: names.map(name => args.text(name, 'each name')) } }
+    return acquire(this.#bridge, { kind, name: '', wait: true }, rest)
+  }
+
+  /** Campaigns in an election, and returns an object that says whether this member leads. */
+  leadership(name: string, options: LeadershipOptions = {}): Leadership {
+    args.convert(args.LEADERSHIP, options)
+    return new Leadership(work => this.election(name, options, work))
+  }
+
   /**
    * Campaigns for leadership, and calls `work` for each term that this member wins. The member
    * campaigns again if `work` throws, drains or loses its lease. If `work` returns for any other
@@ -117,15 +151,7 @@ export class Node implements AsyncDisposable {
   election(name: string, ...rest: unknown[]): Service {
     const [options, work] = args.optionsAndWork(rest)
     const election = { name: args.text(name, 'name'), ...args.convert(args.ELECTION, options) }
-    const drainTimeout = this.#drainTimeoutOf(options)
-    const label = `election \`${name}\``
-    return new Service(this.#bridge, {
-      label,
-      request: { election },
-      leaseType: Lease,
-      work,
-      drainTimeout,
-    })
+    return this.#serve('election', election, { leaseType: Lease, work })
   }
 
   /**
@@ -142,14 +168,7 @@ export class Node implements AsyncDisposable {
       ...args.convert(args.SCHEDULE, options),
       name: args.text((options as ScheduleOptions | undefined)?.name, 'the `name` option'),
     }
-    const label = `schedule \`${schedule.name}\``
-    return new Service(this.#bridge, {
-      label,
-      request: { schedule },
-      leaseType: ScheduledRun,
-      work,
-      drainTimeout: this.#drainTimeout,
-    })
+    return this.#serve('schedule', schedule, { leaseType: ScheduledRun, work })
   }
 
   /**
@@ -162,16 +181,21 @@ export class Node implements AsyncDisposable {
   shards(name: string, options: ShardOptions, work: Work<Shard>): Service
   shards(name: string, ...rest: unknown[]): Service {
     const [options, work] = args.optionsAndWork(rest)
-    const drainTimeout = this.#drainTimeoutOf(options)
     const shards = { name: args.text(name, 'name'), ...args.convert(args.SHARDS, options) }
-    const label = `keyspace \`${name}\``
-    return new Service(this.#bridge, {
-      label,
-      request: { shards },
-      leaseType: Shard,
-      work,
-      drainTimeout,
-    })
+    return this.#serve('shards', shards, { leaseType: Shard, work })
+  }
+
+  /**
+   * Calls `work` on every member, as shard `index` of `count`. When a member joins or leaves, all
+   * shards drain, and then start again with the new numbers.
+   */
+  denseShards(name: string, work: Work<DenseShard>): Service
+  /** Runs one shard per member, with options such as `gracePeriod`. */
+  denseShards(name: string, options: HandoffOptions, work: Work<DenseShard>): Service
+  denseShards(name: string, ...rest: unknown[]): Service {
+    const [options, work] = args.optionsAndWork(rest)
+    const settings = { name: args.text(name, 'name'), ...args.convert(args.HANDOFF, options) }
+    return this.#serve('dense_shards', settings, { leaseType: DenseShard, work })
   }
 
   /**
@@ -185,16 +209,9 @@ export class Node implements AsyncDisposable {
     const [options, work] = args.optionsAndWork(rest)
     const isFixed = typeof source !== 'function'
     const names = isFixed ? itemNames(source) : undefined
-    const drainTimeout = this.#drainTimeoutOf(options)
     const items = { name: args.text(name, 'name'), names, ...args.convert(args.ITEMS, options) }
-    return new Service(this.#bridge, {
-      label: `item set \`${name}\``,
-      request: { items },
-      leaseType: Item,
-      work,
-      drainTimeout,
-      listItems: isFixed ? undefined : async () => itemNames(await source()),
-    })
+    const listItems = isFixed ? undefined : async () => itemNames(await source())
+    return this.#serve('items', items, { leaseType: Item, work, listItems })
   }
 
   /**
@@ -230,10 +247,47 @@ export class Node implements AsyncDisposable {
   }
 
   /** Observes an election without campaigning. Yields each term, and `null` when a term ends. */
-  watchLeader(name: string, options?: WatchOptions): Stream<Term | null> {
+  watchLeader(name: string, options?: WatchLeaderOptions): Stream<Term | null> {
     args.expect(name !== '', 'name', 'a non-empty string')
-    args.convert(args.WATCH, options)
-    return new Stream(this.#bridge, { leader: { name: args.text(name, 'name') } }, options?.signal)
+    const leader = { ...args.convert(args.WATCH_LEADER, options), name: args.text(name, 'name') }
+    return new Stream(this.#bridge, { leader }, options?.signal)
+  }
+
+  /** Asks the store who leads an election. It doesn't know the winner of a vote. */
+  async leaderOf(name: string): Promise<Owner | null> {
+    return (await query(this.#bridge, 'leader_of', name)) as Owner | null
+  }
+
+  /** Asks the store who owns the shard of `key` in a keyspace, or that item in an item set. */
+  async ownerOf(name: string, key: string): Promise<Owner | null> {
+    return (await query(this.#bridge, 'owner_of', name, {
+      key: args.text(key, 'key'),
+    })) as Owner | null
+  }
+
+  /** Queues a run of a schedule on the member that leads it, and returns the run's due time. */
+  async runSchedule(name: string): Promise<Date> {
+    return new Date((await query(this.#bridge, 'run_schedule', name)) as number)
+  }
+
+  /** Skips a schedule's due times on every member. A run in progress continues. */
+  async pauseSchedule(name: string): Promise<void> {
+    await query(this.#bridge, 'pause_schedule', name)
+  }
+
+  /** Resumes a paused schedule at its next due time. */
+  async resumeSchedule(name: string): Promise<void> {
+    await query(this.#bridge, 'resume_schedule', name)
+  }
+
+  /** Returns a schedule's status, next run and history. */
+  async scheduleReport(name: string): Promise<ScheduleReport> {
+    return decodeReport(await query(this.#bridge, 'schedule_report', name))
+  }
+
+  /** Returns this node's metrics in Prometheus's text format. Requires the `metrics` option. */
+  metrics(): string {
+    return this.#bridge.call('metrics') as string
   }
 
   /** Replaces this member's metadata. */
@@ -253,7 +307,8 @@ export class Node implements AsyncDisposable {
    * The node closes even if this rejects. The failure is also logged, so ignoring the promise
    * doesn't cause an unhandled rejection.
    *
-   * @throws {TimeoutError} If work was still running after the `drainTimeout`.
+   * @throws {TimeoutError} If work was still running after the `drainTimeout`. It keeps its lease
+   *   until it settles or the process exits.
    * @throws {UnavailableError} If the store didn't confirm the releases. The leases will expire.
    */
   close(): Promise<void> {
@@ -271,8 +326,13 @@ export class Node implements AsyncDisposable {
     return this.close()
   }
 
-  #drainTimeoutOf(options: unknown): number {
-    return (options as HandoffOptions | undefined)?.drainTimeout ?? this.#drainTimeout
+  /** @internal */
+  get bridge(): Bridge {
+    return this.#bridge
+  }
+
+  #serve(kind: ServiceKind, settings: Settings, callbacks: Callbacks): Service {
+    return serve(this.#bridge, kind, settings, { ...this.#options, ...callbacks })
   }
 
   async #close(): Promise<void> {

@@ -1,4 +1,5 @@
-import type { Logger } from './logger.js'
+import type { Lease } from './lease.js'
+import type { Logger, LogRecord } from './logger.js'
 
 /** A password, or a password and a user name. */
 export type Credentials = string | { user?: string; password: string }
@@ -34,6 +35,22 @@ export interface ConnectOptions {
   credentials?: () => Credentials | PromiseLike<Credentials>
   /** Receives the logs. By default, warnings and errors go to standard error. */
   logger?: Logger
+  /** Receives the logs with their fields, instead of `logger`. */
+  onLog?: (record: LogRecord) => unknown
+  /** Wraps each callback of a service, for tracing or cleanup. It must await `run`. */
+  aroundRun?: (lease: Lease, run: () => Promise<unknown>) => unknown
+  /**
+   * Makes `connect` resolve without waiting for the store, and keeps trying to reach it. Until
+   * then, `health` says that the node isn't ready. Use this in a web server.
+   */
+  background?: boolean
+  /**
+   * How long stuck work keeps its lease. Another member then takes over, and may overlap it. By
+   * default, it keeps the lease until it settles or the process exits.
+   */
+  abandonAfter?: number
+  /** Collects metrics for `node.metrics()`. */
+  metrics?: boolean
   /** Enables debug logs. */
   debug?: boolean
   /** Cancels connecting. It has no effect once `connect` has resolved. */
@@ -74,14 +91,38 @@ export interface SemaphoreOptions extends LockOptions {
   allowOtherLimits?: boolean
 }
 
+/** Options for every service. */
+export interface ServiceOptions {
+  /** Drains this node's service of the same kind and name, and takes its place. */
+  replace?: boolean
+}
+
+/** Options for `Service.stop`. */
+export interface StopOptions {
+  /** Lets the work drain and save a final checkpoint, instead of ending its lease immediately. */
+  drain?: boolean
+}
+
+/**
+ * Who votes in an election: the members with these static names, or all that are visible. With
+ * `live`, the winner also takes a lease. `urgent` can elect two leaders during a partition.
+ */
+export type Voters = readonly string[] | 'live' | 'urgent'
+
 /** Options for `election`. Durations are in milliseconds. */
-export interface ElectionOptions extends StallOptions {
+export interface ElectionOptions extends LeadershipOptions, StallOptions {
+  /** Overrides the node's drain timeout. */
+  drainTimeout?: number
+}
+
+/** Options for `leadership`. Durations are in milliseconds. */
+export interface LeadershipOptions extends ServiceOptions {
+  /** Elects the leader by voting over the bus. Every member must use the same value. */
+  voters?: Voters
   /** Overrides the node's TTL. */
   ttl?: number
   /** The leader hands off to a higher-priority candidate after 30 s. Defaults to 0. */
   priority?: number
-  /** Overrides the node's drain timeout. */
-  drainTimeout?: number
   /**
    * Keeps the lease while Postgres restarts, instead of losing it immediately. In exchange, a
    * crashed holder blocks the others for up to one TTL. It has no effect on other stores.
@@ -90,14 +131,14 @@ export interface ElectionOptions extends StallOptions {
 }
 
 /** Options for `schedule`. Durations are in milliseconds. */
-export interface ScheduleOptions {
+export interface ScheduleOptions extends ServiceOptions {
   /** Identifies the schedule across the fleet. */
   name: string
   /** An IANA time zone, such as `Europe/Berlin`. Defaults to UTC. */
   timeZone?: string
   /**
-   * Ends an attempt that takes longer than this, and aborts its signal. The schedule continues, so
-   * work that ignores the signal can overlap the next run.
+   * Ends an attempt that takes longer than this, and aborts its signal. The next attempt waits
+   * until the callback has settled.
    */
   timeout?: number
   /** Skips a run or retry that would start later than this. */
@@ -119,8 +160,8 @@ export interface ScheduleOptions {
   spread?: boolean
 }
 
-/** Options for both shards and items. Durations are in milliseconds. */
-export interface HandoffOptions extends StallOptions {
+/** Options for shards, dense shards and items. Durations are in milliseconds. */
+export interface HandoffOptions extends ServiceOptions, StallOptions {
   /** How long to wait for a departed member to return before reassigning its work. */
   gracePeriod?: number
   /** Overrides the node's drain timeout. */
@@ -149,6 +190,16 @@ export interface PublishOptions {
 export interface WatchOptions {
   /** Closes the stream, and makes its iterator throw the signal's reason. */
   signal?: AbortSignal
+}
+
+/** Options for `watchLeader`. */
+export interface WatchLeaderOptions extends WatchOptions {
+  /** Starts with `null` if there is no leader, instead of waiting for one. */
+  initial?: boolean
+  /** For an election by vote, its `voters`. */
+  voters?: Voters
+  /** For an election by vote, its `ttl`. */
+  ttl?: number
 }
 
 /** Options for `subscribe`. */

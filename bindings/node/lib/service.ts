@@ -1,19 +1,64 @@
 import { AsyncResource } from 'node:async_hooks'
 
-import { callback } from './arguments.js'
+import { callback, convert, STOP } from './arguments.js'
 import { type Bridge, type Grant, MAX_DELAY, type Request } from './bridge.js'
-import { ClosedError, TimeoutError } from './errors.js'
+import { ClosedError, InvalidError, TimeoutError } from './errors.js'
 import { Lease, type Work } from './lease.js'
 import { stackTrace, summarize } from './logger.js'
+import type { ConnectOptions, StopOptions } from './options.js'
 
-interface Definition {
+interface Definition extends Callbacks {
   /** Names the service in logs. */
   label: string
+  /** Such as `schedule/report`. */
+  name: string
   request: Request
+  replaces: boolean
+  drainTimeout: number
+  aroundRun?: ConnectOptions['aroundRun']
+}
+
+/** @internal */
+export interface Callbacks {
   leaseType: typeof Lease
   work: unknown
-  drainTimeout: number
   listItems?: () => Promise<string[]>
+}
+
+/** @internal The part of a request that this file needs. Durations are in seconds. */
+export interface Settings {
+  name: string
+  drain_timeout?: number
+  replace?: boolean
+}
+
+const NOUNS = {
+  election: 'election',
+  schedule: 'schedule',
+  shards: 'keyspace',
+  dense_shards: 'keyspace',
+  items: 'item set',
+}
+
+/** @internal */
+export type ServiceKind = keyof typeof NOUNS
+
+/** @internal Starts a service. `options` has the node's own drain timeout. */
+export function serve(
+  bridge: Bridge,
+  kind: ServiceKind,
+  settings: Settings,
+  options: Callbacks & Pick<ConnectOptions, 'drainTimeout' | 'aroundRun'>,
+): Service {
+  const { name, drain_timeout: own, replace } = settings
+  return new Service(bridge, {
+    ...options,
+    label: `${NOUNS[kind]} \`${name}\``,
+    name: `${kind.replace('dense_', '')}/${name}`,
+    request: { [kind]: settings },
+    replaces: replace === true,
+    drainTimeout: own === undefined ? (options.drainTimeout ?? 10_000) : 1000 * own,
+  })
 }
 
 /** An election, schedule, keyspace or item set that runs in the background. */
@@ -27,11 +72,12 @@ export class Service implements AsyncDisposable {
   readonly #bridge: Bridge
   readonly #definition: Definition
   readonly #id: number
+  readonly #unlist: () => void
   readonly #running = new Set<Promise<void>>()
 
   /** @internal */
   constructor(bridge: Bridge, definition: Definition) {
-    const { label, request, work, listItems } = definition
+    const { label, name, request, work, listItems } = definition
     callback(work, 'work')
     this.#bridge = bridge
     this.#definition = definition
@@ -45,21 +91,29 @@ export class Service implements AsyncDisposable {
     if (listItems) {
       bridge.callbacks.set(this.#id, { name: `listing ${label}`, get: () => inContext(listItems) })
     }
+    const entry = { name, call: (lease: Lease) => this.#call(lease) }
+    if (definition.replaces || !bridge.services.has(name)) bridge.services.set(name, entry)
+    this.#unlist = () => bridge.services.get(name) === entry && bridge.services.delete(name)
     this.done = ended.then(error => this.#end(error))
     this.done.catch(() => undefined)
   }
 
   /**
    * Stops the service on this member, and waits for `done`. A scheduled run finishes first. Other
-   * work loses its lease immediately; to let it drain instead, close the node.
+   * work loses its lease immediately; to let it save a final checkpoint instead, set `drain`.
    *
    * Don't await this in the service's own work. Ignoring it doesn't cause an unhandled rejection.
    *
    * @throws {TimeoutError} If work is still running after the `drainTimeout`. The service still
    *   stops when that work ends; await `done` to wait without a limit.
    */
-  stop(): Promise<void> {
-    this.#bridge.call({ cancel: { id: this.#id } })
+  stop(options?: StopOptions): Promise<void> {
+    convert(STOP, options)
+    this.#unlist()
+    // This only fails if the node has closed, which has stopped the service too.
+    if (options?.drain)
+      this.#bridge.run({ stop_services: { only: this.#id } }).catch(() => undefined)
+    else this.#bridge.call({ cancel: { id: this.#id } })
     const { label, drainTimeout } = this.#definition
     // Without a limit, work that awaits its own stop would hold its lease forever.
     const stopped = new Promise<void>((resolve, reject) => {
@@ -80,21 +134,37 @@ export class Service implements AsyncDisposable {
   }
 
   #spawn(grant: Grant): void {
-    const run = this.#run(new this.#definition.leaseType(this.#bridge, grant))
+    const { leaseType, name: service } = this.#definition
+    const run = this.#run(new leaseType(this.#bridge, { ...grant, service }))
     this.#running.add(run)
     void run.finally(() => this.#running.delete(run))
   }
 
+  async #call(lease: Lease): Promise<unknown> {
+    const { work, aroundRun } = this.#definition as Definition & { work: Work<Lease> }
+    lease.check()
+    if (!aroundRun) return work(lease)
+    let running: Promise<unknown> | undefined
+    const run = async () => work(lease)
+    try {
+      await aroundRun(lease, () => (running ??= run()))
+    } finally {
+      // A hook that forgets to wait must not release the lease.
+      await running?.catch(() => undefined)
+    }
+    if (!running) throw new InvalidError('`aroundRun` returned without calling `run`')
+    return running
+  }
+
   async #run(lease: Lease): Promise<void> {
-    const work = this.#definition.work as Work<Lease>
     let failure
     try {
-      lease.check()
-      await work(lease)
+      await this.#call(lease)
     } catch (error) {
       if (!lease.isInterruption(error)) {
         failure = summarize(error)
-        this.#bridge.log('error', `work on \`${lease.key}\` threw ${stackTrace(error)}`)
+        const { key, service } = lease
+        this.#bridge.log('error', `work on \`${key}\` threw ${stackTrace(error)}`, { key, service })
       }
     } finally {
       lease.finish(failure)
@@ -104,6 +174,7 @@ export class Service implements AsyncDisposable {
   async #end(error: unknown): Promise<void> {
     const hasFailed = error instanceof Error && !(error instanceof ClosedError)
     if (hasFailed) this.#bridge.log('error', `${this.#definition.label} stopped: ${error.message}`)
+    this.#unlist()
     this.#bridge.callbacks.delete(this.#id)
     await Promise.all(this.#running)
     if (hasFailed) throw error

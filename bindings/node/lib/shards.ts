@@ -3,7 +3,7 @@ import { types } from 'node:util'
 import { expect, hasMethods, text } from './arguments.js'
 import type { Bridge, Grant } from './bridge.js'
 import { InvalidError } from './errors.js'
-import { fence, type PostgresClient } from './fence.js'
+import { fence, type PostgresClient, type QueryFunction } from './fence.js'
 import { Lease } from './lease.js'
 
 /** A fixed list of item names, or a function that returns the current list. */
@@ -33,13 +33,15 @@ export class CheckpointedLease extends Lease {
   }
 
   /** Fences the client's transaction as `fence` does, and reads the checkpoint in it. */
-  async loadIn<T = unknown>(client: PostgresClient): Promise<T | undefined> {
-    return this.#decode(await fence(this, client, 'load')) as T | undefined
+  async loadIn<T = unknown>(client: PostgresClient | QueryFunction): Promise<T | undefined> {
+    const stored = await fence(this, client, 'load')
+    return stored === undefined ? this.load() : (this.#decode(stored) as T | undefined)
   }
 
   /** Fences the client's transaction, and saves the checkpoint atomically with your writes. */
-  async saveIn(client: PostgresClient, position: unknown): Promise<void> {
-    await fence(this, client, { save: encode(position) })
+  async saveIn(client: PostgresClient | QueryFunction, position: unknown): Promise<void> {
+    const fenced = await fence(this, client, { save: encode(position) })
+    if (fenced === undefined) await this.save(position)
   }
 
   #decode(stored: unknown): unknown {
@@ -71,8 +73,33 @@ export class Shard extends CheckpointedLease {
 
   /** Returns whether `key` hashes to this shard. Every language uses the same hash. */
   owns(key: string): boolean {
-    return this.bridge.call({ owns: { lease: this.handle, key: text(key, 'key') } }) as boolean
+    return ownsKey(this, key)
   }
+}
+
+/** This member's share of a keyspace that has one shard per member. */
+export class DenseShard extends Lease {
+  /** This member's number, from 0 to `count - 1`. */
+  readonly index: number
+  /** The number of members that share the work. */
+  readonly count: number
+
+  /** @internal */
+  constructor(bridge: Bridge, grant: Grant) {
+    super(bridge, grant)
+    const { index, count } = grant as Grant & { index: number; count: number }
+    this.index = index
+    this.count = count
+  }
+
+  /** Returns whether `key` hashes to this shard. Every language uses the same hash. */
+  owns(key: string): boolean {
+    return ownsKey(this, key)
+  }
+}
+
+function ownsKey({ bridge, handle }: Lease, key: string): boolean {
+  return bridge.call({ owns: { lease: handle, key: text(key, 'key') } }) as boolean
 }
 
 /** A named item that this member owns. */

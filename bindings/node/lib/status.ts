@@ -32,6 +32,8 @@ export interface Health {
   quarantine: number | null
   /** The store's error, if it is rejecting this node's credentials. */
   loginRefused: string | null
+  /** The names of the work that is still running after it was told to stop. */
+  stuck: string[]
 }
 
 type NativeHealth = Omit<Health, 'loginRefused'> & { login_refused: string | null }

@@ -147,8 +147,8 @@ test('a schedule retries a run that fails or times out', async t => {
   assert.deepEqual([attempts, due.getTime() % 4000, manual], [[1, 2, 3], 0, false])
 })
 
-test('a stopped election whose work hangs gives up its lease', async t => {
-  const [a, b] = [await t.connect({ drainTimeout: 100 }), await t.connect()]
+test('with `abandonAfter`, a stopped election whose work hangs gives up its lease', async t => {
+  const [a, b] = [await t.connect({ drainTimeout: 100, abandonAfter: 0 }), await t.connect()]
   const [leading, hang] = [gate(), gate()]
   t.defer(hang.resolve)
   const service = a.election('e', { ttl: SHORT_TTL }, term => (leading.resolve(term), hang))
@@ -161,7 +161,7 @@ test('a stopped election whose work hangs gives up its lease', async t => {
 })
 
 test("a stopped election's work gets the election's own drain timeout", async t => {
-  const [a, b] = [await t.connect({ drainTimeout: 3_600_000 }), await t.connect()]
+  const [a, b] = [await t.connect({ drainTimeout: 3_600_000, abandonAfter: 0 }), await t.connect()]
   const [leading, hang] = [gate(), gate()]
   t.defer(hang.resolve)
   const service = a.election('e', { ttl: SHORT_TTL, drainTimeout: 100 }, () => {

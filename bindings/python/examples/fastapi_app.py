@@ -13,7 +13,8 @@ from fastapi import FastAPI, Response
 import coordinator_fleet
 
 logging.basicConfig(level=logging.INFO, format="%(message)s")
-node = coordinator_fleet.connect(os.environ.get("COORDINATOR_URL", "sqlite:fleet.db"), group="web")
+url = os.environ.get("COORDINATOR_URL", "sqlite:fleet.db")
+node = coordinator_fleet.connect(url, group="web", background=True)
 
 
 @node.schedule("@every 1s", name="report")
@@ -24,7 +25,7 @@ async def report(run: coordinator_fleet.Run) -> None:
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
     async with node:
-        logging.info("worker joined as %s", node.id)
+        logging.info("worker started as %s", node.id)
         yield
 
 

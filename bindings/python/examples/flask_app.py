@@ -11,7 +11,7 @@ from flask import Flask
 from coordinator_fleet.sync import Node, Run
 
 logging.basicConfig(level=logging.INFO, format="%(message)s")
-node = Node(os.environ.get("COORDINATOR_URL", "sqlite:fleet.db"), group="web")
+node = Node(os.environ.get("COORDINATOR_URL", "sqlite:fleet.db"), group="web", background=True)
 app = Flask(__name__)
 
 

@@ -7,4 +7,4 @@ def post_worker_init(_worker: object) -> None:
     from flask_app import node
 
     node.start()
-    logging.info("worker joined as %s", node.id)
+    logging.info("worker started as %s", node.id)

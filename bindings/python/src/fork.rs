@@ -12,16 +12,19 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ffi::c_int;
+use std::io;
+use std::mem::{self, ManuallyDrop};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::{io, mem};
 
 use coordinator_bridge::{ForkGuard, prepare_fork};
 
 type Descriptors = MutexGuard<'static, BTreeSet<c_int>>;
 
 thread_local! {
-    /// The locks that the forking thread holds across `fork`.
-    static PREPARED: Cell<Option<(ForkGuard, Descriptors)>> = const { Cell::new(None) };
+    /// The locks that the forking thread holds across `fork`. Without a destructor, this stays
+    /// usable in exit handlers.
+    static PREPARED: Cell<Option<ManuallyDrop<(ForkGuard, Descriptors)>>> =
+        const { Cell::new(None) };
 }
 
 /// Locks the set of open descriptors. Hold the lock while opening or closing one, so that the set
@@ -44,18 +47,18 @@ pub(crate) fn install_handlers() -> io::Result<()> {
 
 extern "C" fn prepare() {
     // Lock the descriptors last, because the threads may need them before they can be suspended.
-    PREPARED.set(Some((prepare_fork(), descriptors())));
+    PREPARED.set(Some(ManuallyDrop::new((prepare_fork(), descriptors()))));
 }
 
 extern "C" fn in_parent() {
-    if let Some((bridges, open)) = PREPARED.take() {
+    if let Some((bridges, open)) = PREPARED.take().map(ManuallyDrop::into_inner) {
         drop(open);
         bridges.in_parent();
     }
 }
 
 extern "C" fn in_child() {
-    if let Some((bridges, mut open)) = PREPARED.take() {
+    if let Some((bridges, mut open)) = PREPARED.take().map(ManuallyDrop::into_inner) {
         let inherited = mem::take(&mut *open);
         drop(open);
         for descriptor in inherited {

@@ -4,13 +4,16 @@ import asyncio
 import os
 import queue
 import re
+import select
 import signal
+import socket
 import subprocess
 import sys
 import threading
 import time
 from contextlib import suppress
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -51,6 +54,36 @@ def block_until(condition):
 
 async def until(condition):
     await asyncio.to_thread(block_until, condition)
+
+
+class Proxy:
+    """Forwards connections to a URL's server, but refuses them until `open`."""
+
+    def __init__(self, url):
+        parts = urlsplit(url)
+        self._target = parts.hostname, parts.port
+        self._listener = socket.socket()
+        self._listener.bind(("127.0.0.1", 0))
+        self.url = url.replace(f":{parts.port}", f":{self._listener.getsockname()[1]}")
+
+    def open(self):
+        self._listener.listen()
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def close(self):
+        with self._listener, suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)
+
+    def _accept(self):
+        with suppress(OSError):
+            while client := self._listener.accept()[0]:
+                threading.Thread(target=self._forward, args=[client], daemon=True).start()
+
+    def _forward(self, client):
+        with client, suppress(OSError), socket.create_connection(self._target) as server:
+            peers = {client: server, server: client}
+            while data := (source := select.select(peers, [], [])[0][0]).recv(65536):
+                peers[source].sendall(data)
 
 
 class Process:

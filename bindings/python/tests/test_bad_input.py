@@ -33,7 +33,7 @@ def generator(lease):
         ("ttl", 3600),
         ("ttl", "5"),
         ("ttl", float("nan")),
-        ("ttl", timedelta(seconds=5)),
+        ("ttl", timedelta(seconds=-5)),
         ("stall_limit", 0),
         ("weight", 1.5),
         ("metadata", ["a"]),

@@ -4,8 +4,8 @@ import logging
 import sqlite3
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing, suppress
 from itertools import islice
 from queue import Queue
 
@@ -246,3 +246,22 @@ def test_a_sqlite_file_with_the_applications_tables_is_rejected(url):
         connection.execute("create table orders (id)")
     with pytest.raises(Invalid, match=r"`orders`.*separate file"):
         Node(url, group="test").start()
+
+
+@on("sqlite")
+def test_the_node_respects_the_applications_lock_on_a_shared_sqlite_file(url):
+    node, shards = Node(url, group="test", ttl=30).start(), Queue()
+    node.shards("orders", count=1)(lambda shard: shards.put(shard) or shard.wait_for_drain())
+    shard = shards.get(timeout=DEADLINE)
+    path = url.removeprefix("sqlite:")
+    with closing(sqlite3.connect(path, DEADLINE)) as connection, ThreadPoolExecutor() as pool:
+        connection.execute("begin exclusive")
+        connection.execute("create table orders as select 42")
+        saving = pool.submit(shard.save, 1)
+        assert not wait([saving], timeout=1).done or saving.exception()
+        connection.commit()
+        assert isinstance(saving.exception(), CoordinatorError)
+        assert connection.execute("pragma integrity_check").fetchall() == [("ok",)]
+        assert connection.execute("select * from orders").fetchall() == [(42,)]
+    with suppress(CoordinatorError):
+        node.close()

@@ -10,7 +10,7 @@ from http.client import HTTPConnection
 import pytest
 
 from compatibility.programs import example_versions
-from support import DEADLINE, on
+from support import DEADLINE, block_until, on
 
 GUNICORN = "gunicorn flask_app:app --config gunicorn_config.py --bind fd://{fd}"
 SERVERS = {
@@ -36,17 +36,21 @@ def test_the_schedule_runs_once_per_due_time(python, url, tmp_path, command, exa
         args = command.format(fd=fd).split()
         server = python("-m", *args, "--workers=3", cwd=examples, env=env, pass_fds=[fd])
     for _ in range(3):
-        server.expect("worker joined")
-    for request in [("POST", "/accounts/42/settle"), ("GET", "/ready")]:
+        server.expect("worker (joined|started)")
+
+    def status(*request):
         with closing(HTTPConnection(*address, timeout=DEADLINE)) as http:
             http.request(*request)
             with http.getresponse() as response:
-                assert response.status == 200
+                return response.status
+
+    assert status("POST", "/accounts/42/settle") == 200
+    block_until(lambda: status("GET", "/ready") == 200)
 
     server.expect(REPORT)
     leader = server.expect(REPORT)[2]
     os.kill(int(leader), signal.SIGKILL)
-    server.expect("worker joined")
+    server.expect("worker (joined|started)")
     while server.expect(REPORT)[2] == leader:
         pass
     server.popen.terminate()

@@ -44,6 +44,21 @@ def test_the_lease_is_released_only_after_the_work_stops(blocking, program, func
         pass
 
 
+@pytest.mark.parametrize(
+    ("function", "line"),
+    [
+        ("executor_at_exit", "the executor worked"),
+        ("program_in_another_thread", "outlived the main thread"),
+        ("stuck_at_exit", "stuck"),
+    ],
+)
+def test_services_drain_when_the_program_ends(program, function, line):
+    process = program("exits", function)
+    process.expect(line)
+    assert process.wait() == 0
+    assert "Traceback" not in process.output
+
+
 def test_a_second_sigterm_ends_the_process(program):
     process = program("exits", "serve_blocking")
     for line in ("^working", "^cleaning up"):

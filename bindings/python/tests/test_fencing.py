@@ -74,7 +74,7 @@ async def test_a_checkpoint_commits_or_rolls_back_with_the_transaction(node, db)
     assert await item.load() == 1
 
 
-async def test_a_fence_that_would_protect_nothing_is_rejected(node, db, postgres, memory_url):
+async def test_a_fence_that_would_protect_nothing_is_rejected(node, db, postgres, sqlite_url):
     async with node.lock("a") as held:
         with pytest.raises(Invalid, match="requires a transaction"):
             await held.fence(db)
@@ -82,7 +82,7 @@ async def test_a_fence_that_would_protect_nothing_is_rejected(node, db, postgres
             with pytest.raises(TypeError, match="runs your transaction"):
                 await held.fence(wrong)
     async with (
-        connect(memory_url, group="test") as other,
+        connect(sqlite_url, group="test") as other,
         other.lock("a") as held,
         db.transaction(),
     ):

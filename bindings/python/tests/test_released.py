@@ -30,8 +30,8 @@ BREAKS = {
     "renamed result field": (r"login_refused:", "refused:", r"Health\.login_refused: was removed"),
     "retyped result field": (r"weight: int\n", "weight: str\n", r"Member\.weight: Incompatible"),
     "retyped inherited method": (
-        "Run, Shard, Item,",
-        "Run, Item, Item,",
+        '"OnRun", "OnShard",',
+        '"OnRun", "OnItem",',
         r"Node\.shards: Incompat",
     ),
     "removed literal": (r'"joining", ', "", r"Health\.membership: .*joining"),
@@ -46,7 +46,7 @@ COMPATIBLE_CHANGES = [
     (r"( +)def announce\(", r"\1def added(self) -> None: ...\n\n\g<0>"),
     (r"(def owns\(self, key: str)", r"\1, seed: int = 0"),
     (r"( +)time_zone: str.*\n", r"\1added: bool = False,\n\g<0>"),
-    (r"\n    login_refused: str.*", r"\g<0>\n    added: int = 0"),
+    (r"\n    stuck: Sequence.*", r"\g<0>\n    added: int = 0"),
     (r"payload: bytes \| str", r"\g<0> | bytearray"),
     (r"class Closed\(CoordinatorError", "class Added(CoordinatorError): ...\nclass Closed(Added"),
     # Rename every private base class.

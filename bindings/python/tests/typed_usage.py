@@ -1,5 +1,7 @@
 """Checked by mypy and never run. Each `type: ignore` marks a mistake that mypy must detect."""
 
+from datetime import timedelta
+
 from typing_extensions import assert_type
 
 from coordinator_fleet import Gap, Lease, Message, Permit, Run, Shard, connect, sync
@@ -13,10 +15,10 @@ async def asyncio_api() -> None:
     async for message in node.subscribe("topic"):
         assert_type(message, Message | Gap)
 
-    @node.shards("orders")  # type: ignore[arg-type]
+    @node.shards("orders")  # type: ignore[type-var]
     async def wrong_lease(run: Run) -> None: ...
 
-    @node.shards("orders")  # type: ignore[arg-type]
+    @node.shards("orders")  # type: ignore[type-var]
     def not_async(shard: Shard) -> None: ...
 
 
@@ -30,3 +32,10 @@ def blocking_api(node: sync.Node) -> None:
 
     assert_type(double(1), int)
     double("1")  # type: ignore[arg-type]
+
+    @node.schedule("@daily", name="report", timeout=timedelta(hours=1))
+    def report(run: sync.Run, pages: int = 1) -> str:
+        return str(pages * run.attempt)
+
+    def call_directly(run: sync.Run) -> None:
+        assert_type(report(run=run, pages=2), str)

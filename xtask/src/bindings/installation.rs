@@ -6,7 +6,7 @@ use std::{fs, io};
 use coordinator_servers::Folder;
 
 use super::build::Profile;
-use super::tools::{Venv, npm, source};
+use super::tools::{DEFAULT_PYTHON, Venv, npm, source};
 use crate::error::Error;
 use crate::process;
 
@@ -20,12 +20,23 @@ const RELEASES: &str = "tests/released";
 pub(super) struct Installation {
     folder: Folder,
     profile: Profile,
+    python: PathBuf,
 }
 
 impl Installation {
     pub(super) fn new(profile: Profile) -> Result<Self, Error> {
         let folder = Folder::new(None)?;
-        Ok(Self { folder, profile })
+        let python = DEFAULT_PYTHON.into();
+        Ok(Self {
+            folder,
+            profile,
+            python,
+        })
+    }
+
+    pub(super) fn with_python(mut self, python: &Path) -> Self {
+        python.clone_into(&mut self.python);
+        self
     }
 
     /// Copies some entries of a directory in `bindings`, and returns the new directory.
@@ -60,7 +71,7 @@ impl Installation {
     }
 
     pub(super) fn install_wheel(&self) -> Result<Venv, Error> {
-        let venv = Venv::open(self.folder.path().join("venv"))?;
+        let venv = Venv::open(self.folder.path().join("venv"), &self.python)?;
         process::run(venv.install(&[]).arg(self.profile.wheel()?))?;
         Ok(venv)
     }

@@ -1,7 +1,7 @@
 //! `cargo xtask bindings test`: runs the test suites against installed debug packages.
 
 use std::env;
-use std::path::{self, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use coordinator_servers::MySql;
 
 use super::build::Profile;
 use super::installation::{Installation, MEMBER};
-use super::tools::{REQUIREMENTS, npm};
+use super::tools::{DEFAULT_PYTHON, REQUIREMENTS, npm};
 use crate::error::Error;
 use crate::process;
-use crate::provision::{Servers, mysql};
+use crate::provision::{Servers, languages, mysql};
 use crate::report::Steps;
 
 const CLI: &str = "COORDINATOR_TEST_CLI";
@@ -26,22 +26,33 @@ enum Suite {
     Python,
     Node,
     Fleet,
+    Apps,
 }
 
-const SUITES: [Suite; 3] = [Suite::Python, Suite::Node, Suite::Fleet];
+const SUITES: [Suite; 4] = [Suite::Python, Suite::Node, Suite::Fleet, Suite::Apps];
 
 pub(super) fn run(names: &[String]) -> Result<(), Error> {
     let suites = select(names)?;
     match suites[..] {
         [Suite::Python] => Profile::Debug.build_wheel()?,
         [Suite::Node] => Profile::Debug.build_tarball()?,
+        [Suite::Apps] => build_for_ci()?,
         _ => Profile::Debug.build_all()?,
     }
-    if env::var_os(CLI).is_none() {
+    if env::var_os(CLI).is_none() && suites != [Suite::Apps] {
         let mut build = process::cargo(["build", "-p", "coordinator-cli", "--features=mysql"]);
         process::run(&mut build)?;
     }
-    test(&suites)
+    test(&suites, DEFAULT_PYTHON.as_ref())
+}
+
+/// Runs the Python suite on the oldest and the newest supported version.
+pub(crate) fn test_other_pythons() -> Result<(), Error> {
+    Profile::Debug.build_wheel()?;
+    for version in ["3.10", "3.14"] {
+        test(&[Suite::Python], &languages::provide_python(version)?)?;
+    }
+    Ok(())
 }
 
 pub(crate) fn build_for_ci() -> Result<(), Error> {
@@ -51,7 +62,7 @@ pub(crate) fn build_for_ci() -> Result<(), Error> {
 
 /// Tests one package from [`build_for_ci`], using the CLI that the slow tier built.
 pub(crate) fn test_for_ci(name: &str) -> Result<(), Error> {
-    test(&select(&[name.to_owned()])?)
+    test(&select(&[name.to_owned()])?, DEFAULT_PYTHON.as_ref())
 }
 
 fn select(names: &[String]) -> Result<Vec<Suite>, Error> {
@@ -62,15 +73,15 @@ fn select(names: &[String]) -> Result<Vec<Suite>, Error> {
         let found = SUITES.into_iter().find(|suite| suite.name() == name);
         found.ok_or_else(|| {
             Error::Usage(format!(
-                "unknown suite `{name}`; expected python, node or fleet"
+                "unknown suite `{name}`; expected python, node, fleet or apps"
             ))
         })
     };
     names.iter().map(find).collect()
 }
 
-fn test(suites: &[Suite]) -> Result<(), Error> {
-    let installation = Installation::new(Profile::Debug)?;
+fn test(suites: &[Suite], python: &Path) -> Result<(), Error> {
+    let installation = Installation::new(Profile::Debug)?.with_python(python);
     let servers = Servers::for_quick_tier()?;
     let needs_mysql = suites != [Suite::Fleet] && env::var_os(MYSQL_URL).is_none();
     let mysql = if needs_mysql { mysql::start()? } else { None };
@@ -101,6 +112,7 @@ impl Suite {
             Self::Python => "python",
             Self::Node => "node",
             Self::Fleet => "fleet",
+            Self::Apps => "apps",
         }
     }
 
@@ -110,6 +122,7 @@ impl Suite {
             Self::Python => install_python(installation),
             Self::Node => install_node(installation),
             Self::Fleet => install_fleet(installation),
+            Self::Apps => install_apps(installation),
         }
     }
 }
@@ -148,6 +161,17 @@ fn install_fleet(installation: &Installation) -> Result<Command, Error> {
     venv.install_tool("pytest")?;
     let mut pytest = venv.command("pytest", &project);
     pytest.args(["-ra", "--tb=short"]);
+    Ok(pytest)
+}
+
+fn install_apps(installation: &Installation) -> Result<Command, Error> {
+    languages::provide_uwsgi()?;
+    let project = installation.copy_all("apps")?;
+    installation.install_tarball(&project)?;
+    let venv = installation.install_wheel()?;
+    process::run(&mut venv.install(&["--requirement", "apps/requirements.txt"]))?;
+    let mut pytest = venv.command("pytest", &project);
+    pytest.args(["-ra", "--tb=short", "tests"]);
     Ok(pytest)
 }
 

@@ -11,6 +11,8 @@ use crate::process;
 /// The Python package's pinned build, lint and test tools.
 pub(super) const REQUIREMENTS: &str = "python/requirements-dev.txt";
 
+pub(super) const DEFAULT_PYTHON: &str = "python3";
+
 /// Resolves a path relative to `bindings`.
 pub(super) fn source(path: &str) -> PathBuf {
     process::root().join("bindings").join(path)
@@ -57,16 +59,16 @@ pub(super) struct Venv(PathBuf);
 
 impl Venv {
     /// Opens the environment at `path`, creating it if necessary.
-    pub(super) fn open(path: PathBuf) -> Result<Self, Error> {
+    pub(super) fn open(path: PathBuf, python: &Path) -> Result<Self, Error> {
         if !path.join("bin/pip").exists() {
-            process::run(Command::new("python3").args(["-m", "venv"]).arg(&path))?;
+            process::run(Command::new(python).args(["-m", "venv"]).arg(&path))?;
         }
         Ok(Self(path))
     }
 
     /// Opens the environment for build and lint tools, which is kept between runs.
     pub(super) fn for_tools() -> Result<Self, Error> {
-        Self::open(target_dir().join("tools"))
+        Self::open(target_dir().join("tools"), DEFAULT_PYTHON.as_ref())
     }
 
     /// Creates a `pip install` command. Paths are relative to `bindings`.

@@ -14,11 +14,13 @@ use crate::{beside, bindings, docs, hosts, models, packages, sim, test};
 
 type Part = (&'static str, fn(&mut Steps));
 
-const PARTS: [Part; 12] = [
+const PARTS: [Part; 14] = [
     ("required", required),
     ("extended", extended),
     ("soak", soak),
     ("fleet", mixed_fleet),
+    ("apps", in_real_applications),
+    ("pythons", on_other_pythons),
     ("demo", demo::everywhere),
     ("simulation", simulation),
     ("packages", packaged),
@@ -92,6 +94,16 @@ fn soak(steps: &mut Steps) {
         process::run_silently(&mut soak("postgres"))
     });
     steps.step("soak on Redis", || redis?.finish());
+}
+
+fn in_real_applications(steps: &mut Steps) {
+    steps.step("Python and Node applications", || {
+        bindings::run(&["test", "apps"].map(str::to_owned))
+    });
+}
+
+fn on_other_pythons(steps: &mut Steps) {
+    steps.step("oldest and newest Python", bindings::test_other_pythons);
 }
 
 fn mixed_fleet(steps: &mut Steps) {

@@ -30,6 +30,7 @@ pub(crate) enum Package {
     Node,
     Npm,
     Systemd,
+    Uwsgi,
 }
 
 /// A package manager and its package names.
@@ -192,6 +193,7 @@ impl Manager {
             Package::Npm => &["npm"],
             Package::Node => &["nodejs"],
             // This package neither replaces the init system nor starts any services.
+            Package::Uwsgi => &["uwsgi-core", "uwsgi-plugin-python3"],
             Package::Systemd => &["systemd"],
         }
     }

@@ -1,9 +1,12 @@
 //! Finds the Python and Node tools that the bindings need. CI installs any that are missing.
 
+use std::path::PathBuf;
 use std::process::Command;
 
-use super::in_ci;
-use super::install::{Package, install};
+use coordinator_servers::find_program;
+
+use super::install::{Package, install, manual_command};
+use super::{conda, in_ci};
 use crate::error::Error;
 
 /// Each package, and a command that succeeds if a suitable version is installed.
@@ -47,4 +50,19 @@ pub(crate) fn if_available(work: impl FnOnce() -> Result<(), Error>) -> Result<(
         }
     }
     work()
+}
+
+/// Returns the interpreter of one Python version, from conda-forge.
+pub(crate) fn provide_python(version: &str) -> Result<PathBuf, Error> {
+    let (name, package) = (format!("python-{version}"), format!("python={version}"));
+    let directory = conda::provide(&name, &package, "python3", "skip this check")?;
+    Ok(directory.join("python3"))
+}
+
+pub(crate) fn provide_uwsgi() -> Result<(), Error> {
+    if find_program("uwsgi", &[]).is_some() || install(Package::Uwsgi)? {
+        return Ok(());
+    }
+    let command = manual_command(&[Package::Uwsgi]);
+    Err(Error::Server(format!("install uWSGI first ({command})")))
 }

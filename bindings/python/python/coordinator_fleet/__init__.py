@@ -1,8 +1,8 @@
 """Locks, leader election, schedules and sharding on the database you already run.
 
 This module is the asyncio API; start with `connect`. The blocking API is `coordinator_fleet.sync`.
-Durations are in seconds, and logs go to the `coordinator_fleet` logger. To see info or debug logs,
-set its level before the node starts.
+Durations are seconds or a `timedelta`. Logs go to the `coordinator_fleet` logger. To see info or
+debug logs, set its level before the node starts.
 """
 
 from importlib import import_module
@@ -18,13 +18,25 @@ from ._core.errors import (
     Timeout,
     Unavailable,
 )
-from ._core.values import Failure, Gap, Health, Leader, Member, Message
+from ._core.leadership import Leadership
+from ._core.values import (
+    Failure,
+    Gap,
+    Health,
+    Leader,
+    Member,
+    Message,
+    Owner,
+    RunRecord,
+    ScheduleReport,
+)
 from ._native import __version__ as __version__
 
 __all__ = [
     "BadCheckpoint",
     "Closed",
     "CoordinatorError",
+    "DenseShard",
     "Failure",
     "Forked",
     "Gap",
@@ -32,14 +44,19 @@ __all__ = [
     "Invalid",
     "Item",
     "Leader",
+    "Leadership",
     "Lease",
     "LeaseLost",
     "Lock",
     "Member",
     "Message",
+    "MultiLease",
     "Node",
+    "Owner",
     "Permit",
     "Run",
+    "RunRecord",
+    "ScheduleReport",
     "Shard",
     "Stream",
     "Timeout",
@@ -50,7 +67,19 @@ __all__ = [
 
 if TYPE_CHECKING:
     from . import sync
-    from ._asyncio import Item, Lease, Lock, Node, Permit, Run, Shard, Stream, connect
+    from ._asyncio import (
+        DenseShard,
+        Item,
+        Lease,
+        Lock,
+        MultiLease,
+        Node,
+        Permit,
+        Run,
+        Shard,
+        Stream,
+        connect,
+    )
 else:
     # Each API loads on first use, so blocking programs don't pay for importing asyncio.
     def __getattr__(name):

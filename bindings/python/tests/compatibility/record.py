@@ -177,7 +177,9 @@ class _Source(str):
 
 
 def _public_modules(name: str) -> Iterator[str]:
-    yield name
+    # Django's modules, such as `apps`, are only there for Django to find.
+    if hasattr(import_module(name), "__all__"):
+        yield name
     for module in pkgutil.iter_modules(getattr(import_module(name), "__path__", [])):
         if not module.name.startswith("_"):
             yield from _public_modules(f"{name}.{module.name}")

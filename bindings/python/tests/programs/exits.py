@@ -4,6 +4,7 @@ import asyncio
 import os
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from coordinator_fleet import CoordinatorError, connect, sync
@@ -151,6 +152,37 @@ def serve_asyncio():
                 await asyncio.to_thread(slow_cleanup, held)
 
     asyncio.run(node.serve())
+
+
+def executor_at_exit():
+    @blocking.election("leader")
+    def lead(term):
+        working.set()
+        term.wait_for_drain()
+        with ThreadPoolExecutor() as pool:
+            print(pool.submit(str, "the executor worked").result())
+
+    blocking.start()
+    working.wait()
+
+
+def program_in_another_thread():
+    def main():
+        threading.main_thread().join()
+        working.clear()
+        working.wait()
+        print("the service outlived the main thread")
+
+    blocking.schedule("@every 1s", name="job")(lambda run: working.set())
+    blocking.start()
+    threading.Thread(target=main).start()
+
+
+def stuck_at_exit():
+    stuck = sync.Node(URL, group="test", drain_timeout=0.1)
+    stuck.schedule("@every 1s", name="job")(lambda run: working.set() or threading.Event().wait())
+    stuck.start()
+    working.wait()
 
 
 globals()[sys.argv[1]]()

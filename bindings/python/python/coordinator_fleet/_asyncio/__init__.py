@@ -1,8 +1,20 @@
 """The asyncio API, which the top-level package exports."""
 
-from .leases import Item, Lease, Permit, Run, Shard
+from .leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
 from .lock import Lock
 from .node import Node, connect
 from .stream import Stream
 
-__all__ = ["Item", "Lease", "Lock", "Node", "Permit", "Run", "Shard", "Stream", "connect"]
+__all__ = [
+    "DenseShard",
+    "Item",
+    "Lease",
+    "Lock",
+    "MultiLease",
+    "Node",
+    "Permit",
+    "Run",
+    "Shard",
+    "Stream",
+    "connect",
+]

@@ -3,35 +3,48 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from typing import Any
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, ParamSpec, TypeVar
 
-from .._core import fence
-from .._core.errors import LeaseLost
+from .._core import drivers
+from .._core.errors import Closed, LeaseLost
+from .._core.fence import Fencing
 from .._core.lease import (
+    BaseDenseShard,
     BaseItem,
     BaseLease,
+    BaseMultiLease,
     BasePermit,
     BaseRun,
     BaseShard,
     decode_position,
     encode_position,
 )
+from .._core.operation import Operation
+from .._core.protocol import Duration
 from .cancellation import CancelScope
 from .session import LoopSession
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 class Lease(BaseLease[LoopSession]):
     """A held lock or a term of leadership, which the node renews in the background.
 
     Losing the lease cancels its task, and again every second until the work stops. Protect slower
-    cleanup with `asyncio.shield`. Cancellation doesn't stop threads, so code that runs in
-    `asyncio.to_thread` must call `check` or read `token` between steps.
+    cleanup with `asyncio.shield`. Cancellation doesn't stop threads, so run blocking code with
+    this class's `to_thread`, and make it call `check` between steps.
     """
 
-    _scope: CancelScope
+    # There is none for a lease from `acquire`, or after its block.
+    _scope: CancelScope | None = None
+    # The number of running `to_thread` calls.
+    _threads = 0
 
-    async def every(self, period: float) -> AsyncIterator[None]:
+    async def every(self, period: Duration) -> AsyncIterator[None]:
         """Yield immediately and then every `period` seconds, until the work should drain."""
         run, due = self._session.run, None
         while (due := await run(self._request("tick", period=period, due=due))) is not None:
@@ -42,23 +55,53 @@ class Lease(BaseLease[LoopSession]):
         """Wait until the work should wrap up for a shutdown or handoff."""
         await self._session.run(self._request("draining"))
 
-    async def fence(self, connection: object) -> None:
-        """Make a Postgres transaction fail if another process has acquired the lease.
+    async def release(self) -> None:
+        """Release a lease from `Lock.acquire`. Raises `LeaseLost` if it was lost first."""
+        if self._claim_release():
+            with suppress(Closed):  # The shutdown has released it.
+                await self._session.wait(self._start_release())
 
-        Call this before your writes. `connection` is a psycopg 3 or asyncpg connection to the
-        node's own database, and must be in a transaction.
+    async def to_thread(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Like `asyncio.to_thread`, but the node keeps the lease until the thread has finished.
+
+        Canceling the task doesn't stop a thread, which could otherwise overlap the next holder.
+        """
+        self.check()
+        return await self._session.run_in_thread(self, partial(function, *args, **kwargs))
+
+    async def fence(self, connection: object) -> None:
+        """Make a Postgres or MySQL transaction fail if another process has acquired the lease.
+
+        Call this before your writes. `connection` must use the node's own database, and be in a
+        transaction. It can be a SQLAlchemy session or connection, or a connection of psycopg,
+        asyncpg or aiomysql.
         """
         await self._fence(connection, "fence")
 
-    async def _fence(self, connection: object, action: object) -> Any:
+    def _start_release(self) -> Operation:
+        if not self._threads:
+            return super()._start_release()
+        self._session.finish(self)
+        self.check()
+        postponed = Operation()
+        postponed.complete()
+        return postponed
+
+    async def _fence(self, connection: object, action: object) -> Fencing:
         self._session.check_loop()
+        fencing = Fencing(self, connection, drivers.find_async(connection), action)
         try:
-            return await fence.execute_async(self, connection, action)
+            for driver, statement in fencing:
+                try:
+                    fencing.succeed(await driver.run(statement))
+                except Exception as error:
+                    fencing.fail(error)
         except LeaseLost:
             # Deliver the cancellation here, or it would interrupt the caller's rollback.
             self._session.dispatch()
             await asyncio.sleep(0)
             raise
+        return fencing
 
 
 class _Checkpointed(Lease):
@@ -75,11 +118,24 @@ class _Checkpointed(Lease):
 
     async def load_in(self, connection: object, default: object = None) -> Any:
         """Like `fence`, but also `load` the position in that transaction."""
-        return decode_position(self.key, await self._fence(connection, "load"), default)
+        fencing = await self._fence(connection, "load")
+        if fencing.is_local:
+            return await self.load(default)
+        return decode_position(self.key, fencing.position, default)
 
     async def save_in(self, connection: object, position: object) -> None:
         """Like `fence`, but also `save` the position, so that it commits with your writes."""
-        await self._fence(connection, {"save": encode_position(position)})
+        fencing = await self._fence(connection, {"save": encode_position(position)})
+        if fencing.is_local:
+            await self.save(position)
+
+
+class MultiLease(Lease, BaseMultiLease[LoopSession]):
+    """A lease on several locks. `token` belongs to the name that sorts first."""
+
+
+class DenseShard(Lease, BaseDenseShard[LoopSession]):
+    """A lease on this member's share of a keyspace that has one shard per member."""
 
 
 class Permit(Lease, BasePermit[LoopSession]):

@@ -42,15 +42,33 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
             session.cancel(acquiring)
             raise
 
+    async def acquire(self) -> HeldT:
+        """Acquire the lock without a block. You must call the lease's `release` afterward.
+
+        No task is canceled if this lease is lost, so call its `check` between steps.
+        """
+        session = self._node._connected()
+        session.check_loop()
+        acquiring = session.start(self._handle_request())
+        try:
+            await session.wait(acquiring)
+            if lease := self._admit(session, acquiring, _current_task()):
+                lease._is_handle = True
+            return cast(HeldT, lease)
+        except BaseException:
+            session.cancel(acquiring)
+            raise
+
     async def __aexit__(
         self, _type: object, error: BaseException | None, _traceback: object
     ) -> None:
         lease = self._close_block(_current_task(), calling_generator())
         if lease is None:
             return
-        is_canceled_by_loss = lease._scope.exit() and isinstance(error, asyncio.CancelledError)
+        scope, lease._scope = lease._scope, None
+        is_canceled_by_loss = scope and scope.exit() and isinstance(error, asyncio.CancelledError)
         try:
-            releasing = self._release(lease)
+            releasing = lease._start_release()
             # Don't delay a cancellation. A coroutine that is being destroyed can't wait at all.
             if error is None or isinstance(error, Exception):
                 await lease._session.wait(releasing)

@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Generator
-from typing import Any, ClassVar
+import asyncio
+from collections.abc import Callable, Generator
+from typing import TYPE_CHECKING, Any, ClassVar
 
-from .._core import streams
+from .._core import queries, streams
 from .._core.errors import Closed
+from .._core.leadership import Leadership
 from .._core.locks import LockMethods
-from .._core.protocol import encode
+from .._core.protocol import Duration, Voters, encode
 from .._core.services import ServiceMethods
 from .._core.signals import drain_on_sigterm
-from .._core.values import Gap, Leader, Member, Message
-from .leases import Item, Lease, Permit, Run, Shard
+from .._core.values import Gap, Leader, Member, Message, Owner, ScheduleReport
+from .leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
 from .lock import Lock
 from .session import LoopSession
 from .stream import Stream
 
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from .decorators import OnDense, OnItem, OnRun, OnShard, OnTerm  # noqa: F401
+
 
 class Node(
-    ServiceMethods[LoopSession, Lease, Run, Shard, Item, Coroutine[Any, Any, Any]],
-    LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit]],
+    ServiceMethods[LoopSession, Lease, "OnTerm", "OnRun", "OnShard", "OnDense", "OnItem"],
+    LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit], Lock[MultiLease]],
 ):
     """A member of a fleet, for asyncio programs. `connect` is an alias.
 
@@ -29,7 +36,13 @@ class Node(
     """
 
     _is_async = True
-    _lease_types: ClassVar = {"election": Lease, "schedule": Run, "shards": Shard, "items": Item}
+    _lease_types: ClassVar = {
+        "election": Lease,
+        "schedule": Run,
+        "shards": Shard,
+        "dense_shards": DenseShard,
+        "items": Item,
+    }
 
     def __await__(self) -> Generator[Any, None, Node]:
         return self.start().__await__()
@@ -50,20 +63,23 @@ class Node(
 
         You can start a node again after closing it, or in a forked child.
         """
+        self._start_services(await self._connect())
+        return self
+
+    async def _connect(self) -> LoopSession:
         session = self._own_session()
         if session and session.loop.is_closed():
             session.retire()
         self._check_not_closing()
         if session is None or session.closed.done:
-            session = self._session = LoopSession(self._options, self._credentials)
+            session = self._session = LoopSession(self._connect_options(), self._credentials)
         session.check_loop()
         try:
             await session.wait(session.connected)
         except BaseException:
             session.retire()
             raise
-        self._start_services(session)
-        return self
+        return session
 
     async def serve(self) -> None:
         """Run the services until the task is canceled or the node drains, and then close the node.
@@ -132,9 +148,67 @@ class Node(
         """Return a stream that yields the member list now and after each change."""
         return Stream(self._connected(), streams.members())
 
-    def watch_leader(self, name: str) -> Stream[Leader | None]:
-        """Return a stream that yields a `Leader` when a term starts, and `None` when it ends."""
-        return Stream(self._connected(), streams.leader(name))
+    def watch_leader(
+        self,
+        name: str,
+        *,
+        initial: bool = False,
+        voters: Voters | None = None,
+        ttl: Duration | None = None,
+    ) -> Stream[Leader | None]:
+        """Return a stream that yields a `Leader` when a term starts, and `None` when it ends.
+
+        With `initial`, it starts with `None` if there is no leader. For an election by vote, pass
+        the election's `voters` and `ttl`.
+        """
+        return Stream(self._connected(), streams.leader(name, voters, initial=initial, ttl=ttl))
+
+    async def leader_of(self, name: str) -> Owner | None:
+        """Ask the store who leads an election. It doesn't know the winner of a vote."""
+        return await self._query(queries.leader_of(name))
+
+    async def owner_of(self, name: str, key: str) -> Owner | None:
+        """Ask the store who owns the shard of `key` in a keyspace, or that item in an item set."""
+        return await self._query(queries.owner_of(name, key))
+
+    async def run_schedule(self, name: str) -> datetime:
+        """Queue a run of a schedule on the member that leads it, and return the run's due time."""
+        return await self._query(queries.run_schedule(name))
+
+    async def pause_schedule(self, name: str) -> None:
+        """Skip a schedule's due times on every member. A run in progress continues."""
+        await self._query(queries.pause_schedule(name))
+
+    async def resume_schedule(self, name: str) -> None:
+        """Resume a paused schedule at its next due time."""
+        await self._query(queries.resume_schedule(name))
+
+    async def schedule_report(self, name: str) -> ScheduleReport:
+        """Return a schedule's status, next run and history."""
+        return await self._query(queries.schedule_report(name))
+
+    async def stop_service(self, name: str) -> None:
+        """Drain the services with this name on this node, and wait up to their drain timeout.
+
+        In work that holds one of the node's leases, this doesn't wait.
+        """
+        for stopping in self._stop_service(name):
+            if not self._connected().is_held_by(asyncio.current_task()):
+                await self._connected().wait(stopping)
+
+    async def _query(self, query: queries.Query[queries.T]) -> queries.T:
+        request, convert = query
+        return convert(await self._connected().run(request))
+
+    def _lead(self, leadership: Leadership[Lease]) -> Callable[[Lease], Any]:
+        async def lead(term: Lease) -> None:
+            leadership._term = term
+            await term.wait_for_drain()
+
+        return lead
+
+    def _locks(self, request: str) -> Lock[MultiLease]:
+        return Lock(self, request, MultiLease)
 
     def _lock(self, request: str) -> Lock[Lease]:
         return Lock(self, request, Lease)

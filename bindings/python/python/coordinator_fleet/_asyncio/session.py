@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import inspect
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from contextlib import AsyncExitStack, nullcontext, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._core.errors import Invalid
 from .._core.operation import Operation
 from .._core.protocol import Fields
 from .._core.session import Callback, Service, Session
+from .._core.threads import closing_connections, spawn
 from .cancellation import CancelScope
 
 if TYPE_CHECKING:
     from .leases import Lease
+
+T = TypeVar("T")
 
 # How long `close` waits for canceled tasks to clean up.
 _CLEANUP_TIMEOUT = 1
@@ -27,6 +33,7 @@ class LoopSession(Session):
     def __init__(self, options: Fields, credentials: Callback | None) -> None:
         self.loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
+        self._postponed: dict[Lease, BaseException | None] = {}
         super().__init__(options, credentials)
         self.loop.add_reader(self.bridge.fileno(), self.dispatch)
         self._spawn(self._close_with_loop(), "node")
@@ -85,19 +92,71 @@ class LoopSession(Session):
                 await self.wait(self.closed)
             raise
 
-    def _spawn(self, coroutine: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
+    def _spawn(self, coroutine: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[None]:
         # Bypass the task factory, since an eager task would run before its lease has an owner.
         task = asyncio.Task(coroutine, loop=self.loop, name=f"coordinator {name}")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def _spawn_work(self, service: Service, lease: Lease) -> None:
-        async def work() -> None:
-            lease.check()
-            await service.work(lease)
+    async def call_work(self, service: Service, lease: Lease) -> Any:
+        """Run a service's function inside the node's hook."""
+        lease.check()
+        hook: Any = service.around_run(lease) if service.around_run else nullcontext()
+        async with AsyncExitStack() as stack:
+            if hasattr(hook, "__aenter__"):
+                await stack.enter_async_context(hook)
+            else:
+                stack.enter_context(hook)
+            return await service.work(lease)
 
-        task = self._spawn(work(), lease.key)
+    async def run_in_thread(self, lease: Lease, function: Callable[[], T]) -> T:
+        """Call a function in a new thread, and postpone the lease's release until it returns."""
+        result: Future[T] = Future()
+        result.set_running_or_notify_cancel()
+        context = contextvars.copy_context()
+
+        def call() -> None:
+            try:
+                with closing_connections():
+                    value = context.run(function)
+            except BaseException as error:
+                complete = partial(result.set_exception, error)
+            else:
+                complete = partial(result.set_result, value)
+            with suppress(RuntimeError):  # The loop has closed.
+                self.loop.call_soon_threadsafe(self._on_thread_done, lease, complete)
+
+        spawn(lease.key, call)
+        lease._threads += 1
+        return await asyncio.wrap_future(result)
+
+    def finish(self, lease: Any, error: BaseException | None = None) -> None:
+        """Finish the work once its threads have finished too."""
+        if lease._threads:
+            self._postponed[lease] = error
+        else:
+            super().finish(lease, error)
+
+    def discard(self) -> None:
+        """Stop without draining, because the test's loop may never run again."""
+        self.leases.clear()
+        self.retire()
+
+    def deliver_losses(self) -> None:
+        """Cancel the tasks, on the loop's own thread."""
+        with suppress(RuntimeError):
+            if asyncio.get_running_loop() is self.loop:
+                self.dispatch()
+
+    def _on_thread_done(self, lease: Lease, complete: Callable[[], None]) -> None:
+        lease._threads -= 1
+        complete()
+        if lease in self._postponed:
+            self.finish(lease, self._postponed.pop(lease))
+
+    def _spawn_work(self, service: Service, lease: Lease) -> None:
+        task = self._spawn(self.call_work(service, lease), lease.key)
         lease._owner, lease._scope = task, CancelScope(task)
         # Unlike a `finally` clause, this also runs if the task is canceled before it starts.
         task.add_done_callback(partial(self._on_work_done, lease))
@@ -128,7 +187,8 @@ class LoopSession(Session):
             self.reject(handle, callback, error)
 
     def _on_lost(self, lease: Lease) -> None:
-        lease._scope.cancel()
+        if lease._scope:
+            lease._scope.cancel()
 
     def _on_stopped(self) -> None:
         if not self.loop.is_closed():

@@ -1,75 +1,88 @@
-"""Runs fence statements on the user's connection, without importing any database driver."""
+"""Relays the bridge's fence statements to the user's connection."""
 
 from __future__ import annotations
 
-import re
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping
 from typing import Any
 
+from .drivers import Driver, describe_error
 from .errors import Invalid
 from .lease import BaseLease
+from .protocol import Fields
 
 
-def execute(lease: BaseLease[Any], connection: Any, action: object) -> Any:
-    """Fence a blocking connection, and return the stored position if `action` loads it."""
-    if not _is_instance(connection, "psycopg", "Connection"):
-        raise _unsupported(connection, "psycopg.Connection")
-    with _psycopg_cursor(connection, "Cursor") as cursor:
-        with _statement(lease, action) as (sql, parameters):
-            return cursor.execute(_psycopg_sql(sql), parameters).fetchone()[1]
+class Fencing:
+    """Iterates over the statements to run. Report each one's outcome with `succeed` or `fail`.
+
+    Attributes:
+        is_local: Whether the store is in memory, so that there was nothing to run.
+        position: The stored checkpoint, if the action loads it.
+    """
+
+    def __init__(
+        self, lease: BaseLease[Any], connection: object, driver: Driver | None, action: object
+    ) -> None:
+        self.is_local = False
+        self.position: str | None = None
+        self._lease, self._connection, self._driver = lease, connection, driver
+        self._action = action
+        self._answers: list[Fields] = []
+        self._errors: list[Exception] = []
+
+    def __iter__(self) -> Iterator[tuple[Driver, Fields]]:
+        driver = self._driver
+        if driver and driver.is_in_transaction is False:
+            raise Invalid(
+                "fencing requires a transaction; use `connection.transaction()`, or "
+                "`transaction.atomic()` in Django"
+            )
+        while True:
+            step = self._next_step()
+            match step["step"]:
+                case "run":
+                    if driver is None:
+                        raise _unsupported(self._connection)
+                    for statement in step["statements"]:
+                        yield driver, statement
+                        if "error" in self._answers[-1]:
+                            break
+                case "done":
+                    self.position = step["position"]
+                    return
+                case "local":
+                    self.is_local = True
+                    return
+                case "rethrow":
+                    raise self._errors[0]
+
+    def succeed(self, rows: Any) -> None:
+        """Record a statement's rows."""
+        row = rows[0] if rows else (None,)
+        value = row["value"] if isinstance(row, Mapping) else row[0]
+        if isinstance(value, bytes | bytearray):
+            value = value.decode()
+        self._answers.append({"value": value})
+
+    def fail(self, error: Exception) -> None:
+        """Record a statement's error."""
+        self._errors.append(error)
+        self._answers.append({"error": describe_error(error)})
+
+    def _next_step(self) -> Any:
+        driver = self._driver
+        return self._lease._session.call(
+            "fence",
+            lease=self._lease._handle,
+            action=self._action,
+            placeholders=driver.placeholders if driver else "dollar",
+            is_in_transaction=bool(driver and driver.is_in_transaction),
+            answers=self._answers,
+        )
 
 
-async def execute_async(lease: BaseLease[Any], connection: Any, action: object) -> Any:
-    """Fence an asyncio connection, and return the stored position if `action` loads it."""
-    if _is_instance(connection, "asyncpg", "Connection"):
-        _require_transaction(connection.is_in_transaction())
-        with _statement(lease, action) as (sql, parameters):
-            return await connection.fetchval(sql, *parameters, column=1)
-    if not _is_instance(connection, "psycopg", "AsyncConnection"):
-        raise _unsupported(connection, "psycopg.AsyncConnection or asyncpg.Connection")
-    async with _psycopg_cursor(connection, "AsyncCursor") as cursor:
-        with _statement(lease, action) as (sql, parameters):
-            await cursor.execute(_psycopg_sql(sql), parameters)
-            return (await cursor.fetchone())[1]
-
-
-@contextmanager
-def _statement(lease: BaseLease[Any], action: object) -> Iterator[tuple[str, list[str]]]:
-    """Yield the SQL and its parameters, and translate the errors that concern the lease."""
-    statement = lease._session.call("fence", lease=lease._handle, action=action)
-    try:
-        yield statement["sql"], statement["parameters"]
-    except Exception as error:
-        code, diagnostic = getattr(error, "sqlstate", None), getattr(error, "diag", None)
-        detail = diagnostic.message_detail if diagnostic else getattr(error, "detail", None)
-        lease._session.call("fence_failed", lease=lease._handle, code=code, detail=detail)
-        raise
-
-
-def _is_instance(value: object, module: str, name: str) -> bool:
-    return isinstance(value, getattr(sys.modules.get(module), name, ()))
-
-
-def _psycopg_cursor(connection: Any, cursor_type: str) -> Any:
-    # Without autocommit, the statement itself begins a transaction.
-    status = connection.info.transaction_status.name
-    _require_transaction(not connection.autocommit or status not in ("IDLE", "ACTIVE"))
-    # The connection's own factories could change the placeholder syntax or the row type.
-    psycopg = sys.modules["psycopg"]
-    return getattr(psycopg, cursor_type)(connection, row_factory=psycopg.rows.tuple_row)
-
-
-def _psycopg_sql(sql: str) -> str:
-    return re.sub(r"(?<=[( ])\$\d", "%s", sql.replace("%", "%%"))
-
-
-def _require_transaction(is_in_transaction: bool) -> None:
-    if not is_in_transaction:
-        raise Invalid("fencing requires a transaction; use `connection.transaction()`")
-
-
-def _unsupported(connection: object, expected: str) -> TypeError:
+def _unsupported(connection: object) -> TypeError:
     found = f"{type(connection).__module__}.{type(connection).__name__}"
-    return TypeError(f"expected the {expected} that runs your transaction, not {found}")
+    return TypeError(
+        f"expected the connection or session that runs your transaction, not {found}; it must be "
+        "asynchronous if the node is, and can't be a pool or an engine"
+    )

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from .._native import BridgeError
 from .errors import BadCheckpoint, Invalid
+from .operation import Operation
 from .protocol import Fields, encode, to_json, translate
 from .session import Session
+from .values import to_datetime
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -18,6 +20,9 @@ SessionT = TypeVar("SessionT", bound=Session)
 
 class BaseLease(Generic[SessionT]):
     """The lease methods that return immediately. Any thread may call them."""
+
+    # Whether the lease came from `acquire`, and whether it has been released since.
+    _is_handle = _is_released = False
 
     def __init__(self, session: SessionT, fields: Fields) -> None:
         self._session = session
@@ -33,6 +38,12 @@ class BaseLease(Generic[SessionT]):
     def key(self) -> str:
         """The lease's key in the store."""
         return str(self._fields["key"])
+
+    @property
+    def service(self) -> str | None:
+        """The service that the work belongs to, such as `schedule/report`. `None` for a lock."""
+        service: str | None = self._fields.get("service")
+        return service
 
     @property
     def token(self) -> int:
@@ -68,6 +79,33 @@ class BaseLease(Generic[SessionT]):
         self.check()
         return encode(name, lease=self._handle, **fields)
 
+    def _start_release(self) -> Operation:
+        """Start a lock's release, which completes even if the caller stops waiting."""
+        session = self._session
+        try:
+            self.check()
+            return session.start_short(f'{{"release":{{"lease":{self._handle}}}}}')
+        except BaseException:
+            session.finish(self)
+            raise
+        finally:
+            session.forget(self._handle)
+
+    def _claim_release(self) -> bool:
+        """Return whether this is the first call to `release`."""
+        if not self._is_handle:
+            raise Invalid("only a lease from `acquire` can be released; leave its block instead")
+        was_released, self._is_released = self._is_released, True
+        return not was_released
+
+
+class BaseMultiLease(BaseLease[SessionT]):
+    """The tokens of several locks."""
+
+    def token_of(self, name: str) -> int:
+        """Return one lock's fencing token. Raises `LeaseLost` if any of the locks is lost."""
+        return int(self._session.call("token_of", lease=self._handle, name=name))
+
 
 class BasePermit(BaseLease[SessionT]):
     """The attributes of a semaphore's permit."""
@@ -84,9 +122,7 @@ class BaseRun(BaseLease[SessionT]):
     @property
     def due(self) -> datetime:
         """When the run was due, in UTC. Retries have the same due time."""
-        from datetime import datetime, timezone
-
-        return datetime.fromtimestamp(self._fields["due"] / 1000, timezone.utc)
+        return to_datetime(self._fields["due"])
 
     @property
     def attempt(self) -> int:
@@ -110,6 +146,24 @@ class BaseShard(BaseLease[SessionT]):
     @property
     def count(self) -> int:
         """The number of shards in the keyspace."""
+        return int(self._fields["count"])
+
+    def owns(self, key: str) -> bool:
+        """Return whether `key` maps to this shard. The mapping is the same in every language."""
+        return bool(self._session.call("owns", lease=self._handle, key=key))
+
+
+class BaseDenseShard(BaseLease[SessionT]):
+    """The attributes of a dense shard."""
+
+    @property
+    def index(self) -> int:
+        """This member's number, from 0 to `count - 1`."""
+        return int(self._fields["index"])
+
+    @property
+    def count(self) -> int:
+        """The number of members that share the work."""
         return int(self._fields["count"])
 
     def owns(self, key: str) -> bool:

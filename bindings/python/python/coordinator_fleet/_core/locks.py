@@ -4,32 +4,35 @@ from __future__ import annotations
 
 import sys
 from abc import ABC, abstractmethod
+from collections.abc import Iterable
 from typing import Any, Generic, TypeVar
 
+from .errors import Invalid
 from .lease import BaseLease, SessionT
 from .node import BaseNode
 from .operation import Operation
-from .protocol import encode
+from .protocol import Duration, decode, encode
 
 LeaseT = TypeVar("LeaseT", bound=BaseLease[Any])
 LockT = TypeVar("LockT")
 TryLockT = TypeVar("TryLockT")
 SemaphoreT = TypeVar("SemaphoreT")
+MultiLockT = TypeVar("MultiLockT")
 
 # `CO_GENERATOR | CO_ASYNC_GENERATOR`, without the slow import of `inspect`.
 _GENERATOR_FLAGS = 0x20 | 0x200
 
 
-class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
+class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT, MultiLockT]):
     """Creates locks. Nothing is acquired until you enter one."""
 
     def lock(
         self,
         name: str,
         *,
-        timeout: float | None = None,
-        ttl: float | None = None,
-        stall_limit: float | None = None,
+        timeout: Duration | None = None,
+        ttl: Duration | None = None,
+        stall_limit: Duration | None = None,
         survive_restarts: bool = False,
     ) -> LockT:
         """Return an exclusive lock to use as a context manager or decorator. It isn't reentrant.
@@ -50,8 +53,8 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
         self,
         name: str,
         *,
-        ttl: float | None = None,
-        stall_limit: float | None = None,
+        ttl: Duration | None = None,
+        stall_limit: Duration | None = None,
         survive_restarts: bool = False,
     ) -> TryLockT:
         """Like `lock`, but the context manager yields `None` if the lock is held.
@@ -67,9 +70,9 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
         name: str,
         limit: int,
         *,
-        timeout: float | None = None,
-        ttl: float | None = None,
-        stall_limit: float | None = None,
+        timeout: Duration | None = None,
+        ttl: Duration | None = None,
+        stall_limit: Duration | None = None,
         survive_restarts: bool = False,
         allow_other_limits: bool = False,
     ) -> SemaphoreT:
@@ -87,9 +90,9 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
         self,
         name: str,
         *,
-        timeout: float | None = None,
-        ttl: float | None = None,
-        stall_limit: float | None = None,
+        timeout: Duration | None = None,
+        ttl: Duration | None = None,
+        stall_limit: Duration | None = None,
         survive_restarts: bool = False,
     ) -> LockT:
         """Like `lock`, but allows up to 64 readers while no process holds the `write_lock`."""
@@ -99,13 +102,34 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
         self,
         name: str,
         *,
-        timeout: float | None = None,
-        ttl: float | None = None,
-        stall_limit: float | None = None,
+        timeout: Duration | None = None,
+        ttl: Duration | None = None,
+        stall_limit: Duration | None = None,
         survive_restarts: bool = False,
     ) -> LockT:
         """Like `lock`, but also excludes holders of the `read_lock`. It is slower to acquire."""
         return self._lock(_acquire("write", name, timeout, ttl, stall_limit, survive_restarts))
+
+    def locks(
+        self,
+        names: Iterable[str],
+        *,
+        timeout: Duration | None = None,
+        ttl: Duration | None = None,
+        stall_limit: Duration | None = None,
+        survive_restarts: bool = False,
+    ) -> MultiLockT:
+        """Like `lock`, but holds up to 256 locks as one. Their order can't cause a deadlock.
+
+        Each lock has its own token, which `token_of` returns. `fence` checks all of them.
+        """
+        if isinstance(names, str) or not isinstance(names, Iterable):
+            raise Invalid(f"names: expected a list of strings, not {type(names).__name__}")
+        kind = {"all": {"names": list(names)}}
+        return self._locks(_acquire(kind, "", timeout, ttl, stall_limit, survive_restarts))
+
+    @abstractmethod
+    def _locks(self, request: str) -> MultiLockT: ...
 
     @abstractmethod
     def _lock(self, request: str) -> LockT: ...
@@ -120,9 +144,9 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
 def _acquire(
     kind: object,
     name: str,
-    timeout: float | None,
-    ttl: float | None,
-    stall_limit: float | None,
+    timeout: Duration | None,
+    ttl: Duration | None,
+    stall_limit: Duration | None,
     survive_restarts: bool,
     *,
     wait: bool = True,
@@ -170,14 +194,21 @@ class BaseLock(Generic[SessionT, LeaseT]):
         self._waits = waits
         self._blocks: list[tuple[object, object, LeaseT | None]] = []
 
+    def _handle_request(self) -> str:
+        return encode("acquire", **decode(self._request)["acquire"], is_handle=True)
+
+    def _admit(self, session: SessionT, acquired: Operation, owner: object) -> LeaseT | None:
+        if not acquired.value:
+            return None
+        lease = self._lease_type(session, acquired.value)
+        lease._owner = owner
+        session.admit(lease)
+        return lease
+
     def _open_block(
         self, session: SessionT, acquired: Operation, owner: object, generator: object
     ) -> LeaseT | None:
-        lease = None
-        if acquired.value:
-            lease = self._lease_type(session, acquired.value)
-            lease._owner = owner
-            session.admit(lease)
+        lease = self._admit(session, acquired, owner)
         self._blocks.append((generator or owner, owner, lease))
         return lease
 
@@ -195,18 +226,6 @@ class BaseLock(Generic[SessionT, LeaseT]):
             )
         self._blocks.remove(blocks[-1])
         return blocks[-1][2]
-
-    def _release(self, lease: LeaseT) -> Operation:
-        """Start the release, which completes even if the caller stops waiting."""
-        session: SessionT = lease._session
-        try:
-            lease.check()
-            return session.start_short(f'{{"release":{{"lease":{lease._handle}}}}}')
-        except BaseException:
-            session.finish(lease)
-            raise
-        finally:
-            session.forget(lease._handle)
 
     def _check_can_decorate(self) -> None:
         if not self._waits:

@@ -4,19 +4,28 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Generic
+from typing import TYPE_CHECKING, Any, ClassVar, Generic
+from weakref import WeakKeyDictionary
 
-from .errors import Closed
+from .errors import Closed, Invalid
 from .lease import SessionT
-from .protocol import Fields, encode, validate
-from .session import Callback, Service, Session
+from .protocol import Duration, Fields, encode, validate
+from .session import Callback, Hook, Service, Session
 from .values import Failure, Health, Member
 
+if TYPE_CHECKING:
+    from .operation import Operation
+
 Login = str | tuple[str, str]
+
+# Every node, oldest first, for the testing module.
+existing: WeakKeyDictionary[BaseNode[Any], None] = WeakKeyDictionary()
 
 
 class BaseNode(ABC, Generic[SessionT]):
     """Holds the settings and services, which outlive any one session."""
+
+    _sandbox_url: ClassVar[str | None] = None
 
     def __init__(
         self,
@@ -27,18 +36,23 @@ class BaseNode(ABC, Generic[SessionT]):
         metadata: Mapping[str, str] | None = None,
         zone: str | None = None,
         weight: int | None = None,
-        ttl: float | None = None,
-        drain_timeout: float | None = None,
-        stall_limit: float | None = None,
-        wait_for_store: float | None = None,
+        ttl: Duration | None = None,
+        drain_timeout: Duration | None = None,
+        stall_limit: Duration | None = None,
+        wait_for_store: Duration | None = None,
         credentials: Callable[[], Login | Awaitable[Login]] | None = None,
         keep_history: bool = False,
         drain_on_request: bool = False,
+        background: bool = False,
+        abandon_after: Duration | None = None,
+        metrics: bool = False,
+        around_run: Hook | None = None,
     ) -> None:
-        """Configure a node without connecting. Durations are in seconds.
+        """Configure a node without connecting. Durations are seconds or a `timedelta`.
 
         Args:
-            url: `postgres://…`, `redis://…`, `mysql://…`, `sqlite:PATH` or `memory:`.
+            url: `postgres://…`, `redis://…`, `mysql://…`, `sqlite:PATH`, `kubernetes:` or
+                `memory:`.
             group: The fleet's name. Nodes coordinate only within their group.
             member: A name that is stable across restarts. Only one process can use it at a time.
                 By default, each start generates a new name.
@@ -55,7 +69,16 @@ class BaseNode(ABC, Generic[SessionT]):
                 for each new connection. A plain function runs in a thread.
             keep_history: Whether to record events for `coordinator history`.
             drain_on_request: Whether `coordinator drain` may close this node.
+            background: Whether to start without waiting for the store, and keep trying to reach
+                it. Until then, `health` says that the node isn't ready. Use this in a web server.
+            abandon_after: How long stuck work keeps its lease. Another member then takes over, and
+                may overlap it. By default, it keeps the lease until it stops or the process exits.
+            metrics: Whether to collect metrics for the `metrics` method.
+            around_run: A function that takes a service's lease, and returns a context manager to
+                enter around its work. With asyncio, the context manager can be asynchronous.
         """
+        if around_run is not None and not callable(around_run):
+            raise TypeError("around_run must be a function that returns a context manager")
         if credentials is not None and not callable(credentials):
             raise TypeError("credentials must be a function that returns the password")
         self._options: Fields = {
@@ -72,13 +95,18 @@ class BaseNode(ABC, Generic[SessionT]):
             "credentials": credentials is not None,
             "keep_history": keep_history,
             "drain_on_request": drain_on_request,
+            "background": background,
+            "abandon_after": abandon_after,
+            "metrics": metrics,
         }
         validate(encode("connect", **self._options))
         self._credentials = (
             None if credentials is None else Callback("credentials", credentials, _login)
         )
         self._services: dict[str, Service] = {}
+        self._around_run = around_run
         self._session: SessionT | None = None
+        existing[self] = None
 
     def __repr__(self) -> str:
         return f"<Node group={self.group!r}>"
@@ -105,12 +133,16 @@ class BaseNode(ABC, Generic[SessionT]):
         """Return the node's health, for example for a readiness check."""
         session = self._connected()
         if session.is_stopped:
-            return Health(False, True, "left", [], [], None, None)
+            return Health(False, True, "left", [], [], None, None, [])
         health = session.call("health")
         failures = {it["name"]: it["error"] for it in health["failures"]} | session.failures
         health["failures"] = [Failure(*failure) for failure in failures.items()]
         health["ready"] &= not session.failures
         return Health(**health)
+
+    def metrics(self) -> str:
+        """Return this node's metrics in Prometheus's text format. Requires `metrics=True`."""
+        return str(self._connected().call("metrics"))
 
     def drain(self) -> None:
         """Start closing the node without waiting. Any thread or signal handler may call this."""
@@ -120,6 +152,19 @@ class BaseNode(ABC, Generic[SessionT]):
     @abstractmethod
     def _connected(self) -> SessionT:
         """Return a session that has joined the group."""
+
+    def _connect_options(self) -> Fields:
+        url = BaseNode._sandbox_url
+        return self._options if url is None else self._options | {"url": url}
+
+    def _stop_service(self, name: str) -> list[Operation]:
+        labels = [label for label in self._services.copy() if label.partition("/")[2] == name]
+        if not labels:
+            raise Invalid(f"this node has no service named `{name}`")
+        for label in labels:
+            self._services.pop(label, None)
+        session = self._own_session()
+        return session.stop_services(labels) if session else []
 
     def _own_session(self) -> SessionT | None:
         """Return the latest session, unless it failed to connect or belongs to the parent."""

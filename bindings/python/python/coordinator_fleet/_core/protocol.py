@@ -1,12 +1,21 @@
 """Converts requests and errors to and from the bridge's JSON."""
 
 import json
-from typing import Any
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Literal
 
 from .._native import Bridge, BridgeError
 from .errors import Closed, CoordinatorError, Forked, Invalid, LeaseLost, Timeout, Unavailable
 
 Fields = dict[str, Any]
+Voters = Iterable[str] | Literal["live", "urgent"]
+
+if TYPE_CHECKING:
+    from datetime import timedelta
+
+    Duration = float | timedelta
+else:
+    Duration = float  # `datetime` is slow to import.
 
 CLOSED: Fields = {"kind": "closed", "message": "the node is closed"}
 
@@ -25,16 +34,41 @@ _OPTION_NAMES = {
     "use `Start::Now`": "omit it",
 }
 
+
+def _convert_setting(value: object) -> object:
+    from datetime import timedelta, timezone, tzinfo
+
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if value is timezone.utc:
+        return "UTC"
+    if isinstance(value, tzinfo) and (name := getattr(value, "key", getattr(value, "zone", None))):
+        return name
+    raise TypeError
+
+
 to_json = json.JSONEncoder(allow_nan=False, separators=(",", ":")).encode
+_to_request = json.JSONEncoder(
+    allow_nan=False, separators=(",", ":"), default=_convert_setting
+).encode
 _parse_prefix = json.JSONDecoder().raw_decode
 
 
 def encode(name: str, /, **fields: object) -> str:
     """Build a request. Errors name the offending argument."""
     try:
-        return to_json({name: fields} if fields else name)
+        return _to_request({name: fields} if fields else name)
     except (TypeError, ValueError):
         raise Invalid(_find_problem(name, fields)) from None
+
+
+def encode_voters(voters: Voters | None) -> object:
+    """Convert the `voters` option."""
+    if voters is None or voters in ("live", "urgent"):
+        return voters
+    if isinstance(voters, str) or not isinstance(voters, Iterable):
+        raise Invalid('voters: expected a list of member names, "live" or "urgent"')
+    return {"fixed": list(voters)}
 
 
 def _find_problem(name: str, value: object) -> str | None:
@@ -43,7 +77,7 @@ def _find_problem(name: str, value: object) -> str | None:
             if problem := _find_problem(key, item):
                 return problem
     try:
-        to_json(value)
+        _to_request(value)
     except TypeError:
         return f"{name}: unsupported type {type(value).__name__}"
     except ValueError:

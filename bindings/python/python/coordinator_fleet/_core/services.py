@@ -2,41 +2,48 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
 from .errors import Invalid
 from .functions import check_accepts_lease, check_kind
+from .leadership import Leadership, TermT
 from .lease import BaseLease, SessionT
 from .node import BaseNode
-from .protocol import CLOSED, encode, exception, validate
+from .protocol import CLOSED, Duration, Voters, encode, encode_voters, exception, validate
 from .session import Callback, Service
 
-LeaseT = TypeVar("LeaseT")
-RunT = TypeVar("RunT")
-ShardT = TypeVar("ShardT")
-ItemT = TypeVar("ItemT")
-ResultT = TypeVar("ResultT")
+if TYPE_CHECKING:
+    from datetime import tzinfo
 
-Decorator = Callable[[Callable[[LeaseT], ResultT]], Callable[[LeaseT], ResultT]]
+OnTermT = TypeVar("OnTermT")
+OnRunT = TypeVar("OnRunT")
+OnShardT = TypeVar("OnShardT")
+OnDenseT = TypeVar("OnDenseT")
+OnItemT = TypeVar("OnItemT")
 
 
-class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT, ItemT, ResultT]):
+class ServiceMethods(
+    BaseNode[SessionT], Generic[SessionT, TermT, OnTermT, OnRunT, OnShardT, OnDenseT, OnItemT]
+):
     """Declares services, either before or after the node starts."""
 
     _is_async: ClassVar[bool]
+    _default_concurrency: ClassVar[int | None] = None
     _lease_types: ClassVar[Mapping[str, type[BaseLease[Any]]]]
 
     def election(
         self,
         name: str,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         priority: int | None = None,
-        drain_timeout: float | None = None,
-        stall_limit: float | None = None,
+        drain_timeout: Duration | None = None,
+        stall_limit: Duration | None = None,
         survive_restarts: bool = False,
-    ) -> Decorator[LeaseT, ResultT]:
+        voters: Voters | None = None,
+    ) -> OnTermT:
         """Run the decorated function with a `Lease` each time this node becomes the leader.
 
         The node campaigns again after a loss, a handoff or an exception. If the function returns
@@ -51,8 +58,11 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
                 or iterating over `every`. Off by default.
             survive_restarts: Whether to keep the term while Postgres restarts. In exchange, a
                 crashed leader is replaced after up to one TTL instead of immediately.
+            voters: Elects the leader by voting over the bus. Pass the members' static names, or
+                "live" to also take a lease. "urgent" can elect two leaders during a partition.
+                Every member must use the same value.
         """
-        return self._declare(
+        decorator: OnTermT = self._declare(
             "election",
             name=name,
             ttl=ttl,
@@ -60,32 +70,58 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
             survive_restarts=survive_restarts,
+            voters=encode_voters(voters),
         )
+        return decorator
+
+    def leadership(
+        self,
+        name: str,
+        *,
+        ttl: Duration | None = None,
+        priority: int | None = None,
+        survive_restarts: bool = False,
+        voters: Voters | None = None,
+    ) -> Leadership[TermT]:
+        """Campaign in an election, and return an object that is true while this node leads.
+
+        Use this instead of `election` if your code asks whether it leads, and has no loop to run.
+        """
+        leadership: Leadership[TermT] = Leadership()
+        decorate: Any = self.election(
+            name, ttl=ttl, priority=priority, survive_restarts=survive_restarts, voters=voters
+        )
+        decorate(self._lead(leadership))
+        return leadership
+
+    @abstractmethod
+    def _lead(self, leadership: Leadership[TermT]) -> Callable[[TermT], Any]:
+        """Return work that exposes its term until that should drain."""
 
     def schedule(
         self,
         cron: str,
         *,
         name: str,
-        time_zone: str | None = None,
-        timeout: float | None = None,
-        skip_after: float | None = None,
-        jitter: float | None = None,
+        time_zone: str | tzinfo | None = None,
+        timeout: Duration | None = None,
+        skip_after: Duration | None = None,
+        jitter: Duration | None = None,
         retries: int | None = None,
-        retry_delay: float | None = None,
+        retry_delay: Duration | None = None,
         retry_interrupted: bool = False,
         retry_unknown: bool = False,
         spread: bool = False,
-    ) -> Decorator[RunT, ResultT]:
+    ) -> OnRunT:
         """Run the decorated function with a `Run` on one member each time it is due.
 
         Args:
             cron: Five crontab fields, six with seconds first, or a shorthand such as `@daily` or
                 `@every 90s`.
             name: The schedule's name within the group.
-            time_zone: An IANA name such as `Europe/Berlin`. Defaults to UTC.
-            timeout: Ends the lease of an attempt that takes longer than this. A thread that doesn't
-                check its lease can then overlap the next attempt.
+            time_zone: An IANA name such as `Europe/Berlin`, or a `ZoneInfo`. Defaults to UTC.
+            timeout: Ends the lease of an attempt that takes longer than this. The next attempt
+                waits until the function has returned.
             skip_after: Skips a run that would start later than this after its due time.
             jitter: Delays each run by up to this long.
             retries: How many times to retry after an exception or timeout. Defaults to 0.
@@ -96,7 +132,7 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
                 job can run twice. This doesn't repeat runs that are known to have been interrupted.
             spread: Whether to give each run to a random member instead of a permanent leader.
         """
-        return self._declare(
+        decorator: OnRunT = self._declare(
             "schedule",
             name=name,
             cron=cron,
@@ -110,16 +146,18 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
             retry_unknown=retry_unknown,
             spread=spread,
         )
+        return decorator
 
     def shards(
         self,
         name: str,
         *,
         count: int | None = None,
-        grace_period: float | None = None,
-        drain_timeout: float | None = None,
-        stall_limit: float | None = None,
-    ) -> Decorator[ShardT, ResultT]:
+        grace_period: Duration | None = None,
+        drain_timeout: Duration | None = None,
+        stall_limit: Duration | None = None,
+        concurrency: int | None = None,
+    ) -> OnShardT:
         """Run the decorated function with each `Shard` that this node owns.
 
         The function should run until its shard drains. After an exception, it restarts with
@@ -132,35 +170,64 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
             drain_timeout: How long work may take to finish during a handoff or shutdown.
             stall_limit: Moves a shard whose work goes this long without using `progress`, `every`,
                 `load` or `save`. Off by default.
+            concurrency: How many of the shards' threads may be active at once. A thread that waits
+                in `every` or `wait_for_drain` isn't active, and closes its Django connections.
+                Unlimited by default, and 8 in the Django app. It doesn't apply to asyncio.
         """
-        return self._declare(
+        decorator: OnShardT = self._declare(
             "shards",
+            concurrency=concurrency,
             name=name,
             count=count,
             grace_period=grace_period,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
         )
+        return decorator
+
+    def dense_shards(
+        self,
+        name: str,
+        *,
+        grace_period: Duration | None = None,
+        drain_timeout: Duration | None = None,
+        stall_limit: Duration | None = None,
+    ) -> OnDenseT:
+        """Run the decorated function on every member, as shard `index` of `count`.
+
+        When a member joins or leaves, all shards drain, and then start again with the new numbers.
+        The settings are the same as for `shards`.
+        """
+        decorator: OnDenseT = self._declare(
+            "dense_shards",
+            name=name,
+            grace_period=grace_period,
+            drain_timeout=drain_timeout,
+            stall_limit=stall_limit,
+        )
+        return decorator
 
     def items(
         self,
         name: str,
         names: Iterable[str] | Callable[[], Iterable[str] | Awaitable[Iterable[str]]],
         *,
-        refresh_every: float | None = None,
-        grace_period: float | None = None,
-        drain_timeout: float | None = None,
-        stall_limit: float | None = None,
-    ) -> Decorator[ItemT, ResultT]:
+        refresh_every: Duration | None = None,
+        grace_period: Duration | None = None,
+        drain_timeout: Duration | None = None,
+        stall_limit: Duration | None = None,
+        concurrency: int | None = None,
+    ) -> OnItemT:
         """Run the decorated function with each `Item` that this node owns.
 
         `names` is either a fixed list, or a plain or async function that is called every
         `refresh_every` seconds (5 by default). If that function raises, the current items keep
         running. An empty list stops them all. The other settings are the same as for `shards`.
         """
-        return self._declare(
+        decorator: OnItemT = self._declare(
             "items",
             Callback(f"`{name}` names", names, _list_names) if callable(names) else None,
+            concurrency=concurrency,
             name=name,
             names=None if callable(names) else _list_names(names),
             refresh_every=refresh_every,
@@ -168,17 +235,29 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
         )
+        return decorator
 
     def _declare(
-        self, kind: str, callback: Callback | None = None, **options: object
-    ) -> Decorator[Any, ResultT]:
+        self,
+        kind: str,
+        callback: Callback | None = None,
+        concurrency: int | None = None,
+        **options: object,
+    ) -> Any:
         request = validate(encode("serve", **{kind: options}))
-        name = f"{kind}/{options['name']}"
+        name = f"{kind.removeprefix('dense_')}/{options['name']}"
+        if concurrency is None:
+            concurrency = self._default_concurrency if kind in ("shards", "items") else None
+        elif self._is_async:
+            raise Invalid("concurrency: only limits threads; use an `asyncio.Semaphore` instead")
+        elif not isinstance(concurrency, int) or concurrency < 1:
+            raise Invalid("concurrency: expected a positive integer")
 
-        def decorate(work: Callable[[Any], ResultT]) -> Callable[[Any], ResultT]:
+        def decorate(work: Callable[[Any], Any]) -> Callable[[Any], Any]:
             check_kind(work, is_async=self._is_async)
             check_accepts_lease(work)
-            self._add_service(Service(name, request, self._lease_types[kind], work, callback))
+            lease_type, hook = self._lease_types[kind], self._around_run
+            self._add_service(Service(name, request, lease_type, work, callback, hook, concurrency))
             return work
 
         return decorate

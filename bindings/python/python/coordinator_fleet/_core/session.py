@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 
 _LOG_LEVELS = {"debug": 10, "info": 20, "warn": 30, "error": 40}
 
+# Takes a lease, and returns a context manager.
+Hook = Callable[[Any], Any]
+
 _running: set[Session] = set()
 
 
@@ -39,6 +42,8 @@ class Service(NamedTuple):
     lease_type: type[BaseLease[Any]]
     work: Callable[[Any], Any]
     names: Callback | None
+    around_run: Hook | None
+    concurrency: int | None
 
 
 class _Serving(Operation):
@@ -130,6 +135,15 @@ class Session(ABC):
             serving.add_callback(lambda: self._on_service_ended(serving))
             self.start(service.request, operation=serving)
 
+    def stop_services(self, names: list[str]) -> list[Operation]:
+        """Drain some services. Each operation completes when its work stops or runs out of time."""
+        stopped = filter(None, [self._services.pop(name, None) for name in names])
+        for name in names:
+            self.failures.pop(name, None)
+        if self.is_stopped:
+            return []
+        return [self.start(encode("stop_services", only=serving.id)) for serving in stopped]
+
     def admit(self, lease: BaseLease[Any]) -> None:
         """Register a lease, and raise unless its work may start. Always `forget` it afterward."""
         # `retire` takes these two steps in the opposite order, so one side always sees the other.
@@ -156,7 +170,9 @@ class Session(ABC):
         try:
             # The node logs its own losses.
             if not self.is_inherited and (lease.trust_left or not isinstance(error, LeaseLost)):
-                self.log.error("work for `%s` raised an exception", lease.key, exc_info=error)
+                extra = {"coordinator": {"key": lease.key, "service": lease.service}}
+                message = "work for `%s` raised an exception"
+                self.log.error(message, lease.key, exc_info=error, extra=extra)
         finally:
             self.finish(lease, error)
 
@@ -220,13 +236,14 @@ class Session(ABC):
             case "log":
                 # A broken log handler must not stop the delivery of other events.
                 with suppress(Exception):
-                    self.log.log(_LOG_LEVELS[event["level"]], event["message"])
+                    extra = {"coordinator": event["fields"]}
+                    self.log.log(_LOG_LEVELS[event["level"]], event["message"], extra=extra)
 
     def _on_work(self, serving: Operation | None, fields: Fields) -> None:
         if not isinstance(serving, _Serving):
             self.call("finish", lease=fields["handle"], error="the service has stopped")
             return
-        lease = serving.service.lease_type(self, fields)
+        lease = serving.service.lease_type(self, fields | {"service": serving.service.name})
         try:
             self.admit(lease)
         except CoordinatorError as error:
@@ -276,6 +293,14 @@ class Session(ABC):
             self._on_stopped()
 
     @abstractmethod
+    def discard(self) -> None:
+        """Close the node at the end of a test, as far as that is possible from this thread."""
+
+    @abstractmethod
+    def deliver_losses(self) -> None:
+        """Interrupt the work whose leases a test has just ended, if possible."""
+
+    @abstractmethod
     def _spawn_work(self, service: Service, lease: Any) -> None:
         """Run the work concurrently, and then call `finish` or `fail`."""
 
@@ -296,9 +321,14 @@ class Session(ABC):
         """Shut down as far as is safe, because the interpreter is exiting."""
 
 
+def running_sessions() -> list[Session]:
+    """Return this process's sessions that haven't stopped."""
+    return [session for session in _running.copy() if not session.is_inherited]
+
+
 @atexit.register
 def _close_at_exit() -> None:
-    sessions = [session for session in _running.copy() if not session.is_inherited]
+    sessions = running_sessions()
     # Ctrl-C skips the rest of the shutdown, which leaves the leases to expire.
     with suppress(KeyboardInterrupt):
         for session in sessions:

@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 from .errors import Invalid
 from .lease import SessionT
 from .operation import Operation
-from .protocol import Fields, encode, to_json
+from .protocol import Fields, Voters, encode, encode_voters, to_json
 from .values import Gap, Leader, Member, Message
 
 T = TypeVar("T")
@@ -63,9 +63,10 @@ def members() -> Source[list[Member]]:
     return to_json({"open": "members"}), lambda listed, _: [Member(**it) for it in listed]
 
 
-def leader(name: str) -> Source[Leader | None]:
+def leader(name: str, voters: Voters | None, **options: object) -> Source[Leader | None]:
     """Describe a watch of an election."""
-    return encode("open", leader={"name": name}), _leader
+    watch = {"name": name, "voters": encode_voters(voters), **options}
+    return encode("open", leader=watch), _leader
 
 
 def topic(name: str, after: str | None, oldest: bool, **options: object) -> Source[Message | Gap]:

@@ -1,7 +1,11 @@
 """Plain data. These are named tuples because `dataclasses` is slow to import."""
 
 import json
-from typing import Any, Literal, NamedTuple
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+
+if TYPE_CHECKING:
+    from datetime import datetime
 
 
 class Member(NamedTuple):
@@ -66,6 +70,7 @@ class Health(NamedTuple):
         failures: Failed services, failing work, and store errors that are being retried.
         quarantine: The seconds until a new or restored store starts granting leases.
         login_refused: The store's error, if it is rejecting the node's credentials.
+        stuck: The names of the work that is still running after it was told to stop.
     """
 
     ready: bool
@@ -75,3 +80,48 @@ class Health(NamedTuple):
     failures: list[Failure]
     quarantine: float | None
     login_refused: str | None
+    stuck: Sequence[str] = ()
+
+
+class Owner(NamedTuple):
+    """The member that leads an election, or owns a shard or item, and its fencing token."""
+
+    id: str
+    token: int
+    zone: str | None
+    metadata: dict[str, str]
+
+
+class RunRecord(NamedTuple):
+    """One attempt at a scheduled run, or the due times from `due` to `through` that had none.
+
+    `outcome` is a word such as "succeeded", "failed" or "skipped", and `detail` gives the reason.
+    """
+
+    due: "datetime"
+    through: "datetime | None"
+    attempt: int
+    manual: bool
+    member: str | None
+    began: "datetime | None"
+    ended: "datetime | None"
+    outcome: str
+    detail: str | None
+
+
+class ScheduleReport(NamedTuple):
+    """A schedule's status, such as "healthy" or "overdue", and its recent runs, oldest first."""
+
+    status: str
+    paused: bool
+    leader: str | None
+    next_run: "datetime | None"
+    last_success: "datetime | None"
+    runs: list[RunRecord]
+
+
+def to_datetime(milliseconds: float) -> "datetime":
+    """Convert a Unix time."""
+    from datetime import datetime, timezone
+
+    return datetime.fromtimestamp(milliseconds / 1000, timezone.utc)

@@ -3,9 +3,20 @@
 Exceptions and data types such as `LeaseLost` and `Message` are in `coordinator_fleet`.
 """
 
-from ._leases import Item, Lease, Permit, Run, Shard
+from ._leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
 from ._lock import Lock
 from ._node import Node
 from ._stream import Stream
 
-__all__ = ["Item", "Lease", "Lock", "Node", "Permit", "Run", "Shard", "Stream"]
+__all__ = [
+    "DenseShard",
+    "Item",
+    "Lease",
+    "Lock",
+    "MultiLease",
+    "Node",
+    "Permit",
+    "Run",
+    "Shard",
+    "Stream",
+]

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
-from .._core import fence
-from .._core.errors import Timeout
+from .._core import drivers
+from .._core.errors import Closed, Timeout
+from .._core.fence import Fencing
 from .._core.lease import (
+    BaseDenseShard,
     BaseItem,
     BaseLease,
+    BaseMultiLease,
     BasePermit,
     BaseRun,
     BaseShard,
     decode_position,
     encode_position,
 )
+from .._core.protocol import Duration
 from ._session import ThreadSession
 
 
@@ -26,28 +31,48 @@ class Lease(BaseLease[ThreadSession]):
     lost, they raise `LeaseLost`, as do the methods that wait.
     """
 
-    def every(self, period: float) -> Iterator[None]:
+    def every(self, period: Duration) -> Iterator[None]:
         """Yield immediately and then every `period` seconds, until the work should drain."""
-        run, due = self._session.run, None
-        while (due := run(self._request("tick", period=period, due=due))) is not None:
+        due = None
+        while (due := self._wait(self._request("tick", period=period, due=due))) is not None:
             self.check()
             yield
 
-    def wait_for_drain(self, timeout: float | None = None) -> bool:
+    def wait_for_drain(self, timeout: Duration | None = None) -> bool:
         """Wait until the work should wrap up. Returns `False` if `timeout` passes first."""
         try:
-            self._session.run(self._request("draining"), timeout=timeout)
+            self._wait(self._request("draining"), timeout)
         except Timeout:
             return self.draining
         return True
 
-    def fence(self, connection: object) -> None:
-        """Make a Postgres transaction fail if another process has acquired the lease.
+    def release(self) -> None:
+        """Release a lease from `Lock.acquire`. Raises `LeaseLost` if it was lost first."""
+        if self._claim_release():
+            with suppress(Closed):  # The shutdown has released it.
+                self._session.wait(self._start_release())
 
-        Call this before your writes. `connection` is a psycopg 3 connection to the node's own
-        database, and must be in a transaction.
+    def fence(self, connection: object) -> None:
+        """Make a Postgres or MySQL transaction fail if another process has acquired the lease.
+
+        Call this before your writes. `connection` must use the node's own database, and be in a
+        transaction. It can be a Django connection, a SQLAlchemy session or connection, or a
+        connection of psycopg, psycopg2, PyMySQL or mysqlclient.
         """
-        fence.execute(self, connection, "fence")
+        self._fence(connection, "fence")
+
+    def _fence(self, connection: object, action: object) -> Fencing:
+        fencing = Fencing(self, connection, drivers.find(connection), action)
+        for driver, statement in fencing:
+            try:
+                fencing.succeed(driver.run(statement))
+            except Exception as error:
+                fencing.fail(error)
+        return fencing
+
+    def _wait(self, request: str, timeout: Duration | None = None) -> Any:
+        with self._session.inactive(self):
+            return self._session.run(request, timeout=timeout)
 
 
 class _Checkpointed(Lease):
@@ -64,11 +89,24 @@ class _Checkpointed(Lease):
 
     def load_in(self, connection: object, default: object = None) -> Any:
         """Like `fence`, but also `load` the position in that transaction."""
-        return decode_position(self.key, fence.execute(self, connection, "load"), default)
+        fencing = self._fence(connection, "load")
+        if fencing.is_local:
+            return self.load(default)
+        return decode_position(self.key, fencing.position, default)
 
     def save_in(self, connection: object, position: object) -> None:
         """Like `fence`, but also `save` the position, so that it commits with your writes."""
-        fence.execute(self, connection, {"save": encode_position(position)})
+        fencing = self._fence(connection, {"save": encode_position(position)})
+        if fencing.is_local:
+            self.save(position)
+
+
+class MultiLease(Lease, BaseMultiLease[ThreadSession]):
+    """A lease on several locks. `token` belongs to the name that sorts first."""
+
+
+class DenseShard(Lease, BaseDenseShard[ThreadSession]):
+    """A lease on this member's share of a keyspace that has one shard per member."""
 
 
 class Permit(Lease, BasePermit[ThreadSession]):

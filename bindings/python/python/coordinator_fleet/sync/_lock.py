@@ -36,12 +36,24 @@ class Lock(BaseLock[ThreadSession, Lease], Generic[HeldT]):
             session.cancel(acquiring)
             raise
 
+    def acquire(self) -> HeldT:
+        """Acquire the lock without a block. You must call the lease's `release` afterward."""
+        session, acquiring = self._node._connected(), Operation()
+        try:
+            session.wait(session.start_short(self._handle_request(), acquiring))
+            if lease := self._admit(session, acquiring, current_thread()):
+                lease._is_handle = True
+            return cast(HeldT, lease)
+        except BaseException:
+            session.cancel(acquiring)
+            raise
+
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         lease = self._close_block(current_thread(), calling_generator())
         if lease is None:
             return
         try:
-            releasing = self._release(lease)
+            releasing = lease._start_release()
             # Don't delay Ctrl-C, or block the garbage collector as it destroys a generator.
             if error is None or isinstance(error, Exception):
                 lease._session.wait(releasing)

@@ -4,25 +4,32 @@ from __future__ import annotations
 
 import os
 import threading
-from typing import Any, ClassVar
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, ClassVar
 
-from .._core import streams
+from .._core import queries, streams
+from .._core.leadership import Leadership
 from .._core.locks import LockMethods
-from .._core.protocol import encode
+from .._core.protocol import Duration, Voters, encode
 from .._core.services import ServiceMethods
-from .._core.values import Gap, Leader, Member, Message
-from ._leases import Item, Lease, Permit, Run, Shard
+from .._core.values import Gap, Leader, Member, Message, Owner, ScheduleReport
+from ._leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
 from ._lock import Lock
 from ._session import ThreadSession
 from ._stream import Stream
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from ._decorators import OnDense, OnItem, OnRun, OnShard, OnTerm  # noqa: F401
 
 # Guards the creation of sessions. It is per process, because a child can inherit a locked one.
 _creation_locks: dict[int, threading.RLock] = {}
 
 
 class Node(
-    ServiceMethods[ThreadSession, Lease, Run, Shard, Item, Any],
-    LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit]],
+    ServiceMethods[ThreadSession, Lease, "OnTerm", "OnRun", "OnShard", "OnDense", "OnItem"],
+    LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit], Lock[MultiLease]],
 ):
     """A member of a fleet, for blocking programs. It is thread-safe.
 
@@ -34,7 +41,13 @@ class Node(
     """
 
     _is_async = False
-    _lease_types: ClassVar = {"election": Lease, "schedule": Run, "shards": Shard, "items": Item}
+    _lease_types: ClassVar = {
+        "election": Lease,
+        "schedule": Run,
+        "shards": Shard,
+        "dense_shards": DenseShard,
+        "items": Item,
+    }
 
     def __enter__(self) -> Node:
         return self.start()
@@ -122,9 +135,67 @@ class Node(
         """Return a stream that yields the member list now and after each change."""
         return Stream(self._connected(), streams.members())
 
-    def watch_leader(self, name: str) -> Stream[Leader | None]:
-        """Return a stream that yields a `Leader` when a term starts, and `None` when it ends."""
-        return Stream(self._connected(), streams.leader(name))
+    def watch_leader(
+        self,
+        name: str,
+        *,
+        initial: bool = False,
+        voters: Voters | None = None,
+        ttl: Duration | None = None,
+    ) -> Stream[Leader | None]:
+        """Return a stream that yields a `Leader` when a term starts, and `None` when it ends.
+
+        With `initial`, it starts with `None` if there is no leader. For an election by vote, pass
+        the election's `voters` and `ttl`.
+        """
+        return Stream(self._connected(), streams.leader(name, voters, initial=initial, ttl=ttl))
+
+    def leader_of(self, name: str) -> Owner | None:
+        """Ask the store who leads an election. It doesn't know the winner of a vote."""
+        return self._query(queries.leader_of(name))
+
+    def owner_of(self, name: str, key: str) -> Owner | None:
+        """Ask the store who owns the shard of `key` in a keyspace, or that item in an item set."""
+        return self._query(queries.owner_of(name, key))
+
+    def run_schedule(self, name: str) -> datetime:
+        """Queue a run of a schedule on the member that leads it, and return the run's due time."""
+        return self._query(queries.run_schedule(name))
+
+    def pause_schedule(self, name: str) -> None:
+        """Skip a schedule's due times on every member. A run in progress continues."""
+        self._query(queries.pause_schedule(name))
+
+    def resume_schedule(self, name: str) -> None:
+        """Resume a paused schedule at its next due time."""
+        self._query(queries.resume_schedule(name))
+
+    def schedule_report(self, name: str) -> ScheduleReport:
+        """Return a schedule's status, next run and history."""
+        return self._query(queries.schedule_report(name))
+
+    def stop_service(self, name: str) -> None:
+        """Drain the services with this name on this node, and wait up to their drain timeout.
+
+        In work that holds one of the node's leases, this doesn't wait.
+        """
+        for stopping in self._stop_service(name):
+            if not self._connected().is_held_by(threading.current_thread()):
+                self._connected().wait(stopping)
+
+    def _query(self, query: queries.Query[queries.T]) -> queries.T:
+        request, convert = query
+        return convert(self._connected().run(request))
+
+    def _lead(self, leadership: Leadership[Lease]) -> Callable[[Lease], Any]:
+        def lead(term: Lease) -> None:
+            leadership._term = term
+            term.wait_for_drain()
+
+        return lead
+
+    def _locks(self, request: str) -> Lock[MultiLease]:
+        return Lock(self, request, MultiLease)
 
     def _lock(self, request: str) -> Lock[Lease]:
         return Lock(self, request, Lease)
@@ -143,6 +214,6 @@ class Node(
         with _creation_locks.setdefault(os.getpid(), threading.RLock()):
             session = self._own_session()
             if session is None or (reopen and session.closed.done):
-                session = self._session = ThreadSession(self._options, self._credentials)
+                session = self._session = ThreadSession(self._connect_options(), self._credentials)
         session.wait(session.connected)
         return session

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-import select
-import sys
 import threading
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
+from functools import cache
 from typing import Any
 
-from .._core.errors import Invalid, Timeout
+from .._core.errors import Closed, Invalid, Timeout
 from .._core.functions import check_not_coroutine
 from .._core.lease import BaseLease
 from .._core.operation import Operation
-from .._core.protocol import Fields, decode, translate
-from .._core.session import Callback, Service, Session
+from .._core.protocol import Duration, Fields, decode, encode, translate
+from .._core.session import Callback, Service, Session, running_sessions
+from .._core.threads import close_idle_connections, closing_connections, spawn
 from .._native import BridgeError
+from . import _host
+from ._turns import Turns
 
 _EXIT_POLL_INTERVAL = 0.02
 
@@ -27,19 +29,21 @@ class ThreadSession(Session):
     """
 
     def __init__(self, options: Fields, credentials: Callback | None) -> None:
+        _host.check_threads()
+        self._turns: dict[tuple[str, int], Turns] = {}
+        self._active: dict[BaseLease[Any], Turns] = {}
         self._working: set[BaseLease[Any]] = set()
         self._listener: int | None = None
         super().__init__(options, credentials)
         try:
-            _spawn("events", self._listen)
+            spawn("events", self._listen)
         except BaseException:
             self.retire()
             raise
 
     def start_short(self, request: str, operation: Operation | None = None) -> Operation:
         """Receive a prompt result on the caller's thread, instead of through the listener."""
-        # A native wait would block gevent's other greenlets.
-        if "gevent" in sys.modules:
+        if _host.has_green_threads():
             return super().start_short(request, operation)
         operation = operation or Operation()
         try:
@@ -49,7 +53,7 @@ class ThreadSession(Session):
             raise translate(error) from None
         return operation
 
-    def wait(self, operation: Operation, timeout: float | None = None) -> Any:
+    def wait(self, operation: Operation, timeout: Duration | None = None) -> Any:
         """Return an operation's result. A timeout or interrupt leaves the operation running."""
         if not operation.done:
             if threading.get_ident() == self._listener:
@@ -64,7 +68,7 @@ class ThreadSession(Session):
                 operation.remove_callback(done.release)
         return operation.result()
 
-    def run(self, request: str, payload: bytes = b"", timeout: float | None = None) -> Any:
+    def run(self, request: str, payload: bytes = b"", timeout: Duration | None = None) -> Any:
         """Return a request's result. A timeout or interrupt cancels the request."""
         operation = self.start(request, payload)
         try:
@@ -81,19 +85,54 @@ class ThreadSession(Session):
             self.may_restart = True
             self.report_close(log_only=log_only)
 
+    def discard(self) -> None:
+        """Close the node, and wait for that."""
+        self.close(log_only=True)
+
+    def deliver_losses(self) -> None:
+        """Threads find out when they next use their lease."""
+
+    def serve(self, service: Service) -> None:
+        """Start a service, which drains when the program ends."""
+        _stop_services_at_exit()
+        super().serve(service)
+
+    def call_work(self, service: Service, lease: BaseLease[Any]) -> Any:
+        """Run a service's function inside the node's hook."""
+        lease.check()
+        with service.around_run(lease) if service.around_run else nullcontext():
+            result = service.work(lease)
+            check_not_coroutine(service.work, result)
+            return result
+
+    @contextmanager
+    def inactive(self, lease: BaseLease[Any]) -> Iterator[None]:
+        """Let another of the service's threads run while this one waits."""
+        if lease not in self._active or lease._owner is not threading.current_thread():
+            yield
+            return
+        close_idle_connections()
+        turns = self._active.pop(lease)
+        turns.give_back()
+        try:
+            yield
+        finally:
+            if lease.trust_left:
+                turns.take(lease)
+                self._active[lease] = turns
+
     def _listen(self) -> None:
         self._listener = threading.get_ident()
-        poller = select.poll()
-        poller.register(self.bridge.fileno(), select.POLLIN)
+        wait_for_events = _host.waiter_for(self.bridge.fileno())
         while not self.is_stopped and not self.is_inherited:
-            poller.poll()
+            wait_for_events()
             self.dispatch()
         self._listener = None
 
     def _spawn_work(self, service: Service, lease: BaseLease[Any]) -> None:
         self._working.add(lease)
         try:
-            _spawn(lease.key, lambda: self._work(service, lease))
+            spawn(lease.key, lambda: self._work(service, lease))
         except RuntimeError as error:  # The process is out of threads, or is exiting.
             self._working.discard(lease)
             (self.finish if self.is_draining else self.fail)(lease, error)
@@ -101,18 +140,24 @@ class ThreadSession(Session):
     def _work(self, service: Service, lease: BaseLease[Any]) -> None:
         lease._owner = threading.current_thread()
         try:
-            lease.check()
-            check_not_coroutine(service.work, service.work(lease))
+            if limit := service.concurrency:
+                turns = self._turns.setdefault((service.name, limit), Turns(service.name, limit))
+                turns.take(lease)
+                self._active[lease] = turns
+            with closing_connections():
+                self.call_work(service, lease)
         except BaseException as error:
             self.fail(lease, error)
         else:
             self.finish(lease)
         finally:
             self._working.discard(lease)
+            if lease in self._active:
+                self._active.pop(lease).give_back()
 
     def _spawn_callback(self, handle: int, callback: Callback) -> None:
         try:
-            _spawn(callback.name, lambda: self._reply(handle, callback))
+            spawn(callback.name, lambda: self._reply(handle, callback))
         except RuntimeError:
             # Python 3.12 can't start threads during exit, when releases may still need credentials.
             if callback is self._credentials:
@@ -122,12 +167,14 @@ class ThreadSession(Session):
 
     def _reply(self, handle: int, callback: Callback) -> None:
         try:
-            value = callback.function()
-            if isinstance(value, Awaitable):
-                import asyncio
+            with closing_connections():
+                value = callback.function()
+                if isinstance(value, Awaitable):
+                    import asyncio
 
-                value = asyncio.run(asyncio.wait_for(value, None))
-            self.call("reply", id=handle, value=callback.convert(value))
+                    value = asyncio.run(asyncio.wait_for(value, None))
+                value = callback.convert(value)
+            self.call("reply", id=handle, value=value)
         except BaseException as error:
             self.reject(handle, callback, error)
 
@@ -144,11 +191,22 @@ class ThreadSession(Session):
                 self.wait(self.closed, _EXIT_POLL_INTERVAL)
 
 
-def _spawn(name: str, target: Callable[[], None]) -> None:
-    threading.Thread(target=target, name=f"coordinator {name}", daemon=True).start()
+@cache
+def _stop_services_at_exit() -> None:
+    """Drain the services early, so that they can use executors. Locks work until `atexit`."""
+
+    def stop_services() -> None:
+        sessions = [it for it in running_sessions() if isinstance(it, ThreadSession)]
+        with suppress(Closed):
+            request = encode("stop_services", only=None)
+            for session, stopping in [(it, it.start(request)) for it in sessions]:
+                session.wait(stopping)
+
+    _host.before_executors_stop(stop_services)
 
 
-def _check_timeout(timeout: float) -> float:
-    if not timeout >= 0:
+def _check_timeout(timeout: Duration) -> float:
+    seconds = timeout.total_seconds() if hasattr(timeout, "total_seconds") else timeout
+    if not seconds >= 0:
         raise Invalid("timeout: must not be negative")
-    return min(timeout, threading.TIMEOUT_MAX)
+    return min(seconds, threading.TIMEOUT_MAX)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from .._core.errors import Closed
+from .._core.protocol import Duration
 from .._core.streams import BaseStream, Source, T
 from ._session import ThreadSession
 
@@ -32,7 +33,7 @@ class Stream(BaseStream[ThreadSession, T]):
         except Closed:
             raise StopIteration from None
 
-    def get(self, timeout: float | None = None) -> T:
+    def get(self, timeout: Duration | None = None) -> T:
         """Return the next item. Raises `Timeout` if none arrives, or `Closed` at the end."""
         self._session.check_process()
         while operation := self._fill():

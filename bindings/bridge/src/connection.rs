@@ -1,0 +1,198 @@
+//! Starts the node, either right away or in the background.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_node::__private::{
+    generate_name, hold_leases, trust_extra_roots, with_generated_name,
+};
+use coordinator_node::{Credentials, MemberId, Node, NodeBuilder};
+use futures_util::{FutureExt as _, TryFutureExt as _};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, watch};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::callbacks::Callbacks;
+use crate::error::{Error, Kind};
+use crate::memory;
+use crate::protocol::Connect;
+use crate::settings::configure;
+use crate::table::Handle;
+
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(crate) enum State {
+    /// Has the error of the latest attempt, if one has ended.
+    Connecting(Option<String>),
+    Connected(Node),
+    Closed,
+}
+
+pub(crate) struct Connection {
+    state: watch::Sender<State>,
+    /// Keeps requests in order while they wait for the first attempt.
+    queue: Mutex<()>,
+}
+
+#[derive(Deserialize)]
+struct Login {
+    user: Option<String>,
+    password: String,
+}
+
+impl Connection {
+    pub(crate) fn new() -> Self {
+        Self {
+            state: watch::Sender::new(State::Connecting(None)),
+            queue: Mutex::default(),
+        }
+    }
+
+    /// Returns `{id, group}`. `owner` is the operation that gets the requests for credentials.
+    pub(crate) async fn open(
+        self: &Arc<Self>,
+        options: Connect,
+        (callbacks, owner): (Arc<Callbacks>, Handle),
+    ) -> Result<Value, Error> {
+        if let Some(Err(error)) = options.extra_roots.as_deref().map(trust_extra_roots) {
+            warn!("ignoring the extra certificates: {error}");
+        }
+        let generated = generate_name().map_err(|error| Error::new(Kind::Unavailable, error))?;
+        let id = options.member.as_deref().unwrap_or(generated.as_str());
+        let description = json!({"id": id, "group": options.group});
+        let is_background = options.background == Some(true);
+        let start = move || {
+            let builder = builder(options.clone(), generated.clone(), (&callbacks, owner));
+            builder.start().map_err(Error::from).boxed()
+        };
+        let mut first = start();
+        // A mistake in the URL or a setting is found before the first wait.
+        let started = if is_background {
+            (&mut first).now_or_never()
+        } else {
+            Some((&mut first).await)
+        };
+        if let Some(node) = started {
+            self.state.send_replace(State::Connected(node?));
+        } else {
+            let attempts = std::iter::once(first).chain(std::iter::repeat_with(start));
+            tokio::spawn(self.clone().keep_trying(attempts));
+        }
+        Ok(description)
+    }
+
+    /// Retries even a rejected login, because an operator can repair it while the server runs.
+    async fn keep_trying(
+        self: Arc<Self>,
+        attempts: impl Iterator<Item: Future<Output = Result<Node, Error>>>,
+    ) {
+        let mut delay = FIRST_RETRY_DELAY;
+        let connect = async {
+            for attempt in attempts {
+                let message = match attempt.await {
+                    Ok(node) => return drop(self.state.send_replace(State::Connected(node))),
+                    Err(error) => error.message,
+                };
+                match self
+                    .state
+                    .send_replace(State::Connecting(Some(message.clone())))
+                {
+                    State::Connecting(Some(old)) if old == message => {}
+                    _ => warn!("cannot join the group yet, and will keep trying: {message}"),
+                }
+                sleep(delay).await;
+                delay = MAX_RETRY_DELAY.min(2 * delay);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.until(|it| matches!(it, State::Closed)) => {}
+            () = connect => info!("joined the group"),
+        }
+    }
+
+    pub(crate) fn state(&self) -> State {
+        self.state.borrow().clone()
+    }
+
+    /// Returns the node, or fails if it hasn't started.
+    pub(crate) fn now(&self) -> Result<Node, Error> {
+        match self.state() {
+            State::Connected(node) => Ok(node),
+            State::Closed => Err(Error::closed()),
+            State::Connecting(error) => {
+                let reason = error.map_or(String::new(), |it| format!(": {it}"));
+                let message = format!("the node hasn't joined its group yet{reason}");
+                Err(Error::new(Kind::Unavailable, message))
+            }
+        }
+    }
+
+    /// Like [`Self::now`], but waits for the first attempt to end.
+    pub(crate) async fn soon(&self) -> Result<Node, Error> {
+        let _turn = self.queue.lock().await;
+        self.until(|it| !matches!(it, State::Connecting(None)))
+            .await;
+        self.now()
+    }
+
+    /// Waits for the node to start, however long that takes.
+    pub(crate) async fn eventually(&self) -> Result<Node, Error> {
+        self.until(|it| !matches!(it, State::Connecting(_))).await;
+        self.now()
+    }
+
+    /// Stops trying to start the node. Returns it if it has started.
+    pub(crate) fn stop_connecting(&self) -> Option<Node> {
+        let node = self.now().ok();
+        if node.is_none() {
+            self.close();
+        }
+        node
+    }
+
+    /// Makes all further requests fail.
+    pub(crate) fn close(&self) {
+        self.state.send_replace(State::Closed);
+    }
+
+    async fn until(&self, condition: impl FnMut(&State) -> bool) {
+        drop(self.state.subscribe().wait_for(condition).await);
+    }
+}
+
+fn builder(
+    options: Connect,
+    generated: MemberId,
+    (callbacks, owner): (&Arc<Callbacks>, Handle),
+) -> NodeBuilder {
+    let builder = hold_leases(with_generated_name(Node::builder(options.group), generated));
+    let is_memory = options.url.starts_with("memory:");
+    let builder = match options.url.strip_prefix("memory:") {
+        Some(name) => builder.backend(memory::connect(name)),
+        None => builder.url(options.url),
+    };
+    let mut builder = configure!(
+        builder, options,
+        member, zone, weight, ttl, drain_timeout, wait_for_store;
+        keep_history, drain_on_request
+    );
+    for (key, value) in options.metadata.unwrap_or_default() {
+        builder = builder.metadata(key, value);
+    }
+    if options.credentials != Some(true) || is_memory {
+        return builder;
+    }
+    let callbacks = callbacks.clone();
+    builder.credentials(move || {
+        let login = (callbacks.clone()).ask(owner, "a password, or a user and a password");
+        login.map_ok(|Login { user, password }| match user {
+            Some(user) => Credentials::new(user, password),
+            None => Credentials::password(password),
+        })
+    })
+}

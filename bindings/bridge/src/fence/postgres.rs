@@ -1,0 +1,124 @@
+//! On Postgres, one statement per lease fences a transaction.
+
+use std::fmt::Write as _;
+
+use coordinator_node::postgres::{FenceError, FenceStatement};
+use coordinator_node::{Lease, LostCause};
+
+use super::{Statement, Step, invalid, no_transaction};
+use crate::error::{Error, Kind};
+use crate::leases::HeldLease;
+use crate::protocol::{Answer, Fence, FenceAction, Placeholders};
+
+const NO_ACTIVE_TRANSACTION: &str = "25P01";
+const UNKNOWN_KEY: &str = "CO003";
+
+/// Also returns the server process that runs the transaction, once that is fenced.
+pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<(Step, Option<String>), Error> {
+    let fences = held
+        .parts()?
+        .into_iter()
+        .map(|it| fence_of(&it, &request.action));
+    let fences = fences.collect::<Result<Vec<_>, _>>()?;
+    let step = match request.answers.last() {
+        None => {
+            let probe = ["savepoint coordinator", "release coordinator"];
+            let probe = probe.iter().filter(|_| !request.is_in_transaction);
+            let statements = (probe.map(|sql| Statement::plain(sql, false)))
+                .chain(fences.iter().map(|it| statement(it, request.placeholders)))
+                .collect();
+            Step::Run { statements }
+        }
+        Some(Answer::Value(Some(value))) => {
+            let (session, position) = match value.split_once(':') {
+                Some((session, position)) => (session, Some(position.to_owned())),
+                None => (value.as_str(), None),
+            };
+            return Ok((Step::Done { position }, Some(session.to_owned())));
+        }
+        Some(Answer::Value(None)) => {
+            let message = "the fence returned no row; the query function must run its SQL, and \
+                           return the result";
+            return Err(Error::new(Kind::Invalid, message));
+        }
+        Some(Answer::Error { code, detail }) => {
+            let fence = fences.first().ok_or_else(Error::released)?;
+            check_failure(held, fence, code.as_deref(), detail.as_deref())?;
+            Step::Rethrow
+        }
+    };
+    Ok((step, None))
+}
+
+fn fence_of(lease: &Lease, action: &FenceAction) -> Result<FenceStatement, Error> {
+    let statement = match action {
+        FenceAction::Fence => FenceStatement::fence(lease),
+        FenceAction::Load => FenceStatement::load(lease),
+        FenceAction::Save(position) => FenceStatement::save(lease, position.clone()),
+    };
+    statement.map_err(|error| invalid(&error))
+}
+
+fn statement(fence: &FenceStatement, style: Placeholders) -> Statement {
+    let mut sql = format!(
+        "select pg_catalog.pg_backend_pid() || coalesce(':' || position, '') as value \
+         from ({}) as fence (store, position)",
+        fence.sql()
+    );
+    let mut parameters = fence.parameters().to_vec();
+    for (number, parameter) in (1..).zip(&parameters) {
+        let replacement = match style {
+            Placeholders::Dollar => break,
+            Placeholders::Percent => "%s".to_owned(),
+            Placeholders::Colon => format!("(:p{number})"),
+            Placeholders::None => literal(parameter),
+        };
+        // The schema's name may contain a dollar sign, but comes after none of these.
+        for before in ["(", " "] {
+            sql = sql.replace(
+                &format!("{before}${number}"),
+                &format!("{before}{replacement}"),
+            );
+        }
+    }
+    if let Placeholders::None = style {
+        parameters.clear();
+    }
+    Statement {
+        sql,
+        parameters,
+        is_query: true,
+    }
+}
+
+/// Encodes text so that neither the server nor a client library can mistake it for SQL.
+fn literal(text: &str) -> String {
+    let mut hex = String::new();
+    for byte in text.bytes() {
+        write!(hex, "{byte:02x}").ok();
+    }
+    format!("pg_catalog.convert_from(pg_catalog.decode('{hex}', 'hex'), 'UTF8')")
+}
+
+/// Fails if the error concerns the lease rather than the user's connection.
+fn check_failure(
+    held: &HeldLease,
+    fence: &FenceStatement,
+    code: Option<&str>,
+    detail: Option<&str>,
+) -> Result<(), Error> {
+    Err(
+        match fence.error(code, detail, "the statement failed".into()) {
+            _ if code == Some(NO_ACTIVE_TRANSACTION) => no_transaction(),
+            FenceError::Refused { .. } => held.revoke(LostCause::Superseded),
+            FenceError::NoRow { .. } => held.revoke(LostCause::StoreReset),
+            FenceError::Conflict { .. } if code == Some(UNKNOWN_KEY) => {
+                let message = "the transaction's snapshot is older than the lease; at repeatable read \
+                           or serializable, acquire the lease before the transaction's first query";
+                Error::new(Kind::Invalid, message)
+            }
+            error @ FenceError::OtherStore { .. } => invalid(&error),
+            _ => return Ok(()),
+        },
+    )
+}

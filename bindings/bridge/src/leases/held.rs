@@ -1,0 +1,264 @@
+//! One lease, as the host sees it.
+
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use coordinator_node::core::Key;
+use coordinator_node::{
+    DenseShard, Leadership, Lease, LeaseGuard as _, LeaseView, LockGuard, Lost, LostCause,
+    MultiLockGuard, OwnedItem, OwnedShard, Permit, ScheduledRun,
+};
+use futures_util::FutureExt as _;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::Terms;
+use crate::error::{Error, Kind};
+use crate::events::{Events, Notice};
+use crate::table::{Handle, lock};
+
+pub(crate) enum Guard {
+    Lock(LockGuard),
+    /// The names are sorted.
+    Locks(MultiLockGuard, Vec<String>),
+    Permit(Permit),
+    Term(Leadership),
+    Run(ScheduledRun),
+    Shard(OwnedShard),
+    Dense(DenseShard),
+    Item(OwnedItem),
+}
+
+impl Guard {
+    pub(crate) fn view(&self) -> LeaseView {
+        match self {
+            Self::Lock(guard) => guard.view(),
+            Self::Locks(guard, _) => guard.view(),
+            Self::Permit(permit) => permit.view(),
+            Self::Term(term) => term.view(),
+            Self::Run(run) => run.lease.clone(),
+            Self::Shard(shard) => shard.view(),
+            Self::Dense(shard) => shard.view(),
+            Self::Item(item) => item.view(),
+        }
+    }
+
+    pub(crate) fn key(&self) -> Key {
+        let view = self.view();
+        view.lease()
+            .map_or_else(|lost| lost.key, |it| it.key.clone())
+    }
+
+    /// Returns the fields that describe this kind of lease to the host.
+    pub(super) fn describe(&self) -> Value {
+        match self {
+            Self::Lock(_) | Self::Locks(..) | Self::Term(_) => json!({}),
+            Self::Permit(permit) => json!({"slot": permit.slot()}),
+            Self::Run(run) => {
+                let due = run.due.as_millisecond();
+                json!({"due": due, "attempt": run.attempt, "manual": run.manual})
+            }
+            Self::Shard(shard) => json!({"id": shard.id().get(), "count": shard.count()}),
+            Self::Dense(shard) => json!({"index": shard.index(), "count": shard.count()}),
+            Self::Item(item) => json!({"name": item.name()}),
+        }
+    }
+
+    pub(super) fn mark_interrupted(&self) {
+        if let Self::Run(run) = self {
+            run.mark_interrupted();
+        }
+    }
+}
+
+pub(crate) struct HeldLease {
+    pub(super) handle: Handle,
+    pub(crate) key: Key,
+    pub(crate) view: LeaseView,
+    pub(crate) terms: Terms,
+    events: Arc<Events>,
+    guard: Mutex<Option<Arc<Guard>>>,
+    /// Why the lease ended.
+    error: OnceLock<Error>,
+    /// Fires when the host may no longer use the lease.
+    pub(crate) ended: CancellationToken,
+    /// Fires when the work has either stopped or been found stuck.
+    pub(super) settled: CancellationToken,
+    /// Fires when the work has stopped.
+    pub(crate) finished: CancellationToken,
+    pub(super) acquired: Instant,
+}
+
+impl HeldLease {
+    pub(super) fn new(handle: Handle, guard: Guard, terms: Terms, events: Arc<Events>) -> Self {
+        let finished = CancellationToken::new();
+        Self {
+            handle,
+            key: guard.key(),
+            view: guard.view(),
+            terms,
+            events,
+            guard: Mutex::new(Some(Arc::new(guard))),
+            error: OnceLock::new(),
+            ended: CancellationToken::new(),
+            settled: finished.child_token(),
+            finished,
+            acquired: Instant::now(),
+        }
+    }
+
+    /// Returns the key without the group, such as `lock/account/42`.
+    pub(crate) fn name(&self) -> &str {
+        let key = self.key.as_str();
+        key.split_once('/').map_or(key, |(_, name)| name)
+    }
+
+    /// Checks the lease against the clock.
+    pub(crate) fn lease(&self) -> Result<&Lease, Error> {
+        match self.error.get() {
+            Some(error) => Err(error.clone()),
+            None => self.view.lease().map_err(|lost| self.lose(lost)),
+        }
+    }
+
+    /// Returns the leases to fence, of which only a multi-lock has several.
+    pub(crate) fn parts(&self) -> Result<Vec<Lease>, Error> {
+        match &*self.guard()? {
+            Guard::Locks(_, names) => names.iter().map(|it| self.part(it)).collect(),
+            _ => Ok(vec![self.lease()?.clone()]),
+        }
+    }
+
+    pub(crate) fn part(&self, name: &str) -> Result<Lease, Error> {
+        let Guard::Locks(guard, _) = &*self.guard()? else {
+            return Err(requires("several locks"));
+        };
+        let view = guard.view_of(name);
+        let view = view.map_err(|error| Error::new(Kind::Invalid, error))?;
+        view.lease().cloned().map_err(|lost| self.lose(lost))
+    }
+
+    /// Ends the lease, and notifies the host the first time.
+    pub(crate) fn lose(&self, lost: Lost) -> Error {
+        let error = Error::from(lost);
+        if self.error.set(error.clone()).is_ok() {
+            self.events.push(&Notice::Lost {
+                lease: self.handle,
+                error: error.clone(),
+            });
+            self.ended.cancel();
+        }
+        error
+    }
+
+    pub(crate) fn revoke(&self, cause: LostCause) -> Error {
+        self.lose(Lost::new(self.key.clone(), cause))
+    }
+
+    pub(super) fn has_overrun(&self) -> bool {
+        self.error
+            .get()
+            .is_some_and(|it| it.is_loss(LostCause::Overran))
+    }
+
+    pub(super) fn is_stuck(&self) -> bool {
+        self.settled.is_cancelled() && !self.finished.is_cancelled()
+    }
+
+    /// Returns whether the lease still keeps other members out.
+    pub(super) fn is_kept(&self) -> bool {
+        lock(&self.guard).is_some()
+    }
+
+    /// Takes the guard for its release. Also returns the error if the lease had been lost.
+    pub(super) fn end(&self) -> (Option<Error>, Option<Arc<Guard>>) {
+        let lost = self.lease().err();
+        self.error.get_or_init(Error::released);
+        self.ended.cancel();
+        (lost, lock(&self.guard).take())
+    }
+
+    /// Waits until `due`, and returns when the next tick is due. Both count from the acquisition.
+    pub(crate) async fn tick(
+        &self,
+        due: Option<Duration>,
+        period: Duration,
+    ) -> Result<Option<f64>, Error> {
+        let due = due.unwrap_or_else(|| self.acquired.elapsed());
+        let wait = async {
+            tokio::select! {
+                biased;
+                () = self.service_stopping() => None,
+                ticked = self.view.until_drain(sleep_until(self.acquired + due)) => ticked,
+            }
+        };
+        let ticked = self.while_held(wait).await?;
+        // A tick that is more than a period late restarts the timer, so that two never coincide.
+        let (now, next) = (self.acquired.elapsed(), due + period);
+        let next = if next > now { next } else { now + period };
+        Ok(ticked.map(|()| next.as_secs_f64()))
+    }
+
+    pub(crate) async fn draining(&self) -> Result<(), Error> {
+        let draining = async {
+            tokio::select! {
+                () = self.service_stopping() => {}
+                () = self.view.draining() => {}
+            }
+        };
+        self.while_held(draining).await
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        (self.service_stopping().now_or_never())
+            .or_else(|| self.view.draining().now_or_never())
+            .is_some()
+    }
+
+    /// The node doesn't know of this signal, so it must be told that a run has seen it.
+    async fn service_stopping(&self) {
+        self.terms.stopping.cancelled().await;
+        if let Ok(guard) = self.guard() {
+            guard.mark_interrupted();
+        }
+    }
+
+    pub(crate) fn owns(&self, key: &str) -> Result<bool, Error> {
+        match &*self.guard()? {
+            Guard::Shard(shard) => Ok(shard.owns(key)),
+            Guard::Dense(shard) => Ok(shard.owns(key)),
+            _ => Err(requires("a shard")),
+        }
+    }
+
+    pub(crate) async fn load(&self) -> Result<Option<String>, Error> {
+        match &*self.guard()? {
+            Guard::Shard(shard) => Ok(self.while_held(shard.load()).await??),
+            Guard::Item(item) => Ok(self.while_held(item.load()).await??),
+            _ => Err(requires("a shard")),
+        }
+    }
+
+    pub(crate) async fn save(&self, position: String) -> Result<(), Error> {
+        match &*self.guard()? {
+            Guard::Shard(shard) => Ok(self.while_held(shard.save(position)).await??),
+            Guard::Item(item) => Ok(self.while_held(item.save(position)).await??),
+            _ => Err(requires("a shard")),
+        }
+    }
+
+    fn guard(&self) -> Result<Arc<Guard>, Error> {
+        lock(&self.guard).clone().ok_or_else(Error::released)
+    }
+
+    async fn while_held<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
+        let output = self.ended.run_until_cancelled(future).await;
+        self.lease()?;
+        output.ok_or_else(Error::released)
+    }
+}
+
+fn requires(what: &str) -> Error {
+    Error::new(Kind::Invalid, format!("this operation requires {what}"))
+}

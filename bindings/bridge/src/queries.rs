@@ -1,0 +1,44 @@
+//! Requests that inspect or control the group, without holding a lease.
+
+use coordinator_node::__private::schedule_control;
+use coordinator_node::{Node, Owner, PlacementError, ScheduleError};
+use serde_json::{Value, json};
+
+use crate::error::{Error, Kind};
+use crate::json;
+use crate::protocol::Query;
+
+pub(crate) async fn run(node: &Node, query: Query) -> Result<Value, Error> {
+    let schedule = |name| schedule_control(node, name);
+    Ok(match query {
+        Query::LeaderOf { name } => owner(node.leader_of(&name).await?),
+        Query::OwnerOf { name, key } => owner(node.owner_of_key(name, key).await?),
+        Query::RunSchedule { name } => schedule(name).run_now().await?.as_millisecond().into(),
+        Query::PauseSchedule { name } => json!(schedule(name).pause().await?),
+        Query::ResumeSchedule { name } => json!(schedule(name).resume().await?),
+        Query::ScheduleReport { name } => json::schedule(&schedule(name).report().await?),
+    })
+}
+
+fn owner(owner: Option<Owner>) -> Value {
+    let describe = |it: Owner| json!({"id": it.id.as_str(), "token": it.token.get(), "zone": it.zone, "metadata": it.metadata});
+    owner.map(describe).into()
+}
+
+impl From<ScheduleError> for Error {
+    fn from(error: ScheduleError) -> Self {
+        match error {
+            ScheduleError::Store(_) => Self::new(Kind::Unavailable, error),
+            _ => Self::new(Kind::Invalid, error),
+        }
+    }
+}
+
+impl From<PlacementError> for Error {
+    fn from(error: PlacementError) -> Self {
+        match error {
+            PlacementError::Unavailable { .. } => Self::new(Kind::Unavailable, error),
+            _ => Self::new(Kind::Invalid, error),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Tracks a node's services and their callbacks, so that the same work never runs twice in it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use tokio_util::sync::CancellationToken;
+
+use crate::leases::HeldLease;
+use crate::table::{Handle, Table, lock};
+
+/// A service that has been declared and hasn't ended.
+pub(crate) struct Entry {
+    pub(crate) id: Handle,
+    /// Such as `schedule/report`.
+    pub(crate) label: String,
+    pub(crate) canceled: CancellationToken,
+    pub(crate) stopping: CancellationToken,
+    pub(crate) ended: CancellationToken,
+}
+
+#[derive(Default)]
+pub(crate) struct Registry {
+    services: Table<Arc<Entry>>,
+    /// The latest callback for each piece of work, and its service. It may have lost its lease.
+    callbacks: Mutex<BTreeMap<String, (Handle, Arc<HeldLease>)>>,
+}
+
+impl Registry {
+    /// Adds a service, and returns the others that have its label.
+    pub(super) fn add(&self, entry: Arc<Entry>) -> Vec<Arc<Entry>> {
+        let mut others = self.services.values();
+        others.retain(|it| it.label == entry.label);
+        self.services.insert(entry.id, entry);
+        others
+    }
+
+    pub(super) fn remove(&self, id: Handle) {
+        self.services.remove(id).inspect(|it| it.ended.cancel());
+    }
+
+    /// Asks one service or all of them to drain, and waits until their work no longer has leases.
+    pub(crate) async fn stop(&self, only: Option<Handle>) {
+        let mut services = self.services.values();
+        services.retain(|it| only.is_none_or(|id| id == it.id));
+        services.iter().for_each(|it| it.stopping.cancel());
+        for service in services {
+            self.idle(service.id).await;
+        }
+    }
+
+    pub(super) async fn idle(&self, service: Handle) {
+        let leases: Vec<_> = (lock(&self.callbacks).values())
+            .filter(|(owner, _)| *owner == service)
+            .map(|(_, held)| held.clone())
+            .collect();
+        for held in leases {
+            held.ended.cancelled().await;
+        }
+    }
+
+    /// Returns a signal for the end of this work's callback, if that is still running.
+    pub(super) fn running(&self, work: &str) -> Option<CancellationToken> {
+        let finished = lock(&self.callbacks).get(work)?.1.finished.clone();
+        (!finished.is_cancelled()).then_some(finished)
+    }
+
+    pub(super) fn track(self: &Arc<Self>, work: String, service: Handle, held: Arc<HeldLease>) {
+        let (registry, finished) = (self.clone(), held.finished.clone());
+        lock(&self.callbacks).insert(work.clone(), (service, held));
+        tokio::spawn(async move {
+            finished.cancelled().await;
+            if registry.running(&work).is_none() {
+                lock(&registry.callbacks).remove(&work);
+            }
+        });
+    }
+}

@@ -1,0 +1,85 @@
+//! Runs a service's callback for one lease.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use coordinator_node::WorkResult;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::registry::{Entry, Registry};
+use crate::leases::{Guard, Leases, Terms};
+use crate::metrics;
+
+pub(super) struct Worker {
+    pub(super) service: Arc<Entry>,
+    pub(super) registry: Arc<Registry>,
+    pub(super) leases: Arc<Leases>,
+    pub(super) terms: Terms,
+    pub(super) has_warned: AtomicBool,
+}
+
+impl Worker {
+    /// Asks the host to run the callback, and waits for it to finish.
+    pub(super) async fn run(self: Arc<Self>, guard: Guard) -> WorkResult {
+        let work = match guard {
+            Guard::Shard(_) | Guard::Item(_) => guard.key().to_string(),
+            // A dense shard overlaps every shard of another split.
+            _ => self.service.label.clone(),
+        };
+        if let Some(finished) = self.registry.running(&work) {
+            // A run or a term can go to another member, but a shard has to wait.
+            if let Guard::Run(run) = &guard {
+                run.decline();
+            }
+            if let Guard::Run(_) | Guard::Term(_) = guard {
+                return Err("the previous callback is still running on this member".into());
+            }
+            let draining = guard.view().draining();
+            if finished.run_until_cancelled(draining).await.is_some() {
+                return Ok(());
+            }
+        }
+        if self.service.stopping.is_cancelled() && !matches!(guard, Guard::Run(_)) {
+            return pending().await;
+        }
+        let (canceled, started) = (CancellationToken::new(), Instant::now());
+        let terms = Terms {
+            canceled: canceled.clone(),
+            ..self.terms.clone()
+        };
+        let (held, finished) = self.leases.start_work(self.service.id, guard, terms);
+        let _cancel_on_drop = canceled.drop_guard();
+        self.registry.track(work, self.service.id, held.clone());
+        let (result, guard) = finished.await?;
+        let outcome = if result.is_ok() { "ok" } else { "error" };
+        metrics::record_work(&self.service.label, outcome, started.elapsed());
+        if let (Ok(()), Some(guard)) = (&result, &guard)
+            && !matches!(**guard, Guard::Run(_))
+            && !held.is_draining()
+        {
+            self.warn_of_return(guard, held.name());
+        }
+        Ok(result?)
+    }
+
+    /// Warns once per service about work that returned without being asked to.
+    fn warn_of_return(&self, guard: &Guard, name: &str) {
+        if self.has_warned.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        if matches!(guard, Guard::Term(_)) {
+            warn!(
+                "work on `{name}` returned, so this member is no longer the leader and has left \
+                 the election; to keep leading, loop on `every`, or use `leadership` instead"
+            );
+        } else {
+            warn!(
+                "work on `{name}` returned and won't run again until it is reassigned; loop on \
+                 `every` to keep it running"
+            );
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Makes our copy of SQLite and the host's copy see each other's file locks. All of the crate's
+//! unsafe code is here.
+//!
+//! SQLite uses POSIX locks, which belong to a process. Two copies in one process would both get the
+//! write lock, and each could roll back the other's journal. Locks on an open file description do
+//! conflict with POSIX locks of the same process, so our copy takes those instead. The node can then
+//! notice the application's first table, and stop, before any harm is done.
+#![expect(unsafe_code, reason = "SQLite's system call table is a C interface")]
+
+use std::collections::BTreeMap;
+use std::ffi::{c_int, c_void};
+use std::mem::{self, MaybeUninit};
+use std::sync::{Mutex, Once};
+use std::{io, process};
+
+use crate::table::lock;
+
+/// The length of the range that every lock on a database includes.
+const SHARED_BYTES: i64 = 510;
+
+/// SQLite may lock a file through one descriptor and unlock it through another, and closes neither
+/// in between. This has the descriptor that holds the locks, by process, device and inode.
+static HOLDERS: Mutex<BTreeMap<(u32, u64, u64), c_int>> = Mutex::new(BTreeMap::new());
+
+/// Call this before opening any database.
+pub(crate) fn install() {
+    static INSTALL: Once = Once::new();
+    // SAFETY: The VFS is static, and no database is open yet. On 64-bit Linux, a variadic integer or
+    // pointer argument is passed like a fixed one, so `fcntl` has a compatible signature.
+    INSTALL.call_once(|| unsafe {
+        let vfs = libsqlite3_sys::sqlite3_vfs_find(c"unix".as_ptr());
+        if let Some(set) = vfs.as_ref().and_then(|it| it.xSetSystemCall) {
+            let call = mem::transmute::<*const (), unsafe extern "C" fn()>(fcntl as *const ());
+            set(vfs, c"fcntl".as_ptr(), Some(call));
+        }
+    });
+}
+
+unsafe extern "C" fn fcntl(descriptor: c_int, command: c_int, argument: *mut c_void) -> c_int {
+    let replacement = match command {
+        libc::F_SETLK => Some(libc::F_OFD_SETLK),
+        libc::F_GETLK => Some(libc::F_OFD_GETLK),
+        _ => None,
+    };
+    // SAFETY: SQLite upholds the contract of `fcntl`, so a lock command's argument is a `flock`.
+    unsafe {
+        let range = argument.cast();
+        let result = replacement.and_then(|it| lock_description(descriptor, it, range));
+        result.unwrap_or_else(|| libc::fcntl(descriptor, command, argument))
+    }
+}
+
+/// Returns `None` if the system doesn't support these locks.
+unsafe fn lock_description(own: c_int, command: c_int, range: *mut libc::flock) -> Option<c_int> {
+    // SAFETY: The caller passes an open descriptor, and a `flock` whose type and length are set.
+    unsafe {
+        let mut status = MaybeUninit::<libc::stat>::uninit();
+        let status = (libc::fstat(own, status.as_mut_ptr()) == 0).then(|| status.assume_init())?;
+        let file = (process::id(), status.st_dev, status.st_ino);
+        let mut holders = lock(&HOLDERS);
+        let holder = holders.get(&file).copied().unwrap_or(own);
+        (*range).l_pid = 0;
+        let result = libc::fcntl(holder, command, range);
+        let error = io::Error::last_os_error().raw_os_error();
+        match (command, c_int::from((*range).l_type), (*range).l_len) {
+            (libc::F_OFD_SETLK, libc::F_UNLCK, 0) => drop(holders.remove(&file)),
+            (libc::F_OFD_SETLK, libc::F_RDLCK, SHARED_BYTES) if result == 0 => {
+                holders.insert(file, holder);
+            }
+            _ => {}
+        }
+        drop(holders);
+        // SQLite reads the error after this returns, and the mutex may have changed it.
+        *libc::__errno_location() = error.unwrap_or_default();
+        (result == 0 || error != Some(libc::EINVAL)).then_some(result)
+    }
+}

@@ -1,0 +1,51 @@
+// Helpers for unit tests. They work with any test runner, and with fake timers.
+import { randomUUID } from 'node:crypto'
+
+import { connect } from './connect.js'
+import { InvalidError } from './errors.js'
+import type { Node } from './node.js'
+import type { ConnectOptions } from './options.js'
+import { ScheduledRun } from './service.js'
+
+/** Returns the URL of a new, empty memory store. There, `fence` only checks the lease. */
+export function testUrl(): string {
+  return `memory:test-${randomUUID()}`
+}
+
+/** Connects a node to its own memory store. Close it at the end of the test. */
+export function testNode(options?: Partial<ConnectOptions>): Promise<Node> {
+  return connect(testUrl(), { group: 'test', ...options })
+}
+
+/**
+ * Calls a schedule's callback now, and returns or throws what it does. The callback gets a real
+ * lease, and `due` defaults to the current time.
+ */
+export async function runSchedule(
+  node: Node,
+  name: string,
+  { due = new Date() }: { due?: Date } = {},
+): Promise<unknown> {
+  const { bridge } = node
+  const service = bridge.services.get(`schedule/${name}`)
+  if (!service) throw new InvalidError(`this node has no schedule named \`${name}\``)
+  const lock = (await bridge.run({ acquire: { kind: 'lock', name, wait: true } })) as object
+  const grant = { ...lock, due: due.getTime(), attempt: 1, manual: true, service: service.name }
+  const run = new ScheduledRun(bridge, grant as never)
+  try {
+    const result = await service.call(run)
+    run.check()
+    return result
+  } finally {
+    run.finish()
+  }
+}
+
+/**
+ * Ends the node's leases of a lock, election, schedule, keyspace or item set, as a takeover would.
+ * When this returns, their signals have aborted, and their `token` and `check` throw.
+ */
+export function loseLease(node: Node, name: string): void {
+  node.bridge.call({ lose_lease: { name } })
+  node.bridge.poll()
+}

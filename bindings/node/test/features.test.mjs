@@ -1,0 +1,146 @@
+// Dense shards, votes, multi-locks, handles, schedule control, reloading and monitoring.
+import assert from 'node:assert/strict'
+
+import { connect } from 'coordinator-fleet'
+
+import { block, gate, next, SHORT_TTL, test, until } from './support/harness.mjs'
+
+const idle = lease => lease.waitForDrain()
+
+test('dense shards are renumbered, and each key has one owner', async t => {
+  const nodes = [await t.connect({ ttl: 5000 }), await t.connect({ ttl: 5000 })]
+  const shards = []
+  nodes.forEach((node, i) => node.denseShards('split', shard => idle((shards[i] = shard))))
+  await until(() => shards[0]?.count === 2 && shards[1]?.count === 2)
+  assert.deepEqual(shards.map(it => it.index).sort(), [0, 1])
+  const owners = nodes.filter((_, i) => shards[i].owns('key')).map(it => it.id)
+  assert.deepEqual(owners, [(await nodes[0].ownerOf('split', 'key')).id])
+})
+
+test('voters elect one leader', async t => {
+  const voters = ['a', 'b', 'c']
+  const nodes = await Promise.all(voters.map(member => t.connect({ member })))
+  const handles = nodes.map(node => node.leadership('router', { voters }))
+  const { leader } = await next(nodes[0].watchLeader('router', { voters }), Boolean)
+  await until(() => handles[voters.indexOf(leader)].isLeader)
+  assert.equal(handles.filter(it => it.isLeader).length, 1)
+})
+
+test('a leadership handle is right after the event loop was blocked', async t => {
+  const node = await t.connect({ ttl: SHORT_TTL, stallLimit: 500 })
+  const terms = node.watchLeader('e', { initial: true })
+  assert.equal(await next(terms), null)
+  const leadership = node.leadership('e')
+  await until(() => leadership.isLeader)
+  assert.equal((await node.leaderOf('e')).token, leadership.term.token)
+  while (leadership.isLeader) block(50)
+  await until(() => leadership.isLeader)
+  await leadership.stop()
+  assert.equal(leadership.term, null)
+})
+
+test('an election that returns is reported', async t => {
+  await (await t.connect()).election('e', () => {}).done
+  await t.logged(/^warn: .*no longer the leader.*`leadership`/)
+})
+
+test('a multi-lock holds each lock', async t => {
+  const node = await t.connect()
+  await node.locks(['b', 'a'], async held => {
+    assert.ok(held.token === held.tokenOf('a') && held.tokenOf('b') > 0)
+    assert.equal(await node.tryLock('b'), null)
+    assert.throws(() => held.tokenOf('c'), { code: 'COORDINATOR_INVALID' })
+  })
+  for (const names of ['ab', [], [1]]) {
+    await assert.rejects(node.locks(names), { code: 'COORDINATOR_INVALID' })
+  }
+})
+
+test('a schedule can be run, paused and inspected', async t => {
+  const node = await t.connect()
+  const ran = gate()
+  node.schedule('0 3 1 1 *', { name: 'job' }, run => ran.resolve(run.due))
+  const report = () => node.scheduleReport('job').catch(() => undefined)
+  assert.equal((await until(report)).nextRun.getUTCHours(), 3)
+  await node.pauseSchedule('job')
+  const due = await node.runSchedule('job')
+  assert.deepEqual(await ran, due)
+  await until(async () => (await report()).lastSuccess)
+  const { paused, runs } = await report()
+  assert.deepEqual([paused, runs[0].due, runs[0].outcome], [true, due, 'succeeded'])
+  await node.resumeSchedule('job')
+  assert.equal((await report()).paused, false)
+})
+
+test('a second schedule with the same name fails, unless it replaces the first', async t => {
+  const node = await t.connect()
+  let version
+  const declare = (name, options) =>
+    node.schedule('@every 1s', { name: 'job', ...options }, () => (version = name))
+  const first = declare('first')
+  await assert.rejects(declare('duplicate').done, /already declared.*`replace`/)
+  await until(() => version === 'first')
+  const second = declare('second', { replace: true })
+  await first.done
+  await until(() => version === 'second')
+  second.stop()
+  declare('third')
+  await until(() => version === 'third')
+})
+
+test('a draining stop allows a final checkpoint', async t => {
+  const node = await t.connect({ ttl: 5000 })
+  const loaded = []
+  const serve = options =>
+    node.shards('orders', { count: 1, ...options }, async shard => {
+      loaded.push(await shard.load())
+      for await (const _ of shard.every(3_600_000));
+      await shard.save(loaded.length)
+    })
+  const service = serve()
+  await until(() => loaded.length === 1)
+  await service.stop({ drain: true })
+  serve()
+  await until(() => loaded.length === 2)
+  serve({ replace: true })
+  await until(() => loaded.length === 3)
+  assert.deepEqual(loaded, [undefined, 1, 2])
+})
+
+test('runs are wrapped, measured and logged with fields', async t => {
+  const [records, wrapped] = [[], []]
+  const aroundRun = (lease, run) => run().finally(() => wrapped.push(lease.service))
+  const node = await t.connect({ metrics: true, aroundRun, onLog: it => records.push(it) })
+  node.election('e', () => Promise.reject(new Error('boom')))
+  const failed = 'coordinator_work_seconds_count{service="election/e",outcome="error"}'
+  await until(() => node.metrics().includes(failed))
+  assert.equal(wrapped[0], 'election/e')
+  const levels = records.filter(it => it.fields.key === 'test/election/e').map(it => it.level)
+  assert.ok(levels.includes('info') && levels.includes('error'))
+})
+
+test('a hook that does not wait for the run cannot release its lease', async t => {
+  const node = await t.connect({ aroundRun: (_, run) => void run() })
+  const valid = gate()
+  node.election('e', async term => {
+    await node.lock('a', () => {})
+    valid.resolve(term.trustLeft > 0)
+  })
+  assert.ok(await valid)
+})
+
+test('a node that starts in the background is not ready until its store is', async t => {
+  const { createServer } = await import('node:net')
+  const store = createServer(socket => socket.destroy()).listen(0, '127.0.0.1')
+  t.defer(() => store.close())
+  await until(() => store.listening)
+  const url = `postgres://user@127.0.0.1:${store.address().port}/db?ssl=true`
+  const node = await t.connect({ url, background: true })
+  await assert.rejects(node.tryLock('a'), { code: 'COORDINATOR_UNAVAILABLE' })
+  const { ready, membership, failures } = node.health()
+  assert.deepEqual([ready, membership, failures[0].name], [false, 'joining', 'connect'])
+  await t.logged(/^warn: unlike `pg`.*verify-full/)
+  const service = node.election('e', idle)
+  await Promise.all([node.close(), service.done])
+  await assert.rejects(connect('nonsense', { group: 'g', background: true }), /unsupported/)
+})

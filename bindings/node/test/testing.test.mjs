@@ -1,0 +1,48 @@
+// The helpers for users' tests. `bindings/apps` uses them with Jest and Vitest.
+import assert from 'node:assert/strict'
+
+import { loseLease, runSchedule, testNode, testUrl } from 'coordinator-fleet/testing'
+
+import { firstResult, test } from './support/harness.mjs'
+
+async function setUp(t) {
+  const node = await testNode({ logger: { error() {}, warn() {} } })
+  t.defer(() => node.close())
+  return node
+}
+
+test('a schedule runs now, and its result or error reaches the test', async t => {
+  const node = await setUp(t)
+  node.schedule('0 3 * * *', { name: 'job' }, async run => {
+    await run.fence(() => assert.fail('there is no database'))
+    return BigInt(run.due.getTime() / 2)
+  })
+  assert.equal(await runSchedule(node, 'job', { due: new Date(4) }), 2n)
+  await assert.rejects(runSchedule(node, 'job', { due: new Date(1) }), RangeError)
+  await assert.rejects(runSchedule(node, 'other'), /no schedule named/)
+})
+
+test('a lost lease aborts its signal before the call returns', async t => {
+  const node = await setUp(t)
+  let hasAborted
+  const holding = node.lock('a', held => {
+    const { signal } = held
+    loseLease(node, 'a')
+    hasAborted = signal.aborted
+  })
+  await assert.rejects(holding, { code: 'COORDINATOR_LEASE_LOST', reason: 'superseded' })
+  assert.ok(hasAborted)
+  assert.throws(() => loseLease(node, 'a'), /holds no lease/)
+})
+
+test('checkpoints in a transaction work on the memory store', async t => {
+  const node = await setUp(t)
+  await firstResult(
+    work => node.shards('orders', { count: 1 }, work),
+    async shard => {
+      await shard.saveIn({}, 7)
+      assert.equal(await shard.loadIn({}), 7)
+    },
+  )
+  assert.notEqual(testUrl(), testUrl())
+})

@@ -1,0 +1,148 @@
+"""Runs SQL on the user's connection, without importing any database library."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from typing import Any, NamedTuple
+
+from .protocol import Fields
+
+_DB_API = [
+    ("psycopg2.extensions", "connection"),
+    ("pymysql.connections", "Connection"),
+    ("MySQLdb.connections", "Connection"),
+    ("mysql.connector.abstracts", "MySQLConnectionAbstract"),
+    ("mysql.connector.pooling", "PooledMySQLConnection"),
+]
+
+
+class Driver(NamedTuple):
+    """How to use one connection.
+
+    Attributes:
+        placeholders: How it marks parameters.
+        is_in_transaction: `None` if only the server knows.
+        run: Takes a statement and returns its rows, as an awaitable for an asyncio connection.
+    """
+
+    placeholders: str
+    is_in_transaction: bool | None
+    run: Callable[[Fields], Any]
+
+
+def find(connection: Any) -> Driver | None:
+    """Return the driver of a blocking connection or session."""
+    if _is(connection, "psycopg", "Connection"):
+        return Driver("percent", _psycopg_status(connection), partial(_psycopg, connection))
+    if _is(connection, "django.utils.connection", "ConnectionProxy") or _is(
+        connection, "django.db.backends.base.base", "BaseDatabaseWrapper"
+    ):
+        is_open = connection.in_atomic_block or not connection.get_autocommit()
+        return Driver("percent", is_open, partial(_db_api, connection.cursor))
+    if _is(connection, "sqlalchemy.orm", "Session") or _is(
+        connection, "sqlalchemy.orm", "scoped_session"
+    ):
+        connection = connection.connection()
+    if _is(connection, "sqlalchemy.engine", "Connection"):
+        return Driver("colon", None, partial(_sqlalchemy, connection))
+    if any(_is(connection, *kind) for kind in _DB_API):
+        return Driver("percent", None, partial(_db_api, connection.cursor))
+    return None
+
+
+def find_async(connection: Any) -> Driver | None:
+    """Return the driver of an asyncio connection or session."""
+    if _is(connection, "asyncpg", "Connection"):
+        return Driver("dollar", connection.is_in_transaction(), partial(_asyncpg, connection))
+    if _is(connection, "psycopg", "AsyncConnection"):
+        return Driver("percent", _psycopg_status(connection), partial(_psycopg_async, connection))
+    if _is(connection, "aiomysql", "Connection"):
+        return Driver("percent", None, partial(_aiomysql, connection))
+    sqlalchemy = "sqlalchemy.ext.asyncio"
+    if _is(connection, sqlalchemy, "async_scoped_session"):
+        connection = connection()
+    if _is(connection, sqlalchemy, "AsyncConnection"):
+        return Driver("colon", None, partial(connection.run_sync, _sqlalchemy))
+    if _is(connection, sqlalchemy, "AsyncSession"):
+        return Driver("colon", None, partial(connection.run_sync, _sqlalchemy_session))
+    return None
+
+
+def describe_error(error: BaseException) -> Fields:
+    """Find the server's error code and detail, which frameworks wrap in their own exceptions."""
+    code = detail = None
+    cause: Any = error
+    for _ in range(5):
+        number = next(iter(getattr(cause, "args", ())), None)
+        code = code or (str(number) if isinstance(number, int) and number > 0 else None)
+        code = code or _text(cause, "errno", int) or _text(cause, "sqlstate", str)
+        code = code or _text(cause, "pgcode", str)
+        detail = detail or _text(getattr(cause, "diag", None), "message_detail", str)
+        detail = detail or _text(cause, "detail", str)
+        cause = getattr(cause, "__cause__", None)
+    return {"code": code, "detail": detail}
+
+
+def _text(source: object, name: str, kind: type) -> str | None:
+    value = getattr(source, name, None)
+    return str(value) if isinstance(value, kind) else None
+
+
+def _is(value: object, module: str, name: str) -> bool:
+    return isinstance(value, getattr(sys.modules.get(module), name, ()))
+
+
+def _db_api(open_cursor: Callable[[], Any], statement: Fields) -> Any:
+    with closing(open_cursor()) as cursor:
+        cursor.execute(statement["sql"], statement["parameters"] or None)
+        return cursor.fetchall() if statement["is_query"] else ()
+
+
+def _psycopg_status(connection: Any) -> bool:
+    # Without autocommit, the statement itself begins a transaction.
+    status = connection.info.transaction_status.name
+    return not connection.autocommit or status not in ("IDLE", "ACTIVE")
+
+
+def _psycopg_cursor(connection: Any, cursor_type: str) -> Any:
+    # The connection's own factories could change the placeholder syntax or the row type.
+    psycopg = sys.modules["psycopg"]
+    return getattr(psycopg, cursor_type)(connection, row_factory=psycopg.rows.tuple_row)
+
+
+def _psycopg(connection: Any, statement: Fields) -> Any:
+    return _db_api(partial(_psycopg_cursor, connection, "Cursor"), statement)
+
+
+async def _psycopg_async(connection: Any, statement: Fields) -> Any:
+    return await _async_db_api(_psycopg_cursor(connection, "AsyncCursor"), statement)
+
+
+async def _aiomysql(connection: Any, statement: Fields) -> Any:
+    return await _async_db_api(connection.cursor(), statement)
+
+
+async def _async_db_api(opening: Any, statement: Fields) -> Any:
+    async with opening as cursor:
+        await cursor.execute(statement["sql"], statement["parameters"] or None)
+        return await cursor.fetchall() if statement["is_query"] else ()
+
+
+async def _asyncpg(connection: Any, statement: Fields) -> Any:
+    return await connection.fetch(statement["sql"], *statement["parameters"])
+
+
+def _sqlalchemy(connection: Any, statement: Fields) -> Any:
+    if parameters := statement["parameters"]:
+        named = {f"p{number}": value for number, value in enumerate(parameters, 1)}
+        result = connection.execute(sys.modules["sqlalchemy"].text(statement["sql"]), named)
+    else:
+        result = connection.exec_driver_sql(statement["sql"])
+    return result.all() if statement["is_query"] else ()
+
+
+def _sqlalchemy_session(session: Any, statement: Fields) -> Any:
+    return _sqlalchemy(session.connection(), statement)

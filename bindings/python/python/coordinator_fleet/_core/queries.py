@@ -1,0 +1,65 @@
+"""Requests about the group, and the conversion of their results."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from .protocol import Fields, encode
+from .values import Owner, RunRecord, ScheduleReport, to_datetime
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+T = TypeVar("T")
+
+Query = tuple[str, Callable[[Any], T]]
+
+
+def leader_of(name: str) -> Query[Owner | None]:
+    """Ask for an election's leader."""
+    return encode("query", leader_of={"name": name}), _owner
+
+
+def owner_of(name: str, key: str) -> Query[Owner | None]:
+    """Ask for the owner of a key's shard, or of an item."""
+    return encode("query", owner_of={"name": name, "key": key}), _owner
+
+
+def run_schedule(name: str) -> Query[datetime]:
+    """Ask for a manual run."""
+    return encode("query", run_schedule={"name": name}), to_datetime
+
+
+def pause_schedule(name: str) -> Query[None]:
+    """Ask to pause a schedule."""
+    return encode("query", pause_schedule={"name": name}), _nothing
+
+
+def resume_schedule(name: str) -> Query[None]:
+    """Ask to resume a schedule."""
+    return encode("query", resume_schedule={"name": name}), _nothing
+
+
+def schedule_report(name: str) -> Query[ScheduleReport]:
+    """Ask for a schedule's status and history."""
+    return encode("query", schedule_report={"name": name}), _report
+
+
+def _nothing(_: object) -> None:
+    return None
+
+
+def _owner(owner: Fields | None) -> Owner | None:
+    return Owner(**owner) if owner else None
+
+
+def _report(report: Fields) -> ScheduleReport:
+    runs = [
+        RunRecord(**_with_times(it, "due", "through", "began", "ended")) for it in report["runs"]
+    ]
+    return ScheduleReport(**_with_times(report, "next_run", "last_success"))._replace(runs=runs)
+
+
+def _with_times(fields: Fields, *names: str) -> Fields:
+    return fields | {name: to_datetime(fields[name]) for name in names if fields[name] is not None}

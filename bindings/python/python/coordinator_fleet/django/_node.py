@@ -1,0 +1,78 @@
+"""Builds the node from Django's settings."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+
+from .._core.errors import Invalid
+from .._core.protocol import Fields
+from ..sync import Node
+
+_POSTGRES_OPTIONS = ("sslmode", "sslrootcert", "sslcert", "sslkey", "target_session_attrs")
+_MYSQL_FILES = ("ca", "cert", "key")
+
+
+class _DjangoNode(Node):
+    # Each thread opens its own database connection.
+    _default_concurrency = 8
+
+    def _connect_options(self) -> Fields:
+        options = super()._connect_options()
+        # Django's test runner and pytest-django both create this attribute.
+        is_testing = hasattr(sys.modules.get("django.core.mail"), "outbox")
+        if is_testing and not options["url"].startswith("memory:"):
+            return options | {"url": "memory:django-tests"}
+        return options
+
+
+def from_settings() -> Node:
+    """Create a node from the `COORDINATOR` setting, which has the arguments of `Node`."""
+    options = {"background": True, **getattr(settings, "COORDINATOR", {})}
+    if "group" not in options:
+        raise ImproperlyConfigured('set COORDINATOR = {"group": "NAME"} to name your fleet')
+    alias = options.pop("database", "default")
+    try:
+        return _DjangoNode(options.pop("url", None) or _url_of(alias), **options)
+    except (Invalid, TypeError) as error:
+        raise ImproperlyConfigured(f"the COORDINATOR setting is invalid: {error}") from None
+
+
+def _url_of(alias: str) -> str:
+    if alias not in connections:
+        raise Invalid(f"database: DATABASES has no entry `{alias}`")
+    vendor, database = connections[alias].vendor, connections[alias].settings_dict
+    options = database["OPTIONS"]
+    if vendor == "sqlite":
+        # The node needs its own file.
+        name = str(database["NAME"])
+        is_temporary = name == ":memory:" or "mode=memory" in name
+        return "memory:django" if is_temporary else f"sqlite:{quote(name)}.coordinator"
+    if vendor == "postgresql" and "service" not in options:
+        query = {name: options[name] for name in _POSTGRES_OPTIONS if name in options}
+        return _server_url("postgres", "host", database, query)
+    if vendor == "mysql" and "read_default_file" not in options:
+        files = options.get("ssl") or {}
+        query = {f"ssl-{name}": files[name] for name in _MYSQL_FILES if name in files}
+        if mode := options.get("ssl_mode") or ("required" if files else None):
+            query["ssl-mode"] = mode
+        return _server_url("mysql", "socket", database, query)
+    raise Invalid(f"cannot derive a URL from the database `{alias}`; set `url`")
+
+
+def _server_url(scheme: str, socket: str, database: dict[str, Any], query: dict[str, Any]) -> str:
+    user, password, name = (
+        quote(str(database[it]), safe="") for it in ("USER", "PASSWORD", "NAME")
+    )
+    host, port = database["HOST"], database["PORT"]
+    if host.startswith("/"):
+        host, query = "", {socket: host, **query}
+    address = (f"[{host}]" if ":" in host else host or "localhost") + (f":{port}" if port else "")
+    login = user + (f":{password}" if password else "")
+    url = f"{scheme}://{login}{'@' if login else ''}{address}/{name}"
+    return f"{url}?{urlencode(query, quote_via=quote)}" if query else url

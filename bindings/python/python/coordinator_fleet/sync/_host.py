@@ -1,0 +1,55 @@
+"""Adapts the blocking API to the process that hosts it."""
+
+from __future__ import annotations
+
+import select
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from .._core.errors import Invalid
+
+
+def check_threads() -> None:
+    """Raise if background threads wouldn't run, because every wait would then hang."""
+    if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
+        raise Invalid("uWSGI has disabled Python's threads; start it with `--enable-threads`")
+
+
+def has_green_threads() -> bool:
+    """Return whether a native wait could block other threads."""
+    return "gevent" in sys.modules or "eventlet" in sys.modules
+
+
+def waiter_for(descriptor: int) -> Callable[[], object]:
+    """Return a function that waits until the descriptor is readable."""
+    # `select` can't handle large descriptors, but eventlet removes `poll`.
+    if not hasattr(select, "poll"):
+        return partial(select.select, [descriptor], [], [])
+    poller = select.poll()
+    poller.register(descriptor, select.POLLIN)
+    return poller.poll
+
+
+def before_executors_stop(callback: Callable[[], None]) -> None:
+    """Call `callback` when the program ends, while executors still accept work.
+
+    `atexit` is too late for that. This hook also runs before Python waits for other threads, so it
+    is skipped if the program lives on in one of those.
+    """
+
+    def call_if_program_has_ended() -> None:
+        ours = {threading.main_thread(), *executor._threads_queues}
+        ours.update(getattr(sys.modules.get("concurrent.futures.process"), "_threads_wakeups", ()))
+        if all(thread.daemon or thread in ours for thread in threading.enumerate()):
+            with suppress(KeyboardInterrupt):
+                callback()
+
+    # Hooks run in reverse order, and the executors register theirs on import. Registration fails if
+    # the program has already ended.
+    with suppress(RuntimeError, AttributeError):
+        import concurrent.futures.thread as executor
+
+        threading._register_atexit(call_if_program_has_ended)  # type: ignore[attr-defined]

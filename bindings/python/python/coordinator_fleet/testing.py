@@ -1,0 +1,98 @@
+"""Helpers for unit tests. With pytest, the `coordinator` fixture provides a `Sandbox`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable
+from datetime import datetime, timezone
+from typing import Any
+
+from . import _asyncio, sync
+from ._core import node as nodes
+from ._core.errors import Invalid
+from ._core.session import Service, Session
+
+__all__ = ["Sandbox"]
+
+_Node = _asyncio.Node | sync.Node
+
+
+class Sandbox:
+    """A context manager in which every node uses a new, empty memory store, whatever its URL.
+
+    That includes nodes that were created at import time. They are closed at the end of the block.
+    On this store, `fence` accepts any connection and only checks the lease.
+
+    Attributes:
+        url: The store's URL.
+    """
+
+    def __init__(self) -> None:
+        self.url = f"memory:sandbox-{os.urandom(8).hex()}"
+
+    def __enter__(self) -> Sandbox:
+        self._outer_url, nodes.BaseNode._sandbox_url = nodes.BaseNode._sandbox_url, self.url
+        self._outer_sessions = {node: node._session for node in nodes.existing}
+        for node in self._outer_sessions:
+            node._session = None
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        nodes.BaseNode._sandbox_url = self._outer_url
+        for node in list(nodes.existing):
+            session, node._session = node._own_session(), self._outer_sessions.get(node)
+            if session:
+                session.discard()
+
+    def run_schedule(self, name: str, *, due: datetime | None = None) -> Any:
+        """Call a schedule's function now, in this thread, and return or raise what it does.
+
+        It gets a real lease, and `due` defaults to the current time. Await the result if the node
+        uses asyncio.
+        """
+        node, service = _find_schedule(name)
+        milliseconds = 1000 * (due or datetime.now(timezone.utc)).timestamp()
+        fields = {"due": milliseconds, "attempt": 1, "manual": True, "service": service.name}
+        if isinstance(node, sync.Node):
+            with sync.Lock[sync.Run](node, node.lock(name)._request, sync.Run) as run:
+                run._fields.update(fields)
+                return run._session.call_work(service, run)
+        return _run_async(node, service, name, fields)
+
+    def lose_lease(self, name: str) -> None:
+        """End the leases of a lock, election, schedule, keyspace or item set, as a takeover would.
+
+        From this moment, their `token` and `check` raise `LeaseLost`.
+        """
+        sessions = filter(None, (node._own_session() for node in list(nodes.existing)))
+        if not sum(_lose(session, name) for session in sessions):
+            raise Invalid(f"no node holds a lease named `{name}`")
+
+
+def _find_schedule(name: str) -> tuple[_Node, Service]:
+    # Earlier tests may have left nodes behind, so prefer the newest.
+    for node in reversed(list(nodes.existing)):
+        if (service := node._services.get(f"schedule/{name}")) and isinstance(node, _Node):
+            return node, service
+    raise Invalid(f"no schedule is named `{name}`; import the module that declares it")
+
+
+def _run_async(
+    node: _asyncio.Node, service: Service, name: str, fields: dict[str, Any]
+) -> Awaitable[Any]:
+    async def run_once() -> Any:
+        await node._connect()
+        async with _asyncio.Lock[_asyncio.Run](node, node.lock(name)._request, _asyncio.Run) as run:
+            run._fields.update(fields)
+            return await run._session.call_work(service, run)
+
+    return run_once()
+
+
+def _lose(session: Session, name: str) -> bool:
+    try:
+        session.call("lose_lease", name=name)
+    except Invalid:
+        return False
+    session.deliver_losses()
+    return True

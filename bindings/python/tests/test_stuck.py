@@ -1,0 +1,146 @@
+"""Work that doesn't stop when told to keeps its lease, and never overlaps its twin."""
+
+import asyncio
+import threading
+from queue import Queue
+
+import pytest
+
+from coordinator_fleet import Timeout, sync
+from support import DEADLINE, block_until, on, soon, until
+
+
+@pytest.fixture
+def hang():
+    event = threading.Event()
+    yield event
+    event.set()
+
+
+@pytest.fixture
+def member(url, hang):
+    nodes = []
+
+    def start(**options):
+        nodes.append(sync.Node(url, group="test", **{"ttl": 2, "drain_timeout": 0.2, **options}))
+        return nodes[-1].start()
+
+    yield start
+    hang.set()
+    for node in nodes:
+        node._session.discard()
+
+
+def outlast_a_takeover(node):
+    """Return once a lease that is no longer renewed would have expired several times."""
+    for name in ("first", "second", "third"):
+        with pytest.raises(Exception, match="stalled"), node.lock(name, stall_limit=0.1) as held:
+            held.wait_for_drain(DEADLINE)
+
+
+@pytest.mark.parametrize("spread", [False, True])
+def test_a_run_that_times_out_blocks_later_runs_on_every_member(member, hang, spread):
+    nodes, runs = [member(metrics=True), member(metrics=True)], []
+    for node in nodes:
+        node.schedule("@every 1s", name="job", timeout=0.1, spread=spread)(
+            lambda run: runs.append(run) or hang.wait()
+        )
+    block_until(lambda: any(node.health().stuck for node in nodes))
+    stuck = next(node for node in nodes if node.health().stuck)
+    assert stuck.health().stuck == ["election/schedule/job"]
+    assert "coordinator_stuck_work 1" in stuck.metrics()
+    outlast_a_takeover(stuck)
+    assert len(runs) == 1 and not runs[0].trust_left
+    hang.set()
+    block_until(lambda: len(runs) > 1 and not stuck.health().stuck)
+    assert "timed_out" in [run.outcome for run in stuck.schedule_report("job").runs]
+
+
+@on("memory", "redis")
+def test_close_returns_and_the_stuck_work_keeps_its_lease(member, hang):
+    old, new, terms = member(), member(), Queue()
+    old.election("leader")(lambda term: terms.put("old") or hang.wait())
+    assert terms.get(timeout=DEADLINE) == "old"
+    new.election("leader")(lambda term: terms.put("new") or term.wait_for_drain())
+    with pytest.raises(Timeout, match="election/leader"):
+        old.close()
+    outlast_a_takeover(new)
+    assert terms.empty()
+    hang.set()
+    assert terms.get(timeout=DEADLINE) == "new"
+
+
+def test_abandon_after_lets_another_member_take_over_but_not_this_one(member, hang):
+    runs = Queue()
+    stuck = member(abandon_after=0)
+    stuck.schedule("@every 1s", name="job", timeout=0.1)(lambda _: runs.put("stuck") or hang.wait())
+    assert runs.get(timeout=DEADLINE) == "stuck"
+    block_until(lambda: len(stuck.schedule_report("job").runs) > 1)
+    member().schedule("@every 1s", name="job")(lambda _: runs.put("other"))
+    assert [runs.get(timeout=DEADLINE) for _ in range(2)] == ["other"] * 2
+
+
+@pytest.mark.parametrize("stall_limit", [None, 0.5])
+def test_a_hung_shard_does_not_evict_its_member(member, hang, stall_limit):
+    old, new, started = member(), member(), []
+
+    def serve(node):
+        @node.shards("orders", count=4, stall_limit=stall_limit)
+        def work(shard):
+            started.append((node, shard))
+            if node is old and shard.id == 3:
+                hang.wait()
+            for _ in shard.every(0.05):
+                pass
+
+    def owners(number):
+        return [node for node, shard in started if shard.id == number]
+
+    serve(old)
+    block_until(lambda: len(started) == 4)
+    serve(new)
+    block_until(lambda: old.health().stuck == ["shard/orders/3"] and len(started) > 4)
+    if stall_limit:
+        block_until(lambda: owners(3) == [old, new])
+    else:
+        outlast_a_takeover(new)
+        assert owners(3) == [old]
+    assert any(shard.trust_left for node, shard in started[:4])
+    hang.set()
+    block_until(lambda: owners(3) == [old, new])
+
+
+async def test_a_canceled_task_keeps_its_lease_until_its_thread_returns(node, hang):
+    runs = []
+
+    @node.schedule("@every 1s", name="job", timeout=0.1)
+    async def job(run):
+        runs.append(run)
+        await run.to_thread(hang.wait)
+
+    await until(lambda: node.health().stuck)
+    assert len(runs) == 1
+    hang.set()
+    await until(lambda: len(runs) > 1)
+
+
+async def test_a_lock_is_released_only_after_its_thread_returns(node, hang):
+    started = threading.Event()
+
+    @node.lock("other")
+    async def nothing():
+        return 7
+
+    async def hold():
+        async with node.lock("a") as held:
+            assert await held.to_thread(int, "7") == await nothing()
+            await held.to_thread(lambda: started.set() or hang.wait())
+
+    task = asyncio.create_task(hold())
+    await until(started.is_set)
+    task.cancel()
+    await asyncio.wait([task])
+    async with node.try_lock("a") as held:
+        assert held is None
+    hang.set()
+    await (await soon(node.lock("a").acquire())).release()
