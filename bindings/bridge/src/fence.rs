@@ -59,7 +59,7 @@ pub(crate) fn step(held: &HeldLease, request: &Fence, fenced: &Fenced) -> Result
         }
     };
     if let Step::Done { .. } = step {
-        fenced.record(&held.terms.name, session);
+        fenced.record(held.names(), session.as_deref());
     }
     Ok(step)
 }

@@ -152,7 +152,9 @@ impl Leases {
     /// Ends the leases of a lock or service for a test, as if another member had taken over.
     pub(crate) fn lose(&self, name: &str) -> Result<(), Error> {
         let mut held = self.held.values();
-        held.retain(|it| it.lease().is_ok() && (&*it.terms.name == name || it.part(name).is_ok()));
+        // The testing helpers run a schedule under a lock with this prefix.
+        let is_named = |it: &String| it.strip_prefix("test-run/").unwrap_or(it) == name;
+        held.retain(|it| it.lease().is_ok() && it.names().iter().any(is_named));
         if held.is_empty() {
             let message = format!("this node holds no lease named `{name}`");
             return Err(Error::new(Kind::Invalid, message));

@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
+use coordinator_node::__private::blockage;
 use coordinator_node::{AcquireError, LockConfig, Node};
 use serde_json::Value;
 use tokio::time::sleep;
@@ -25,10 +26,14 @@ pub(crate) async fn acquire(
         names.sort();
         names.dedup();
         options.name = names.join(", ");
+        if names.is_empty() {
+            return Err(Error::new(Kind::Invalid, "names must not be empty"));
+        }
     }
     let Some(guard) = wait(session, &options).await? else {
         return Ok(Value::Null);
     };
+    session.fenced.forget(lock_names(&options));
     let mut terms = session.leases.terms(&options.name, options.stall_limit);
     (terms.canceled, terms.is_handle) = (canceled, options.is_handle == Some(true));
     Ok(session.leases.hold(id, guard, terms).1)
@@ -47,10 +52,13 @@ async fn wait(session: &Session, options: &Acquire) -> Result<Option<Guard>, Err
     }
     let acquire = async {
         let node = session.connection.eventually().await?;
+        let blocked = session
+            .fenced
+            .self_blockage(&node, &options.name, lock_names(options));
         tokio::select! {
             biased;
             guard = request(&node, options, true) => Ok(guard?),
-            error = session.fenced.self_blockage(&node, &options.name) => Err(error),
+            error = blocked, if limit.is_none() => Err(error),
         }
     };
     let expire = async {
@@ -66,18 +74,24 @@ async fn wait(session: &Session, options: &Acquire) -> Result<Option<Guard>, Err
     }
 }
 
+fn lock_names(options: &Acquire) -> &[String] {
+    match &options.kind {
+        LockKind::All { names } => names,
+        _ => std::slice::from_ref(&options.name),
+    }
+}
+
 fn timed_out(session: &Session, options: &Acquire) -> Error {
-    let reason = match session
-        .connection
-        .now()
-        .map(|node| node.health().quarantine)
-    {
-        Ok(None) => String::new(),
-        Ok(Some(left)) => {
-            format!("; the store is new or may have lost data, and grants no leases for {left:.0?}")
-        }
-        Err(error) => format!("; {}", error.message),
+    let reason = match session.connection.now() {
+        Ok(node) => match node.health().quarantine {
+            Some(left) => Some(format!(
+                "the store is new or may have lost data, and grants no leases for {left:.0?}"
+            )),
+            None => blockage(&node, &options.name),
+        },
+        Err(error) => Some(error.message),
     };
+    let reason = reason.map_or(String::new(), |it| format!("; {it}"));
     let (limit, name) = (
         options.timeout.map_or(Duration::ZERO, Duration::from),
         &options.name,

@@ -29,6 +29,13 @@ impl From<ScheduleError> for Error {
     fn from(error: ScheduleError) -> Self {
         match error {
             ScheduleError::Store(_) => Self::new(Kind::Unavailable, error),
+            ScheduleError::NotFound { name } => {
+                let message = format!(
+                    "schedule `{name}` does not exist; check its name and group, and that a member \
+                     has started its services"
+                );
+                Self::new(Kind::Invalid, message)
+            }
             _ => Self::new(Kind::Invalid, error),
         }
     }

@@ -22,6 +22,11 @@ const SHARED_BYTES: i64 = 510;
 /// in between. This has the descriptor that holds the locks, by process, device and inode.
 static HOLDERS: Mutex<BTreeMap<(u32, u64, u64), c_int>> = Mutex::new(BTreeMap::new());
 
+/// The descriptors that couldn't be closed yet, oldest first, each with its process.
+static LINGERING: Mutex<Vec<(u32, c_int)>> = Mutex::new(Vec::new());
+/// Another process can keep a file locked indefinitely.
+const MAX_LINGERING: usize = 64;
+
 /// Call this before opening any database.
 pub(crate) fn install() {
     static INSTALL: Once = Once::new();
@@ -32,6 +37,8 @@ pub(crate) fn install() {
         if let Some(set) = vfs.as_ref().and_then(|it| it.xSetSystemCall) {
             let call = mem::transmute::<*const (), unsafe extern "C" fn()>(fcntl as *const ());
             set(vfs, c"fcntl".as_ptr(), Some(call));
+            let call = mem::transmute::<*const (), unsafe extern "C" fn()>(close as *const ());
+            set(vfs, c"close".as_ptr(), Some(call));
         }
     });
 }
@@ -48,6 +55,33 @@ unsafe extern "C" fn fcntl(descriptor: c_int, command: c_int, argument: *mut c_v
         let result = replacement.and_then(|it| lock_description(descriptor, it, range));
         result.unwrap_or_else(|| libc::fcntl(descriptor, command, argument))
     }
+}
+
+/// Closing any descriptor of a file releases all of the process's POSIX locks on it, including the
+/// host's. This therefore leaves a locked file open, until a later call finds it unlocked.
+unsafe extern "C" fn close(descriptor: c_int) -> c_int {
+    let mut lingering = lock(&LINGERING);
+    // A forked child has already closed its parent's.
+    lingering.retain(|(owner, _)| *owner == process::id());
+    lingering.push((process::id(), descriptor));
+    let mut excess = lingering.len().saturating_sub(MAX_LINGERING);
+    // SAFETY: SQLite has given up these descriptors, and zeros are a `flock` for the whole file.
+    lingering.retain(|&(_, descriptor)| unsafe {
+        let is_refused = |kind: c_int| {
+            let mut range: libc::flock = mem::zeroed();
+            range.l_type = kind.try_into().unwrap_or_default();
+            libc::fcntl(descriptor, libc::F_OFD_SETLK, &raw const range) != 0
+                && io::Error::last_os_error().kind() == io::ErrorKind::WouldBlock
+        };
+        // Holding the lock keeps the host from taking its own just before the file is closed.
+        if excess == 0 && is_refused(libc::F_WRLCK) {
+            return !is_refused(libc::F_UNLCK);
+        }
+        excess = excess.saturating_sub(1);
+        libc::close(descriptor);
+        false
+    });
+    0
 }
 
 /// Returns `None` if the system doesn't support these locks.

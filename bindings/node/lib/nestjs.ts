@@ -3,7 +3,6 @@ import {
   type DynamicModule,
   type FactoryProvider,
   Logger,
-  type ModuleMetadata,
   type OnApplicationBootstrap,
   type OnApplicationShutdown,
   type OnModuleDestroy,
@@ -33,10 +32,18 @@ export interface CoordinatorOptions extends ConnectOptions {
 }
 
 /** Options for `forRootAsync`. */
-export interface CoordinatorAsyncOptions
-  extends
-    Pick<ModuleMetadata, 'imports'>,
-    Pick<FactoryProvider<CoordinatorOptions>, 'inject' | 'useFactory'> {}
+export interface CoordinatorAsyncOptions {
+  /** The modules that provide what `inject` lists. */
+  imports?: unknown[]
+  /** The providers to pass to `useFactory`. */
+  inject?: unknown[]
+  useFactory: (...providers: never[]) => CoordinatorOptions | Promise<CoordinatorOptions>
+}
+
+/** A `DynamicModule`, described so that it fits every version of Nest. */
+export interface ConfiguredModule {
+  module: new () => object
+}
 
 type Declare = (node: Node, work: Work<Lease>) => Service
 type Methods = Record<string, Work<Lease> | undefined>
@@ -69,20 +76,21 @@ export function OnItem(
 }
 
 /** Provides a `Node` to every module, and runs the providers' decorated methods on it. */
+// eslint-disable-next-line @typescript-eslint/no-extraneous-class -- Nest identifies modules by class
 export class CoordinatorModule {
   /** Configures the module with fixed options. */
-  static forRoot(options: CoordinatorOptions): DynamicModule {
+  static forRoot(options: CoordinatorOptions): ConfiguredModule {
     return this.forRootAsync({ useFactory: () => options })
   }
 
   /** Configures the module with options from a factory, which can inject a `ConfigService`. */
-  static forRootAsync({ imports = [], ...factory }: CoordinatorAsyncOptions): DynamicModule {
-    return {
+  static forRootAsync({ imports = [], ...factory }: CoordinatorAsyncOptions): ConfiguredModule {
+    const configured: DynamicModule = {
       module: CoordinatorModule,
       global: true,
-      imports: [DiscoveryModule, ...imports],
+      imports: [DiscoveryModule, ...(imports as DynamicModule[])],
       providers: [
-        { provide: OPTIONS, ...factory },
+        { provide: OPTIONS, ...factory } as FactoryProvider,
         { provide: Node, inject: [OPTIONS], useFactory: openNode },
         {
           provide: Lifecycle,
@@ -93,6 +101,7 @@ export class CoordinatorModule {
       ],
       exports: [Node],
     }
+    return configured
   }
 }
 

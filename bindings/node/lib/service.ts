@@ -145,7 +145,7 @@ export class Service implements AsyncDisposable {
     lease.check()
     if (!aroundRun) return work(lease)
     let running: Promise<unknown> | undefined
-    const run = async () => work(lease)
+    const run = async () => await work(lease)
     try {
       await aroundRun(lease, () => (running ??= run()))
     } finally {

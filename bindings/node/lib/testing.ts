@@ -29,7 +29,8 @@ export async function runSchedule(
   const { bridge } = node
   const service = bridge.services.get(`schedule/${name}`)
   if (!service) throw new InvalidError(`this node has no schedule named \`${name}\``)
-  const lock = (await bridge.run({ acquire: { kind: 'lock', name, wait: true } })) as object
+  const acquire = { kind: 'lock', name: `test-run/${name}`, wait: true }
+  const lock = (await bridge.run({ acquire })) as object
   const grant = { ...lock, due: due.getTime(), attempt: 1, manual: true, service: service.name }
   const run = new ScheduledRun(bridge, grant as never)
   try {

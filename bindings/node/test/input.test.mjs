@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { connect } from 'coordinator-fleet'
 
 import { test } from './support/harness.mjs'
+import { useSqlite } from './support/stores.mjs'
 
 const group = 'test'
 const work = () => {}
@@ -29,6 +30,8 @@ test('connect rejects bad arguments', async () => {
 
 test('asynchronous methods reject bad arguments instead of throwing', async t => {
   const node = await t.connect()
+  useSqlite(t)
+  const sqlite = await t.connect()
   for (const [call, message] of [
     [() => node.lock(42, work), /name must be a string/],
     [() => node.lock('\ud800', work), /Unicode/],
@@ -40,7 +43,7 @@ test('asynchronous methods reject bad arguments instead of throwing', async t =>
     [() => node.lock('a', work, { timeout: 1 }), /last argument/],
     [() => node.lock('a', Promise.resolve()), /options/],
     [() => node.lock('a', held => held.every('1s').next()), /period/],
-    [() => node.lock('a', held => held.fence({ query: assert.fail })), /not granted by Postgres/],
+    [() => sqlite.lock('a', held => held.fence(assert.fail)), /not granted by Postgres/],
     [() => node.tryLock('a', { timeout: 1 }), /unknown option/],
     [() => node.semaphore('a', work), /limit/],
     [() => node.semaphore('a', 0), /limit/],

@@ -4,7 +4,7 @@ import logging
 import sqlite3
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from itertools import islice
 from queue import Queue
@@ -254,11 +254,15 @@ def test_the_node_respects_the_applications_lock_on_a_shared_sqlite_file(url):
     node.shards("orders", count=1)(lambda shard: shards.put(shard) or shard.wait_for_drain())
     shard = shards.get(timeout=DEADLINE)
     path = url.removeprefix("sqlite:")
-    with closing(sqlite3.connect(path, DEADLINE)) as connection, ThreadPoolExecutor() as pool:
+    with (
+        closing(sqlite3.connect(path, timeout=DEADLINE)) as connection,
+        ThreadPoolExecutor() as pool,
+    ):
         connection.execute("begin exclusive")
         connection.execute("create table orders as select 42")
         saving = pool.submit(shard.save, 1)
-        assert not wait([saving], timeout=1).done or saving.exception()
+        # The node gives up and reopens the file, which must not release the application's lock.
+        block_until(lambda: saving.done() or node.health().failures)
         connection.commit()
         assert isinstance(saving.exception(), CoordinatorError)
         assert connection.execute("pragma integrity_check").fetchall() == [("ok",)]

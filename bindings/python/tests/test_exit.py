@@ -49,6 +49,7 @@ def test_the_lease_is_released_only_after_the_work_stops(blocking, program, func
     [
         ("executor_at_exit", "the executor worked"),
         ("program_in_another_thread", "outlived the main thread"),
+        ("program_in_an_executor", "outlived the main thread"),
         ("stuck_at_exit", "stuck"),
     ],
 )

@@ -141,6 +141,19 @@ def test_concurrency_limits_the_active_threads(blocking):
     assert max(peaks.values()) == 2
 
 
+def test_a_thread_that_holds_a_lock_stays_active(blocking):
+    finished = set()
+
+    @blocking.shards("orders", count=3, concurrency=1)
+    def work(shard):
+        with blocking.lock("shared"):
+            shard.wait_for_drain(0.05)
+        finished.add(shard.id)
+        shard.wait_for_drain()
+
+    block_until(lambda: len(finished) == 3)
+
+
 def test_runs_are_wrapped_measured_and_logged_with_fields(url, caplog):
     seen = Queue()
 

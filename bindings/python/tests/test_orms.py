@@ -9,7 +9,7 @@ from sqlalchemy import create_engine, make_url, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from coordinator_fleet import Invalid, LeaseLost
+from coordinator_fleet import Invalid, LeaseLost, Timeout
 from support import DEADLINE, on, setting, soon
 
 BLOCKING = [("postgres", "psycopg"), ("postgres", "psycopg2"), ("mysql", "pymysql")]
@@ -91,10 +91,10 @@ async def test_async_transactions_are_fenced(url, unique, node, driver):
 @pytest.mark.parametrize(("url", "driver"), BLOCKING[1:], indirect=["url"])
 def test_locking_again_inside_the_fenced_transaction_raises(blocking, engine):
     with engine.begin() as db:
-        with blocking.lock("a") as held:
+        with blocking.locks(["a", "b"]) as held:
             held.fence(db)
-        with pytest.raises(Invalid, match="commit that transaction first"):
-            blocking.lock("a", timeout=DEADLINE).acquire()
+        with pytest.raises(Timeout, match="commit that transaction first"):
+            blocking.lock("a").acquire()
     with blocking.lock("a", timeout=DEADLINE):
         pass
 

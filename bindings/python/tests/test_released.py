@@ -30,8 +30,8 @@ BREAKS = {
     "renamed result field": (r"login_refused:", "refused:", r"Health\.login_refused: was removed"),
     "retyped result field": (r"weight: int\n", "weight: str\n", r"Member\.weight: Incompatible"),
     "retyped inherited method": (
-        '"OnRun", "OnShard",',
-        '"OnRun", "OnItem",',
+        "Run, Shard, DenseShard,",
+        "Run, Item, DenseShard,",
         r"Node\.shards: Incompat",
     ),
     "removed literal": (r'"joining", ', "", r"Health\.membership: .*joining"),

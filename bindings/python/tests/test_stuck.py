@@ -144,3 +144,27 @@ async def test_a_lock_is_released_only_after_its_thread_returns(node, hang):
         assert held is None
     hang.set()
     await (await soon(node.lock("a").acquire())).release()
+
+
+def test_a_named_member_that_cannot_close_gives_up_its_other_shards(member, hang):
+    old, new, owners = member(member="old"), member(member="new"), {}
+    old.election("leader")(lambda term: owners.update(leader=old) or hang.wait())
+    for node in (old, new):
+        node.shards("orders", count=2, grace_period=3600)(
+            lambda shard, node=node: owners.update({shard.id: node}) or shard.wait_for_drain()
+        )
+    block_until(lambda: len(owners) == 3 and new in owners.values())
+    old.drain()
+    block_until(lambda: owners[0] is owners[1] is new)
+
+
+@on("postgres")
+def test_close_returns_while_a_schedule_cannot_save_its_record(member, postgres, unique):
+    node, steps = member(ttl=30), threading.Barrier(2)
+    node.schedule("@every 1s", name="job")(lambda _: [steps.wait(DEADLINE) for _ in range(2)])
+    steps.wait(DEADLINE)
+    with postgres.transaction():
+        postgres.execute(f"lock table {unique}.checkpoint")
+        steps.wait(DEADLINE)
+        with pytest.raises(Timeout, match="schedule/job"):
+            node.close()

@@ -7,6 +7,7 @@ import pytest
 
 from coordinator_fleet import Invalid, LeaseLost, connect, sync
 from coordinator_fleet.testing import Sandbox
+from support import block_until
 
 # Outside a sandbox, this URL is an error.
 node = sync.Node("production:", group="billing")
@@ -15,7 +16,8 @@ async_node = connect("production:", group="billing")
 
 @node.schedule("0 3 * * *", name="nightly")
 def nightly(run):
-    run.fence(object())
+    with node.lock("nightly", timeout=0):
+        run.fence(object())
     return 1 / run.due.hour
 
 
@@ -49,7 +51,7 @@ def test_a_lost_lock_fails_its_next_check(coordinator):
 
 async def test_a_lost_lock_cancels_its_task_at_the_next_await(coordinator):
     with pytest.raises(LeaseLost):
-        async with async_node, async_node.lock("export"):
+        async with async_node.lock("export"):
             coordinator.lose_lease("export")
             await asyncio.sleep(0)
             pytest.fail("the task is still running")
@@ -61,3 +63,13 @@ def test_each_sandbox_has_its_own_store():
             assert node.try_lock("never released").acquire()
     with pytest.raises(Invalid, match="unsupported store"):
         node.members()
+
+
+def test_running_services_pause_during_a_sandbox(blocking):
+    leader = blocking.leadership("leader")
+    block_until(lambda: leader)
+    with Sandbox():
+        assert not leader
+        blocking.start()
+        block_until(lambda: leader)
+    block_until(lambda: leader)

@@ -15,10 +15,10 @@ async def asyncio_api() -> None:
     async for message in node.subscribe("topic"):
         assert_type(message, Message | Gap)
 
-    @node.shards("orders")  # type: ignore[type-var]
+    @node.shards("orders")  # type: ignore[arg-type]
     async def wrong_lease(run: Run) -> None: ...
 
-    @node.shards("orders")  # type: ignore[type-var]
+    @node.shards("orders")  # type: ignore[arg-type]
     def not_async(shard: Shard) -> None: ...
 
 
@@ -38,4 +38,5 @@ def blocking_api(node: sync.Node) -> None:
         return str(pages * run.attempt)
 
     def call_directly(run: sync.Run) -> None:
-        assert_type(report(run=run, pages=2), str)
+        report(run, pages=2)
+        report(run, pages="2")  # type: ignore[arg-type]

@@ -49,7 +49,7 @@ pub(super) fn run(names: &[String]) -> Result<(), Error> {
 /// Runs the Python suite on the oldest and the newest supported version.
 pub(crate) fn test_other_pythons() -> Result<(), Error> {
     Profile::Debug.build_wheel()?;
-    for version in ["3.10", "3.14"] {
+    for version in ["3.10", "3.15"] {
         test(&[Suite::Python], &languages::provide_python(version)?)?;
     }
     Ok(())

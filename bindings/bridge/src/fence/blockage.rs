@@ -13,18 +13,19 @@ use crate::error::{Error, Kind};
 use crate::table::{Handle, lock, new_handle};
 
 /// The transaction may belong to another request in this process, which commits soon.
-const CHECKS: u32 = 5;
+const CHECKS: u32 = 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_NAMES: usize = 1024;
 
-/// The latest locks that this node has fenced, with the Postgres process that ran each transaction.
+/// The locks that this node fenced when it last held them, and the Postgres process that it used.
 #[derive(Default)]
 pub(crate) struct Fenced(Mutex<BTreeMap<String, (Handle, Option<String>)>>);
 
 impl Fenced {
-    pub(super) fn record(&self, lock_name: &str, session: Option<String>) {
+    pub(super) fn record(&self, locks: Vec<String>, session: Option<&str>) {
         let mut names = lock(&self.0);
-        names.insert(lock_name.to_owned(), (new_handle(), session));
+        let entry = |name| (name, (new_handle(), session.map(str::to_owned)));
+        names.extend(locks.into_iter().map(entry));
         if names.len() >= 2 * MAX_NAMES {
             let mut ages: Vec<_> = names.values().map(|(age, _)| *age).collect();
             let oldest_kept = *ages.select_nth_unstable(MAX_NAMES).1;
@@ -32,14 +33,26 @@ impl Fenced {
         }
     }
 
-    /// Completes if a transaction of this process keeps the lock from being acquired.
-    pub(crate) async fn self_blockage(&self, node: &Node, name: &str) -> Error {
-        let Some((_, session)) = lock(&self.0).get(name).cloned() else {
+    /// Call this after acquiring the locks, which proves that earlier transactions have ended.
+    pub(crate) fn forget(&self, locks: &[String]) {
+        let mut names = lock(&self.0);
+        for name in locks {
+            names.remove(name);
+        }
+    }
+
+    /// Completes if a transaction of this process seems to block one of the locks for good. `name`
+    /// is the name of the whole request.
+    pub(crate) async fn self_blockage(&self, node: &Node, name: &str, locks: &[String]) -> Error {
+        let session_of = |it| Some(lock(&self.0).get(it)?.1.clone());
+        let sessions: Vec<_> = locks.iter().filter_map(session_of).collect();
+        if sessions.is_empty() {
             return pending().await;
-        };
-        let is_ours = |error: &String| match &session {
-            Some(pid) if error.contains("backend ") => error.contains(&format!("backend {pid} ")),
-            _ => true,
+        }
+        // MySQL names the blocker only for users with extra privileges.
+        let is_ours = |error: &String| {
+            let is_named = |pid: &String| error.contains(&format!("backend {pid} "));
+            sessions.iter().any(|it| it.as_ref().is_none_or(is_named))
         };
         let mut checks = 0;
         while checks < CHECKS {
@@ -49,9 +62,9 @@ impl Fenced {
                 .map_or(0, |_| checks + 1);
         }
         let message = format!(
-            "cannot acquire `{name}` again while the transaction that this process fenced with it \
-             is still open; commit that transaction first, or hold the lock around all of it"
+            "gave up waiting for `{name}`, which an open transaction has fenced; if that is your \
+             own, commit that transaction first, or hold the lock around all of it"
         );
-        Error::new(Kind::Invalid, message)
+        Error::new(Kind::Timeout, message)
     }
 }

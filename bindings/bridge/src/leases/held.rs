@@ -122,6 +122,14 @@ impl HeldLease {
         }
     }
 
+    /// Returns the names that the user gave to the locks or the service.
+    pub(crate) fn names(&self) -> Vec<String> {
+        match self.guard().as_deref() {
+            Ok(Guard::Locks(_, names)) => names.clone(),
+            _ => vec![self.terms.name.to_string()],
+        }
+    }
+
     /// Returns the leases to fence, of which only a multi-lock has several.
     pub(crate) fn parts(&self) -> Result<Vec<Lease>, Error> {
         match &*self.guard()? {
@@ -134,8 +142,8 @@ impl HeldLease {
         let Guard::Locks(guard, _) = &*self.guard()? else {
             return Err(requires("several locks"));
         };
-        let view = guard.view_of(name);
-        let view = view.map_err(|error| Error::new(Kind::Invalid, error))?;
+        let unknown = |_| Error::new(Kind::Invalid, format!("`{name}` isn't one of these locks"));
+        let view = guard.view_of(name).map_err(unknown)?;
         view.lease().cloned().map_err(|lost| self.lose(lost))
     }
 

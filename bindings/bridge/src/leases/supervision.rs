@@ -17,6 +17,8 @@ use crate::error::{Error, Kind};
 
 /// How long work may take to notice that it has run out of time.
 const CLEANUP_TIME: Duration = Duration::from_secs(2);
+/// Longer than the node takes to leave its group once it has no work, even if the store is down.
+const LEAVE_TIME: Duration = Duration::from_secs(8);
 
 pub(crate) const STUCK: &str = "stuck: the work is still running after it was told to stop";
 
@@ -82,13 +84,13 @@ impl Leases {
         tokio::select! {
             biased;
             shutdown = node.shutdown() => shutdown?,
-            error = self.overrun() => return Err(error),
+            error = self.overrun(node) => return Err(error),
         }
         held.retain(|it| it.has_overrun());
         timed_out("work was stopped at its drain timeout", &held).map_or(Ok(()), Err)
     }
 
-    async fn overrun(&self) -> Error {
+    async fn overrun(&self, node: &Node) -> Error {
         let limits = self
             .held
             .values()
@@ -105,10 +107,16 @@ impl Leases {
         running.retain(|it| it.is_kept());
         let problem = "work is still running after its drain timeout, and keeps its leases until \
                        it stops or this process exits";
-        match timed_out(problem, &running) {
-            Some(error) => error,
-            None => pending().await,
+        if let Some(error) = timed_out(problem, &running) {
+            return error;
         }
+        // The node may be retrying a request of its own, such as saving a schedule's record.
+        sleep(LEAVE_TIME).await;
+        let work = node.health().work.join(", ");
+        let message = format!(
+            "the store didn't let these finish in time, so their leases will expire: {work}"
+        );
+        Error::new(Kind::Timeout, message)
     }
 
     /// Completes once there is stuck work, and no other.

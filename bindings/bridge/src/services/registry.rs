@@ -42,7 +42,9 @@ impl Registry {
     pub(crate) async fn stop(&self, only: Option<Handle>) {
         let mut services = self.services.values();
         services.retain(|it| only.is_none_or(|id| id == it.id));
-        services.iter().for_each(|it| it.stopping.cancel());
+        for service in &services {
+            service.stopping.cancel();
+        }
         for service in services {
             self.idle(service.id).await;
         }

@@ -128,6 +128,9 @@ export class Api {
     /** @type {(type: ts.Type, direction: Direction) => void} */
     const visit = (type, direction) => {
       for (const part of this.parts(type)) {
+        // A program can't implement a class, so it only passes back what it has received.
+        const isClass = Boolean(this.exportOf(part)?.symbol.flags & ts.SymbolFlags.Class)
+        if (isClass && direction === 'input') continue
         // Visit a generic class only once, but visit `Work` once for each type of lease.
         const isNew = mark(this.exportOf(part) ?? part, direction)
         if (!isNew && !(isCallable(part) && mark(part, direction))) continue

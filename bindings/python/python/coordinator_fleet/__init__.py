@@ -18,6 +18,7 @@ from ._core.errors import (
     Timeout,
     Unavailable,
 )
+from ._core.functions import ServiceDecorator
 from ._core.leadership import Leadership
 from ._core.values import (
     Failure,
@@ -57,6 +58,7 @@ __all__ = [
     "Run",
     "RunRecord",
     "ScheduleReport",
+    "ServiceDecorator",
     "Shard",
     "Stream",
     "Timeout",

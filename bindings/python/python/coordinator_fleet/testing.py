@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable
 from datetime import datetime, timezone
 from typing import Any
 
@@ -20,8 +19,9 @@ _Node = _asyncio.Node | sync.Node
 class Sandbox:
     """A context manager in which every node uses a new, empty memory store, whatever its URL.
 
-    That includes nodes that were created at import time. They are closed at the end of the block.
-    On this store, `fence` accepts any connection and only checks the lease.
+    That includes nodes that were created at import time. They connect on first use, and are closed
+    at the end of the block. Services that were already running stop until then. On this store,
+    `fence` accepts any connection and only checks the lease.
 
     Attributes:
         url: The store's URL.
@@ -32,8 +32,12 @@ class Sandbox:
 
     def __enter__(self) -> Sandbox:
         self._outer_url, nodes.BaseNode._sandbox_url = nodes.BaseNode._sandbox_url, self.url
-        self._outer_sessions = {node: node._session for node in nodes.existing}
-        for node in self._outer_sessions:
+        self._outer_sessions = {node: node._own_session() for node in nodes.existing}
+        for node, session in self._outer_sessions.items():
+            if session:
+                stopping = session.stop_services(list(node._services))
+                for operation in stopping if isinstance(node, sync.Node) else ():
+                    session.wait(operation)
             node._session = None
         return self
 
@@ -43,6 +47,8 @@ class Sandbox:
             session, node._session = node._own_session(), self._outer_sessions.get(node)
             if session:
                 session.discard()
+            if node._session and node._session.is_serving:
+                node._start_services(node._session)
 
     def run_schedule(self, name: str, *, due: datetime | None = None) -> Any:
         """Call a schedule's function now, in this thread, and return or raise what it does.
@@ -53,11 +59,12 @@ class Sandbox:
         node, service = _find_schedule(name)
         milliseconds = 1000 * (due or datetime.now(timezone.utc)).timestamp()
         fields = {"due": milliseconds, "attempt": 1, "manual": True, "service": service.name}
+        request = node.lock(f"test-run/{name}")._request
         if isinstance(node, sync.Node):
-            with sync.Lock[sync.Run](node, node.lock(name)._request, sync.Run) as run:
+            with sync.Lock[sync.Run](node, request, sync.Run) as run:
                 run._fields.update(fields)
                 return run._session.call_work(service, run)
-        return _run_async(node, service, name, fields)
+        return _run_async(node, service, request, fields)
 
     def lose_lease(self, name: str) -> None:
         """End the leases of a lock, election, schedule, keyspace or item set, as a takeover would.
@@ -77,16 +84,12 @@ def _find_schedule(name: str) -> tuple[_Node, Service]:
     raise Invalid(f"no schedule is named `{name}`; import the module that declares it")
 
 
-def _run_async(
-    node: _asyncio.Node, service: Service, name: str, fields: dict[str, Any]
-) -> Awaitable[Any]:
-    async def run_once() -> Any:
-        await node._connect()
-        async with _asyncio.Lock[_asyncio.Run](node, node.lock(name)._request, _asyncio.Run) as run:
-            run._fields.update(fields)
-            return await run._session.call_work(service, run)
-
-    return run_once()
+async def _run_async(
+    node: _asyncio.Node, service: Service, request: str, fields: dict[str, Any]
+) -> Any:
+    async with _asyncio.Lock[_asyncio.Run](node, request, _asyncio.Run) as run:
+        run._fields.update(fields)
+        return await run._session.call_work(service, run)
 
 
 def _lose(session: Session, name: str) -> bool:

@@ -7,6 +7,7 @@ from mypy import nodes, types
 from .recordings import PACKAGE, Item
 
 _VARIANCE = {nodes.COVARIANT: ", covariant=True", nodes.CONTRAVARIANT: ", contravariant=True"}
+_PARAM_SPEC_PARTS = {types.ParamSpecFlavor.ARGS: ".args", types.ParamSpecFlavor.KWARGS: ".kwargs"}
 
 
 class Annotations:
@@ -45,7 +46,8 @@ class Annotations:
             case types.CallableType():
                 return f"typing.Callable[{self._parameters(it)}, {self.format(it.ret_type)}]"
             case types.ParamSpecType():
-                return self._variable(it.name, "ParamSpec({!r})")
+                suffix = _PARAM_SPEC_PARTS.get(it.flavor, "")
+                return self._variable(it.name, "ParamSpec({!r})") + suffix
             case types.TypeVarType():
                 bound = self.format(it.upper_bound)
                 limits = self._list(it.values) or ("" if bound == "object" else f"bound={bound}")

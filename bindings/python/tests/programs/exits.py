@@ -178,6 +178,19 @@ def program_in_another_thread():
     threading.Thread(target=main).start()
 
 
+def program_in_an_executor():
+    def main():
+        for _ in range(2):
+            working.clear()
+            working.wait()
+        print("the service outlived the main thread")
+
+    blocking.schedule("@every 1s", name="job")(lambda run: working.set())
+    blocking.start()
+    ThreadPoolExecutor().submit(main)
+    working.wait()
+
+
 def stuck_at_exit():
     stuck = sync.Node(URL, group="test", drain_timeout=0.1)
     stuck.schedule("@every 1s", name="job")(lambda run: working.set() or threading.Event().wait())

@@ -93,8 +93,11 @@ enum Shutdown {
     NotBegun,
     /// The shards are handed off to other members.
     ReleaseShards,
-    /// The shards stay reserved until the node rejoins (S5).
-    KeepShards,
+    /// The shards stay reserved until the node rejoins (S5). Stuck work can keep the node from
+    /// leaving at all (W11), so they are then released at `until`.
+    KeepShards {
+        until: Option<Moment>,
+    },
 }
 
 impl Driver {
@@ -148,12 +151,19 @@ impl Driver {
             ];
             let deadline = deadlines.into_iter().flatten().min();
             let running = self.shutdown == Shutdown::NotBegun;
+            let kept_until = match self.shutdown {
+                Shutdown::KeepShards { until } => until,
+                Shutdown::NotBegun | Shutdown::ReleaseShards => None,
+            };
             tokio::select! {
                 biased;
                 () = context.stopping.cancelled() => break,
                 Ok(()) = self.membership.changed() => self.follow_membership(),
                 () = context.clock.sleep_until(deadline) => self.tick(),
                 () = context.draining.cancelled(), if running => self.drain_for_shutdown(),
+                () = context.clock.sleep_until(kept_until), if kept_until.is_some() => {
+                    self.shutdown = Shutdown::ReleaseShards;
+                }
                 () = self.served.commands_added.notified() => self.handle_commands(),
                 (under, response) = self.reading.response() => self.read(under, response),
                 may_have_changed = self.hint.response() => self.on_hint(may_have_changed),
@@ -381,7 +391,10 @@ impl Driver {
         let request = self.serving.as_ref();
         let kept = request.is_some_and(|request| !request.config.grace_period.is_zero());
         self.shutdown = if kept && self.served.context.has_static_name {
-            Shutdown::KeepShards
+            let context = &self.served.context;
+            let left = context.drain_time_left().filter(|_| context.holds_leases);
+            let until = left.map(|left| context.now() + left + context.timing.ttl());
+            Shutdown::KeepShards { until }
         } else {
             Shutdown::ReleaseShards
         };
@@ -400,7 +413,7 @@ impl Driver {
         let served = match self.shutdown {
             Shutdown::NotBegun => self.serving.is_some(),
             Shutdown::ReleaseShards => false,
-            Shutdown::KeepShards => return,
+            Shutdown::KeepShards { .. } => return,
         };
         let left_over = self
             .runs

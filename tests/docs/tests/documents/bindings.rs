@@ -47,7 +47,9 @@ fn defined_names(language: &str) -> TestResult<Vec<String>> {
                 is_serde = line != "}" && (is_serde || line.to_lowercase().contains("serialize)"));
                 is_serde |= line.starts_with("#[derive(Deserialize");
             } else if is_serde && !std::mem::take(&mut is_for_other) {
-                let name = text.split(|it: char| !it.is_alphanumeric() && it != '_').next();
+                let name = text
+                    .split(|it: char| !it.is_alphanumeric() && it != '_')
+                    .next();
                 names.extend(name.filter(|it| !it.is_empty()).map(str::to_owned));
             }
         }

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Coroutine, Generator
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from .._core import queries, streams
@@ -22,11 +22,9 @@ from .stream import Stream
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from .decorators import OnDense, OnItem, OnRun, OnShard, OnTerm  # noqa: F401
-
 
 class Node(
-    ServiceMethods[LoopSession, Lease, "OnTerm", "OnRun", "OnShard", "OnDense", "OnItem"],
+    ServiceMethods[LoopSession, Lease, Run, Shard, DenseShard, Item, Coroutine[Any, Any, Any]],
     LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit], Lock[MultiLease]],
 ):
     """A member of a fleet, for asyncio programs. `connect` is an alias.
@@ -63,10 +61,6 @@ class Node(
 
         You can start a node again after closing it, or in a forked child.
         """
-        self._start_services(await self._connect())
-        return self
-
-    async def _connect(self) -> LoopSession:
         session = self._own_session()
         if session and session.loop.is_closed():
             session.retire()
@@ -79,7 +73,8 @@ class Node(
         except BaseException:
             session.retire()
             raise
-        return session
+        self._start_services(session)
+        return self
 
     async def serve(self) -> None:
         """Run the services until the task is canceled or the node drains, and then close the node.
@@ -221,7 +216,10 @@ class Node(
 
     def _connected(self) -> LoopSession:
         session = self._session
-        if session is None or session.connected.value is None:
+        if session is None and self._sandbox_url:
+            # The bridge makes requests wait for the connection.
+            session = self._session = LoopSession(self._connect_options(), self._credentials)
+        if session is None or (session.connected.value is None and not self._sandbox_url):
             raise Closed("the node has not started; use `async with node` or `await node.start()`")
         session.check_process()
         return session

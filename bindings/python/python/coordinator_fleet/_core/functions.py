@@ -3,7 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
+
+LeaseT = TypeVar("LeaseT")
+ResultT = TypeVar("ResultT")
+P = ParamSpec("P")
+
+
+class ServiceDecorator(Protocol[LeaseT, ResultT]):
+    """Declares a function as a service's work, and returns that same function."""
+
+    def __call__(
+        self, work: Callable[Concatenate[LeaseT, P], ResultT], /
+    ) -> Callable[Concatenate[LeaseT, P], ResultT]:
+        """Declare the function. Any parameters after its lease must have defaults."""
 
 
 def check_kind(function: Callable[..., Any], *, is_async: bool) -> None:

@@ -114,7 +114,10 @@ class BaseNode(ABC, Generic[SessionT]):
     @property
     def id(self) -> str:
         """This process's member name."""
-        return str(self._connected().connected.value["id"])
+        identity = self._connected().connected.value
+        if identity is None:
+            raise Closed("the node has not started")
+        return str(identity["id"])
 
     @property
     def group(self) -> str:

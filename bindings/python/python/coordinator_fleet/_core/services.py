@@ -7,25 +7,25 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
 from .errors import Invalid
-from .functions import check_accepts_lease, check_kind
+from .functions import ServiceDecorator, check_accepts_lease, check_kind
 from .leadership import Leadership, TermT
 from .lease import BaseLease, SessionT
 from .node import BaseNode
 from .protocol import CLOSED, Duration, Voters, encode, encode_voters, exception, validate
 from .session import Callback, Service
 
+RunT = TypeVar("RunT")
+ShardT = TypeVar("ShardT")
+DenseT = TypeVar("DenseT")
+ItemT = TypeVar("ItemT")
+ResultT = TypeVar("ResultT")
+
 if TYPE_CHECKING:
     from datetime import tzinfo
 
-OnTermT = TypeVar("OnTermT")
-OnRunT = TypeVar("OnRunT")
-OnShardT = TypeVar("OnShardT")
-OnDenseT = TypeVar("OnDenseT")
-OnItemT = TypeVar("OnItemT")
-
 
 class ServiceMethods(
-    BaseNode[SessionT], Generic[SessionT, TermT, OnTermT, OnRunT, OnShardT, OnDenseT, OnItemT]
+    BaseNode[SessionT], Generic[SessionT, TermT, RunT, ShardT, DenseT, ItemT, ResultT]
 ):
     """Declares services, either before or after the node starts."""
 
@@ -43,7 +43,7 @@ class ServiceMethods(
         stall_limit: Duration | None = None,
         survive_restarts: bool = False,
         voters: Voters | None = None,
-    ) -> OnTermT:
+    ) -> ServiceDecorator[TermT, ResultT]:
         """Run the decorated function with a `Lease` each time this node becomes the leader.
 
         The node campaigns again after a loss, a handoff or an exception. If the function returns
@@ -62,7 +62,7 @@ class ServiceMethods(
                 "live" to also take a lease. "urgent" can elect two leaders during a partition.
                 Every member must use the same value.
         """
-        decorator: OnTermT = self._declare(
+        return self._declare(
             "election",
             name=name,
             ttl=ttl,
@@ -72,7 +72,6 @@ class ServiceMethods(
             survive_restarts=survive_restarts,
             voters=encode_voters(voters),
         )
-        return decorator
 
     def leadership(
         self,
@@ -112,7 +111,7 @@ class ServiceMethods(
         retry_interrupted: bool = False,
         retry_unknown: bool = False,
         spread: bool = False,
-    ) -> OnRunT:
+    ) -> ServiceDecorator[RunT, ResultT]:
         """Run the decorated function with a `Run` on one member each time it is due.
 
         Args:
@@ -132,7 +131,7 @@ class ServiceMethods(
                 job can run twice. This doesn't repeat runs that are known to have been interrupted.
             spread: Whether to give each run to a random member instead of a permanent leader.
         """
-        decorator: OnRunT = self._declare(
+        return self._declare(
             "schedule",
             name=name,
             cron=cron,
@@ -146,7 +145,6 @@ class ServiceMethods(
             retry_unknown=retry_unknown,
             spread=spread,
         )
-        return decorator
 
     def shards(
         self,
@@ -157,7 +155,7 @@ class ServiceMethods(
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
         concurrency: int | None = None,
-    ) -> OnShardT:
+    ) -> ServiceDecorator[ShardT, ResultT]:
         """Run the decorated function with each `Shard` that this node owns.
 
         The function should run until its shard drains. After an exception, it restarts with
@@ -174,7 +172,7 @@ class ServiceMethods(
                 in `every` or `wait_for_drain` isn't active, and closes its Django connections.
                 Unlimited by default, and 8 in the Django app. It doesn't apply to asyncio.
         """
-        decorator: OnShardT = self._declare(
+        return self._declare(
             "shards",
             concurrency=concurrency,
             name=name,
@@ -183,7 +181,6 @@ class ServiceMethods(
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
         )
-        return decorator
 
     def dense_shards(
         self,
@@ -192,20 +189,19 @@ class ServiceMethods(
         grace_period: Duration | None = None,
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
-    ) -> OnDenseT:
+    ) -> ServiceDecorator[DenseT, ResultT]:
         """Run the decorated function on every member, as shard `index` of `count`.
 
         When a member joins or leaves, all shards drain, and then start again with the new numbers.
         The settings are the same as for `shards`.
         """
-        decorator: OnDenseT = self._declare(
+        return self._declare(
             "dense_shards",
             name=name,
             grace_period=grace_period,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
         )
-        return decorator
 
     def items(
         self,
@@ -217,14 +213,14 @@ class ServiceMethods(
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
         concurrency: int | None = None,
-    ) -> OnItemT:
+    ) -> ServiceDecorator[ItemT, ResultT]:
         """Run the decorated function with each `Item` that this node owns.
 
         `names` is either a fixed list, or a plain or async function that is called every
         `refresh_every` seconds (5 by default). If that function raises, the current items keep
         running. An empty list stops them all. The other settings are the same as for `shards`.
         """
-        decorator: OnItemT = self._declare(
+        return self._declare(
             "items",
             Callback(f"`{name}` names", names, _list_names) if callable(names) else None,
             concurrency=concurrency,
@@ -235,7 +231,6 @@ class ServiceMethods(
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
         )
-        return decorator
 
     def _declare(
         self,
@@ -243,7 +238,7 @@ class ServiceMethods(
         callback: Callback | None = None,
         concurrency: int | None = None,
         **options: object,
-    ) -> Any:
+    ) -> ServiceDecorator[Any, ResultT]:
         request = validate(encode("serve", **{kind: options}))
         name = f"{kind.removeprefix('dense_')}/{options['name']}"
         if concurrency is None:
@@ -253,7 +248,7 @@ class ServiceMethods(
         elif not isinstance(concurrency, int) or concurrency < 1:
             raise Invalid("concurrency: expected a positive integer")
 
-        def decorate(work: Callable[[Any], Any]) -> Callable[[Any], Any]:
+        def decorate(work: Any) -> Any:
             check_kind(work, is_async=self._is_async)
             check_accepts_lease(work)
             lease_type, hook = self._lease_types[kind], self._around_run

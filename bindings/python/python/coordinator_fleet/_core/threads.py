@@ -24,12 +24,14 @@ def closing_connections() -> Iterator[None]:
             connections.close_all()
 
 
-def close_idle_connections() -> None:
-    """Close this thread's Django connections, except those that are in a transaction."""
+def close_idle_connections() -> bool:
+    """Close this thread's Django connections. Returns `False` instead if one has a transaction."""
     if connections := _django_connections():
-        for it in connections.all():
-            if it.connection is not None and not it.in_atomic_block and it.get_autocommit():
-                it.close()
+        opened = [it for it in connections.all() if it.connection is not None]
+        if any(it.in_atomic_block or not it.get_autocommit() for it in opened):
+            return False
+        connections.close_all()
+    return True
 
 
 def _django_connections() -> Any:

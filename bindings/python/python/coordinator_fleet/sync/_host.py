@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from types import CodeType, FrameType
 
 from .._core.errors import Invalid
 
@@ -37,7 +38,7 @@ def before_executors_stop(callback: Callable[[], None]) -> None:
     """Call `callback` when the program ends, while executors still accept work.
 
     `atexit` is too late for that. This hook also runs before Python waits for other threads, so it
-    is skipped if the program lives on in one of those.
+    is skipped if the program lives on in one of those, and waits for a program in an executor.
     """
 
     def call_if_program_has_ended() -> None:
@@ -45,6 +46,7 @@ def before_executors_stop(callback: Callable[[], None]) -> None:
         ours.update(getattr(sys.modules.get("concurrent.futures.process"), "_threads_wakeups", ()))
         if all(thread.daemon or thread in ours for thread in threading.enumerate()):
             with suppress(KeyboardInterrupt):
+                _wait_for_running_tasks(executor._worker.__code__)
                 callback()
 
     # Hooks run in reverse order, and the executors register theirs on import. Registration fails if
@@ -53,3 +55,14 @@ def before_executors_stop(callback: Callable[[], None]) -> None:
         import concurrent.futures.thread as executor
 
         threading._register_atexit(call_if_program_has_ended)  # type: ignore[attr-defined]
+
+
+def _wait_for_running_tasks(worker: CodeType) -> None:
+    """Python would wait for them too. Executors don't expose them, except in a worker's frame."""
+    frame: FrameType | None
+    for frame in sys._current_frames().values():
+        while frame and frame.f_code is not worker:
+            frame = frame.f_back
+        if task := frame and frame.f_locals.get("work_item"):
+            with suppress(Exception):
+                task.future.exception()

@@ -21,14 +21,12 @@ from ._stream import Stream
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from ._decorators import OnDense, OnItem, OnRun, OnShard, OnTerm  # noqa: F401
-
 # Guards the creation of sessions. It is per process, because a child can inherit a locked one.
 _creation_locks: dict[int, threading.RLock] = {}
 
 
 class Node(
-    ServiceMethods[ThreadSession, Lease, "OnTerm", "OnRun", "OnShard", "OnDense", "OnItem"],
+    ServiceMethods[ThreadSession, Lease, Run, Shard, DenseShard, Item, Any],
     LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit], Lock[MultiLease]],
 ):
     """A member of a fleet, for blocking programs. It is thread-safe.

@@ -108,10 +108,9 @@ class ThreadSession(Session):
     @contextmanager
     def inactive(self, lease: BaseLease[Any]) -> Iterator[None]:
         """Let another of the service's threads run while this one waits."""
-        if lease not in self._active or lease._owner is not threading.current_thread():
+        if lease not in self._active or not self._can_pause(lease):
             yield
             return
-        close_idle_connections()
         turns = self._active.pop(lease)
         turns.give_back()
         try:
@@ -120,6 +119,12 @@ class ThreadSession(Session):
             if lease.trust_left:
                 turns.take(lease)
                 self._active[lease] = turns
+
+    def _can_pause(self, lease: BaseLease[Any]) -> bool:
+        # The active threads could all block on a lock or a row that this one holds.
+        thread = threading.current_thread()
+        held = [it for it in self.leases.copy().values() if it._owner is thread]
+        return held == [lease] and close_idle_connections()
 
     def _listen(self) -> None:
         self._listener = threading.get_ident()
