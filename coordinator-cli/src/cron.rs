@@ -12,6 +12,8 @@ mod options;
 #[cfg(unix)]
 mod runner;
 #[cfg(unix)]
+mod variables;
+#[cfg(unix)]
 mod worker;
 
 use std::process::ExitCode;
@@ -21,12 +23,18 @@ use crate::target::Target;
 
 #[cfg(unix)]
 pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<ExitCode> {
-    use crate::exec::{Role, Supervisor, run_member};
+    use crate::exec::{Role, Supervisor, run_member, untracked_reason};
 
     options.defaults.check()?;
     // Report an invalid --time-zone once instead of on every line.
     coordinator_node::Calendar::new("@daily", &options.defaults.time_zone)?;
     let jobs = crontab::load(options, crate::log::print_line)?;
+    if let Some(reason) = untracked_reason() {
+        crate::log::print_line(&format!(
+            "warning: cannot track processes that leave a job's process group, as `timeout` and \
+             `setsid` do, so they can outlive its run: {reason}"
+        ));
+    }
     if options.check {
         check::print(&jobs)?;
         return Ok(ExitCode::SUCCESS);

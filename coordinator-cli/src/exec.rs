@@ -16,6 +16,7 @@ pub(crate) use self::settings::{MemberOptions, ScheduleOptions};
 #[cfg(unix)]
 pub(crate) use self::unix::{
     Input, Invocation, Role, Supervisor, request_checkpoint, run, run_as_helper, run_member,
+    untracked_reason,
 };
 #[cfg(not(unix))]
 pub(crate) use self::unsupported::{request_checkpoint, run, run_as_helper};

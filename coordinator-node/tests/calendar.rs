@@ -65,6 +65,26 @@ fn shorthands_have_the_same_due_times_as_their_long_forms() {
 }
 
 #[test]
+fn open_steps_and_full_names_equal_their_standard_forms() {
+    let due_times = |expression| {
+        let calendar = Calendar::new(expression, "UTC").unwrap();
+        let start = "2027-01-01T00:00Z".parse().ok();
+        let times = std::iter::successors(start, |it| calendar.next_after(*it));
+        times.take(40).collect::<Vec<_>>()
+    };
+    for (written, standard) in [
+        ("0/15 1/6 * * *", "*/15 1,7,13,19 * * *"),
+        ("0 0 2/10 February/3 *", "0 0 2,12,22 2,5,8,11 *"),
+        ("0 0 * * 1/2", "0 0 * * 1,3,5"),
+        ("0 0 * January friday", "0 0 * 1 5"),
+        ("0 0 * * Friday-Monday,wednesday", "0 0 * * 0,1,3,5,6"),
+        ("0 0 * * friday#2", "0 0 * * 5#2"),
+    ] {
+        assert_eq!(due_times(written), due_times(standard), "{written}");
+    }
+}
+
+#[test]
 fn errors_say_what_to_write_instead() {
     for (expression, expected) in [
         ("*/90 * * * *", "between 1 and 60; use `@every 90m`"),
@@ -74,11 +94,11 @@ fn errors_say_what_to_write_instead() {
         ("0 0 * * */14", "`@every 14d`"),
         ("0 0 1 */24 *", "`@every 730d`"),
         ("*/0 * * * *", "minute field must be between 1 and 60"),
-        ("5/15 * * * *", "`5-59/15`"),
+        ("60/15 * * * *", "minute field; use values in 0-59"),
         ("CRON_TZ=UTC 0 3 * * *", "`--time-zone`"),
         ("0 24-2 * * *", "hour field; use values in 0-23"),
         (
-            "0 0 * * Friday",
+            "0 0 * * Fryday",
             "weekday field; use values in 0-7 or SUN-SAT",
         ),
         ("", "expected minute, hour"),

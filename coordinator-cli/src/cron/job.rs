@@ -1,14 +1,14 @@
 //! A crontab job and its environment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::env;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use nix::unistd::{AccessFlags, access};
 
 use super::command::Command;
+use super::variables::Variables;
 use crate::exec::{Input, Invocation, ScheduleOptions};
 
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Job {
     /// The cron expressions on those lines.
     pub(super) times: BTreeSet<String>,
     pub(super) command: Command,
-    pub(super) variables: Arc<BTreeMap<String, String>>,
+    pub(super) variables: Variables,
     pub(super) settings: ScheduleOptions,
 }
 
@@ -37,22 +37,19 @@ impl Job {
             && self.settings == other.settings
     }
 
-    pub(super) fn shell(&self) -> &str {
-        self.variable("SHELL").unwrap_or("/bin/sh")
+    pub(super) fn shell(&self) -> String {
+        self.variable("SHELL").unwrap_or_else(|| "/bin/sh".into())
     }
 
-    pub(super) fn directory(&self) -> Option<&Path> {
-        self.variable("HOME").map(Path::new)
+    pub(super) fn directory(&self) -> Option<PathBuf> {
+        self.variable("HOME").map(PathBuf::from)
     }
 
     pub(super) fn invocation(&self) -> Invocation {
-        let variables = self
-            .variables
-            .iter()
-            .map(|(name, value)| (&**name, &**value));
-        let variables = variables.chain([("SHELL", self.shell())]);
+        let variables = self.variables.all().into_iter();
+        let variables = variables.chain([("SHELL".into(), self.shell())]);
         Invocation {
-            argv: [self.shell(), "-c", &self.command.script]
+            argv: [&*self.shell(), "-c", &self.command.script]
                 .map(OsString::from)
                 .into(),
             env: variables
@@ -63,7 +60,8 @@ impl Job {
                 "" => Input::Null,
                 text => Input::Text(text.into()),
             },
-            directory: self.directory().map(PathBuf::from),
+            directory: self.directory(),
+            includes_background: true,
             schedule: Some(self.name.clone()),
         }
     }
@@ -71,7 +69,7 @@ impl Job {
     /// Looks for an executable using the job's `PATH` and working directory.
     pub(super) fn can_execute(&self, program: &str) -> bool {
         let is_executable = |file: &Path| {
-            let file = self.directory().unwrap_or(Path::new(".")).join(file);
+            let file = self.directory().unwrap_or_else(|| ".".into()).join(file);
             file.is_file() && access(&file, AccessFlags::X_OK).is_ok()
         };
         if program.contains('/') {
@@ -87,7 +85,7 @@ impl Job {
     /// Returns whether this machine lacks the program that the command starts with.
     pub(super) fn is_program_missing(&self) -> bool {
         // Other shells have their own builtins, and startup files can define functions or `PATH`.
-        let shell = Path::new(self.shell());
+        let shell = PathBuf::from(self.shell());
         let is_plain_shell = ["sh", "ash", "bash", "dash"]
             .iter()
             .any(|name| shell.ends_with(name))
@@ -98,8 +96,7 @@ impl Job {
         })
     }
 
-    fn variable(&self, name: &str) -> Option<&str> {
-        let value = self.variables.get(name)?;
-        (!value.is_empty()).then_some(value)
+    fn variable(&self, name: &str) -> Option<String> {
+        self.variables.get(name).filter(|value| !value.is_empty())
     }
 }

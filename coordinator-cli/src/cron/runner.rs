@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fs;
 
 use anyhow::{Result, ensure};
 use tokio::sync::watch;
@@ -77,6 +78,12 @@ impl Runner<'_> {
         let is_special = self.options.file.metadata().is_ok_and(|it| !it.is_file());
         ensure!(!is_special, "`{file}` is not a regular file");
         let jobs = crontab::load(self.options, |message| warn!("{message}"))?;
+        // An editor or a deploy may have truncated the file, and not written it yet.
+        let has_comment = || fs::read(&self.options.file).is_ok_and(|it| it.contains(&b'#'));
+        ensure!(
+            !jobs.is_empty() || has_comment(),
+            "`{file}` is empty; to delete every job, leave a comment in it"
+        );
         let summary = self.replace_jobs(jobs);
         info!("reloaded `{file}`: {summary}");
         Ok(())

@@ -54,7 +54,7 @@ Exits with the program's exit code (128+N if killed by signal N), or:
 
 /// Run a program as the leader, under a lock or semaphore, on shards or items, or on a schedule
 ///
-/// The program receives SIGTERM when it should stop. Its process group is killed before another
+/// The program receives SIGTERM when it should stop. Its descendants are killed before another
 /// process can acquire the lease, even if `coordinator` itself is suspended or killed. Press Ctrl-C
 /// twice to kill it immediately.
 ///

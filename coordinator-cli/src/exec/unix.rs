@@ -26,6 +26,7 @@ mod signals;
 mod supervise;
 mod supervisor;
 mod terminal;
+mod tree;
 mod watchdog;
 
 use std::process::ExitCode;
@@ -38,6 +39,7 @@ pub(crate) use self::member::run_member;
 pub(crate) use self::modes::run;
 pub(crate) use self::program::{Input, Invocation};
 pub(crate) use self::supervisor::Supervisor;
+pub(crate) use self::tree::untracked_reason;
 
 /// Runs the watchdog, releaser or launcher if `argv[0]` selects one of them. Every process but the
 /// first two also unblocks the signals that its parent left blocked.

@@ -16,6 +16,7 @@ mod checkpoints;
 mod command;
 mod cron;
 mod deployment;
+mod descendants;
 mod forced_changes;
 mod items;
 mod jobs;

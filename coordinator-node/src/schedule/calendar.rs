@@ -34,8 +34,8 @@ const RECENT_SECOND: i64 = 1_735_689_600;
 /// | Form | Meaning |
 /// |---|---|
 /// | `30 2 * * MON` | Minute, hour, day, month and weekday. A sixth field adds seconds at the start, and a seventh adds the year at the end. |
-/// | `1,15`, `9-17`, `*/5`, `9-17/2` | Lists, ranges and steps. A step restarts with its field, so `*/45` means minutes 0 and 45, and `*/90` is an error. |
-/// | `22-2`, `FRI-MON`, `NOV-FEB` | Ranges that wrap around. A step continues across the wrap, counting 31 days in every month. |
+/// | `1,15`, `9-17`, `*/5`, `9-17/2`, `5/15` | Lists, ranges and steps. A step restarts with its field, so `*/45` means minutes 0 and 45, and `*/90` is an error. |
+/// | `22-2`, `FRI-MON`, `November-February` | Ranges that wrap around. A step continues across the wrap, counting 31 days in every month. |
 /// | `L`, `15W`, `FRI#2`, `FRI#L` | The last day, the weekday nearest the 15th, and the second and last Friday of the month. |
 /// | `@hourly`, `@daily`, `@midnight`, `@weekly`, `@monthly`, `@yearly` | The start of each period. Weeks start on Sunday. |
 /// | `@every 90m`, `@every 1h30m`, `@every 2d` | Multiples of the interval since the Unix epoch, regardless of the time zone. A day is 24 hours. |

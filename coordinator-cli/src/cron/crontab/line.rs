@@ -1,6 +1,7 @@
 //! The syntax of a single line. Errors never quote commands or values, which may be secret.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use coordinator_node::Calendar;
 
 const FIVE_FIELDS: &str =
     "expected minute, hour, day, month, weekday and a command, as in `0 3 * * * command`";
@@ -20,6 +21,8 @@ pub(super) enum Line<'a> {
     Comment,
     /// A job that is commented out.
     Disabled,
+    /// A comment that resembles an annotation.
+    NearMiss,
     /// The settings in a `# coordinator:` comment.
     Annotation(&'a str),
     Variable {
@@ -56,9 +59,18 @@ impl<'a> Line<'a> {
         let uncommented = text.trim_start_matches(['#', ' ', '\t']);
         match annotation(text) {
             Some(settings) => Self::Annotation(settings),
-            None if Self::job(uncommented).is_ok() => Self::Disabled,
+            None if resembles_annotation(uncommented) => Self::NearMiss,
+            None if Self::is_valid_job(uncommented) => Self::Disabled,
             None => Self::Comment,
         }
+    }
+
+    /// Tells a job from prose such as `@ops owns this job`.
+    fn is_valid_job(text: &'a str) -> bool {
+        let Ok(Self::Job { fields, .. }) = Self::job(text) else {
+            return false;
+        };
+        Calendar::new(&time_of(&fields), "UTC").is_ok()
     }
 
     fn variable(text: &'a str) -> Result<Self> {
@@ -111,6 +123,20 @@ fn annotation(comment: &str) -> Option<&str> {
         .trim()
         .eq_ignore_ascii_case("coordinator")
         .then_some(settings)
+}
+
+/// Detects a misspelled marker, a missing colon or an extra `#`, followed by a setting.
+fn resembles_annotation(comment: &str) -> bool {
+    let comment = comment.trim_start_matches(|it: char| !it.is_alphabetic());
+    let end = comment.find(|it: char| !it.is_alphabetic() && it != '-');
+    let (marker, rest) = comment.split_at(end.unwrap_or(comment.len()));
+    strsim::osa_distance(&marker.to_lowercase(), "coordinator") <= 2
+        && (rest.contains('=') || rest.contains("retry-"))
+}
+
+/// Returns a job's cron expression. A seventh field is always `*`, meaning every year.
+pub(super) fn time_of(fields: &[&str]) -> String {
+    fields[..fields.len().min(6)].join(" ")
 }
 
 /// Returns how many of the leading words specify the time.

@@ -31,6 +31,24 @@ pub(super) fn variable(name: &str, value: &str) -> Option<String> {
     })
 }
 
+/// Detects a day and a weekday that must both match, although in most expressions either one may.
+pub(super) fn days(fields: &[&str]) -> Option<String> {
+    let [.., day, _, weekday] = fields[..fields.len().min(6)] else {
+        return None;
+    };
+    let is_restricted = |field| !matches!(field, "*" | "?" | "*/1");
+    // `*/100,1-7` and the like ask for this rule on purpose.
+    let starred = [day, weekday]
+        .into_iter()
+        .find(|it| it.starts_with('*') && !it.contains(','))?;
+    (fields.len() >= 5 && is_restricted(day) && is_restricted(weekday)).then(|| {
+        format!(
+            "the job only runs when both its day and its weekday match, because `{starred}` starts \
+             with `*`; to run when either matches, write a range instead of `*`"
+        )
+    })
+}
+
 /// Checks a job whose time zone was not set explicitly.
 pub(super) fn default_zone(job: &Job) -> Option<&'static str> {
     match job.variables.get("TZ") {
@@ -48,7 +66,7 @@ pub(super) fn command(job: &Job) -> Option<String> {
         Some(r"`%` ends the command and starts its input; write `\%` for a percent sign".into())
     } else if job.directory().is_some_and(|directory| !directory.is_dir()) {
         Some("HOME is not a directory on this machine".into())
-    } else if !job.can_execute(job.shell()) {
+    } else if !job.can_execute(&job.shell()) {
         Some("SHELL is missing or not executable on this machine".into())
     } else if job.is_program_missing() {
         let program = job.command.program()?;

@@ -1,22 +1,26 @@
 //! Combines lines into jobs, collecting every error and warning.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use anyhow::{Result, anyhow, ensure};
 use coordinator_core::with_causes;
 use coordinator_node::Calendar;
 
 use super::annotation::{Annotation, time_zone};
-use super::line::Line;
+use super::line::{Line, time_of};
 use super::lint;
 use super::users::Users;
 use crate::cron::command::Command;
 use crate::cron::job::Job;
+use crate::cron::variables::Variables;
 use crate::exec::ScheduleOptions;
 
 const NAME_ADVICE: &str =
     "add `# coordinator: name=NAME` above the newer line to make it a separate job";
+const NEAR_MISS: &str = "this comment is ignored; to apply it to the next job, start it with \
+    exactly `# coordinator:`";
+const ABOVE_DISABLED: &str = "these settings are ignored because the next job is commented out; \
+    move them directly above their job, or add a blank line after the disabled one";
 
 pub(super) struct Crontab {
     pub(super) jobs: Vec<Job>,
@@ -36,9 +40,10 @@ pub(super) fn parse(text: &str, defaults: &ScheduleOptions, has_user_column: boo
         has_user_column,
         users: Users::load(),
         line: 0,
-        variables: Arc::default(),
+        variables: Variables::default(),
         zone: None,
         annotation: None,
+        doubts: Vec::new(),
         jobs: BTreeMap::new(),
         diagnostics: BTreeSet::new(),
         warned: BTreeSet::new(),
@@ -64,11 +69,13 @@ struct Parser<'a> {
     has_user_column: bool,
     users: Users,
     line: usize,
-    variables: Arc<BTreeMap<String, String>>,
+    variables: Variables,
     /// The current value of `CRON_TZ`.
     zone: Option<String>,
     /// Settings for the next job.
     annotation: Option<Annotation>,
+    /// Warnings about ignored settings, by line. They only apply if a job follows directly.
+    doubts: Vec<(usize, &'static str)>,
     jobs: BTreeMap<String, Job>,
     diagnostics: BTreeSet<(usize, Severity, String)>,
     warned: BTreeSet<String>,
@@ -78,10 +85,20 @@ impl Parser<'_> {
     fn read(&mut self, text: &str) -> Result<()> {
         match Line::parse(text)? {
             Line::Comment => {}
-            Line::Blank => self.reject_unused_annotation(),
+            Line::Blank => {
+                self.reject_unused_annotation();
+                self.doubts.clear();
+            }
+            Line::NearMiss => self.doubts.push((self.line, NEAR_MISS)),
             // The next job must not inherit a disabled job's name.
-            Line::Disabled => self.annotation = None,
+            Line::Disabled => {
+                let settings = self.annotation.take();
+                self.doubts
+                    .extend(settings.map(|it| (it.line, ABOVE_DISABLED)));
+            }
             Line::Annotation(text) => {
+                self.doubts
+                    .retain(|(_, warning)| *warning != ABOVE_DISABLED);
                 let mut annotation = self.take_annotation();
                 for error in annotation.apply(text) {
                     self.fail(self.line, &error);
@@ -93,6 +110,9 @@ impl Parser<'_> {
                 self.set_variable(name, value)?;
             }
             Line::Job { fields, command } => {
+                let doubts = self.doubts.drain(..);
+                let warnings = doubts.map(|(line, text)| (line, Severity::Warning, text.into()));
+                self.diagnostics.extend(warnings);
                 let job = self.job(&fields, command)?;
                 self.lint(&job)?;
                 self.add(job)?;
@@ -108,7 +128,7 @@ impl Parser<'_> {
         if name == "CRON_TZ" {
             self.zone = (!value.is_empty()).then(|| time_zone(value)).transpose()?;
         }
-        Arc::make_mut(&mut self.variables).insert(name.into(), value.into());
+        self.variables.set(name, value);
         Ok(())
     }
 
@@ -122,11 +142,13 @@ impl Parser<'_> {
             // Settings have the same names as the flags, without the dashes.
             self.fail(line, &anyhow!(error.to_string().replace("--", "")));
         }
-        // A seventh field is always `*`, meaning every year.
-        let time = fields[..fields.len().min(6)].join(" ");
+        let time = time_of(fields);
         Calendar::new(&time, &settings.time_zone)?;
         if let [_, _, _, _, _, "*"] = fields {
             self.warn_once(lint::SIX_FIELDS);
+        }
+        if let Some(warning) = lint::days(fields) {
+            self.warn(warning);
         }
         let command = self.command(command)?;
         Ok(Job {

@@ -46,8 +46,8 @@ fn variables_apply_to_later_lines() {
         "@daily a\nA = b c \n'B'=\" d \"\nC=\nD=it's=$A\nCRON_TZ=Asia/Tokyo\n@daily b\n\
          CRON_TZ=\nTZ=Asia/Tokyo\n@daily c",
     );
-    assert!(jobs[0].variables.is_empty());
-    let values = ["A", "B", "C", "D"].map(|name| &jobs[1].variables[name]);
+    assert!(jobs[0].variables.all().is_empty());
+    let values = ["A", "B", "C", "D"].map(|name| jobs[1].variables.get(name).unwrap());
     assert_eq!(values, ["b c", " d ", "", "it's=$A"]);
     let zones = [0, 1, 2].map(|at| &jobs[at].settings.time_zone);
     assert_eq!(zones, ["UTC", "Asia/Tokyo", "UTC"]);
@@ -122,6 +122,28 @@ fn annotations_override_the_flags_for_one_job() {
 }
 
 #[test]
+fn prose_between_an_annotation_and_its_job_changes_nothing() {
+    for comment in [
+        "@ops owns this job",
+        "24 7 365 a 1 day",
+        "@every day, really",
+    ] {
+        let jobs = jobs(&format!(
+            "# coordinator: name=nightly\n# {comment}\n@daily a"
+        ));
+        assert_eq!(jobs[0].name, "nightly", "{comment}");
+    }
+}
+
+#[test]
+fn jobs_are_equivalent_if_their_variables_have_the_same_values() {
+    let [first, same, other] = ["A=1\nB=2", "B=0\nB=2\nA=1", "A=2\nB=1"]
+        .map(|variables| jobs(&format!("{variables}\n@daily a\nA=3")).remove(0));
+    assert!(first.is_equivalent(&same) && !first.is_equivalent(&other));
+    assert_eq!(first.variables.all(), same.variables.all());
+}
+
+#[test]
 fn errors_name_the_line_without_quoting_secrets() {
     for (text, start) in [
         ("\n61 * * * * a secret", "2: invalid"),
@@ -176,10 +198,29 @@ fn warns_about_likely_mistakes() {
         ("0 3 * * * * true", "read as seconds"),
         ("PATH=/bin\n@daily no-such-user /bin/sh", "pass --system"),
         ("@daily true\n@daily true", "only runs once"),
+        ("0 16 */2 * sat true", "both its day and its weekday"),
+        ("0 0 16 13 * */5 * true", "because `*/5` starts"),
+        (
+            "## coordinator: timeout=1h\n@daily true",
+            "1: this comment is ignored",
+        ),
+        (
+            "# coordinator timeout=1h\n@daily true",
+            "1: this comment is ignored",
+        ),
+        (
+            "# Cordinator: retry-unknown\n@daily true",
+            "1: this comment is ignored",
+        ),
+        (
+            "# coordinator: name=a\n# @hourly old\n@daily true",
+            "1: these settings are ignored",
+        ),
     ] {
         assert!(messages(text, Severity::Warning).contains(part), "{text}");
     }
-    let text = "CRON_TZ=UTC\nMAILTO=''\n@daily cd / && cat - \"it's\"%input";
+    let text = "CRON_TZ=UTC\nMAILTO=''\n@daily cd / && cat - \"it's\"%input\n\
+        # # coordinator: name=a\n# @daily a\n\n# Coordinator runs this\n0 0 */100,1-7 * MON true";
     assert_eq!(messages(text, Severity::Warning), "");
 }
 

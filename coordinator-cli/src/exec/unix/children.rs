@@ -19,14 +19,16 @@ use nix::unistd::Pid;
 use rustix::process::{WaitId, WaitIdOptions, WaitOptions, waitid};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{
+    UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel,
+};
 use tracing::warn;
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_micros(200);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long dropping a child may block. A killed process runs no more code, but it can be stuck in
 /// the kernel indefinitely, and other leases still need to be renewed.
-const MAX_BLOCKING_WAIT: Duration = Duration::from_millis(500);
+pub(super) const MAX_BLOCKING_WAIT: Duration = Duration::from_millis(500);
 
 const POLL: WaitOptions = WaitOptions::NOHANG.union(WaitOptions::UNTRACED);
 
@@ -59,10 +61,27 @@ pub(super) async fn any_reaped() {
     REAPED.notified().await;
 }
 
+/// Drops the children that this module spawned from a list.
+pub(super) fn only_adopted(mut children: Vec<Pid>) -> Vec<Pid> {
+    let owners = owners();
+    children.retain(|it| !owners.contains_key(it));
+    children
+}
+
+/// Tells whether a [`Child`] has been reaped.
+pub(super) struct ExitFlag(WeakUnboundedSender<WaitStatus>);
+
+impl ExitFlag {
+    pub(super) fn has_exited(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}
+
 /// A child that leads its own process group. Dropping it kills the group.
 pub(super) struct Child {
     pid: Pid,
     statuses: UnboundedReceiver<WaitStatus>,
+    sender: WeakUnboundedSender<WaitStatus>,
     changed: Arc<Notify>,
     /// Set once the group is known to be empty, since its ID may then be reused.
     is_finished: bool,
@@ -78,7 +97,7 @@ impl Child {
         mask.thread_set_mask()?;
         let pid = Pid::from_raw(spawned?.id().cast_signed());
         let (sender, statuses) = unbounded_channel();
-        let changed = Arc::new(Notify::new());
+        let (changed, weak_sender) = (Arc::new(Notify::new()), sender.downgrade());
         let owner = Owner {
             statuses: sender,
             changed: changed.clone(),
@@ -87,6 +106,7 @@ impl Child {
         Ok(Self {
             pid,
             statuses,
+            sender: weak_sender,
             changed,
             is_finished: false,
         })
@@ -107,6 +127,10 @@ impl Child {
 
     pub(super) fn has_exited(&self) -> bool {
         self.statuses.is_closed()
+    }
+
+    pub(super) fn exit_flag(&self) -> ExitFlag {
+        ExitFlag(self.sender.clone())
     }
 
     pub(super) fn signal_group(&self, signal: Signal) {
@@ -163,7 +187,7 @@ impl Drop for Child {
     }
 }
 
-fn reap() {
+pub(super) fn reap() {
     let mut owners = owners();
     while let Some((pid, raw)) = next_change(&owners) {
         let pid = Pid::from_raw(pid.as_raw_pid());

@@ -81,7 +81,7 @@ async fn run_command(script: &str, releaser: &Releaser) -> Result<Vec<u8>> {
             .stdin(Stdio::null())
             .stdout(writer),
     )?;
-    let _tracked = releaser.track_group(child.pid());
+    let _tracked = releaser.track_group(child.pid(), None);
     let read = async {
         let mut output = pipe::Receiver::from_owned_fd(reader.into())?.take(READ_LIMIT);
         let mut bytes = Vec::new();

@@ -16,6 +16,7 @@ use nix::sys::signal::{Signal, raise};
 use nix::unistd::{AccessFlags, access};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::tree::{MARK_VARIABLE, Mark};
 use crate::failure::Failure;
 
 pub(super) const NAME: &str = "lease-launcher";
@@ -124,8 +125,12 @@ fn launch(mut arguments: ArgsOs) -> anyhow::Result<Infallible> {
     if let Ok(limit) = env::var(FILE_LIMIT_VARIABLE) {
         set_file_limit(limit.parse()?);
     }
+    if let Some(mark) = Mark::from_environment() {
+        mark.apply();
+    }
     let mut command = Command::new(&program);
     command
+        .env_remove(MARK_VARIABLE)
         .env_remove(FAILURE_FILE_VARIABLE)
         .env_remove(FILE_LIMIT_VARIABLE);
     // With socket activation, a program only uses inherited sockets that are addressed to its PID.

@@ -11,8 +11,10 @@ use std::os::unix::fs::FileExt as _;
 use coordinator_core::Key;
 use nix::unistd::Pid;
 
+use super::tree::Mark;
+
 /// Group lines have a fixed width, so that they can be overwritten.
-const GROUP_WIDTH: usize = 10;
+const GROUP_WIDTH: usize = 31;
 
 /// The position of a group's line.
 pub(super) struct Slot(u64);
@@ -51,8 +53,9 @@ impl Ledger {
         Ok(())
     }
 
-    pub(super) fn add_group(&mut self, group: Pid) -> io::Result<Slot> {
-        let line = format!("{:GROUP_WIDTH$}", group.as_raw());
+    pub(super) fn add_group(&mut self, group: Pid, mark: Option<Mark>) -> io::Result<Slot> {
+        let mark = mark.map(|it| it.to_string()).unwrap_or_default();
+        let line = format!("{:GROUP_WIDTH$}", format!("{group} {mark}"));
         let Some(slot) = self.free.pop() else {
             return self.append(&line);
         };
@@ -69,7 +72,7 @@ impl Ledger {
     /// SIGKILL can interrupt a write at a page boundary, and half of a group's ID would identify
     /// an unrelated group. Aligning every line keeps each ID within one page.
     fn append(&mut self, line: &str) -> io::Result<Slot> {
-        let width = (line.len() + 1).next_multiple_of(16) - 1;
+        let width = (line.len() + 1).next_multiple_of(GROUP_WIDTH + 1) - 1;
         let mut bytes = line.as_bytes().to_vec();
         bytes.resize(width, b' ');
         bytes.push(b'\n');
@@ -85,6 +88,8 @@ impl Ledger {
 pub(super) struct Entries {
     /// Every process group that may still be running.
     pub(super) groups: Vec<Pid>,
+    /// The marks of those groups' programs.
+    pub(super) marks: BTreeSet<Mark>,
     /// Every key that the supervisor may hold.
     pub(super) keys: Vec<Key>,
 }
@@ -98,7 +103,9 @@ impl Entries {
                 let key: String = serde_json::from_str(line)?;
                 entries.keys.push(key.as_str().into());
             } else if !line.is_empty() {
-                entries.groups.push(Pid::from_raw(line.parse()?));
+                let (group, mark) = line.split_once(' ').unwrap_or((line, ""));
+                entries.groups.push(Pid::from_raw(group.parse()?));
+                entries.marks.extend(Mark::parse(mark));
             }
         }
         Ok(entries)
@@ -113,18 +120,18 @@ mod tests {
     fn repeated_runs_and_reloads_do_not_grow_the_file() -> anyhow::Result<()> {
         let mut ledger = Ledger::create()?;
         let key = Key::from("g/election/a \"b\"\n");
-        ledger.add_group(Pid::from_raw(7))?;
+        ledger.add_group(Pid::from_raw(7), Some(Mark::random()))?;
         for group in [4_000_000, 50, 600] {
             ledger.add_key(key.clone())?;
-            let slot = ledger.add_group(Pid::from_raw(group))?;
+            let slot = ledger.add_group(Pid::from_raw(group), Some(Mark::random()))?;
             let entries = Entries::read(ledger.share()?)?;
             assert_eq!(entries.groups, [7, group].map(Pid::from_raw));
             ledger.remove_group(slot)?;
-            assert_eq!(ledger.file.metadata()?.len(), 64);
+            assert_eq!(ledger.file.metadata()?.len(), 96);
         }
         let entries = Entries::read(ledger.share()?)?;
         assert_eq!(entries.groups, [Pid::from_raw(7)]);
-        assert_eq!(entries.keys, [key]);
+        assert_eq!((entries.keys, entries.marks.len()), (vec![key], 1));
         Ok(())
     }
 }

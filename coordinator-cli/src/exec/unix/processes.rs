@@ -31,14 +31,17 @@ pub(super) fn zombie_groups() -> Option<BTreeSet<Pid>> {
             continue;
         }
         match Stat::read(&entry.path()) {
-            // If only the main thread has exited, the process is also listed as a zombie.
-            Ok(stat) if stat.state == 'Z' && stat.threads == 1 => dead.insert(stat.group),
+            Ok(stat) if stat.is_zombie() => dead.insert(stat.group),
             Ok(stat) => alive.insert(stat.group),
             Err(error) if has_vanished(&error) => continue,
             Err(_) => return None,
         };
     }
     Some(&dead - &alive)
+}
+
+pub(super) fn is_running(process: Pid) -> bool {
+    Stat::read(Path::new(&format!("/proc/{process}"))).is_ok_and(|stat| !stat.is_zombie())
 }
 
 /// Returns whether a process has exited or all its threads are asleep, or `false` if unknown.
@@ -55,7 +58,7 @@ pub(super) fn is_idle(process: Pid) -> bool {
 }
 
 /// Returns `false` if `/proc` is missing or belongs to another PID namespace.
-fn has_own_proc() -> bool {
+pub(super) fn has_own_proc() -> bool {
     fs::read_link("/proc/self").is_ok_and(|pid| *pid.as_os_str() == *process::id().to_string())
 }
 
@@ -71,6 +74,11 @@ struct Stat {
 }
 
 impl Stat {
+    /// If only the main thread has exited, the process is also listed as a zombie.
+    fn is_zombie(&self) -> bool {
+        self.state == 'Z' && self.threads == 1
+    }
+
     fn read(directory: &Path) -> io::Result<Self> {
         let bytes = fs::read(directory.join("stat"))?;
         Self::parse(&String::from_utf8_lossy(&bytes)).ok_or(io::ErrorKind::InvalidData.into())

@@ -19,6 +19,7 @@ use super::releaser::TrackedGroup;
 use super::signals::{Received, code_of, is_caught};
 use super::supervisor::Supervisor;
 use super::terminal::Terminal;
+use super::tree::{MARK_VARIABLE, Mark, Tree};
 use super::watchdog::Watchdog;
 use crate::exec::work::ITEM_VARIABLE;
 use crate::failure::Failure;
@@ -36,6 +37,8 @@ pub(crate) struct Invocation {
     pub(crate) schedule: Option<String>,
     /// The item that the command works on, if any.
     pub(crate) item: Option<String>,
+    /// Whether the run lasts until its background processes have exited too.
+    pub(crate) includes_background: bool,
 }
 
 /// A command's standard input.
@@ -63,9 +66,10 @@ impl Input {
     }
 }
 
-/// A running program. Dropping it kills the process group.
+/// A running program. Dropping it kills the program and its descendants.
 pub(super) struct Program {
-    // Drop order matters: the watchdog and the ledger entry must outlive the group.
+    // Drop order matters: the watchdog and the ledger entry must outlive the processes.
+    tree: Tree,
     child: Child,
     _tracked: TrackedGroup,
     watchdog: Watchdog,
@@ -85,8 +89,10 @@ impl Program {
         let variables = holding.variables();
         let folder = Folder::create(&variables, holding.guards())?;
         let mut command = launcher::command(&invocation.argv, Some(folder.path()));
+        let mark = Mark::random();
         command
             .envs(invocation.env.iter().cloned())
+            .env(MARK_VARIABLE, mark.to_string())
             .envs(variables)
             .envs(folder.environment())
             .env("COORDINATOR_MEMBER", supervisor.node.id().as_str())
@@ -106,8 +112,12 @@ impl Program {
             None => "cannot start the program".into(),
         })?;
         Ok(Self {
-            watchdog: Watchdog::start(child.pid(), folder.path(), deadline)?,
-            _tracked: supervisor.shared.releaser.track_group(child.pid()),
+            watchdog: Watchdog::start((child.pid(), mark), folder.path(), deadline)?,
+            _tracked: supervisor
+                .shared
+                .releaser
+                .track_group(child.pid(), Some(mark)),
+            tree: Tree::new(&child, mark),
             terminal: Terminal::new(child.pid()),
             child,
             folder,
@@ -146,11 +156,17 @@ impl Program {
         self.launched
     }
 
-    /// Kills whatever is left of the process group, and waits for it to exit.
+    /// Spares the descendants that have left the process group, such as daemons.
+    pub(super) fn release_daemons(&mut self) {
+        self.tree.release();
+    }
+
+    /// Kills whatever is left of the program, and waits for it to exit.
     ///
     /// # Errors
     /// Fails if it is certain that none of the program's code ran.
     pub(super) async fn finish(mut self) -> anyhow::Result<()> {
+        self.tree.finish().await;
         self.child.finish().await;
         // The lease can be released without waiting for the watchdog to exit.
         self.watchdog.stop();
@@ -169,11 +185,18 @@ impl Program {
         self.watchdog.process().pid()
     }
 
-    pub(super) fn is_gone(&self) -> bool {
+    pub(super) fn is_group_gone(&self) -> bool {
         killpg(self.child.pid(), None).is_err()
     }
 
-    pub(super) fn signal_group(&self, signal: Signal) {
+    pub(super) fn is_gone(&self) -> bool {
+        self.is_group_gone() && self.tree.is_empty()
+    }
+
+    /// Signals the program and all of its descendants.
+    pub(super) fn signal_all(&self, signal: Signal) {
+        // The group comes last, because a descendant without the mark is found through its parent.
+        self.tree.signal_outsiders(signal);
         self.child.signal_group(signal);
     }
 
@@ -210,11 +233,11 @@ impl Program {
             WaitStatus::Signaled(_, signal, _) => self.code = Some(code_of(signal)),
             WaitStatus::Stopped(..) if !self.launched && self.watchdog.is_in_time() => {
                 self.launched = true;
-                self.signal_group(Signal::SIGCONT);
+                self.child.signal_group(Signal::SIGCONT);
             }
             WaitStatus::Stopped(_, Signal::SIGTTIN | Signal::SIGTTOU) => self.terminal.want(),
             // Undo Ctrl-Z. The shell wouldn't notice the stop, so the terminal would hang.
-            WaitStatus::Stopped(_, Signal::SIGTSTP) => self.signal_group(Signal::SIGCONT),
+            WaitStatus::Stopped(_, Signal::SIGTSTP) => self.child.signal_group(Signal::SIGCONT),
             _ => {}
         }
     }

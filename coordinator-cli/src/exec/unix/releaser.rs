@@ -4,6 +4,7 @@
 //! without running any. It sleeps until its pipe closes, and only then starts a runtime and
 //! connects to the store. If anything fails, the leases expire as usual.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, PipeWriter, Write as _};
 use std::os::fd::AsFd as _;
@@ -24,6 +25,7 @@ use tracing::warn;
 use super::children::Child;
 use super::ledger::{Entries, Ledger, Slot};
 use super::processes::{group_exists, zombie_groups};
+use super::tree::{Mark, kill_marked};
 use super::{launcher, release};
 use crate::failure;
 use crate::target::{Access, Target};
@@ -90,11 +92,11 @@ impl Releaser {
     }
 
     /// Records a process group. Call this before the group runs any of the program's code (W9).
-    pub(super) fn track_group(&self, group: Pid) -> TrackedGroup {
+    pub(super) fn track_group(&self, group: Pid, mark: Option<Mark>) -> TrackedGroup {
         TrackedGroup {
             releaser: self.clone(),
             group,
-            slot: self.update(|running| running.ledger.add_group(group)),
+            slot: self.update(|running| running.ledger.add_group(group, mark)),
         }
     }
 
@@ -168,7 +170,7 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
 }
 
 async fn clean_up(identity: &Identity, entries: Entries) -> anyhow::Result<()> {
-    kill_and_wait(entries.groups).await;
+    kill_and_wait(entries.groups, &entries.marks).await;
     let target = Target::new(&identity.url, &identity.group);
     let mut backend = target.connect(Access::Release).await?;
     backend.members.take_if(|_| !identity.has_joined);
@@ -177,15 +179,15 @@ async fn clean_up(identity: &Identity, entries: Entries) -> anyhow::Result<()> {
     release::everything(&backend, &group, instance, &entries.keys, identity.ttl).await
 }
 
-/// Returns once no process in any of the groups can run again (W9).
-async fn kill_and_wait(mut groups: Vec<Pid>) {
+/// Returns once no process in any of the groups, or with any of the marks, can run again (W9).
+async fn kill_and_wait(mut groups: Vec<Pid>, marks: &BTreeSet<Mark>) {
     // The watchdogs do this too, but they may have been killed along with the supervisor.
     groups.retain(|&group| {
         killpg(group, Signal::SIGKILL).ok();
         group_exists(group)
     });
     let mut interval = MIN_POLL_INTERVAL;
-    while !groups.is_empty() {
+    while kill_marked(marks) || !groups.is_empty() {
         sleep(interval).await;
         interval = (interval * 2).min(MAX_POLL_INTERVAL);
         groups.retain(|&group| group_exists(group));

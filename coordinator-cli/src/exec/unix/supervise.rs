@@ -19,7 +19,7 @@ use super::watchdog;
 
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How a run ended. The process group has exited in every case.
+/// How a run ended. The program has exited in every case.
 #[derive(Clone, Copy)]
 pub(super) enum End {
     /// The program exited on its own.
@@ -119,6 +119,7 @@ async fn run_once(
         supervisor,
         schedule: invocation.schedule.as_deref(),
         item: invocation.item.as_deref(),
+        includes_background: invocation.includes_background,
         holding,
         program,
         launch_permit,
@@ -129,6 +130,9 @@ async fn run_once(
     };
     run.log_share();
     let end = run.watch(changed).await;
+    if let Ok(End::Exited(_)) = end {
+        run.program.release_daemons();
+    }
     run.program.finish().await.map_err(Aborted::NotStarted)?;
     end.map_err(Aborted::Killed)
 }
@@ -174,6 +178,7 @@ struct Run<'a> {
     supervisor: &'a Supervisor,
     schedule: Option<&'a str>,
     item: Option<&'a str>,
+    includes_background: bool,
     holding: &'a mut Holding,
     program: Program,
     launch_permit: Option<SemaphorePermit<'a>>,
@@ -199,14 +204,12 @@ impl Run<'_> {
                 self.check_for_broadcast(interval).await;
             }
             if !self.extend_deadline()? {
-                self.program.signal_group(Signal::SIGKILL);
+                self.program.signal_all(Signal::SIGKILL);
                 self.warn_lost();
                 return Ok(End::Lost);
             }
-            // The program may be a shell that exits immediately while its children are still
-            // shutting down.
             if let Some(code) = code
-                && (self.stop_reason.is_none() || self.kill_at.is_none() || self.program.is_gone())
+                && (!self.waits_for_descendants() || self.program.is_gone())
             {
                 return Ok(self.end(code));
             }
@@ -227,10 +230,19 @@ impl Run<'_> {
         }
     }
 
+    fn waits_for_descendants(&self) -> bool {
+        match self.stop_reason {
+            None => self.includes_background,
+            // The program may be a shell that exits immediately while its children are still
+            // shutting down.
+            Some(_) => self.kill_at.is_some(),
+        }
+    }
+
     /// Checks whether a program that we didn't stop was stopped by a service manager, which may
     /// have signaled it first. If so, a shell's children still get their grace period.
     async fn check_for_broadcast(&mut self, interval: Duration) {
-        let has_children = !self.program.is_gone();
+        let has_children = !self.program.is_group_gone();
         if has_children {
             timeout(interval, self.supervisor.node.draining())
                 .await
@@ -308,21 +320,21 @@ impl Run<'_> {
 
     fn terminate(&mut self, reason: Reason) {
         if !self.has_received_sigterm() {
-            self.program.signal_group(Signal::SIGTERM);
+            self.program.signal_all(Signal::SIGTERM);
         } else if self.schedule.is_some() {
             self.warn(
                 "the service manager sent SIGTERM to the program; to let runs finish, set \
                  KillMode=mixed",
             );
         }
-        self.program.signal_group(Signal::SIGCONT);
+        self.program.signal_all(Signal::SIGCONT);
         self.stop_reason = Some(reason);
         let kill_at = Instant::now() + self.supervisor.options.kill_after();
         self.kill_at.get_or_insert(kill_at);
     }
 
     fn kill(&mut self) {
-        self.program.signal_group(Signal::SIGKILL);
+        self.program.signal_all(Signal::SIGKILL);
         let options = &self.supervisor.options;
         let action = self
             .stop_reason

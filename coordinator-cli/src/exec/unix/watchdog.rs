@@ -20,12 +20,14 @@ use nix::unistd::Pid;
 
 use super::children::Child;
 use super::launcher;
+use super::tree::{MARK_VARIABLE, Mark, kill_marked};
 
 /// The watchdog's process name, chosen so that `pkill coordinator` doesn't match it.
 pub(super) const NAME: &str = "lease-watchdog";
 
 /// The clock is polled because timeouts do not advance while the machine is suspended.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const KILL_INTERVAL: Duration = Duration::from_millis(10);
 const MIN_EXTENSION: Duration = Duration::from_millis(1);
 
 /// Reads a system-wide clock that includes time spent suspended.
@@ -45,13 +47,18 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    pub(super) fn start(group: Pid, folder: &Path, deadline: Duration) -> anyhow::Result<Self> {
+    pub(super) fn start(
+        (group, mark): (Pid, Mark),
+        folder: &Path,
+        deadline: Duration,
+    ) -> anyhow::Result<Self> {
         let (reader, mut pipe) = io::pipe()?;
         pipe.write_all(&deadline.as_nanos().to_ne_bytes())?;
         let mut command = launcher::helper(NAME);
         command
             .arg(group.to_string())
             .arg(folder)
+            .env(MARK_VARIABLE, mark.to_string())
             .stdin(reader)
             .stdout(Stdio::null());
         let process = Child::spawn(&mut command).context("cannot start the watchdog")?;
@@ -115,6 +122,10 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
     // Treat EOF and errors like a missed deadline.
     wait_for_deadline().ok();
     killpg(group, Signal::SIGKILL).ok();
+    let marks = Mark::from_environment().into_iter().collect();
+    while kill_marked(&marks) {
+        std::thread::sleep(KILL_INTERVAL);
+    }
     fs::remove_dir_all(folder).ok();
     Ok(ExitCode::SUCCESS)
 }

@@ -29,6 +29,19 @@ fn an_invalid_file_keeps_the_old_jobs() {
 }
 
 #[test]
+fn an_empty_file_only_deletes_the_jobs_if_it_has_a_comment() {
+    let lab = Lab::new();
+    let mut member = start(&lab, "@every 1s echo tick");
+    member.after("tick");
+    reload(&lab, &member, "");
+    member.after("leave a comment in it");
+    member.after("tick");
+    member.after("tick");
+    reload(&lab, &member, "# No jobs.");
+    member.after("1 deleted");
+}
+
+#[test]
 fn a_running_job_survives_being_moved_and_deleted() {
     let lab = Lab::new();
     let mut member = start(&lab, SLOW);

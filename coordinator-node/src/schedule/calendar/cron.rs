@@ -44,7 +44,7 @@ fn parse_fields(words: &[&str]) -> Result<Cron, String> {
 fn normalize(index: usize, text: &str) -> Result<String, String> {
     let field = &FIELDS[index];
     field.check_steps(text)?;
-    let expanded = field.expand_wrapping_ranges(text);
+    let expanded = field.simplify(text);
     // croner's errors don't identify the field, so try each one separately.
     let mut alone = ["*"; FIELDS.len()];
     alone[index] = &expanded;

@@ -8,7 +8,7 @@ pub(super) struct Field {
     max: u64,
     /// How many values pass before the field repeats. Years don't repeat.
     cycle: Option<u64>,
-    /// Names for the values, starting at `min`.
+    /// Names for the values, starting at `min`. croner only accepts their first three letters.
     names: &'static [&'static str],
     /// The matching `@every` unit. Months and years have none because their length varies.
     unit: Option<char>,
@@ -21,14 +21,33 @@ pub(super) const FIELDS: [Field; 7] = [
     Field::new("day", 1, 31, Some('d')),
     Field {
         names: &[
-            "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC",
+            "JANUARY",
+            "FEBRUARY",
+            "MARCH",
+            "APRIL",
+            "MAY",
+            "JUNE",
+            "JULY",
+            "AUGUST",
+            "SEPTEMBER",
+            "OCTOBER",
+            "NOVEMBER",
+            "DECEMBER",
         ],
         ..Field::new("month", 1, 12, None)
     },
     Field {
         // Both 0 and 7 are Sunday.
         cycle: Some(7),
-        names: &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"],
+        names: &[
+            "SUNDAY",
+            "MONDAY",
+            "TUESDAY",
+            "WEDNESDAY",
+            "THURSDAY",
+            "FRIDAY",
+            "SATURDAY",
+        ],
         ..Field::new("weekday", 0, 7, Some('d'))
     },
     Field {
@@ -73,11 +92,15 @@ impl Field {
         })
     }
 
-    /// Rewrites ranges such as `22-2` as lists, and leaves everything else unchanged.
-    pub(super) fn expand_wrapping_ranges(&self, text: &str) -> String {
+    /// Rewrites full names, `5/15` and ranges such as `22-2`, and leaves everything else unchanged.
+    pub(super) fn simplify(&self, text: &str) -> String {
+        let text = self.abbreviate(text);
         // A leading `+` on the weekday requires the day to match too.
         let (prefix, list) = text.split_at(usize::from(text.starts_with('+')));
-        let expand = |entry: &str| self.expand(entry).unwrap_or_else(|| entry.into());
+        let expand = |entry: &str| {
+            let rewritten = self.expand(entry).or_else(|| self.close_range(entry));
+            rewritten.unwrap_or_else(|| entry.into())
+        };
         let entries: Vec<_> = list.split(',').map(expand).collect();
         format!("{prefix}{}", entries.join(","))
     }
@@ -104,33 +127,44 @@ impl Field {
     /// Describes what to write instead of `text`, which is invalid.
     pub(super) fn explain(&self, text: &str) -> String {
         let Self { name, min, max, .. } = self;
-        let advice = text.split(',').find_map(|entry| self.suggest_range(entry));
-        let advice = advice.unwrap_or_else(|| {
-            let names = match self.names {
-                [first, .., last] => format!(" or {first}-{last}"),
-                _ => String::new(),
-            };
-            format!("use values in {min}-{max}{names}")
-        });
-        format!(
-            "`{}` is not valid in the {name} field; {advice}",
-            excerpt(text)
-        )
+        let names = match self.names {
+            [first, .., last] => format!(" or {}-{}", &first[..3], &last[..3]),
+            _ => String::new(),
+        };
+        let text = excerpt(text);
+        format!("`{text}` is not valid in the {name} field; use values in {min}-{max}{names}")
     }
 
-    /// Suggests a replacement for `5/15`, which some cron dialects accept.
-    fn suggest_range(&self, entry: &str) -> Option<String> {
+    /// Rewrites `5/15` as `5-59/15`.
+    fn close_range(&self, entry: &str) -> Option<String> {
         let (start, step) = entry.split_once('/')?;
-        let (start, step, max) = (self.value(start)?, number(step)?, self.max);
-        Some(format!(
-            "a step needs a range, as in `{start}-{max}/{step}`"
-        ))
+        let start = self.value(start)?;
+        // A step over the weekdays ends on Saturday, not on the second number for Sunday.
+        let end = self.cycle.map_or(self.max, |cycle| self.min + cycle - 1);
+        Some(format!("{start}-{}/{step}", end.max(start)))
+    }
+
+    fn abbreviate(&self, text: &str) -> String {
+        let shorten = |part: &str| {
+            let word = part.trim_end_matches([',', '-', '/', '#', '+']);
+            match self
+                .names
+                .iter()
+                .find(|name| name.eq_ignore_ascii_case(word))
+            {
+                Some(name) => format!("{}{}", &name[..3], &part[word.len()..]),
+                None => part.into(),
+            }
+        };
+        text.split_inclusive([',', '-', '/', '#', '+'])
+            .map(shorten)
+            .collect()
     }
 
     fn value(&self, text: &str) -> Option<u64> {
         let mut names = self.names.iter().zip(self.min..);
         let named =
-            names.find_map(|(name, value)| name.eq_ignore_ascii_case(text).then_some(value));
+            names.find_map(|(name, value)| name[..3].eq_ignore_ascii_case(text).then_some(value));
         named.or_else(|| number(text).filter(|value| (self.min..=self.max).contains(value)))
     }
 }
