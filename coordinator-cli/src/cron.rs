@@ -1,6 +1,8 @@
 //! `coordinator cron`: runs each job in a crontab as a schedule.
 
 #[cfg(unix)]
+mod changes;
+#[cfg(unix)]
 mod check;
 #[cfg(unix)]
 mod command;
@@ -28,7 +30,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
     options.defaults.check()?;
     // Report an invalid --time-zone once instead of on every line.
     coordinator_node::Calendar::new("@daily", &options.defaults.time_zone)?;
-    let jobs = crontab::load(options, crate::log::print_line)?;
+    let (jobs, text) = crontab::load(options, crate::log::print_line)?;
     if let Some(reason) = untracked_reason() {
         crate::log::print_line(&format!(
             "warning: cannot track processes that leave a job's process group, as `timeout` and \
@@ -39,8 +41,9 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
         check::print(&jobs)?;
         return Ok(ExitCode::SUCCESS);
     }
+    let changes = changes::Changes::new(options.watch.then_some(&options.file), text);
     let work = async |supervisor: &Supervisor| {
-        runner::run(supervisor, options, jobs).await?;
+        runner::run(supervisor, options, jobs, changes).await?;
         Ok(None)
     };
     Box::pin(run_member(target, &options.member, Role::Cron, work)).await

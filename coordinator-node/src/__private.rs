@@ -63,6 +63,17 @@ pub fn schedule_control(node: &Node, name: String) -> crate::ScheduleControl {
     crate::ScheduleControl::new(node.inner.context.clone(), name)
 }
 
+/// Calls `notify` after each attempt on this member that doesn't succeed, unless an operator canceled
+/// it. The second argument says whether it will be retried.
+#[cfg(feature = "schedule")]
+pub fn on_failure(
+    mut schedule: crate::Schedule,
+    notify: impl Fn(&crate::RunEntry, bool) + Send + Sync + 'static,
+) -> crate::Schedule {
+    schedule.on_failure = Some(crate::schedule::FailureHook(std::sync::Arc::new(notify)));
+    schedule
+}
+
 /// Lets a node with a static name start during a quarantine, so that it can receive a handoff (I9).
 /// It joins the group once the quarantine has ended (K1), so the caller must also watch
 /// [`duplicate_name`].

@@ -38,6 +38,7 @@ pub use self::control::{ScheduleControl, ScheduleError};
 pub use self::outcome::RunOutcome;
 use self::plan::Definition;
 pub use self::report::{RunEntry, ScheduleReport, ScheduleStatus};
+pub(crate) use self::scheduler::FailureHook;
 use self::scheduler::{Scheduler, StopSignal};
 use self::settings::Settings;
 use self::standby::Standby;
@@ -65,6 +66,7 @@ impl Node {
             time_zone: "UTC".into(),
             settings: Settings::default(),
             stop: pending().boxed().shared(),
+            on_failure: None,
         }
     }
 }
@@ -109,6 +111,7 @@ pub struct Schedule {
     time_zone: String,
     settings: Settings,
     stop: StopSignal,
+    pub(crate) on_failure: Option<FailureHook>,
 }
 
 impl Schedule {
@@ -323,6 +326,7 @@ impl Schedule {
             keyspace: name.into(),
             election,
             stop: self.stop,
+            on_failure: self.on_failure,
             started: Instant::now(),
             known: Mutex::default(),
         })

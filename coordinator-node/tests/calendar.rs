@@ -69,7 +69,7 @@ fn open_steps_and_full_names_equal_their_standard_forms() {
     let due_times = |expression| {
         let calendar = Calendar::new(expression, "UTC").unwrap();
         let start = "2027-01-01T00:00Z".parse().ok();
-        let times = std::iter::successors(start, |it| calendar.next_after(*it));
+        let times = successors(start, |it| calendar.next_after(*it));
         times.take(40).collect::<Vec<_>>()
     };
     for (written, standard) in [

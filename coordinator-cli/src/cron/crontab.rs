@@ -21,8 +21,8 @@ use crate::encoding;
 
 const MAX_MIB: u64 = 4;
 
-/// Loads the file, passing each error and warning to `report`.
-pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<Vec<Job>> {
+/// Returns the file's jobs and its text, passing each error and warning to `report`.
+pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<(Vec<Job>, String)> {
     let file = options.file.display();
     let text = read(&options.file).with_context(|| format!("cannot read crontab `{file}`"))?;
     let crontab = parser::parse(&text, &options.defaults, options.system);
@@ -41,10 +41,10 @@ pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<Ve
         1 => bail!("`{file}` has 1 error"),
         _ => bail!("`{file}` has {errors} errors"),
     }
-    Ok(crontab.jobs)
+    Ok((crontab.jobs, text))
 }
 
-fn read(path: &Path) -> Result<String> {
+pub(super) fn read(path: &Path) -> Result<String> {
     let mut bytes = Vec::new();
     let mut file = File::open(path)?.take((MAX_MIB << 20) + 1);
     file.read_to_end(&mut bytes)?;

@@ -25,7 +25,8 @@ skip-after.";
 /// Run the jobs in a crontab, each on one member at a time
 ///
 /// Start this command with the same file on every machine. Send SIGHUP to reload the file. Running
-/// jobs finish first, and an invalid file leaves the current jobs in place.
+/// jobs finish first, and an invalid file leaves the current jobs in place. Send SIGUSR1 to start no
+/// more runs, and exit once the current ones have finished.
 ///
 /// Jobs inherit this process's user, environment, working directory and output. A job without a
 /// name is identified by its command, so you can move its line or change its time.
@@ -40,6 +41,9 @@ pub(crate) struct Options {
     /// Validate the file and list its jobs, without connecting to the store
     #[arg(long, help_heading = None)]
     pub(super) check: bool,
+    /// Reload the file when its contents change, as a Kubernetes ConfigMap does without a signal
+    #[arg(long, help_heading = None)]
+    pub(super) watch: bool,
     /// Expect a user name before each command, as in /etc/crontab; it must be the current user
     #[arg(long, help_heading = None)]
     pub(super) system: bool,

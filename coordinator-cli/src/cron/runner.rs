@@ -2,21 +2,26 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fs;
 
 use anyhow::{Result, ensure};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use super::changes::Changes;
 use super::crontab;
 use super::job::Job;
 use super::options::Options;
 use super::worker::Worker;
 use crate::exec::Supervisor;
 
-/// Runs the jobs until the node shuts down and their current runs have ended.
-pub(super) async fn run(supervisor: &Supervisor, options: &Options, jobs: Vec<Job>) -> Result<()> {
+/// Runs the jobs until the node shuts down or the member retires, and their current runs have ended.
+pub(super) async fn run(
+    supervisor: &Supervisor,
+    options: &Options,
+    jobs: Vec<Job>,
+    mut changes: Changes,
+) -> Result<()> {
     let node = supervisor.node();
     let plural = if jobs.len() == 1 { "" } else { "s" };
     info!(
@@ -39,11 +44,13 @@ pub(super) async fn run(supervisor: &Supervisor, options: &Options, jobs: Vec<Jo
         tokio::select! {
             biased;
             () = node.draining() => break,
-            () = supervisor.hangup() => {
-                if let Err(error) = runner.reload() {
-                    warn!("reload failed, so the current jobs stay in place: {error:#}");
-                }
+            () = supervisor.retirement() => {
+                info!("starting no more runs, and exiting once the current ones have finished");
+                runner.stops.keys().for_each(|name| runner.stop(name));
+                break;
             }
+            () = supervisor.hangup() => runner.reload(),
+            () = changes.next() => runner.reload(),
             Some(ended) = runner.workers.join_next() => {
                 let (name, result) = ended?;
                 outcome = outcome.and(result);
@@ -72,16 +79,21 @@ struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    fn reload(&mut self) -> Result<()> {
+    fn reload(&mut self) {
+        if let Err(error) = self.try_reload() {
+            warn!("reload failed, so the current jobs stay in place: {error:#}");
+        }
+    }
+
+    fn try_reload(&mut self) -> Result<()> {
         let file = self.options.file.display();
         // Reading a pipe again would block, or return nothing and delete every job.
         let is_special = self.options.file.metadata().is_ok_and(|it| !it.is_file());
         ensure!(!is_special, "`{file}` is not a regular file");
-        let jobs = crontab::load(self.options, |message| warn!("{message}"))?;
+        let (jobs, text) = crontab::load(self.options, |message| warn!("{message}"))?;
         // An editor or a deploy may have truncated the file, and not written it yet.
-        let has_comment = || fs::read(&self.options.file).is_ok_and(|it| it.contains(&b'#'));
         ensure!(
-            !jobs.is_empty() || has_comment(),
+            !jobs.is_empty() || text.contains('#'),
             "`{file}` is empty; to delete every job, leave a comment in it"
         );
         let summary = self.replace_jobs(jobs);
@@ -141,7 +153,6 @@ impl Runner<'_> {
         let (sender, stop) = watch::channel(false);
         let worker = Worker {
             supervisor: self.supervisor.clone(),
-            member: self.options.member.clone(),
             job: job.clone(),
             predecessor: self.predecessors.remove(name).into(),
             stop,

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::job::Job;
-use crate::exec::{MemberOptions, Supervisor};
+use crate::exec::Supervisor;
 
 /// The delay before restarting a schedule that the store rejected.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -19,7 +19,6 @@ const RESTART_DELAY: Duration = Duration::from_secs(30);
 
 pub(super) struct Worker {
     pub(super) supervisor: Supervisor,
-    pub(super) member: MemberOptions,
     pub(super) job: Job,
     /// The job's name before a reload renamed it. Cleared once that job has finished.
     pub(super) predecessor: Mutex<Option<String>>,
@@ -31,11 +30,9 @@ impl Worker {
     /// start a job at any time (T9).
     pub(super) async fn run(self) -> anyhow::Result<()> {
         let (node, job) = (self.supervisor.node(), &self.job);
-        self.supervisor.track_schedule(&job.name);
         let mut logged = String::new();
         loop {
-            let schedule = node.schedule(&job.name, job.expression());
-            let schedule = job.settings.apply(schedule, &self.member);
+            let schedule = (self.supervisor).schedule(&job.name, job.expression(), &job.settings);
             let schedule = schedule.spread().stop_when(stopped(self.stop.clone()));
             // Boxing the run keeps idle workers small.
             let result = schedule.run(|run| self.execute(run).boxed()).await;

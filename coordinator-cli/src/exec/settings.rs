@@ -2,12 +2,13 @@
 
 #![cfg_attr(not(unix), allow(dead_code, reason = "running programs requires Unix"))]
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::ensure;
 use coordinator_node::Schedule;
 
-use crate::values::duration;
+use crate::values::{address, duration};
 
 /// Added to the library's timeouts, so that the supervisor acts before the library cancels it.
 const MARGIN: Duration = Duration::from_secs(2);
@@ -34,6 +35,9 @@ pub(crate) struct MemberOptions {
     /// HOST-RANDOM-PID in a container]
     #[arg(long, value_name = "NAME")]
     pub(super) member: Option<String>,
+    /// Serve /healthz, /readyz, /leader and /metrics on IP:PORT, or on a port of localhost
+    #[arg(long, value_name = "ADDRESS", value_parser = address)]
+    pub(super) listen: Option<SocketAddr>,
     /// Print only warnings and errors
     #[arg(long, short)]
     pub(super) quiet: bool,
@@ -105,6 +109,13 @@ pub(crate) struct ScheduleOptions {
     /// How many runs to keep in the history (1 to 250) [default: 50]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=250))]
     pub(crate) keep_runs: Option<u8>,
+    /// A shell command to run after each attempt that fails, times out or is interrupted
+    ///
+    /// It gets COORDINATOR_SCHEDULE, COORDINATOR_DUE, COORDINATOR_ATTEMPT, COORDINATOR_MEMBER,
+    /// COORDINATOR_OUTCOME, COORDINATOR_DETAIL and COORDINATOR_WILL_RETRY (true or false). It is
+    /// killed after a minute.
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) on_failure: Option<String>,
 }
 
 impl Default for ScheduleOptions {
@@ -119,6 +130,7 @@ impl Default for ScheduleOptions {
             retry_unknown: false,
             jitter: None,
             keep_runs: None,
+            on_failure: None,
         }
     }
 }
@@ -144,7 +156,7 @@ impl ScheduleOptions {
         Ok(())
     }
 
-    pub(crate) fn apply(&self, schedule: Schedule, member: &MemberOptions) -> Schedule {
+    pub(super) fn apply(&self, schedule: Schedule, member: &MemberOptions) -> Schedule {
         let mut schedule = schedule
             .time_zone(&self.time_zone)
             .skip_after(self.skip_after.unwrap_or(Duration::MAX))

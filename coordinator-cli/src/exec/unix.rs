@@ -15,6 +15,8 @@ mod lock;
 mod lock_request;
 mod member;
 mod modes;
+mod notifier;
+mod probes;
 mod processes;
 mod program;
 mod regrant;

@@ -4,11 +4,17 @@ mod history;
 mod next;
 mod run;
 
-use anyhow::Result;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
 use coordinator_node::Operator;
+use tokio::time::{Instant, sleep};
 
 use super::output::{date_time, print};
 use super::runs;
+
+const CANCEL_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -40,6 +46,13 @@ Exit codes with --wait:
   69  The store was unavailable, so no run was requested
   75  --timeout expired before the run finished")]
     Run(run::Arguments),
+    /// Stop the run in progress, and wait for it to end
+    ///
+    /// The run is stopped as if it had timed out, so a program receives SIGTERM and later SIGKILL. It
+    /// is recorded as interrupted, and isn't retried. Later runs start as usual.
+    #[command(after_help = "Examples:
+  coordinator schedule cancel backup")]
+    Cancel(Name),
     /// Stop starting scheduled runs
     ///
     /// A run in progress continues. The schedule stays paused when its members restart.
@@ -78,12 +91,37 @@ impl Command {
         match self {
             Self::History(command) => command.run(operator).await,
             Self::Run(command) => command.run(operator).await,
+            Self::Cancel(Name { name }) => cancel(operator, &name).await,
             Self::Pause(Name { name }) => pause(operator, &name).await,
             Self::Resume(Name { name }) => resume(operator, &name).await,
             Self::Reset(Name { name }) => reset(operator, &name).await,
             Self::Remove(Name { name }) => remove(operator, &name).await,
             Self::Next(command) => command.run(),
         }
+    }
+}
+
+async fn cancel(operator: &Operator, name: &str) -> Result<()> {
+    runs::report(operator, name).await?;
+    let result = operator.schedule(name).cancel().await;
+    let Some(due) = result.map_err(|error| runs::request_failed("cancel", name, error))? else {
+        return print(&format!("`{name}` is not running"));
+    };
+    let deadline = Instant::now() + CANCEL_TIMEOUT;
+    loop {
+        let report = runs::report(operator, name).await?;
+        if runs::in_progress(&report).is_none_or(|it| it.due != due) {
+            return print(&format!(
+                "the run of `{name}` due at {} has ended",
+                date_time(due)
+            ));
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "`{name}` is still running after {CANCEL_TIMEOUT:?}; it may be slow to stop, or its \
+             member may run a version before 0.1.3, which ignores this request"
+        );
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::metrics::Metrics;
 use super::monitor::{self, Overview};
 use super::output::{note, print};
+use crate::values::address;
 
 type Latest = State<watch::Receiver<Overview>>;
 
@@ -30,14 +31,6 @@ pub(crate) struct Arguments {
     /// or an IP address.
     #[arg(long, default_value = "127.0.0.1:9466", value_name = "ADDRESS", value_parser = address)]
     listen: SocketAddr,
-}
-
-fn address(text: &str) -> Result<SocketAddr, &'static str> {
-    let port = text.strip_prefix("localhost:").unwrap_or(text).parse();
-    let address = port
-        .map(|port| ([127, 0, 0, 1], port).into())
-        .or_else(|_| text.parse());
-    address.map_err(|_| "expected a port or IP:PORT, such as 0.0.0.0:9466")
 }
 
 impl Arguments {

@@ -3,4 +3,5 @@
 mod files;
 mod fixture;
 mod load;
+mod on_call;
 mod reloads;

@@ -199,3 +199,26 @@ fn with_user(server: &Kubernetes, name: &str, user: &str) -> Store {
     let path = server.write_kubeconfig(name, "default", user).unwrap();
     Store::at(&format!("kubernetes:?kubeconfig={}", path.display()), READY)
 }
+
+#[test]
+fn the_api_server_accepts_the_sample_manifests() {
+    let Some(cluster) = Kubernetes::shared() else {
+        return;
+    };
+    let namespace = cluster.create_namespace().unwrap();
+    let samples = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/deploy");
+    for file in ["cron.yaml", "leader.yaml"] {
+        let text = fs::read_to_string(format!("{samples}/{file}")).unwrap();
+        for object in text.split("---\n") {
+            let field = |name| object.lines().find_map(|it| it.strip_prefix(name)).unwrap();
+            let (version, kind) = (field("apiVersion: "), field("kind: ").to_lowercase());
+            let root = if version == "v1" { "api" } else { "apis" };
+            let path = format!("/{root}/{version}/namespaces/{namespace}/{kind}s");
+            let create = |body: &str| {
+                cluster.request("POST", &format!("{path}?fieldValidation=Strict"), body)
+            };
+            assert!(create(&format!("{object}unknown: 1\n")).is_err());
+            create(object).unwrap();
+        }
+    }
+}

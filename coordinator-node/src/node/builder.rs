@@ -50,6 +50,7 @@ type Shutdown = Pin<Box<dyn Future<Output = ()> + Send + 'static>>;
 /// }
 /// ```
 #[must_use = "call `start` to create the node"]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct NodeBuilder {
     group: Group,
     url: Option<String>,

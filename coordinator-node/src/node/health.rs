@@ -12,11 +12,14 @@ use crate::runtime::failures::{FailedWork, MAX_LISTED};
 
 /// A snapshot of a node's health. Use [`Health::is_ready`] for a summary.
 ///
+/// A store outage makes every member unready at once. Don't use that as the readiness probe of a
+/// server that can still handle some requests.
+///
 /// # Example
 /// ```
 /// use coordinator_node::Node;
 ///
-/// fn readiness(node: &Node) -> u16 {
+/// fn status(node: &Node) -> u16 {
 ///     let health = node.health();
 ///     for failing in &health.failing {
 ///         eprintln!("{}/{}: {}", failing.keyspace, failing.shard, failing.error);

@@ -14,7 +14,6 @@ use super::outcome::Outcome;
 use super::plan::{Definition, Ending, later};
 use super::record::Attempt;
 use super::scheduler::{Fitness, Scheduler};
-use super::settings::Settings;
 use crate::election::WorkResult;
 use crate::lease::{LeaseState, LeaseView};
 use crate::runtime::failures::Listed;
@@ -46,7 +45,13 @@ pub struct ScheduledRun {
 struct Flags {
     fitness: Fitness,
     interrupted: bool,
-    timed_out: bool,
+    stopped_by: Option<Stop>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Stop {
+    Timeout(Duration),
+    Operator,
 }
 
 impl ScheduledRun {
@@ -73,7 +78,7 @@ impl ScheduledRun {
 pub(super) async fn run<Fut: Future<Output = WorkResult>>(
     scheduler: &Scheduler,
     term: &Arc<LeaseState>,
-    (attempt, next): (&Attempt, Option<Timestamp>),
+    (attempt, began, next): (&Attempt, Timestamp, Option<Timestamp>),
     work: impl FnOnce(ScheduledRun) -> Fut,
 ) -> (Ending, Fitness) {
     let settings = &scheduler.definition.settings;
@@ -102,14 +107,22 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
             Ok(result) => result.err().map(|error| with_causes(&*error)),
             Err(panic) => Some(format!("panicked: {panic}")),
         },
-        () = time_out(settings, &lease, &flags) => None,
+        () = stop_early(scheduler, began, &lease, &flags) => None,
         never = background => never,
     };
     let flags = *flags.lock();
-    let ending = if let Some(timeout) = settings.timeout.filter(|_| flags.timed_out) {
+    let ending = if let Some(stop) = flags.stopped_by {
         // Stop any helper tasks that still use the lease.
         lease.lose(LostCause::Overran);
-        Ending::new(Outcome::TimedOut, format!("timed out after {timeout:?}"))
+        match stop {
+            Stop::Timeout(limit) => {
+                Ending::new(Outcome::TimedOut, format!("timed out after {limit:?}"))
+            }
+            Stop::Operator => Ending {
+                is_canceled: true,
+                ..Ending::new(Outcome::Interrupted, "canceled by an operator")
+            },
+        }
     } else {
         // The work may notice that the lease is lost, and return, before it is canceled.
         let is_lost = term
@@ -139,6 +152,7 @@ fn ending_of(error: Option<String>, flags: Flags, was_stopped: bool) -> Ending {
             detail: None,
             is_error: false,
             declined: false,
+            is_canceled: false,
         },
     }
 }
@@ -154,15 +168,40 @@ async fn forward_drain(definition: &Definition, term: &LeaseState, lease: &Lease
     lease.drain();
 }
 
-/// Signals the work when it times out, and returns when it must be canceled.
-async fn time_out(settings: &Settings, lease: &LeaseState, flags: &Mutex<Flags>) {
-    let Some(timeout) = settings.timeout else {
-        return pending().await;
-    };
-    sleep(timeout).await;
-    flags.lock().timed_out = true;
-    lease.drain();
-    sleep(settings.timeout_grace).await;
+/// Signals the work when it times out or an operator cancels it, and returns when it must be dropped.
+fn stop_early<'f>(
+    scheduler: &'f Scheduler,
+    began: Timestamp,
+    lease: &'f LeaseState,
+    flags: &'f Mutex<Flags>,
+) -> Precompiled<'f, ()> {
+    Precompiled::new(async move {
+        let settings = &scheduler.definition.settings;
+        let timed_out = async {
+            let Some(limit) = settings.timeout else {
+                return pending().await;
+            };
+            sleep(limit).await;
+            Stop::Timeout(limit)
+        };
+        let canceled = async {
+            loop {
+                let view = scheduler.views.latest().await;
+                if view.requests.cancel == Some(began) {
+                    return Stop::Operator;
+                }
+                scheduler.views.wait(None, &view).await;
+            }
+        };
+        let stop = tokio::select! {
+            biased;
+            stop = timed_out => stop,
+            stop = canceled => stop,
+        };
+        flags.lock().stopped_by = Some(stop);
+        lease.drain();
+        sleep(settings.timeout_grace).await;
+    })
 }
 
 fn warn_while_blocking(

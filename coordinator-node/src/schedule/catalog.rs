@@ -39,6 +39,9 @@ pub(crate) struct Requests {
     pub(crate) resume: Option<Timestamp>,
     pub(crate) reset: Option<Timestamp>,
     pub(crate) remove: Option<Timestamp>,
+    /// When the attempt to cancel began, so that a late request can't affect another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cancel: Option<Timestamp>,
 }
 
 impl Row for Requests {
@@ -53,6 +56,7 @@ impl Requests {
             resume: self.resume.max(other.resume),
             reset: self.reset.max(other.reset),
             remove: self.remove.max(other.remove),
+            cancel: self.cancel.max(other.cancel),
         }
     }
 

@@ -14,6 +14,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 
 use super::catalog::{Listing, Requests, Row, Table};
+use super::outcome::RunOutcome;
 use super::plan::later;
 use super::poller::{Reading, View};
 use super::record::{PREFIX, Record, SHARD};
@@ -159,6 +160,19 @@ impl ScheduleControl {
             *requests.run.insert(due)
         })
         .await
+    }
+
+    /// Stops the attempt in progress as its [timeout](crate::Schedule::timeout) would, and returns
+    /// its due time, or `None` if there is none. It is recorded as interrupted, and isn't retried.
+    /// Members that run a version before 0.1.3 ignore this.
+    pub async fn cancel(&self) -> Result<Option<Timestamp>, ScheduleError> {
+        let last = self.report().await?.runs.pop();
+        let Some(run) = last.filter(|it| it.outcome == RunOutcome::Running) else {
+            return Ok(None);
+        };
+        self.request(|requests, _| requests.cancel = run.began)
+            .await?;
+        Ok(Some(run.due))
     }
 
     /// Skips all due times and retries until [`Self::resume`] is called. A run in progress continues.

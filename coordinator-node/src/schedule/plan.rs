@@ -78,6 +78,8 @@ pub(super) struct Ending {
     pub(super) is_error: bool,
     /// Whether the work never started, so that another member can safely take the run.
     pub(super) declined: bool,
+    /// Whether an operator stopped the run, which rules out a retry.
+    pub(super) is_canceled: bool,
 }
 
 impl Ending {
@@ -87,6 +89,7 @@ impl Ending {
             detail: Some(detail.into()),
             is_error: outcome != Outcome::Interrupted,
             declined: false,
+            is_canceled: false,
         }
     }
 }
@@ -183,7 +186,7 @@ impl<'a> Plan<'a> {
             attempt.not_before = last.began;
             attempt.declined_by.push(self.definition.instance.clone());
             ledger.retry = Some(attempt);
-        } else {
+        } else if !ending.is_canceled {
             let ended = ended.unwrap_or(last.began);
             self.plan_retry(attempt, ending.outcome, ended);
         }

@@ -178,7 +178,7 @@ impl fmt::Display for ScheduleStatus {
 }
 
 impl RunEntry {
-    fn new(entry: Entry) -> Self {
+    pub(super) fn new(entry: Entry) -> Self {
         Self {
             due: entry.due,
             through: entry.through,

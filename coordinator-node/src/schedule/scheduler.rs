@@ -62,6 +62,7 @@ pub(super) struct Scheduler {
     pub(super) definition: Definition,
     pub(super) views: Subscription,
     pub(super) stop: StopSignal,
+    pub(super) on_failure: Option<FailureHook>,
     pub(super) started: Instant,
     pub(super) known: Mutex<Known>,
     /// Tracks checkpoint requests that fail.
@@ -178,5 +179,17 @@ impl Scheduler {
             }
             sleep(backoff.next(&mut context.fork_random())).await;
         }
+    }
+}
+
+/// Receives each attempt on this member that doesn't succeed, and whether it will be retried.
+#[derive(Clone)]
+pub(crate) struct FailureHook(pub(crate) Arc<OnFailure>);
+
+type OnFailure = dyn Fn(&super::RunEntry, bool) + Send + Sync;
+
+impl std::fmt::Debug for FailureHook {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("FailureHook")
     }
 }

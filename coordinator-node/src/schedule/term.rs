@@ -18,6 +18,7 @@ use super::outcome::Outcome;
 use super::plan::{Ending, Plan, later};
 use super::poller::View;
 use super::record::Attempt;
+use super::report::RunEntry;
 use super::scheduler::{Fitness, Scheduler, Tenure};
 use super::writer::Writer;
 use crate::election::WorkResult;
@@ -181,7 +182,7 @@ impl<'a> Term<'a> {
         let label = label(&self.scheduler.definition.name, attempt);
         info!("{label} started");
         self.running = Some(Running { label, began });
-        let times = (attempt, plan.record.next);
+        let times = (attempt, now, plan.record.next);
         let (ending, fitness) = tokio::select! {
             biased;
             ended = attempt::run(self.scheduler, self.lease, times, work) => ended,
@@ -209,6 +210,15 @@ impl<'a> Term<'a> {
             failures.restarted(&name);
             return info!("{label} succeeded in {took:?}");
         };
+        if let (Some(notify), Some(entry)) =
+            (&self.scheduler.on_failure, plan.record.ledger.runs.last())
+            && !ending.is_canceled
+        {
+            notify.0(
+                &RunEntry::new(entry.clone()),
+                plan.record.ledger.retry.is_some(),
+            );
+        }
         // Other members take the later runs, so this one may never see the failure clear.
         let moves_on =
             self.scheduler.definition.settings.spread || self.fitness != Some(Fitness::Fit);

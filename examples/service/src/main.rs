@@ -84,10 +84,11 @@ async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
 
 async fn readiness(State(node): State<Node>) -> (StatusCode, String) {
     let health = node.health();
-    let status = if health.is_ready() {
-        StatusCode::OK
-    } else {
+    // `is_ready` would take every replica out of service at once during a database outage.
+    let status = if health.draining {
         StatusCode::SERVICE_UNAVAILABLE
+    } else {
+        StatusCode::OK
     };
     (status, format!("{health:#?}\n"))
 }

@@ -16,7 +16,7 @@ pub(super) fn variable(name: &str, value: &str) -> Option<String> {
             .any(|it| value.contains(it));
     Some(match name {
         _ if value.is_empty() => return None,
-        "MAILTO" => "MAILTO has no effect; jobs write to this process's stdout and stderr".into(),
+        "MAILTO" => "MAILTO has no effect; use --on-failure to be told of failed runs".into(),
         "RANDOM_DELAY" => "RANDOM_DELAY has no effect; use --jitter instead".into(),
         _ if precedes_job(value) => {
             format!("this line only sets {name}; put the job on its own line")

@@ -116,6 +116,7 @@ fn annotations_override_the_flags_for_one_job() {
         retry_unknown: true,
         jitter: seconds(5),
         keep_runs: Some(7),
+        on_failure: None,
     };
     assert_eq!((&*jobs[0].name, &jobs[0].settings), ("first", &expected));
     assert_eq!((&jobs[1].name[..2], &jobs[1].settings), ("c-", &defaults));

@@ -97,7 +97,7 @@ async fn run_command(script: &str, releaser: &Releaser) -> Result<Vec<u8>> {
     Ok(result?.0)
 }
 
-async fn wait_for_success(child: &mut Child) -> Result<()> {
+pub(super) async fn wait_for_success(child: &mut Child) -> Result<()> {
     loop {
         match child.next_status() {
             None => child.changed().await,

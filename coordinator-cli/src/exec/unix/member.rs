@@ -36,12 +36,18 @@ pub(crate) async fn run_member(
     }
     let (code, received) = {
         let shared = Shared::start();
+        if let Some(address) = options.listen {
+            shared.probes.listen(address).await?;
+        }
         let mut next_stop = async || next_stop(&mut signals, &shared, &role).await;
         tokio::select! {
             signal = next_stop() => (None, Some(signal)),
             joined = Box::pin(join(target, options, &role)) => {
                 let (node, backend) = joined?;
                 shared.releaser.arm(target.url()?, &node, &backend, options.ttl);
+                if options.listen.is_some() {
+                    shared.probes.joined(&node);
+                }
                 if role != Role::Lock {
                     service::report_ready();
                 }
@@ -71,6 +77,7 @@ async fn run_until_stopped(
         let outcome = unless_duplicate(supervisor, work).await;
         // The node logs shutdown errors itself.
         supervisor.node.shutdown().await.ok();
+        supervisor.shared.notifier.finish().await;
         outcome
     });
     let mut received = None;
@@ -125,6 +132,7 @@ async fn next_stop(signals: &mut Signals, shared: &Shared, role: &Role) -> Signa
                 return signal;
             }
             Signal::SIGHUP if *role == Role::Cron => shared.hangup.notify_one(),
+            Signal::SIGUSR1 if *role == Role::Cron => shared.retirement.notify_one(),
             _ if can_forward => drop(shared.forwarded.send(received)),
             // Images such as nginx use this as their stop signal.
             Signal::SIGQUIT if !received.was_ignored => return signal,

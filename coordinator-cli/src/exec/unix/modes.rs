@@ -234,11 +234,9 @@ async fn every(
         node.id(),
         options.schedule.time_zone
     );
-    supervisor.track_schedule(name);
     let outcome = Cell::new(Ok(None));
-    let schedule = node.schedule(name, expression);
-    let schedule = options.schedule.apply(schedule, &options.settings);
-    schedule
+    supervisor
+        .schedule(name, expression.into(), &options.schedule)
         .run(async |run| {
             let end = scheduled::execute(supervisor, &invocation(options), &run).await;
             let result = scheduled::report(&run, &end);

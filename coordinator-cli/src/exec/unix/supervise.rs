@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::holding::{Holding, Subject};
+use super::probes::Active;
 use super::program::{Invocation, Program};
 use super::signals::code_of;
 use super::supervisor::Supervisor;
@@ -123,6 +124,7 @@ async fn run_once(
         holding,
         program,
         launch_permit,
+        active: Some(supervisor.shared.probes.activate()),
         change_signal,
         stop_reason: None,
         kill_at: None,
@@ -130,6 +132,7 @@ async fn run_once(
     };
     run.log_share();
     let end = run.watch(changed).await;
+    run.active = None;
     if let Ok(End::Exited(_)) = end {
         run.program.release_daemons();
     }
@@ -182,6 +185,7 @@ struct Run<'a> {
     holding: &'a mut Holding,
     program: Program,
     launch_permit: Option<SemaphorePermit<'a>>,
+    active: Option<Active<'a>>,
     change_signal: Option<Signal>,
     stop_reason: Option<Reason>,
     /// The deadline for the program to exit or acknowledge a change.
@@ -214,6 +218,7 @@ impl Run<'_> {
                 return Ok(self.end(code));
             }
             self.step()?;
+            self.active.take_if(|_| self.stop_reason.is_some());
             tokio::select! {
                 () = self.program.changed() => {}
                 () = sleep(interval) => {}

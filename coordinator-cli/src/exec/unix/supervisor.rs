@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use coordinator_core::Key;
-use coordinator_node::{Backend, Node};
+use coordinator_node::__private::on_failure;
+use coordinator_node::{Backend, Node, Schedule};
 use futures_util::FutureExt as _;
 use tokio::sync::{Notify, Semaphore, broadcast};
 
+use super::notifier::Notifier;
+use super::probes::Probes;
 use super::regrant::Regrant;
 use super::releaser::Releaser;
 use super::service::BroadcastDetector;
 use super::signals::Received;
-use crate::exec::settings::MemberOptions;
+use crate::exec::settings::{MemberOptions, ScheduleOptions};
 
 /// Spawning blocks the thread that renews leases, so runs that are due together take turns.
 const MAX_CONCURRENT_LAUNCHES: usize = 4;
@@ -40,9 +43,22 @@ impl Supervisor {
         self.node.draining().now_or_never().is_some()
     }
 
-    /// Has the schedule's lease released if this process is killed.
-    pub(crate) fn track_schedule(&self, name: &str) {
+    /// Waits for SIGUSR1, including one that arrived before this call. Cancel safe.
+    pub(crate) async fn retirement(&self) {
+        self.shared.retirement.notified().await;
+    }
+
+    /// Configures a schedule, whose lease is released if this process is killed.
+    pub(crate) fn schedule(&self, name: &str, cron: String, options: &ScheduleOptions) -> Schedule {
         self.track_lease("election", &format!("schedule/{name}"));
+        let schedule = options.apply(self.node.schedule(name, cron), &self.options);
+        let Some(script) = options.on_failure.clone() else {
+            return schedule;
+        };
+        let (notifier, name) = (self.shared.notifier.clone(), name.to_owned());
+        on_failure(schedule, move |run, will_retry| {
+            notifier.notify(&script, &name, run, will_retry);
+        })
     }
 
     /// Has a lease released if this process is killed.
@@ -57,6 +73,9 @@ pub(super) struct Shared {
     /// Signals for the running programs. There are no receivers on a standby.
     pub(super) forwarded: broadcast::Sender<Received>,
     pub(super) hangup: Notify,
+    pub(super) retirement: Notify,
+    pub(super) notifier: Notifier,
+    pub(super) probes: Arc<Probes>,
     pub(super) releaser: Releaser,
     pub(super) broadcast: BroadcastDetector,
     pub(super) launches: Semaphore,
@@ -68,6 +87,9 @@ impl Shared {
         Arc::new(Self {
             forwarded: broadcast::Sender::new(MAX_QUEUED_SIGNALS),
             hangup: Notify::new(),
+            retirement: Notify::new(),
+            notifier: Notifier::new(),
+            probes: Arc::default(),
             releaser: Releaser::start(),
             broadcast: BroadcastDetector::start(),
             launches: Semaphore::new(MAX_CONCURRENT_LAUNCHES),

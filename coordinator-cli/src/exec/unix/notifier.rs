@@ -1,0 +1,77 @@
+//! Runs the `--on-failure` command.
+
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use coordinator_node::RunEntry;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::children::Child;
+use super::item_source::wait_for_success;
+use super::launcher;
+
+const TIME_LIMIT: Duration = Duration::from_mins(1);
+/// An outage can fail every job at once.
+const MAX_CONCURRENT: usize = 8;
+const MAX_PENDING: usize = 1_000;
+
+/// Commands run in the background, so that a slow one doesn't delay a job or hold its lease.
+#[derive(Clone)]
+pub(super) struct Notifier {
+    turns: Arc<Semaphore>,
+    /// Each pending command has a receiver.
+    pending: watch::Sender<()>,
+}
+
+impl Notifier {
+    pub(super) fn new() -> Self {
+        Self {
+            turns: Arc::new(Semaphore::new(MAX_CONCURRENT)),
+            pending: watch::Sender::new(()),
+        }
+    }
+
+    pub(super) fn notify(&self, script: &str, schedule: &str, run: &RunEntry, will_retry: bool) {
+        if self.pending.receiver_count() >= MAX_PENDING {
+            return warn!(
+                schedule,
+                "skipping --on-failure, because {MAX_PENDING} calls are pending"
+            );
+        }
+        let member = run.member.as_ref().map(ToString::to_string);
+        let mut command = launcher::command(&["/bin/sh", "-c", script].map(Into::into), None);
+        command.stdin(Stdio::null()).envs([
+            ("COORDINATOR_SCHEDULE", schedule.to_owned()),
+            ("COORDINATOR_DUE", run.due.to_string()),
+            ("COORDINATOR_ATTEMPT", run.attempt.to_string()),
+            ("COORDINATOR_MEMBER", member.unwrap_or_default()),
+            ("COORDINATOR_OUTCOME", run.outcome.to_string()),
+            ("COORDINATOR_DETAIL", run.detail.clone().unwrap_or_default()),
+            ("COORDINATOR_WILL_RETRY", will_retry.to_string()),
+        ]);
+        let (turns, pending) = (self.turns.clone(), self.pending.subscribe());
+        let schedule = schedule.to_owned();
+        tokio::spawn(async move {
+            let _held = (pending, turns.acquire().await);
+            if let Err(error) = run_command(&mut command).await {
+                warn!(schedule, "the --on-failure command failed: {error:#}");
+            }
+        });
+    }
+
+    /// Waits for the pending commands before the process exits.
+    pub(super) async fn finish(&self) {
+        timeout(TIME_LIMIT, self.pending.closed()).await.ok();
+    }
+}
+
+async fn run_command(command: &mut std::process::Command) -> Result<()> {
+    let mut child = Child::spawn(command)?;
+    let result = timeout(TIME_LIMIT, wait_for_success(&mut child)).await;
+    child.finish().await;
+    result.ok().context("it didn't finish within a minute")?
+}

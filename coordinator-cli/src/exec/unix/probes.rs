@@ -1,0 +1,121 @@
+//! The HTTP endpoints of `--listen`. They start before the member joins, so that a store outage
+//! doesn't fail a liveness probe.
+
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use anyhow::{Context as _, Result};
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::routing::get;
+use coordinator_node::{Health, Node};
+use tokio::net::TcpListener;
+use tracing::info;
+
+#[derive(Default)]
+pub(super) struct Probes {
+    node: OnceLock<Node>,
+    /// How many programs are running, and haven't been asked to stop.
+    active: AtomicUsize,
+}
+
+/// Counts a program as active until this is dropped.
+pub(super) struct Active<'a>(&'a Probes);
+
+impl Drop for Active<'_> {
+    fn drop(&mut self) {
+        self.0.active.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Probes {
+    /// Serves in the background for the rest of the process's life.
+    pub(super) async fn listen(self: &Arc<Self>, address: SocketAddr) -> Result<()> {
+        let listener = TcpListener::bind(address).await;
+        let listener =
+            listener.with_context(|| format!("cannot listen on {address} (--listen)"))?;
+        info!("serving probes at http://{}/", listener.local_addr()?);
+        let routes = Router::new()
+            .route("/healthz", get("ok\n"))
+            .route("/readyz", get(ready))
+            .route("/leader", get(leader))
+            .route("/metrics", get(metrics))
+            .with_state(self.clone());
+        tokio::spawn(async move { axum::serve(listener, routes).await });
+        Ok(())
+    }
+
+    pub(super) fn joined(&self, node: &Node) {
+        self.node.get_or_init(|| node.clone());
+    }
+
+    pub(super) fn activate(&self) -> Active<'_> {
+        self.active.fetch_add(1, Ordering::Relaxed);
+        Active(self)
+    }
+
+    fn health(&self) -> Option<Health> {
+        self.node.get().map(Node::health)
+    }
+}
+
+type Reply = (StatusCode, &'static str);
+
+fn reply(is_ok: bool, [yes, no]: [&'static str; 2]) -> Reply {
+    if is_ok {
+        (StatusCode::OK, yes)
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, no)
+    }
+}
+
+async fn ready(State(probes): State<Arc<Probes>>) -> Reply {
+    let is_ready = probes.health().is_some_and(|it| it.is_ready());
+    reply(is_ready, ["ready\n", "not ready\n"])
+}
+
+async fn leader(State(probes): State<Arc<Probes>>) -> Reply {
+    reply(
+        probes.active.load(Ordering::Relaxed) > 0,
+        ["leader\n", "standby\n"],
+    )
+}
+
+async fn metrics(State(probes): State<Arc<Probes>>) -> String {
+    let health = probes.health();
+    let read = |value: fn(&Health) -> usize| health.as_ref().map_or(0, value);
+    let mut text = String::new();
+    for (name, help, value) in [
+        (
+            "ready",
+            "1 while this member is ready.",
+            read(|it| it.is_ready().into()),
+        ),
+        (
+            "draining",
+            "1 while this member is shutting down.",
+            read(|it| it.draining.into()),
+        ),
+        (
+            "failures",
+            "Recent failed runs and store errors.",
+            read(|it| it.failures.len()),
+        ),
+        (
+            "programs",
+            "Programs that are running.",
+            probes.active.load(Ordering::Relaxed),
+        ),
+    ] {
+        let name = format!("coordinator_member_{name}");
+        writeln!(
+            text,
+            "# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}"
+        )
+        .ok();
+    }
+    text
+}
