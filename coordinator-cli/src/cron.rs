@@ -12,6 +12,8 @@ mod crontab;
 mod job;
 mod options;
 #[cfg(unix)]
+mod pauses;
+#[cfg(unix)]
 mod runner;
 #[cfg(unix)]
 mod variables;

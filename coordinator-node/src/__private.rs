@@ -63,6 +63,18 @@ pub fn schedule_control(node: &Node, name: String) -> crate::ScheduleControl {
     crate::ScheduleControl::new(node.inner.context.clone(), name)
 }
 
+/// Returns the schedules that were ever paused and whether they still are, newest request first.
+#[cfg(feature = "schedule")]
+pub async fn recent_pauses(node: &Node) -> Result<Vec<(String, bool)>, crate::ScheduleError> {
+    crate::schedule::recent_pauses(&node.inner.context).await
+}
+
+/// Pauses a schedule that no member has started yet. Returns whether it is new and paused.
+#[cfg(feature = "schedule")]
+pub async fn pause_if_new(node: &Node, name: String) -> Result<bool, crate::ScheduleError> {
+    schedule_control(node, name).pause_if_new().await
+}
+
 /// Calls `notify` after each attempt on this member that doesn't succeed, unless an operator canceled
 /// it. The second argument says whether it will be retried.
 #[cfg(feature = "schedule")]

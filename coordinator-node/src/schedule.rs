@@ -34,6 +34,7 @@ use tokio::time::Instant;
 
 pub use self::attempt::ScheduledRun;
 pub use self::calendar::{Calendar, CalendarError};
+pub(crate) use self::control::inheritance::recent_pauses;
 pub use self::control::{ScheduleControl, ScheduleError};
 pub use self::outcome::RunOutcome;
 use self::plan::Definition;

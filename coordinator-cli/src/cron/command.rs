@@ -59,6 +59,13 @@ impl Command {
         format!("{}-{:08x}", self.label(), hash >> 32)
     }
 
+    /// Returns whether `name` is the default name of a command with the same label.
+    pub(super) fn shares_label_with(&self, name: &str) -> bool {
+        name.rsplit_once('-').is_some_and(|(label, hash)| {
+            label == self.label() && hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok()
+        })
+    }
+
     /// Returns the main program's file name. Arguments are never used, since they may be secret.
     pub(super) fn label(&self) -> String {
         let mut label = "job";

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use tokio::sync::watch;
@@ -12,6 +13,7 @@ use super::changes::Changes;
 use super::crontab;
 use super::job::Job;
 use super::options::Options;
+use super::pauses::Pauses;
 use super::worker::Worker;
 use crate::exec::Supervisor;
 
@@ -35,6 +37,7 @@ pub(super) async fn run(
         options,
         jobs: BTreeMap::new(),
         predecessors: BTreeMap::new(),
+        pauses: Arc::default(),
         stops: BTreeMap::new(),
         workers: JoinSet::new(),
     };
@@ -72,6 +75,7 @@ struct Runner<'a> {
     jobs: BTreeMap<String, Job>,
     /// The previous name of each job that a reload appears to have renamed.
     predecessors: BTreeMap<String, String>,
+    pauses: Arc<Pauses>,
     /// A stop signal for each worker, including workers that are finishing their last run.
     stops: BTreeMap<String, watch::Sender<bool>>,
     /// Separate tasks, so that a burst of runs can't starve lease renewals.
@@ -105,6 +109,7 @@ impl Runner<'_> {
     fn replace_jobs(&mut self, jobs: Vec<Job>) -> String {
         let jobs = jobs.into_iter().map(|job| (job.name.clone(), job));
         let mut old = std::mem::replace(&mut self.jobs, jobs.collect());
+        self.pauses = Arc::new(Pauses::new(self.jobs.keys().cloned().collect()));
         let (mut added, mut changed) = (Vec::new(), 0);
         for (name, job) in &self.jobs {
             match old.remove(name) {
@@ -155,6 +160,7 @@ impl Runner<'_> {
             supervisor: self.supervisor.clone(),
             job: job.clone(),
             predecessor: self.predecessors.remove(name).into(),
+            pauses: self.pauses.clone(),
             stop,
         };
         let name = name.to_owned();
@@ -164,7 +170,8 @@ impl Runner<'_> {
     }
 }
 
-/// Guesses which deleted job was edited to produce `job`. A wrong guess can only delay a run.
+/// Guesses which deleted job was edited to produce `job`. A wrong guess can only delay a run, or
+/// start the job paused with a warning.
 fn predecessor<'a>(job: &Job, deleted: &[(String, &'a Job)]) -> Option<&'a Job> {
     let label = job.command.label();
     let candidates = deleted.iter().filter(|(old_label, old)| {

@@ -1,15 +1,17 @@
 //! Runs one job's schedule.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{BoxError, CheckpointError, with_causes};
-use coordinator_node::{AcquireError, RunError, ScheduledRun};
+use coordinator_node::{AcquireError, RunError, Schedule, ScheduleError, ScheduledRun};
 use futures_util::FutureExt as _;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::job::Job;
+use super::pauses::Pauses;
 use crate::exec::Supervisor;
 
 /// The delay before restarting a schedule that the store rejected.
@@ -22,6 +24,7 @@ pub(super) struct Worker {
     pub(super) job: Job,
     /// The job's name before a reload renamed it. Cleared once that job has finished.
     pub(super) predecessor: Mutex<Option<String>>,
+    pub(super) pauses: Arc<Pauses>,
     pub(super) stop: watch::Receiver<bool>,
 }
 
@@ -29,18 +32,26 @@ impl Worker {
     /// Runs until stopped. Errors are retried unless the node is shutting down, because a reload can
     /// start a job at any time (T9).
     pub(super) async fn run(self) -> anyhow::Result<()> {
-        let (node, job) = (self.supervisor.node(), &self.job);
+        let (node, name) = (self.supervisor.node(), &self.job.name);
         let mut logged = String::new();
+        // Boxing the futures keeps idle workers small.
         loop {
-            let schedule = (self.supervisor).schedule(&job.name, job.expression(), &job.settings);
-            let schedule = schedule.spread().stop_when(stopped(self.stop.clone()));
-            // Boxing the run keeps idle workers small.
-            let result = schedule.run(|run| self.execute(run).boxed()).await;
-            let Err(error) = result else { return Ok(()) };
-            if node.draining().now_or_never().is_some() {
-                return Err(error.into());
-            }
-            let (name, delay, error) = (&job.name, restart_delay(&error), with_causes(&error));
+            let inherited = tokio::select! {
+                biased;
+                () = node.draining() => return Ok(()),
+                () = stopped(self.stop.clone()) => return Ok(()),
+                inherited = self.inherit_pause().boxed() => inherited,
+            };
+            let (delay, error) = match inherited {
+                Err(error) => (RETRY_DELAY, error.to_string()),
+                Ok(()) => match self.schedule().run(|run| self.execute(run).boxed()).await {
+                    Ok(()) => return Ok(()),
+                    Err(error) if node.draining().now_or_never().is_some() => {
+                        return Err(error.into());
+                    }
+                    Err(error) => (restart_delay(&error), with_causes(&error)),
+                },
+            };
             if error != logged {
                 warn!("cannot schedule job `{name}`: {error}; retrying every {delay:?}");
                 logged = error;
@@ -51,6 +62,18 @@ impl Worker {
                 () = sleep(delay) => {}
             }
         }
+    }
+
+    async fn inherit_pause(&self) -> Result<(), ScheduleError> {
+        let (node, predecessor) = (self.supervisor.node(), self.predecessor.lock().await);
+        let previous = predecessor.as_deref();
+        self.pauses.inherit(node, &self.job, previous).await
+    }
+
+    fn schedule(&self) -> Schedule {
+        let job = &self.job;
+        let schedule = (self.supervisor).schedule(&job.name, job.expression(), &job.settings);
+        schedule.spread().stop_when(stopped(self.stop.clone()))
     }
 
     async fn execute(&self, run: ScheduledRun) -> Result<(), BoxError> {

@@ -1,5 +1,7 @@
 //! The operator's API for inspecting and controlling schedules.
 
+pub(super) mod inheritance;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
 
-use super::fixture::{start, write};
+use super::fixture::{schedules, start, wait_for, write};
 use crate::lab::{Lab, Process};
 
 /// A job that runs until the file `go` exists.
@@ -83,6 +83,51 @@ fn an_edited_job_waits_for_its_previous_run() {
         member.after("old ended");
         assert!(!member.seen.contains("new began"), "{}", member.seen);
         member.after("new began");
+    }
+}
+
+#[test]
+fn an_edited_job_stays_paused_until_it_is_resumed() {
+    for restarts in [false, true] {
+        let lab = Lab::new();
+        let crontab = |days| {
+            format!("# coordinator: name=tick\n@every 1s echo tick\n@every 1s echo purge {days}")
+        };
+        let deploy = |member: &mut Process, days| {
+            if restarts {
+                member.child.signal(SIGTERM);
+                member.end();
+                *member = start(&lab, &crontab(days));
+            } else {
+                reload(&lab, member, &crontab(days));
+            }
+        };
+        let unnamed_job_except = |known: &str| {
+            wait_for("the job", || {
+                let listed = schedules(&lab, None);
+                let mut names = listed.iter().filter_map(|it| it["name"].as_str());
+                let found = names.find(|name| !["tick", known].contains(name));
+                found.map(str::to_owned)
+            })
+        };
+        let mut member = start(&lab, &crontab(30));
+        member.after("purge 30");
+        let first = unnamed_job_except("");
+        lab.expect(&format!("schedule pause {first}"), 0, "");
+
+        deploy(&mut member, 60);
+        let second = unnamed_job_except(&first);
+        for _ in 0..3 {
+            member.after("tick");
+        }
+        assert!(!member.seen.contains("purge 60"), "{}", member.seen);
+        member.until_printed(&format!("schedule resume {second}"));
+        lab.expect(&format!("schedule resume {second}"), 0, "");
+        member.after("purge 60");
+
+        // The first version is still listed as paused.
+        deploy(&mut member, 90);
+        member.after("purge 90");
     }
 }
 
