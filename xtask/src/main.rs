@@ -136,6 +136,8 @@ Usage: cargo xtask <command> [arguments]
                            extended          The load tests and repeated modes
                            soak              A one-minute soak each on Postgres and Redis
                            fleet             Rust, Python, Node and `exec` in one fleet, under kills
+                           apps              The packages in real web servers, ORMs and test runners
+                           pythons           The Python tests on the oldest and newest versions
                            demo              The demo with more seeds, and on each server
                            simulation        The large models and 14,000 seeds, in release mode
                            packages          The `packages` command

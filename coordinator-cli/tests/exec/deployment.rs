@@ -120,9 +120,17 @@ fn every_stop_timeout_outlasts_a_shutdown() {
     };
     let timeout: i64 = value(&unit, "TimeoutStopSec=").parse().unwrap();
     assert!(timeout > seconds("--drain-timeout") + seconds("--kill-after"));
-    let page = read("docs/deployment.md");
-    for setting in ["--stop-timeout", "terminationGracePeriodSeconds:"] {
-        assert!(page.contains(&format!("{setting} {timeout}")), "{setting}");
+    for (file, setting) in [
+        ("docs/deployment.md", "--stop-timeout"),
+        (
+            "examples/deploy/cron.yaml",
+            "terminationGracePeriodSeconds:",
+        ),
+    ] {
+        assert!(
+            read(file).contains(&format!("{setting} {timeout}")),
+            "{file}"
+        );
     }
 }
 

@@ -159,6 +159,11 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
         "W7",
         "leaders that preempt each other break no invariant; tests of priorities cover the rule",
     ),
+    (
+        "W11",
+        "simulated work can always be canceled; the planner's unit tests and the bindings' tests \
+         of stuck callbacks cover the rule",
+    ),
     ("U10", "the memory backend has no message log"),
     ("U11", "the memory backend has no message log"),
     ("U12", "the memory backend has no message log"),
