@@ -48,7 +48,7 @@ pub(crate) struct View {
 pub(crate) struct Reading {
     time: StoreTime,
     received: Instant,
-    pub(super) requests: BTreeMap<String, Requests>,
+    pub(crate) requests: BTreeMap<String, Requests>,
     /// The store's version of the requests, taken before they were read.
     version: Option<u64>,
 }
