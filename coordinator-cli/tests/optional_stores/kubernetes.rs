@@ -115,10 +115,7 @@ fn inspection_works_with_a_read_only_role() {
     store.expect("doctor", 0, "accepted");
     assert_eq!(leases(), before);
 
-    let role = "metadata: {name: leases}\n\
-        rules: [{apiGroups: ['*'], resources: [leases], verbs: [get, list, watch]}]";
-    let path = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/roles/leases");
-    server.request("PUT", &path, role).unwrap();
+    make_read_only(server, &namespace);
     let deadline = Instant::now() + MAX_WAIT;
     while store.start("doctor").end().success() {
         assert!(Instant::now() < deadline, "the Role never took effect");
@@ -142,6 +139,28 @@ fn inspection_works_with_a_read_only_role() {
     store
         .start("serve --listen 127.0.0.1:0")
         .after("serving group");
+}
+
+#[test]
+fn doctor_notices_a_read_only_role_before_the_store_is_initialized() {
+    let Some(server) = Kubernetes::shared() else {
+        return;
+    };
+    let namespace = server.create_namespace().unwrap();
+    let store = Store::at(&server.url_of(&namespace), READY);
+    make_read_only(server, &namespace);
+    let deadline = Instant::now() + MAX_WAIT;
+    while store.start("doctor").end().success() {
+        assert!(Instant::now() < deadline, "the Role was never reported");
+    }
+    store.expect("doctor", 1, "problem rights");
+}
+
+fn make_read_only(server: &Kubernetes, namespace: &str) {
+    let role = "metadata: {name: leases}\n\
+        rules: [{apiGroups: ['*'], resources: [leases], verbs: [get, list, watch]}]";
+    let path = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/roles/leases");
+    server.request("PUT", &path, role).unwrap();
 }
 
 #[test]

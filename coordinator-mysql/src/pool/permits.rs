@@ -117,3 +117,24 @@ async fn acquire_if(is_needed: bool, semaphore: &Arc<Semaphore>) -> Option<Owned
     }
     semaphore.clone().acquire_owned().await.ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// F3.
+    #[test]
+    fn blocked_writes_leave_room_for_reads_and_renewals() {
+        for max_connections in [2, 4] {
+            let limits = Limits::new(max_connections);
+            let admit = |priority, is_write| limits.acquire(priority, is_write).now_or_never();
+            let blocked: Vec<_> = std::iter::from_fn(|| admit(Priority::Blocked, true)).collect();
+            assert!(!blocked.is_empty());
+            assert!(admit(Priority::Routine, false).is_some());
+            assert!(admit(Priority::Routine, true).is_some());
+            assert!(admit(Priority::Urgent, true).is_some());
+        }
+    }
+}

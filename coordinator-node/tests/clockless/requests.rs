@@ -5,7 +5,7 @@ use coordinator_node::__private::instance;
 use coordinator_node::{Node, Operator, TransferError};
 
 use super::Cluster;
-use crate::support::{pass, within};
+use crate::support::{lead, pass, within};
 
 fn key() -> Key {
     Key::scoped(&"test".into(), "election", "e")
@@ -64,6 +64,26 @@ async fn any_member_can_transfer_leadership() {
         election.transfer_to(successor).await.unwrap();
         assert_eq!(leader(&operator).await.owner, *successor);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_is_repeated_if_a_third_member_takes_over_first() {
+    let cluster = Cluster::new();
+    let a = cluster.node("a").await;
+    let term = lead(&a.election("e")).await;
+    let (b, c) = (candidate(&cluster, "b").await, cluster.node("c").await);
+    let (election, successor) = (c.election("e"), b.id().clone());
+    let transfer = tokio::spawn(async move { election.transfer_to(&successor).await });
+    within(5.0, term.draining()).await;
+
+    // The term ends without a handoff, while the successor isn't looking.
+    cluster.hosts.link("b").pause();
+    cluster.hosts.link("a").crash();
+    let third = within(15.0, c.election("e").campaign()).await.unwrap();
+    cluster.hosts.link("b").resume();
+    within(5.0, third.draining()).await;
+    drop(third);
+    transfer.await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
