@@ -92,11 +92,12 @@ fn timed_out(session: &Session, options: &Acquire) -> Error {
         Err(error) => Some(error.message),
     };
     let reason = reason.map_or(String::new(), |it| format!("; {it}"));
-    let (limit, name) = (
-        options.timeout.map_or(Duration::ZERO, Duration::from),
-        &options.name,
-    );
-    let message = format!("timed out after {limit:?} waiting for `{name}`{reason}");
+    let limit = options
+        .timeout
+        .map(Duration::from)
+        .filter(|it| !it.is_zero());
+    let after = limit.map_or(String::new(), |limit| format!(" after {limit:?}"));
+    let message = format!("timed out{after} waiting for `{}`{reason}", options.name);
     Error::new(Kind::Timeout, message)
 }
 
