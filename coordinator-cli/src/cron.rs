@@ -9,10 +9,16 @@ mod command;
 #[cfg(unix)]
 mod crontab;
 #[cfg(unix)]
+mod departure;
+#[cfg(unix)]
 mod job;
+#[cfg(unix)]
+mod lineage;
 mod options;
 #[cfg(unix)]
 mod pauses;
+#[cfg(unix)]
+mod rollout;
 #[cfg(unix)]
 mod runner;
 #[cfg(unix)]

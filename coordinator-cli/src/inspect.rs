@@ -3,6 +3,7 @@
 mod bus;
 mod checkpoint;
 mod controls;
+mod failures;
 mod fleet;
 mod history;
 mod items;
@@ -61,9 +62,10 @@ Shards and items:
   A  Owned by the member with this letter; inverted for 5 seconds after a move
   >  Moving: the previous owner is finishing its work
   !  Unowned
+  ✗  Failing: the work has failed within the last two minutes
   *  Pinned (also underlined)
 
-A large item set shows a count per owner, then its unowned, moving and pinned items.
+A large item set shows a count per owner, then its unowned, moving, failing and pinned items.
 
 In a small terminal, each cell shows the worst state among several shards:
   ▪  All owned

@@ -4,7 +4,7 @@ use coordinator_backend_kit::__private::BLOCKED;
 #[cfg(any(feature = "rustls", feature = "tls"))]
 pub use coordinator_backend_kit::__private::trust_extra_roots;
 use coordinator_core::__private::excerpt;
-use coordinator_core::{Instance, MemberId};
+use coordinator_core::{CheckpointError, Instance, MemberId};
 
 use crate::errors::StartError;
 pub use crate::lease::{drain_requested, shard_signals};
@@ -13,7 +13,11 @@ use crate::node::Node;
 use crate::node::builder::NodeBuilder;
 use crate::node::operator::Operator;
 pub use crate::runtime::context::EarlyStop;
-pub use crate::shards::forward_shards;
+use crate::runtime::failure_reports::FailureReports;
+pub use crate::runtime::failure_reports::{FailureReport, redacted};
+#[cfg(feature = "schedule")]
+pub use crate::schedule::{Crontabs, Origin};
+pub use crate::shards::{forward_shards, item_failed, item_finished};
 
 /// Tells the node that its caller begins to stop work at 70% of the TTL.
 pub fn stop_early(mut builder: NodeBuilder, leases: EarlyStop) -> NodeBuilder {
@@ -63,16 +67,32 @@ pub fn schedule_control(node: &Node, name: String) -> crate::ScheduleControl {
     crate::ScheduleControl::new(node.inner.context.clone(), name)
 }
 
-/// Returns the schedules that were ever paused and whether they still are, newest request first.
+/// Returns a handle to the stored state of crontab jobs.
 #[cfg(feature = "schedule")]
-pub async fn recent_pauses(node: &Node) -> Result<Vec<(String, bool)>, crate::ScheduleError> {
-    crate::schedule::recent_pauses(&node.inner.context).await
+pub fn crontabs(node: &Node) -> Crontabs {
+    Crontabs(node.inner.context.clone())
 }
 
-/// Pauses a schedule that no member has started yet. Returns whether it is new and paused.
+/// Makes a schedule responsible for the due times after `time`, and no others (J7).
 #[cfg(feature = "schedule")]
-pub async fn pause_if_new(node: &Node, name: String) -> Result<bool, crate::ScheduleError> {
-    schedule_control(node, name).pause_if_new().await
+pub fn starting_after(schedule: crate::Schedule, time: Option<jiff::Timestamp>) -> crate::Schedule {
+    schedule.starting_after(time)
+}
+
+/// Stores `output` in the history if the attempt doesn't succeed.
+#[cfg(feature = "schedule")]
+pub fn keep_output(run: &crate::ScheduledRun, output: String) {
+    run.set_output(output);
+}
+
+/// Returns what members have published about their failing work, including departed members.
+pub async fn failure_reports(operator: &Operator) -> Result<Vec<FailureReport>, CheckpointError> {
+    match &operator.backend().checkpoints {
+        Some(store) => Ok(FailureReports::read(&**store, operator.group())
+            .await?
+            .all()),
+        None => Ok(Vec::new()),
+    }
 }
 
 /// Calls `notify` after each attempt on this member that doesn't succeed, unless an operator canceled

@@ -223,6 +223,11 @@ impl Membership {
         });
     }
 
+    /// Returns the live members as of the latest heartbeat.
+    pub(crate) fn live(&self) -> Vec<coordinator_core::Member> {
+        self.roster.borrow().members().to_vec()
+    }
+
     /// Replaces the metadata.
     pub(crate) fn announce(&self, metadata: BTreeMap<String, String>) -> Result<(), BadMetadata> {
         let mut profile = self.pending.lock().profile.clone();

@@ -19,6 +19,7 @@ mod scheduler;
 mod settings;
 mod slots;
 mod standby;
+pub(crate) mod starts;
 mod state;
 mod term;
 mod writer;
@@ -30,14 +31,16 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{BoxError, CheckpointError, ErrorKind, check_name};
 use futures_util::FutureExt;
+use jiff::Timestamp;
 use tokio::time::Instant;
 
 pub use self::attempt::ScheduledRun;
 pub use self::calendar::{Calendar, CalendarError};
-pub(crate) use self::control::inheritance::recent_pauses;
+pub use self::catalog::Origin;
+pub use self::control::crontabs::Crontabs;
 pub use self::control::{ScheduleControl, ScheduleError};
 pub use self::outcome::RunOutcome;
-use self::plan::Definition;
+use self::plan::{Definition, MAX_DETAIL_CHARS};
 pub use self::report::{RunEntry, ScheduleReport, ScheduleStatus};
 pub(crate) use self::scheduler::FailureHook;
 use self::scheduler::{Scheduler, StopSignal};
@@ -116,6 +119,13 @@ pub struct Schedule {
 }
 
 impl Schedule {
+    /// Says what the job does, for `coordinator schedules` and the status page. The first 200
+    /// characters are stored.
+    pub fn description(mut self, text: impl AsRef<str>) -> Self {
+        self.settings.description = Some(text.as_ref().chars().take(MAX_DETAIL_CHARS).collect());
+        self
+    }
+
     /// Sets the time zone by its IANA name. Defaults to UTC because local time zones may differ
     /// between machines.
     ///
@@ -227,7 +237,8 @@ impl Schedule {
     /// Use this if you have many schedules. By default, the first member to start becomes the leader
     /// of all of them and keeps renewing their leases. A spread schedule makes no requests while it
     /// is idle, but its runs can start up to 250 ms later. If many are due together, each member starts
-    /// them in batches of 16, waiting up to a second between batches.
+    /// them in batches of 16, waiting up to a second between batches. Schedules with a different
+    /// interval don't wait for all of them.
     ///
     /// The member acquires the lease about one TTL before the due time, so that a short restart or
     /// failover of the store only delays the run. If that member dies, the run is up to one TTL late.
@@ -297,6 +308,11 @@ impl Schedule {
         self.run_cloned(|run| boxed(work(run))).await
     }
 
+    pub(crate) fn starting_after(mut self, time: Option<Timestamp>) -> Self {
+        self.settings.starts_after = time;
+        self
+    }
+
     fn into_scheduler(self, name: String, election: Election) -> Result<Scheduler, AcquireError> {
         let context = &self.node.context;
         let rejected = |source: BoxError| AcquireError::rejected(&name, source);
@@ -310,7 +326,11 @@ impl Schedule {
         let Some(store) = context.backend.checkpoints.clone() else {
             return Err(AcquireError::missing_part(name, "checkpoints"));
         };
+        let first = calendar.next_after(Timestamp::UNIX_EPOCH);
+        let interval = first.and_then(|at| Some(calendar.next_after(at)?.duration_since(at)));
         Ok(Scheduler {
+            interval: interval.map_or(Duration::MAX, jiff::SignedDuration::unsigned_abs),
+            busy_until: Mutex::default(),
             views: self.node.schedules.subscribe(context, &store, &self.name),
             definition: Definition {
                 name: self.name,

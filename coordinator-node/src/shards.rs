@@ -4,6 +4,7 @@
 //! The other submodules implement the public API.
 
 mod checkpoint;
+mod failing;
 mod guard;
 mod item_source;
 mod items;
@@ -20,7 +21,7 @@ use coordinator_core::{BoxError, Keyspace, Layout};
 
 pub use guard::{DenseShard, OwnedShard};
 pub use item_source::ItemSource;
-pub use items::{ItemConfig, Items, OwnedItem};
+pub use items::{ItemConfig, Items, OwnedItem, item_failed, item_finished};
 pub use manual::{Shards, forward_shards};
 pub use router::Router;
 pub use sharding::Sharding;
@@ -52,7 +53,9 @@ impl Node {
     /// If the work returns `Ok` without being asked to drain, it doesn't run again until the shard
     /// is granted again. If it fails or panics, it is restarted according to
     /// [`ShardConfig::on_error`], and the error is logged as a warning and listed in
-    /// [`Health::failing`](crate::Health::failing).
+    /// [`Health::failing`](crate::Health::failing). The start of the error is also stored, so that
+    /// `coordinator status` can show it. A shard that keeps failing moves to a healthy member, if
+    /// there is one.
     ///
     /// Move CPU-heavy or blocking code to `spawn_blocking`. Blocking the runtime lets leases
     /// expire, which causes a restart loop. A blocking task can't be canceled, so move the guard

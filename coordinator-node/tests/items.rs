@@ -1,12 +1,13 @@
 //! Named items: placement, changing lists and checkpoints.
 
+mod failing;
 mod fleet;
 mod sources;
 mod stalls;
 
 use std::time::Duration;
 
-use coordinator_node::{ItemConfig, ItemSource, Node, OnError};
+use coordinator_node::{Change, ItemConfig, ItemSource, Node, OnError};
 use tokio::sync::{mpsc, watch};
 
 use crate::support::fleet::until;
@@ -184,4 +185,29 @@ async fn a_handoff_waits_for_queued_saves_but_not_for_queued_loads() {
         let claimed = node(&store, "b").await.placement().checkpoints("set").await;
         assert_eq!(claimed.unwrap().len() == 640, saves);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_is_attributed_to_a_cordon_that_is_lifted_while_the_item_drains() {
+    let fleet = Fleet::new();
+    let a = builder(&fleet.store, "a")
+        .keep_history()
+        .start()
+        .await
+        .unwrap();
+    fleet.serve(&a, "a", "set".into(), ["x"]);
+    until(|| fleet.owner("x") == Some("a")).await;
+    fleet.join("b", ["x"]).await;
+    pass(5.0).await;
+    for change in [Change::Cordon("a".into()), Change::Uncordon("a".into())] {
+        a.placement().apply(change).await.unwrap();
+        pass(1.0).await;
+    }
+    pass(5.0).await;
+    let operator = builder(&fleet.store, "operator").operator().await.unwrap();
+    let last = operator.history().await.unwrap().pop().unwrap();
+    assert_eq!(
+        (&*last.cause, last.items),
+        ("a was cordoned", names(&["x"]))
+    );
 }

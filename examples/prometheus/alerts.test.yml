@@ -57,6 +57,19 @@ tests:
           - exp_labels: {group: shop, keyspace: orders, severity: critical}
             exp_annotations: {summary: "orders has unowned shards"}
 
+  - name: an item keeps failing
+    interval: 1m
+    input_series:
+      - series: coordinator_group_shards_failing{group="shop",keyspace="tenants"}
+        values: '0x10 1x10'
+    alert_rule_test:
+      - {alertname: CoordinatorWorkFailing, eval_time: 14m, exp_alerts: []}
+      - alertname: CoordinatorWorkFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {group: shop, keyspace: tenants, severity: critical}
+            exp_annotations: {summary: "Work in tenants keeps failing; see `coordinator status`"}
+
   - name: different failures count as one alert, and pausing silences it
     interval: 1m
     input_series:

@@ -33,6 +33,14 @@ groups:
         annotations:
           summary: "{{ $labels.keyspace }} has unowned shards"
 
+      # Work counts as failing for two minutes after a single error.
+      - alert: CoordinatorWorkFailing
+        expr: max by (group, keyspace) (coordinator_group_shards_failing) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Work in {{ $labels.keyspace }} keeps failing; see `coordinator status`"
+
       # The delay gives retries time to succeed.
       - alert: CoordinatorScheduleFailing
         expr: |
@@ -43,7 +51,7 @@ groups:
         annotations:
           summary: "The last run of {{ $labels.schedule }} did not succeed"
 
-      # If the schedule is retired, delete it with `coordinator schedule remove`.
+      # If the schedule is no longer needed, delete it with `coordinator schedule remove`.
       - alert: CoordinatorScheduleOverdue
         expr: max by (group, schedule) (coordinator_group_schedule_overdue) == 1
         for: 5m

@@ -59,13 +59,6 @@ impl Command {
         format!("{}-{:08x}", self.label(), hash >> 32)
     }
 
-    /// Returns whether `name` is the default name of a command with the same label.
-    pub(super) fn shares_label_with(&self, name: &str) -> bool {
-        name.rsplit_once('-').is_some_and(|(label, hash)| {
-            label == self.label() && hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok()
-        })
-    }
-
     /// Returns the main program's file name. Arguments are never used, since they may be secret.
     pub(super) fn label(&self) -> String {
         let mut label = "job";
@@ -127,6 +120,12 @@ impl Command {
             .take_while(|word| has_substitution || !word.starts_with('#'))
             .collect()
     }
+}
+
+/// Returns the label in a default name, or `None` for any other name.
+pub(super) fn label_of(name: &str) -> Option<&str> {
+    let (label, hash) = name.rsplit_once('-')?;
+    (hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok()).then_some(label)
 }
 
 fn file_name(word: &str) -> Option<&str> {

@@ -51,3 +51,8 @@ pub(super) fn read(path: &Path) -> Result<String> {
     ensure!(file.limit() > 0, "the file is larger than {MAX_MIB} MiB");
     encoding::decode(&bytes)
 }
+
+#[cfg(test)]
+pub(super) fn jobs_in(text: &str) -> Vec<Job> {
+    parser::parse(text, &crate::exec::ScheduleOptions::default(), false).jobs
+}

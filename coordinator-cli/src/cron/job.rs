@@ -9,7 +9,7 @@ use nix::unistd::{AccessFlags, access};
 
 use super::command::Command;
 use super::variables::Variables;
-use crate::exec::{Input, Invocation, ScheduleOptions};
+use crate::exec::{Capture, Input, Invocation, ScheduleOptions};
 
 #[derive(Clone, Debug)]
 pub(super) struct Job {
@@ -62,6 +62,7 @@ impl Job {
             },
             directory: self.directory(),
             includes_background: true,
+            capture: Capture::new(&self.name, &self.settings),
             schedule: Some(self.name.clone()),
         }
     }

@@ -14,13 +14,13 @@ Example crontab:
   CRON_TZ=Europe/Berlin
   */5 * * * *  ./sync.sh
   @every 90m   ./refresh.sh
-  # coordinator: name=backup timeout=2h retries=3
+  # coordinator: name=backup timeout=2h retries=3 description=\"Nightly dump\"
   0 3 * * *    ./backup.sh
 
 A `# coordinator:` comment overrides the flags for the job below it. It accepts
-name, timeout, retries, retry-delay, retry-interrupted, retry-unknown, jitter,
-skip-after, keep-runs and time-zone. Use `none` to turn off timeout, jitter or
-skip-after.";
+name, description, timeout, retries, retry-delay, retry-interrupted,
+retry-unknown, jitter, skip-after, keep-runs, keep-output, tag-output and
+time-zone. Use `none` to turn off timeout, jitter or skip-after.";
 
 /// Run the jobs in a crontab, each on one member at a time
 ///

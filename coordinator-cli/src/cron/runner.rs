@@ -1,6 +1,5 @@
 //! Keeps one worker running for each job, and applies reloads.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,9 +10,11 @@ use tracing::{info, warn};
 
 use super::changes::Changes;
 use super::crontab;
+use super::departure::announce;
 use super::job::Job;
+use super::lineage::Version;
 use super::options::Options;
-use super::pauses::Pauses;
+use super::rollout::Rollout;
 use super::worker::Worker;
 use crate::exec::Supervisor;
 
@@ -35,9 +36,8 @@ pub(super) async fn run(
     let mut runner = Runner {
         supervisor,
         options,
-        jobs: BTreeMap::new(),
-        predecessors: BTreeMap::new(),
-        pauses: Arc::default(),
+        rollout: watch::Sender::new(Arc::new(Rollout::new(supervisor, Version::default()))),
+        bookkeeping: JoinSet::new(),
         stops: BTreeMap::new(),
         workers: JoinSet::new(),
     };
@@ -62,6 +62,8 @@ pub(super) async fn run(
             }
         }
     }
+    // No more runs start here, so a renamed job doesn't have to wait for this member to exit.
+    announce(supervisor, "none");
     while let Some(ended) = runner.workers.join_next().await {
         outcome = outcome.and(ended?.1);
     }
@@ -71,11 +73,9 @@ pub(super) async fn run(
 struct Runner<'a> {
     supervisor: &'a Supervisor,
     options: &'a Options,
-    /// The jobs in the last valid file, by name.
-    jobs: BTreeMap<String, Job>,
-    /// The previous name of each job that a reload appears to have renamed.
-    predecessors: BTreeMap<String, String>,
-    pauses: Arc<Pauses>,
+    /// The last valid file.
+    rollout: watch::Sender<Arc<Rollout>>,
+    bookkeeping: JoinSet<()>,
     /// A stop signal for each worker, including workers that are finishing their last run.
     stops: BTreeMap<String, watch::Sender<bool>>,
     /// Separate tasks, so that a burst of runs can't starve lease renewals.
@@ -107,41 +107,29 @@ impl Runner<'_> {
 
     /// Starts and stops workers to match `jobs`, and returns a summary of the changes.
     fn replace_jobs(&mut self, jobs: Vec<Job>) -> String {
-        let jobs = jobs.into_iter().map(|job| (job.name.clone(), job));
-        let mut old = std::mem::replace(&mut self.jobs, jobs.collect());
-        self.pauses = Arc::new(Pauses::new(self.jobs.keys().cloned().collect()));
-        let (mut added, mut changed) = (Vec::new(), 0);
-        for (name, job) in &self.jobs {
-            match old.remove(name) {
-                None => added.push(name.clone()),
-                Some(previous) if previous.is_equivalent(job) => {}
-                Some(_) => {
-                    changed += 1;
-                    self.stop(name);
-                }
+        let previous = self.rollout.borrow().clone();
+        let version = previous.version.reload(&self.options.file, jobs);
+        let rollout = Arc::new(Rollout::new(self.supervisor, version));
+        self.rollout.send_replace(rollout.clone());
+        let (old, new) = (&previous.version.jobs, &rollout.version.jobs);
+        let (mut changed, mut deleted) = (0, 0);
+        for (name, before) in old {
+            match new.get(name) {
+                Some(job) if job.is_equivalent(before) => continue,
+                Some(_) => changed += 1,
+                None => deleted += 1,
             }
-        }
-        for name in old.keys() {
             self.stop(name);
-            self.predecessors.remove(name);
-            warn!(
-                "job `{name}` is no longer in the file, but stays listed; once every member has \
-                 reloaded, run `coordinator schedule remove {name}`"
-            );
         }
-        let deleted: Vec<_> = old.values().map(|job| (job.command.label(), job)).collect();
-        for name in &added {
-            if let Some(previous) = predecessor(&self.jobs[name], &deleted) {
-                self.predecessors
-                    .insert(name.clone(), previous.name.clone());
-            }
+        announce(self.supervisor, &rollout.version.id);
+        for name in new.keys() {
             self.start(name);
         }
-        format!(
-            "{} added, {changed} changed, {} deleted",
-            added.len(),
-            old.len()
-        )
+        let added = new.len() + deleted - old.len();
+        // Dropping the previous version's set aborts its task.
+        self.bookkeeping = JoinSet::new();
+        (self.bookkeeping).spawn(async move { rollout.keep_records().await });
+        format!("{added} added, {changed} changed, {deleted} deleted")
     }
 
     fn stop(&self, name: &str) {
@@ -152,15 +140,15 @@ impl Runner<'_> {
 
     /// Starts a worker, unless the job was deleted or its previous worker is still finishing.
     fn start(&mut self, name: &str) {
-        let (Some(job), None) = (self.jobs.get(name), self.stops.get(name)) else {
+        let rollout = self.rollout.borrow().clone();
+        let (Some(job), None) = (rollout.version.jobs.get(name), self.stops.get(name)) else {
             return;
         };
         let (sender, stop) = watch::channel(false);
         let worker = Worker {
             supervisor: self.supervisor.clone(),
             job: job.clone(),
-            predecessor: self.predecessors.remove(name).into(),
-            pauses: self.pauses.clone(),
+            rollouts: self.rollout.subscribe(),
             stop,
         };
         let name = name.to_owned();
@@ -168,21 +156,4 @@ impl Runner<'_> {
         self.workers
             .spawn(async move { (name, worker.run().await) });
     }
-}
-
-/// Guesses which deleted job was edited to produce `job`. A wrong guess can only delay a run, or
-/// start the job paused with a warning.
-fn predecessor<'a>(job: &Job, deleted: &[(String, &'a Job)]) -> Option<&'a Job> {
-    let label = job.command.label();
-    let candidates = deleted.iter().filter(|(old_label, old)| {
-        *old_label == label || old.lines == job.lines && old.times == job.times
-    });
-    candidates.map(|(_, old)| *old).max_by_key(|old| {
-        let distance = old.lines[0].abs_diff(job.lines[0]);
-        (
-            old.command == job.command,
-            old.times == job.times,
-            Reverse(distance),
-        )
-    })
 }

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{BoxError, CheckpointError, with_causes};
-use coordinator_node::{AcquireError, RunError, Schedule, ScheduleError, ScheduledRun};
+use coordinator_node::__private::starting_after;
+use coordinator_node::{AcquireError, RunError, Schedule, ScheduledRun};
 use futures_util::FutureExt as _;
-use tokio::sync::{Mutex, watch};
+use jiff::Timestamp;
+use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::job::Job;
-use super::pauses::Pauses;
+use super::rollout::Rollout;
 use crate::exec::Supervisor;
 
 /// The delay before restarting a schedule that the store rejected.
@@ -22,9 +24,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(30);
 pub(super) struct Worker {
     pub(super) supervisor: Supervisor,
     pub(super) job: Job,
-    /// The job's name before a reload renamed it. Cleared once that job has finished.
-    pub(super) predecessor: Mutex<Option<String>>,
-    pub(super) pauses: Arc<Pauses>,
+    pub(super) rollouts: watch::Receiver<Arc<Rollout>>,
     pub(super) stop: watch::Receiver<bool>,
 }
 
@@ -36,15 +36,15 @@ impl Worker {
         let mut logged = String::new();
         // Boxing the futures keeps idle workers small.
         loop {
-            let inherited = tokio::select! {
+            let admitted = tokio::select! {
                 biased;
                 () = node.draining() => return Ok(()),
                 () = stopped(self.stop.clone()) => return Ok(()),
-                inherited = self.inherit_pause().boxed() => inherited,
+                admitted = self.admit().boxed() => admitted,
             };
-            let (delay, error) = match inherited {
-                Err(error) => (RETRY_DELAY, error.to_string()),
-                Ok(()) => match self.schedule().run(|run| self.execute(run).boxed()).await {
+            let (delay, error) = match admitted.map(|time| self.schedule(time)) {
+                Err(error) => (RETRY_DELAY, format!("{error:#}")),
+                Ok(schedule) => match schedule.run(|run| self.execute(run).boxed()).await {
                     Ok(()) => return Ok(()),
                     Err(error) if node.draining().now_or_never().is_some() => {
                         return Err(error.into());
@@ -64,15 +64,23 @@ impl Worker {
         }
     }
 
-    async fn inherit_pause(&self) -> Result<(), ScheduleError> {
-        let (node, predecessor) = (self.supervisor.node(), self.predecessor.lock().await);
-        let previous = predecessor.as_deref();
-        self.pauses.inherit(node, &self.job, previous).await
+    /// Waits until the job may start. A reload can change what it has to wait for.
+    async fn admit(&self) -> anyhow::Result<Option<Timestamp>> {
+        let mut rollouts = self.rollouts.clone();
+        loop {
+            let rollout = rollouts.borrow_and_update().clone();
+            tokio::select! {
+                biased;
+                Ok(()) = rollouts.changed() => {}
+                admitted = rollout.admit(&self.job) => return admitted,
+            }
+        }
     }
 
-    fn schedule(&self) -> Schedule {
+    fn schedule(&self, starts_after: Option<Timestamp>) -> Schedule {
         let job = &self.job;
         let schedule = (self.supervisor).schedule(&job.name, job.expression(), &job.settings);
+        let schedule = starting_after(schedule, starts_after);
         schedule.spread().stop_when(stopped(self.stop.clone()))
     }
 
@@ -84,37 +92,9 @@ impl Worker {
             let program = self.job.command.program().unwrap_or_default();
             return Err(format!("`{program}` is missing or not executable").into());
         }
-        let mut predecessor = self.predecessor.lock().await;
-        if let Some(previous) = predecessor.take() {
-            let has_finished = tokio::select! {
-                has_finished = self.wait_for(&previous) => has_finished,
-                () = run.lease.draining() => false,
-                () = stopped(self.stop.clone()) => false,
-            };
-            if !has_finished {
-                let reason = format!("stopped while waiting for `{previous}` to finish");
-                *predecessor = Some(previous);
-                run.decline();
-                return Err(reason.into());
-            }
-        }
         self.supervisor
             .run_scheduled(&self.job.invocation(), &run)
             .await
-    }
-
-    /// Waits until no member is running the job under its previous name, by briefly acquiring that
-    /// schedule's lease. Returns `false` if the lease can't be acquired, as during a shutdown.
-    async fn wait_for(&self, previous: &str) -> bool {
-        info!(
-            "job `{}` replaces `{previous}`; waiting for any run of that job to finish",
-            self.job.name
-        );
-        let election = self
-            .supervisor
-            .node()
-            .election(&*format!("schedule/{previous}"));
-        election.campaign().await.is_ok()
     }
 }
 

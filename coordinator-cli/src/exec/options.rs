@@ -101,8 +101,9 @@ pub(crate) struct Options {
     pub(super) write_lock: Option<String>,
     /// Spread a changing list of items across the members, and run one program per item
     ///
-    /// A program that fails is restarted with backoff, without affecting other items. After exit
-    /// code 0, it doesn't run again until its item is reassigned.
+    /// A program that fails is restarted with backoff, without affecting other items. If it keeps
+    /// failing, its item moves to a healthy member. After exit code 0, it doesn't run again until its
+    /// item is reassigned.
     #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
     #[arg(requires = "item_source")]
     pub(super) items: Option<String>,

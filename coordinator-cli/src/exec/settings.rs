@@ -70,7 +70,11 @@ impl MemberOptions {
 
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 #[command(next_help_heading = Self::HEADING)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct ScheduleOptions {
+    /// What the job does, as shown by `schedules` and the status page
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) description: Option<String>,
     /// The time zone, such as Europe/Berlin
     #[arg(long, value_name = "ZONE", default_value = "UTC")]
     pub(crate) time_zone: String,
@@ -112,10 +116,19 @@ pub(crate) struct ScheduleOptions {
     /// A shell command to run after each attempt that fails, times out or is interrupted
     ///
     /// It gets COORDINATOR_SCHEDULE, COORDINATOR_DUE, COORDINATOR_ATTEMPT, COORDINATOR_MEMBER,
-    /// COORDINATOR_OUTCOME, COORDINATOR_DETAIL and COORDINATOR_WILL_RETRY (true or false). It is
-    /// killed after a minute.
+    /// COORDINATOR_OUTCOME, COORDINATOR_DETAIL, COORDINATOR_WILL_RETRY (true or false) and, with
+    /// --keep-output, COORDINATOR_OUTPUT. It is killed after a minute.
     #[arg(long, value_name = "COMMAND")]
     pub(crate) on_failure: Option<String>,
+    /// Start each line of a job's output with its name in brackets
+    #[arg(long)]
+    pub(crate) tag_output: bool,
+    /// Store the last 2 KB of a failed run's output in its history
+    ///
+    /// Anyone who can read the store or the status page can see it, so only use this if the output
+    /// contains no secrets.
+    #[arg(long)]
+    pub(crate) keep_output: bool,
 }
 
 impl Default for ScheduleOptions {
@@ -131,6 +144,9 @@ impl Default for ScheduleOptions {
             jitter: None,
             keep_runs: None,
             on_failure: None,
+            description: None,
+            tag_output: false,
+            keep_output: false,
         }
     }
 }
@@ -164,6 +180,9 @@ impl ScheduleOptions {
             .jitter(self.jitter.unwrap_or_default())
             .finish_timeout(member.drain_timeout)
             .timeout_grace(member.kill_after() + MARGIN);
+        if let Some(text) = &self.description {
+            schedule = schedule.description(text);
+        }
         if let Some(timeout) = self.timeout {
             schedule = schedule.timeout(timeout);
         }

@@ -1,5 +1,6 @@
 //! The supervisor and its helper processes.
 
+mod capture;
 mod checkpoints;
 mod children;
 mod diagnostics;
@@ -35,6 +36,7 @@ use std::process::ExitCode;
 
 use nix::sys::signal::SigSet;
 
+pub(crate) use self::capture::Capture;
 pub(crate) use self::checkpoints::request_checkpoint;
 pub(crate) use self::join::Role;
 pub(crate) use self::member::run_member;

@@ -5,6 +5,7 @@ use coordinator_core::with_causes;
 use coordinator_node::{Controls, Operator, PinTarget, Work};
 use serde::Serialize;
 
+use super::failures;
 use super::fleet::{Fleet, State};
 use super::output::{listed, note};
 use super::work::WorkId;
@@ -106,9 +107,12 @@ pub(super) async fn read(operator: &Operator) -> Result<(Fleet, Report)> {
     Ok((fleet, report))
 }
 
-/// Like [`read`], but prints any warning instead of returning the report.
+/// Like [`read`], but also marks failing work, and prints any warning instead of returning the report.
 pub(super) async fn marked_fleet(operator: &Operator) -> Result<Fleet> {
-    let (fleet, report) = read(operator).await?;
+    let (mut fleet, report) = read(operator).await?;
+    if let Err(error) = failures::read(operator, &mut fleet).await {
+        note(&format!("cannot tell which work is failing: {error:#}"));
+    }
     if let Some(warning) = report.warning() {
         note(&warning);
     }

@@ -90,6 +90,9 @@ pub(super) struct Shard {
     /// The member or label that the shard is pinned to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) pin: Option<String>,
+    /// The latest error, if the work is failing on its owner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) error: Option<String>,
 }
 
 /// Ordered from best to worst.
@@ -121,6 +124,7 @@ impl Shard {
     pub(super) fn describe_state(&self) -> String {
         match (self.state, &self.next) {
             _ if self.unconfirmed => UNCONFIRMED.to_owned(),
+            (State::Owned, _) if self.error.is_some() => "failing".to_owned(),
             (State::Moving, Some(next)) => format!("moving to {next}"),
             (State::Unowned, Some(next)) => format!("reserved for {next}"),
             (state, _) => state.word().to_owned(),
@@ -157,6 +161,7 @@ impl Keyspace {
                 token: owner.and(slot.token()).map(u64::from),
                 item: document.item(shard).map(str::to_owned),
                 pin: None,
+                error: None,
             }
         });
         let item_set = document.is_item_set();
@@ -180,14 +185,22 @@ impl Keyspace {
     }
 
     pub(super) fn find(&self, work: &Work) -> Option<&Shard> {
-        let at = match work {
+        self.shards.get(self.position(work)?)
+    }
+
+    pub(super) fn find_mut(&mut self, work: &Work) -> Option<&mut Shard> {
+        let at = self.position(work)?;
+        self.shards.get_mut(at)
+    }
+
+    fn position(&self, work: &Work) -> Option<usize> {
+        match work {
             Work::Shard(shard) => (!self.item_set).then_some(shard.get().into()),
             Work::Item(item) => self
                 .shards
                 .binary_search_by_key(&Some(item), |it| it.item.as_ref())
                 .ok(),
-        };
-        self.shards.get(at?)
+        }
     }
 
     pub(super) fn owned_by(&self, member: &str) -> usize {

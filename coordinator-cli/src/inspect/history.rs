@@ -29,14 +29,25 @@ struct Change {
     from: Option<String>,
     to: Option<String>,
     cause: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    items: Vec<String>,
 }
 
 impl Change {
+    fn item_names(&self) -> String {
+        match self.shards.len().saturating_sub(self.items.len()) {
+            more @ 1.. if !self.items.is_empty() => {
+                format!("{} and {more} more", self.items.join(", "))
+            }
+            _ => self.items.join(", "),
+        }
+    }
+
     fn subject(&self, keyspaces: &[Keyspace]) -> String {
         match ranges(&self.shards) {
             shards if shards.is_empty() => format!("{} {}", self.kind, self.name),
             // History records an item's slot, which may belong to another item by now.
-            _ if is_item_set(keyspaces, &self.name) => {
+            _ if !self.items.is_empty() || is_item_set(keyspaces, &self.name) => {
                 format!("{}, {}", self.name, counted(self.shards.len(), "item"))
             }
             shards if shards.len() <= 12 => format!("{}/{shards}", self.name),
@@ -65,6 +76,7 @@ async fn changes(operator: &Operator) -> Result<Vec<Change>> {
         from: entry.from.map(|id| id.to_string()),
         to: entry.to.map(|id| id.to_string()),
         cause: entry.cause,
+        items: entry.items,
     });
     Ok(changes.collect())
 }
@@ -134,11 +146,12 @@ fn table(output: Output, changes: &[Change], keyspaces: &[Keyspace], if_empty: &
             from,
             to,
             change.cause.clone(),
+            change.item_names(),
         ]
     });
-    output.table(
+    output.optional(&["ITEMS"]).table(
         &changes,
-        ["TIME", "WHAT", "FROM", "TO", "CAUSE"],
+        ["TIME", "WHAT", "FROM", "TO", "CAUSE", "ITEMS"],
         rows,
         if_empty,
     )
@@ -195,6 +208,7 @@ impl Why {
         let mut moves = changes(operator).await?;
         moves.retain_mut(|it| {
             it.shards.retain(|number| *number == shard.number);
+            it.items.retain(|name| Some(name) == shard.item.as_ref());
             it.name == keyspace && !it.shards.is_empty()
         });
         // Earlier grants of an item's slot may have been for other items.

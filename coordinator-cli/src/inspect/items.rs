@@ -34,6 +34,8 @@ struct Row<'a> {
     next: Option<&'a str>,
     token: Option<u64>,
     pin: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
     #[serde(skip)]
     description: String,
 }
@@ -49,6 +51,7 @@ impl<'a> Row<'a> {
             next: slot.next.as_deref(),
             token: slot.token,
             pin: slot.pin.as_deref(),
+            error: slot.error.as_deref(),
             description: slot.describe_state(),
         })
     }
@@ -110,11 +113,12 @@ fn list(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
             it.description.clone(),
             it.token.map(time_of).map(age).unwrap_or_default(),
             it.pin.unwrap_or_default().to_owned(),
+            it.error.unwrap_or_default().to_owned(),
         ]
     });
-    let header = ["ITEM", "OWNER", "STATE", "AGE", "PIN"];
+    let header = ["ITEM", "OWNER", "STATE", "AGE", "PIN", "ERROR"];
     output
-        .optional(&["PIN"])
+        .optional(&["PIN", "ERROR"])
         .table(&items, header, rows, if_empty)
 }
 

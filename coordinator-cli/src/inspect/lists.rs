@@ -128,23 +128,29 @@ impl Shards {
                     &shard.owner,
                     shard.describe_state(),
                     &shard.pin,
+                    &shard.error,
                 );
                 rows.entry(key).or_default().push(shard.number);
             }
         }
-        let rows = rows.into_iter().map(|((name, owner, state, pin), shards)| {
-            [
-                name.clone(),
-                owner.clone().unwrap_or_default(),
-                state,
-                pin.clone().unwrap_or_default(),
-                shards.len().to_string(),
-                ranges(&shards),
-            ]
-        });
-        let header = ["KEYSPACE", "OWNER", "STATE", "PIN", "COUNT", "SHARDS"];
+        let rows = rows
+            .into_iter()
+            .map(|((name, owner, state, pin, error), shards)| {
+                [
+                    name.clone(),
+                    owner.clone().unwrap_or_default(),
+                    state,
+                    pin.clone().unwrap_or_default(),
+                    shards.len().to_string(),
+                    ranges(&shards),
+                    error.clone().unwrap_or_default(),
+                ]
+            });
+        let header = [
+            "KEYSPACE", "OWNER", "STATE", "PIN", "COUNT", "SHARDS", "ERROR",
+        ];
         self.output
-            .optional(&["PIN"])
+            .optional(&["PIN", "ERROR"])
             .table(&keyspaces, header, rows, &if_empty)
     }
 }

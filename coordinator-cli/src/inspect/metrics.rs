@@ -5,10 +5,14 @@ use std::fmt::{self, Display, Formatter};
 use coordinator_node::ScheduleStatus;
 use jiff::Timestamp;
 
+use super::failures::{self, Kind};
 use super::fleet::State;
 use super::monitor::Overview;
 use super::schedule_summary::ScheduleSummary;
 use super::{controls, locks};
+
+/// Errors and item names make for many series, so only this many are exported.
+const MAX_FAILURE_SERIES: usize = 100;
 
 pub(super) struct Metrics<'a>(pub(super) &'a Overview);
 
@@ -118,6 +122,7 @@ impl Display for Metrics<'_> {
             "Shards and items owned by the member.",
             owned,
         )?;
+        self.failures(f)?;
         let report = &self.0.controls;
         if report.controls_error.is_none() {
             let counts =
@@ -128,7 +133,7 @@ impl Display for Metrics<'_> {
     }
 }
 
-impl<'a> Metrics<'a> {
+impl Metrics<'_> {
     fn quarantine(&self, f: &mut Formatter<'_>) -> fmt::Result {
         if !self.0.is_quarantine_known {
             return Ok(());
@@ -148,6 +153,40 @@ impl<'a> Metrics<'a> {
         )
     }
 
+    fn failures(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let all = &self.0.failures;
+        let counts = self.0.keyspaces.iter().map(|it| {
+            (
+                vec![("keyspace", &*it.name)],
+                failures::count(all, &it.name),
+            )
+        });
+        let help = "Shards or items whose work is failing on its owner.";
+        self.gauge(f, "shards_failing", help, counts)?;
+        let named = all.iter().flat_map(|failure| {
+            let work = failure.work.iter();
+            work.map(move |(name, count)| (failure, name.to_string(), count))
+        });
+        let named: Vec<_> = named.take(MAX_FAILURE_SERIES).collect();
+        let samples = named.iter().map(|(failure, work, count)| {
+            let state = if failure.kind == Kind::Moved {
+                "moved"
+            } else {
+                "failing"
+            };
+            let labels = vec![
+                ("keyspace", &*failure.keyspace),
+                ("work", work),
+                ("member", &failure.member),
+                ("state", state),
+                ("error", &failure.error),
+            ];
+            (labels, count)
+        });
+        let help = "Consecutive failures of a shard or item on a member.";
+        self.gauge(f, "work_failures", help, samples)
+    }
+
     fn schedules(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let current = self
             .0
@@ -164,6 +203,12 @@ impl<'a> Metrics<'a> {
         let Some(schedules) = current else {
             return Ok(());
         };
+        // A retired job would otherwise keep its last failure's alert firing.
+        let (retired, schedules): (Vec<_>, Vec<_>) =
+            (schedules.iter()).partition(|it| it.is(ScheduleStatus::Retired));
+        let retired = retired.iter().map(|it| (vec![("schedule", &*it.name)], 1));
+        let help = "1 for a job that has left its crontab.";
+        self.gauge(f, "schedule_retired", help, retired)?;
         for (name, help, value) in SCHEDULE_GAUGES {
             let samples = schedules
                 .iter()
@@ -182,8 +227,8 @@ impl<'a> Metrics<'a> {
         )
     }
 
-    fn gauge(
-        &self,
+    fn gauge<'a>(
+        &'a self,
         f: &mut Formatter<'_>,
         name: &str,
         help: &str,

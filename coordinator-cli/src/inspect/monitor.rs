@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::controls::{self, Report};
+use super::failures::{self, Failure};
 use super::fleet::{self, Keyspace, Lease, Member};
 use super::history::{self, Summary};
 use super::locks::{self, Lock};
@@ -50,6 +51,8 @@ pub(super) struct Overview {
     pub(super) leaders: Vec<Lease>,
     pub(super) locks: Vec<Lock>,
     pub(super) keyspaces: Vec<Keyspace>,
+    /// Shards and items that have failed recently, worst first.
+    pub(super) failures: Vec<Failure>,
     #[serde(flatten)]
     pub(super) controls: Report,
     /// Recent changes, newest first.
@@ -146,14 +149,18 @@ async fn refresh_fleet(
 ) -> Result<()> {
     let parts = timeout(READ_TIMEOUT, async {
         tokio::try_join!(
-            controls::read(operator),
+            async {
+                let (mut fleet, controls) = controls::read(operator).await?;
+                let failures = failures::read(operator, &mut fleet).await?;
+                Ok((fleet, controls, failures))
+            },
             fleet::leaders(operator),
             locks::read(operator, ""),
             history::summaries(operator, MAX_CHANGES),
             async { Ok(read_store_status(operator).await) },
         )
     });
-    let ((fleet, controls), leaders, locks, mut changes, status) = parts
+    let ((fleet, controls, failures), leaders, locks, mut changes, status) = parts
         .await
         .ok()
         .context("timed out reading from the store")??;
@@ -170,6 +177,7 @@ async fn refresh_fleet(
         it.leaders = leaders;
         it.locks = locks;
         it.keyspaces = fleet.keyspaces;
+        it.failures = failures;
         it.controls = controls;
         it.changes = changes;
         it.hide_run_leases();

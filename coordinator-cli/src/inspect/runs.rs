@@ -26,6 +26,8 @@ pub(super) struct Run {
     duration: Option<f64>,
     pub(super) outcome: Outcome,
     detail: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    output: Option<String>,
 }
 
 impl From<&RunEntry> for Run {
@@ -42,6 +44,7 @@ impl From<&RunEntry> for Run {
             duration: run.duration().map(seconds),
             outcome: Outcome(run.outcome),
             detail: run.detail.clone(),
+            output: run.output.clone(),
         }
     }
 }
@@ -87,6 +90,12 @@ pub(super) fn request_failed(action: &str, name: &str, error: ScheduleError) -> 
     } else {
         error
     }
+}
+
+/// Returns the recent runs, preceded by the last failure if that is older.
+pub(super) fn with_last_failure(report: &ScheduleReport) -> impl Iterator<Item = &RunEntry> {
+    let older = (report.last_failure.iter()).filter(|it| !report.runs.contains(it));
+    older.chain(&report.runs)
 }
 
 pub(super) fn latest_attempt(report: &ScheduleReport) -> Option<&RunEntry> {

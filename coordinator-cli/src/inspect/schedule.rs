@@ -19,6 +19,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// Show a schedule's recent runs, oldest first
+    ///
+    /// The last failure is included however old it is. With `--keep-output` on `exec` or `cron`, so is
+    /// the end of its output.
     #[command(after_help = "Examples:
   coordinator schedule history backup
   coordinator schedule history backup -n 1 --json | jq '.[0].duration'

@@ -15,6 +15,8 @@ pub(super) const RECENT_RUNS: usize = 10;
 #[derive(Clone, PartialEq, Serialize)]
 pub(super) struct ScheduleSummary {
     pub(super) name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) description: Option<String>,
     pub(super) cron: String,
     pub(super) time_zone: String,
     pub(super) status: Status,
@@ -67,7 +69,8 @@ impl ScheduleSummary {
             last_outcome: report.last_outcome.map(Outcome),
             last_finished: runs::last_finished(&report).map(FinishedRun::new),
             recent: recent.iter().map(|run| Outcome(run.outcome)).collect(),
-            runs: runs.iter().map(Run::from).collect(),
+            runs: runs::with_last_failure(&report).map(Run::from).collect(),
+            description: report.description,
             name: report.state.name,
             cron: report.state.cron,
             time_zone: report.state.time_zone,
@@ -97,6 +100,7 @@ impl ScheduleSummary {
             ScheduleStatus::Failing => 0,
             ScheduleStatus::Overdue => 1,
             ScheduleStatus::Paused => 3,
+            ScheduleStatus::Retired => 5,
             _ if self.lacks_leader() => 2,
             _ => 4,
         }

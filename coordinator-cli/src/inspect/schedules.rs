@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Subcommand as _;
-use coordinator_node::{Operator, RunOutcome, ScheduleReport};
+use coordinator_node::{Operator, RunOutcome, ScheduleReport, ScheduleStatus};
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -41,6 +41,8 @@ struct Schedule<'a> {
     last_success: Option<Timestamp>,
     last_outcome: Option<Outcome>,
     runs: Vec<Run>,
+    last_failure: Option<Run>,
+    description: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -73,10 +75,17 @@ impl Arguments {
             Some(name) => vec![runs::report(operator, name).await?],
             None => operator.schedules().await?,
         };
-        self.output.table(
+        self.output.optional(&["DESCRIPTION"]).table(
             &reports.iter().map(Schedule::new).collect::<Vec<_>>(),
             [
-                "SCHEDULE", "STATUS", "CRON", "LEADER", "NEXT", "LAST", "OUTCOME",
+                "SCHEDULE",
+                "STATUS",
+                "CRON",
+                "LEADER",
+                "NEXT",
+                "LAST",
+                "OUTCOME",
+                "DESCRIPTION",
             ],
             reports.iter().map(row),
             &none(operator, "schedules"),
@@ -84,18 +93,19 @@ impl Arguments {
     }
 }
 
-fn row(report: &ScheduleReport) -> [String; 7] {
+fn row(report: &ScheduleReport) -> [String; 8] {
     let state = &report.state;
     let last = runs::in_progress(report).or(runs::last_finished(report));
+    let is_retired = report.status == ScheduleStatus::Retired;
     let leader = match &report.leader {
         Some(leader) if report.leader_unconfirmed => &format!("{leader} ({UNCONFIRMED})"),
         Some(leader) => leader.as_str(),
-        None if report.spread => "any",
+        None if report.spread && !is_retired => "any",
         None => "none",
     };
     let next = match report.retry_at {
         _ if report.run_requested => "queued".to_owned(),
-        _ if report.paused => String::new(),
+        _ if report.paused || is_retired => String::new(),
         Some(at) => format!("{} (retry)", date_time(at)),
         None => state.next.map(date_time).unwrap_or_default(),
     };
@@ -109,6 +119,7 @@ fn row(report: &ScheduleReport) -> [String; 7] {
         next,
         began.unwrap_or_default(),
         outcome.unwrap_or_default(),
+        report.description.clone().unwrap_or_default(),
     ]
 }
 
@@ -130,6 +141,8 @@ impl<'a> Schedule<'a> {
             last_success: report.last_success,
             last_outcome: report.last_outcome.map(Outcome),
             runs: report.runs.iter().map(Run::from).collect(),
+            last_failure: report.last_failure.as_ref().map(Run::from),
+            description: report.description.as_deref(),
         }
     }
 }

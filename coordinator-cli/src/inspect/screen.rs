@@ -1,6 +1,7 @@
 //! Renders the live view. Each member and its shards share a letter and a color.
 
 mod controls;
+mod failures;
 mod items;
 mod leases;
 mod quarantine;
@@ -40,6 +41,7 @@ pub(super) struct Screen<'a> {
 enum Section<'a> {
     Leases,
     Members,
+    Failures,
     Controls,
     Schedules,
     Shards(&'a Keyspace),
@@ -94,6 +96,9 @@ impl Screen<'_> {
             schedules_error,
             ..
         } = self.overview;
+        if !self.overview.failures.is_empty() {
+            sections.push(Section::Failures);
+        }
         if !controls.controls.is_empty() || controls.controls_error.is_some() {
             sections.push(Section::Controls);
         }
@@ -138,6 +143,7 @@ impl Screen<'_> {
         let members = &self.overview.members;
         let (title, body) = match section {
             Section::Leases => return self.leases(rows),
+            Section::Failures => return self.failures(rows),
             Section::Controls => return self.controls(rows),
             Section::Members => (counted(members.len(), "member"), self.members(rows)),
             Section::Schedules => return self.schedules(rows),
@@ -225,6 +231,10 @@ impl Screen<'_> {
                 title.extend([" ".into(), Span::styled(text, self.style_of(state))]);
             }
         }
+        if let count @ 1.. = super::failures::count(&self.overview.failures, &keyspace.name) {
+            let text = format!(" ✗ {count} failing ");
+            title.extend([" ".into(), Span::styled(text, self.error_style())]);
+        }
         title
     }
 
@@ -245,13 +255,15 @@ impl Screen<'_> {
             .shards
             .chunks(per_row(cell_width) * per_cell)
             .map(|row| {
-                let worst = row
-                    .chunks(per_cell)
-                    .filter_map(|cell| cell.iter().max_by_key(|it| (it.state, it.token)));
+                let worst = row.chunks(per_cell).filter_map(|cell| {
+                    cell.iter()
+                        .max_by_key(|it| (it.state, it.error.is_some(), it.token))
+                });
                 let mut line = Line::from(format!("{:5} ", row[0].number).dim());
                 for shard in worst {
                     let gap = usize::from(cell_width > 3);
                     line.push_span(match (per_cell, shard.state) {
+                        _ if shard.error.is_some() => self.cell(shard, cell_width - gap),
                         (2.., State::Owned) if is_fresh(shard) => "+".bold(),
                         (2.., State::Owned) => {
                             Span::styled("▪", self.if_colored(Style::new().green()))
@@ -268,6 +280,7 @@ impl Screen<'_> {
     fn cell(&self, shard: &Shard, width: usize) -> Span<'static> {
         let sign = |sign| Span::styled(format!("{sign:^width$}"), self.style_of(shard.state));
         let mut cell = match (shard.state, &shard.owner) {
+            (State::Owned, _) if shard.error.is_some() => sign('✗'),
             (State::Owned, Some(owner)) if is_fresh(shard) => {
                 self.mark(owner, width).bold().reversed()
             }

@@ -102,3 +102,33 @@ fn mistakes_are_explained() {
     process.after("the limit is 65536");
     assert_eq!(process.after("size="), "65537");
 }
+
+/// O4.
+#[test]
+fn a_live_reset_drains_the_program() {
+    // The first program learns of the reset from its final save. The second may exit because of it.
+    for work in [
+        "while :; do sleep 0.1; done",
+        "while checkpoint save 0 old; do :; done; drain",
+    ] {
+        let lab = Lab::new();
+        let script = format!(
+            r#"drain() {{
+                trap '' TERM; checkpoint save 0 last; echo "refused=$?"
+                read line; checkpoint save 1 drained; exit 1
+            }}
+            [ $COORDINATOR_SHARDS = 0,1 ] || exec sleep 1000
+            trap drain TERM
+            echo "from=$(checkpoint load 0 --default start),$(checkpoint load 1 --default start)"
+            {work}"#
+        );
+        let mut owner = start(&lab, "--count 2", &script);
+        assert_eq!(owner.after("from="), "start,start");
+        lab.expect("checkpoint reset orders/0 --to 5 --live", 0, "");
+        assert_eq!(owner.after("refused="), "76");
+        owner.until_printed("an operator reset the checkpoint");
+        owner.child.0.stdin.take();
+        assert_eq!(owner.after("from="), "5,drained");
+        assert!(!owner.seen.contains("killed"), "{}", owner.seen);
+    }
+}

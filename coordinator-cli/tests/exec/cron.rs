@@ -1,7 +1,9 @@
 //! Tests `coordinator cron`.
 
 mod files;
-mod fixture;
+pub(crate) mod fixture;
 mod load;
 mod on_call;
+mod output;
 mod reloads;
+mod rollouts;

@@ -5,6 +5,7 @@ use std::fs;
 
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 
+use crate::cron::fixture::wait_for;
 use crate::lab::{Lab, Process, binary};
 use crate::startup::start_redis;
 
@@ -202,4 +203,51 @@ fn a_stalled_program_is_killed_before_its_item_moves() {
     fs::write(lab.0.path().join("hang"), "").unwrap();
     first.after("saved no checkpoint for its item within --stall-limit");
     assert_starts(&mut second, &["a"]);
+}
+
+#[test]
+fn a_crashing_item_shows_its_error_and_moves_to_a_healthy_member() {
+    let lab = lab_with("a\n");
+    let mut broken = start(&lab, &format!("{FILE} --member broken"), "exit 3");
+    broken.after("restarting in");
+    let shows = |command: &str, text: &str| {
+        wait_for(text, || {
+            lab.expect(command, 0, "").contains(text).then_some(())
+        });
+    };
+    shows("status", "failing  tenants/a on broken: exit code 3");
+    shows("items tenants", "failing");
+    assert_starts(&mut start(&lab, FILE, POLL), &["a"]);
+    shows("status", "tenants/a from broken: exit code 3");
+    shows(
+        "history --member broken",
+        "it kept failing or stalled on broken  a",
+    );
+}
+
+#[test]
+fn a_stale_file_stops_no_item_when_its_member_becomes_the_planner() {
+    let lab = lab_with("a\nb\nc\nd\n");
+    fs::write(lab.0.path().join("stale"), "a\n").unwrap();
+    let mut planner = start(&lab, FILE, POLL);
+    assert_starts(&mut planner, &["a", "b", "c", "d"]);
+    let mut stale = start(&lab, "--items-file stale --member stale --ttl 30s", POLL);
+    stale.after("start=");
+    planner.child.signal(SIGTERM);
+    planner.end();
+    stale.until_printed("lacks 3 of the 4 items");
+    wait_for("the warning", || {
+        lab.expect("status", 0, "")
+            .contains("lacks 3 of")
+            .then_some(())
+    });
+
+    replace_list(&lab, "a\nb\nc\nd\ne\n");
+    let _current = start(&lab, FILE, POLL);
+    wait_for("the current list", || {
+        lab.expect("status", 0, "")
+            .contains("tenants: 5 items")
+            .then_some(())
+    });
+    assert!(!lab.expect("history", 0, "").contains("items removed"));
 }

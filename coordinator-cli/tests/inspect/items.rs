@@ -190,3 +190,36 @@ fn assert_contains(text: &str, parts: &[&str]) {
         assert!(text.contains(part), "no {part:?} in {text}");
     }
 }
+
+#[tokio::test]
+async fn failing_work_is_explained_in_every_view() {
+    let fleet = Fleet::new();
+    let node = fleet.builder("a").start().await.unwrap();
+    let error = "<i>no\" disk</i>";
+    tokio::spawn(
+        node.items("tenants", ["acme"])
+            .run(async move |_| Err(error.into())),
+    );
+    let orders = coordinator_node::ShardConfig::new("orders", 4);
+    tokio::spawn(node.sharding(orders).run(async move |_| Err(error.into())));
+    let server = Server::start(&fleet).await;
+    for sample in [
+        r#"keyspace="orders"} 4"#,
+        r#"work="acme",member="a",state="failing",error="<i>no\" disk</i>"}"#,
+    ] {
+        server.until("GET /metrics", sample).await;
+    }
+    server.until("GET /state.json", r#""count":4"#).await;
+    fleet
+        .assert_outputs(&[
+            ("status", 0, "orders/0-3 on a: <i>no\" disk</i>"),
+            ("status", 0, "tenants: 1 item ✗ 1 failing"),
+            ("shards", 0, "orders a failing 4 0-3 <i>"),
+            ("items tenants --json", 0, r#""state":"owned""#),
+        ])
+        .await;
+    if let Some(page) = server.render(&fleet, "").await {
+        assert!(page.contains("4 shards failing · 1 item failing"), "{page}");
+        assert!(page.contains(">&lt;i&gt;no\" disk&lt;/i&gt;<"), "{page}");
+    }
+}

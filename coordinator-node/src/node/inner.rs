@@ -33,10 +33,6 @@ const SLOW_DRAIN: Duration = Duration::from_secs(1);
 const MAX_LOGGED_NAMES: usize = 10;
 /// How long shutdown waits for the history to be flushed.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Without a limit, a burst of due runs could starve lease renewals and interrupt them all. Runs
-/// that have to wait stay available to other members.
-#[cfg(feature = "schedule")]
-const MAX_RUN_STARTS: usize = 16;
 
 /// State shared by all of a node's handles and guards. Dropping it shuts the node down in the
 /// background.
@@ -58,9 +54,6 @@ pub(crate) struct NodeServices {
     store: StoreHandle,
     #[cfg(feature = "schedule")]
     pub(crate) schedules: Arc<Poller>,
-    /// Limits how many runs of spread schedules this node is starting.
-    #[cfg(feature = "schedule")]
-    pub(crate) run_starts: Arc<tokio::sync::Semaphore>,
 }
 
 impl Deref for NodeInner {
@@ -94,8 +87,6 @@ impl NodeInner {
             store,
             #[cfg(feature = "schedule")]
             schedules: Poller::new(),
-            #[cfg(feature = "schedule")]
-            run_starts: Arc::new(tokio::sync::Semaphore::new(MAX_RUN_STARTS)),
         };
         services.start_history();
         if services.context.drain_requested.is_some() {

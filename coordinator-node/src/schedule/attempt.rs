@@ -41,8 +41,9 @@ pub struct ScheduledRun {
     flags: Arc<Mutex<Flags>>,
 }
 
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 struct Flags {
+    output: Option<String>,
     fitness: Fitness,
     interrupted: bool,
     stopped_by: Option<Stop>,
@@ -71,6 +72,10 @@ impl ScheduledRun {
     /// early in response to your own shutdown signal.
     pub fn mark_interrupted(&self) {
         self.flags.lock().interrupted = true;
+    }
+
+    pub(crate) fn set_output(&self, output: String) {
+        self.flags.lock().output = Some(output);
     }
 }
 
@@ -110,8 +115,8 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
         () = stop_early(scheduler, began, &lease, &flags) => None,
         never = background => never,
     };
-    let flags = *flags.lock();
-    let ending = if let Some(stop) = flags.stopped_by {
+    let flags = flags.lock().clone();
+    let mut ending = if let Some(stop) = flags.stopped_by {
         // Stop any helper tasks that still use the lease.
         lease.lose(LostCause::Overran);
         match stop {
@@ -128,12 +133,13 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
         let is_lost = term
             .token()
             .is_err_and(|it| it.cause != LostCause::Unconfirmed);
-        ending_of(error, flags, is_lost || lease.was_drain_observed())
+        ending_of(error, &flags, is_lost || lease.was_drain_observed())
     };
+    ending.output = (flags.output).filter(|_| ending.outcome != Outcome::Succeeded);
     (ending, flags.fitness)
 }
 
-fn ending_of(error: Option<String>, flags: Flags, was_stopped: bool) -> Ending {
+fn ending_of(error: Option<String>, flags: &Flags, was_stopped: bool) -> Ending {
     match error {
         Some(error) if flags.fitness == Fitness::Declined => Ending {
             declined: true,
@@ -153,6 +159,7 @@ fn ending_of(error: Option<String>, flags: Flags, was_stopped: bool) -> Ending {
             is_error: false,
             declined: false,
             is_canceled: false,
+            output: None,
         },
     }
 }

@@ -1,4 +1,4 @@
-//! Two tables shared by a group's schedules: their names, and operators' requests.
+//! The tables shared by a group's schedules: their names, operators' requests, and their crontabs.
 //!
 //! A table is a reserved keyspace. Its rows are hashed into a few checkpoints, each of which holds
 //! a JSON object and uses its fence as a revision number. One request reads a whole table.
@@ -28,6 +28,34 @@ pub(crate) struct Listing {}
 
 impl Row for Listing {
     const KEYSPACE: &str = "coordinator:schedules";
+}
+
+/// Where a crontab job comes from (J7). Paths and commands are only stored as hashes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    /// The versions of the crontab that contain the job, oldest first.
+    pub versions: Vec<String>,
+    /// The crontab's path.
+    pub path: String,
+    /// The job's default name, if it has another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// The job's expression.
+    pub times: String,
+    /// When the last member stopped running the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retired: Option<Timestamp>,
+    /// The name and version of the job that replaced this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub successor: Option<(String, String)>,
+    /// The due times up to this one belong to the job that this one replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub starts_after: Option<Timestamp>,
+}
+
+impl Row for Origin {
+    const KEYSPACE: &str = "coordinator:schedule-origins";
 }
 
 /// When an operator last made each kind of request. The times only increase, so copies can be

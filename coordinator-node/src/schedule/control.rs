@@ -1,6 +1,6 @@
 //! The operator's API for inspecting and controlling schedules.
 
-pub(super) mod inheritance;
+pub(super) mod crontabs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use coordinator_core::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 
-use super::catalog::{Listing, Requests, Row, Table};
+use super::catalog::{Listing, Origin, Requests, Row, Table};
 use super::outcome::RunOutcome;
 use super::plan::later;
 use super::poller::{Reading, View};
@@ -108,7 +108,16 @@ impl Operator {
                 }
             });
             let reports: Vec<_> = reports.buffered(CONCURRENT_READS).try_collect().await?;
-            Ok(reports.into_iter().flatten().collect())
+            let mut reports: Vec<_> = reports.into_iter().flatten().collect();
+            // Only spread schedules can come from a crontab.
+            if reports.iter().any(|it| it.spread) {
+                let origins = Table::<Origin>::read(store, group).await;
+                let origins = origins.map_err(store_error)?.rows;
+                for report in &mut reports {
+                    report.mark_retired(origins.get(&report.state.name).and_then(|it| it.retired));
+                }
+            }
+            Ok(reports)
         })
     }
 }
@@ -142,11 +151,18 @@ impl ScheduleControl {
 
     /// Returns the schedule's status and recent runs.
     pub async fn report(&self) -> Result<ScheduleReport, ScheduleError> {
-        portable(async {
+        portable(self.read_report()).await
+    }
+
+    fn read_report(&self) -> Precompiled<'_, Result<ScheduleReport, ScheduleError>> {
+        Precompiled::new(async move {
             let (leader, view) = (self.leader().await?, self.view().await?);
-            self.report_with(leader, &view).await
+            let mut report = self.report_with(leader, &view).await?;
+            if report.spread {
+                report.mark_retired(self.origin().await?.and_then(|it| it.retired));
+            }
+            Ok(report)
         })
-        .await
     }
 
     /// Queues a manual run, even if the schedule is paused, and returns its
@@ -243,6 +259,8 @@ impl ScheduleControl {
             }
             self.edit::<Listing, _>(|rows| rows.remove(&self.name))
                 .await?;
+            self.edit::<Origin, _>(|rows| rows.remove(&self.name))
+                .await?;
             let now = self.view().await?.now;
             self.edit::<Requests, _>(|rows| {
                 let removal = |remove| Requests {
@@ -328,6 +346,12 @@ impl ScheduleControl {
                     name: excerpt(&self.name).into_owned(),
                 })
         })
+    }
+
+    async fn origin(&self) -> Result<Option<Origin>, ScheduleError> {
+        let (store, group) = (parts(&self.context)?.0, &self.context.group);
+        let row = Table::read_row(store, group, &self.name).await;
+        row.map_err(store_error)
     }
 
     async fn leader(&self) -> Result<Option<Holder>, ScheduleError> {

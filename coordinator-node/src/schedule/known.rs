@@ -93,6 +93,7 @@ fn close_history(name: &str, lost: &Record, replaced_at: Timestamp) -> Ledger {
 /// Restores history that the store lost, or that a leader running 0.1.1 dropped.
 fn prepend_history(old: &Ledger, new: &mut Ledger) {
     new.last_success = new.last_success.or(old.last_success);
+    new.older_failure = (new.older_failure.take()).or_else(|| old.older_failure.clone());
     if new.spent.is_empty() {
         new.spent.clone_from(&old.spent);
     }

@@ -19,7 +19,7 @@ use super::settings::Settings;
 
 /// The resolution of due times.
 const SECOND: Duration = Duration::from_secs(1);
-const MAX_DETAIL_CHARS: usize = 200;
+pub(super) const MAX_DETAIL_CHARS: usize = 200;
 /// The largest range of skipped due times that is counted.
 const MAX_COUNTED: usize = 1_000;
 /// How many members may decline a run before it counts as a failure.
@@ -80,6 +80,8 @@ pub(super) struct Ending {
     pub(super) declined: bool,
     /// Whether an operator stopped the run, which rules out a retry.
     pub(super) is_canceled: bool,
+    /// The end of the work's output.
+    pub(super) output: Option<String>,
 }
 
 impl Ending {
@@ -90,6 +92,7 @@ impl Ending {
             is_error: outcome != Outcome::Interrupted,
             declined: false,
             is_canceled: false,
+            output: None,
         }
     }
 }
@@ -98,6 +101,8 @@ impl Ending {
 pub(super) struct Plan<'a> {
     definition: &'a Definition,
     pub(super) record: Record,
+    /// When this member last had to wait long for other runs to start.
+    pub(super) busy_until: Option<Timestamp>,
     /// Held back until [`Self::log_warnings`], because a standby discards its changes.
     warnings: Vec<String>,
 }
@@ -107,6 +112,7 @@ impl<'a> Plan<'a> {
         Self {
             definition,
             record,
+            busy_until: None,
             warnings: Vec::new(),
         }
     }
@@ -173,6 +179,7 @@ impl<'a> Plan<'a> {
         let detail = ending.detail.as_ref();
         entry.detail = detail.map(|text| text.chars().take(MAX_DETAIL_CHARS).collect());
         (entry.outcome, entry.ended) = (ending.outcome, ended);
+        entry.output.clone_from(&ending.output);
         if ending.is_error || ending.outcome == Outcome::Succeeded {
             (last.ended, last.error) = (ended, entry.detail.clone());
         }
@@ -259,6 +266,8 @@ impl<'a> Plan<'a> {
         let mut runs = self.record.ledger.runs.iter();
         let reason = if runs.next_back().is_some_and(|run| run.ended > Some(first)) {
             "the previous run was still in progress"
+        } else if self.busy_until > Some(first) {
+            "the member was busy starting other runs, or waiting for the store"
         } else {
             "no member was running or could reach the store"
         };

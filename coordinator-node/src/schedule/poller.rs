@@ -24,6 +24,7 @@ use crate::runtime::portable::{sleep, timeout};
 use crate::runtime::watch;
 use crate::schedule::catalog::{Listing, Requests, Row as _, Table};
 use crate::schedule::slots::Slots;
+use crate::schedule::starts::Starts;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How far timers may drift from the store's clock before they are recomputed.
@@ -140,6 +141,7 @@ pub(crate) struct Poller {
     announced: watch::Sender<Option<Arc<Reading>>>,
     /// Kept here because the poller is what a node's schedules share.
     pub(crate) slots: Slots,
+    pub(crate) starts: Starts,
 }
 
 #[derive(Default)]
@@ -161,6 +163,7 @@ impl Poller {
             latest: watch::Sender::new(None),
             announced: watch::Sender::new(None),
             slots: Slots::new(),
+            starts: Starts::new(),
         })
     }
 

@@ -13,6 +13,8 @@ use super::outcome::Outcome;
 /// The prefix of a schedule's election and keyspace names.
 pub(super) const PREFIX: &str = "schedule/";
 pub(super) const SHARD: ShardId = ShardId::new(0);
+/// How many runs keep their output, so that it leaves room for the rest of the history.
+const MAX_OUTPUTS: usize = 3;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -68,6 +70,11 @@ pub(super) struct Ledger {
     pub(super) last_outcome: Option<Outcome>,
     /// Oldest first. An attempt in progress is always last.
     pub(super) runs: Vec<Entry>,
+    /// The latest failure that no longer fits in [`Self::runs`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) older_failure: Option<Box<Entry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) description: Option<String>,
 }
 
 /// Orders the versions of a record. It is zero if 0.1.1 wrote the record.
@@ -107,6 +114,8 @@ pub(super) struct Entry {
     pub(super) ended: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) detail: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) output: Option<String>,
 }
 
 impl Record {
@@ -122,9 +131,17 @@ impl Record {
 
     /// Encodes the record, first dropping the oldest runs that exceed `keep_runs` or don't fit.
     pub(super) fn encode(&mut self, mut keep_runs: usize) -> serde_json::Result<Position> {
+        let newest_first = self.ledger.runs.iter_mut().rev();
+        let with_output = newest_first.filter(|run| run.output.is_some());
+        for run in with_output.skip(MAX_OUTPUTS) {
+            run.output = None;
+        }
         loop {
             let runs = &mut self.ledger.runs;
-            runs.drain(..runs.len().saturating_sub(keep_runs));
+            let dropped = runs.drain(..runs.len().saturating_sub(keep_runs));
+            if let Some(failure) = dropped.into_iter().rfind(Entry::is_failure) {
+                self.ledger.older_failure = Some(Box::new(failure));
+            }
             keep_runs = runs.len() * 9 / 10;
             let json = serde_json::to_string(self)?;
             if json.len() <= MAX_POSITION_BYTES || keep_runs == 0 {
@@ -140,6 +157,11 @@ impl Record {
 }
 
 impl Ledger {
+    pub(super) fn last_failure(&self) -> Option<&Entry> {
+        let recent = self.runs.iter().rfind(|run| run.is_failure());
+        recent.or(self.older_failure.as_deref())
+    }
+
     /// Returns the time of the request for a manual run, if one is waiting to start.
     pub(super) fn requested_run(&self) -> Option<Timestamp> {
         self.requests.run.filter(|at| Some(*at) > self.manual_run)
@@ -208,7 +230,12 @@ impl Entry {
             began: None,
             ended: None,
             detail: None,
+            output: None,
         }
+    }
+
+    fn is_failure(&self) -> bool {
+        matches!(self.outcome, Outcome::Failed | Outcome::TimedOut)
     }
 
     pub(super) fn last_due(&self) -> Timestamp {

@@ -44,6 +44,10 @@ pub struct ScheduleReport {
     pub last_outcome: Option<RunOutcome>,
     /// The recent runs, oldest first.
     pub runs: Vec<RunEntry>,
+    /// The latest attempt that failed or timed out, even if it is no longer in `runs`.
+    pub last_failure: Option<RunEntry>,
+    /// See [`Schedule::description`](crate::Schedule::description).
+    pub description: Option<String>,
 }
 
 /// A summary of a schedule's health. If several variants apply, the first one is reported.
@@ -64,6 +68,8 @@ pub enum ScheduleStatus {
     Healthy,
     /// The schedule hasn't run yet.
     New,
+    /// The job has left its crontab on every member. This takes precedence over the other variants.
+    Retired,
 }
 
 /// An entry in a schedule's history: either one attempt, or consecutive due times that weren't
@@ -91,6 +97,9 @@ pub struct RunEntry {
     pub outcome: RunOutcome,
     /// The error or other reason for the outcome, truncated to 200 characters.
     pub detail: Option<String>,
+    /// The end of a failed program's output, if `coordinator` runs it with `--keep-output`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<String>,
 }
 
 impl ScheduleReport {
@@ -119,6 +128,8 @@ impl ScheduleReport {
             None => ScheduleStatus::New,
         };
         Self {
+            last_failure: ledger.last_failure().cloned().map(RunEntry::new),
+            description: ledger.description.take(),
             state: ScheduleState::new(name, record),
             status,
             leader_unconfirmed: leader.as_ref().is_some_and(|it| it.unconfirmed),
@@ -130,6 +141,13 @@ impl ScheduleReport {
             last_success: ledger.last_success,
             last_outcome: ledger.last_outcome.map(Outcome::public),
             runs: ledger.runs.into_iter().map(RunEntry::new).collect(),
+        }
+    }
+
+    /// An older version may have run the job again without clearing the mark.
+    pub(super) fn mark_retired(&mut self, at: Option<Timestamp>) {
+        if at > self.state.last.as_ref().map(|last| last.began) && self.leader.is_none() {
+            self.status = ScheduleStatus::Retired;
         }
     }
 }
@@ -167,6 +185,7 @@ impl ScheduleStatus {
             Self::Running => "running",
             Self::Healthy => "healthy",
             Self::New => "new",
+            Self::Retired => "retired",
         }
     }
 }
@@ -190,6 +209,7 @@ impl RunEntry {
             ended: entry.ended,
             outcome: entry.outcome.public(),
             detail: entry.detail,
+            output: entry.output,
         }
     }
 

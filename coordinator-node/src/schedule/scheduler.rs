@@ -9,6 +9,7 @@ use coordinator_core::{
 };
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use jiff::Timestamp;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 use tracing::debug;
@@ -17,6 +18,7 @@ use super::known::Known;
 use super::plan::{Definition, Plan, earlier};
 use super::poller::{Subscription, View, request_timeout};
 use super::record::{Record, SHARD};
+use super::starts::StartPermit;
 use crate::election::Election;
 use crate::members::Members;
 use crate::node::inner::NodeInner;
@@ -27,6 +29,8 @@ use crate::runtime::recovery::Recovery;
 
 /// How long a leader retries a rejected request before it lets another member try.
 const REJECTION_LIMIT: Duration = Duration::from_secs(2);
+/// A shorter wait for a turn can't be the reason for a skipped run.
+const LONG_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) type StopSignal = Shared<BoxFuture<'static, ()>>;
 
@@ -48,7 +52,7 @@ pub(super) enum Tenure<'a> {
     /// For at most one attempt.
     OneAttempt {
         /// Held while the leader is making requests, and while the attempt is starting.
-        permit: Option<SemaphorePermit<'a>>,
+        permit: Option<StartPermit<'a>>,
         /// Lets the leader wait for an attempt that isn't due yet (J6).
         slot: Option<SemaphorePermit<'a>>,
     },
@@ -64,6 +68,10 @@ pub(super) struct Scheduler {
     pub(super) stop: StopSignal,
     pub(super) on_failure: Option<FailureHook>,
     pub(super) started: Instant,
+    /// The typical time between due times.
+    pub(super) interval: Duration,
+    /// When the latest long wait for a turn to start ended.
+    pub(super) busy_until: Mutex<Option<Instant>>,
     pub(super) known: Mutex<Known>,
     /// Tracks checkpoint requests that fail.
     pub(super) requests: Recovery,
@@ -78,7 +86,23 @@ impl Scheduler {
         let rolled_back = known.observe(&self.definition.name, stored, view);
         let started = earlier(view.now, self.started.elapsed());
         let known = (known.record.clone(), rolled_back);
-        Plan::recover(&self.definition, known, view, started)
+        let mut plan = Plan::recover(&self.definition, known, view, started);
+        plan.busy_until = self.busy_until(view);
+        plan
+    }
+
+    /// Waits until this node may start another run.
+    pub(super) async fn turn(&self) -> Option<StartPermit<'_>> {
+        let asked = Instant::now();
+        let permit = self.node.schedules.starts.acquire(self.interval).await;
+        if asked.elapsed() >= LONG_WAIT {
+            *self.busy_until.lock() = Some(Instant::now());
+        }
+        permit
+    }
+
+    pub(super) fn busy_until(&self, view: &View) -> Option<Timestamp> {
+        (*self.busy_until.lock()).map(|at| earlier(view.now, at.elapsed()))
     }
 
     pub(super) fn decode(&self, position: Option<&Position>) -> Result<Option<Record>, BoxError> {

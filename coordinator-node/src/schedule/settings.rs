@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
+
 pub(super) const MAX_KEPT_RUNS: usize = 250;
 const MAX_RETRY_DELAY: Duration = Duration::from_hours(1);
 
@@ -20,6 +22,9 @@ pub(super) struct Settings {
     pub(super) jitter: Duration,
     pub(super) keep_runs: usize,
     pub(super) spread: bool,
+    pub(super) description: Option<String>,
+    /// The due times up to this one belong to a schedule that this one replaces (J7).
+    pub(super) starts_after: Option<Timestamp>,
 }
 
 impl Default for Settings {
@@ -37,6 +42,8 @@ impl Default for Settings {
             jitter: Duration::ZERO,
             keep_runs: 50,
             spread: false,
+            description: None,
+            starts_after: None,
         }
     }
 }

@@ -47,6 +47,9 @@ pub(super) struct Standby<'a> {
     must_yield: bool,
     /// Whether to wait before retrying a term that failed.
     must_back_off: bool,
+    /// Whether this member has had the chance to store its description. Members with different
+    /// descriptions must not keep overwriting each other's.
+    has_described: bool,
     /// Tracks attempts to acquire a spread schedule's lease that fail.
     attempts: Recovery,
     /// The conflicting expression and time zone that were last logged.
@@ -61,6 +64,7 @@ impl<'a> Standby<'a> {
             fitness: Fitness::Fit,
             must_yield: false,
             must_back_off: false,
+            has_described: false,
             attempts: recoveries.campaign(scheduler.election.name(), scheduler.definition.ttl),
             conflict: None,
         }
@@ -114,7 +118,7 @@ impl<'a> Standby<'a> {
             if !record.ledger.spread || record.ledger.writer != scheduler.definition.instance {
                 return None;
             }
-            let _permit = scheduler.node.run_starts.acquire().await;
+            let _permit = scheduler.turn().await;
             let leadership = self.try_campaign().await.ok()?.ok()?;
             let mut writer = Writer::new(scheduler, leadership.state());
             if writer.load().await.ok()?? == record {
@@ -135,7 +139,7 @@ impl<'a> Standby<'a> {
         loop {
             let handicap = if is_fit { 0.0 } else { 2.0 };
             sleep(RACE_WINDOW.mul_f64(handicap + context.fork_random().random::<f64>())).await;
-            let permit = scheduler.node.run_starts.acquire().await.ok();
+            let permit = scheduler.turn().await;
             let asked = Instant::now();
             let Ok((stored, view)) = self.read().await else {
                 return Ok(None);
@@ -147,7 +151,9 @@ impl<'a> Standby<'a> {
             let defers = self.has_rival(stored.as_ref()).await && Some(view.now) < overdue_at;
             let mut plan = scheduler.recover(stored.as_ref(), &view);
             let has_attempt = plan.advance(&view).is_some();
-            let has_work = has_attempt || Some(&plan.record) != stored.as_ref();
+            let must_describe = !std::mem::replace(&mut self.has_described, true)
+                && plan.record.ledger.description != definition.settings.description;
+            let has_work = has_attempt || must_describe || Some(&plan.record) != stored.as_ref();
             let hold = EarlyHold::new(definition, &plan.record).filter(|_| !has_work);
             let mut early = hold.map(|it| (it.acquire_at(definition, is_fit), it.frequency));
             let mut deadline = plan.deadline();

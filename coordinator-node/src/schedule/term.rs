@@ -77,6 +77,7 @@ impl<'a> Term<'a> {
         let mut plan = scheduler.recover(stored.as_ref(), &view);
         let mut announced = String::new();
         loop {
+            plan.busy_until = scheduler.busy_until(&view);
             let attempt = plan.advance(&view);
             plan.log_warnings();
             if let Some(attempt) = &attempt {
@@ -148,7 +149,7 @@ impl<'a> Term<'a> {
             let views = &self.scheduler.views;
             views.wait(deadline, &seen).await;
             if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
-                *permit = self.scheduler.node.run_starts.acquire().await.ok();
+                *permit = self.scheduler.turn().await;
             }
             // The load checks that the store is responding. Otherwise, an unconfirmed save could record
             // a run that never starts.

@@ -102,6 +102,7 @@ impl<'a> Writer<'a> {
         let definition = &self.scheduler.definition;
         let start = record.next.map(|due| definition.start_time(due));
         record.ledger.overdue_at = start.map(|start| later(start, definition.failover()));
+        (record.ledger.description).clone_from(&definition.settings.description);
         record.ledger.spread = definition.settings.spread;
         record.ledger.interrupted_retries = definition.settings.interrupted_retries();
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::{Blocked, observe_blocked};
 use coordinator_core::{
-    Backoff, BoxError, Checkpoint, CheckpointError, CheckpointStore, ErrorKind, FencingToken,
-    Keyspace, Load, Lost, LostCause, Position, Save, ShardId,
+    Backoff, BoxError, Checkpoint, CheckpointError, CheckpointStore, Document, ErrorKind,
+    FencingToken, Keyspace, Load, Lost, LostCause, Position, Save, ShardId, Slot,
 };
 use futures_util::FutureExt as _;
 use tokio::sync::SemaphorePermit;
@@ -20,6 +20,7 @@ use tracing::{debug, warn};
 use super::OwnedShard;
 use crate::errors::SaveError;
 use crate::runtime::backend_call::CALL_TIMEOUT;
+use crate::runtime::context::EarlyStop;
 use crate::runtime::logins::Request;
 use crate::runtime::portable::{sleep, timeout};
 use crate::runtime::tasks::{Ended, Handle};
@@ -162,7 +163,7 @@ async fn claim(lease: &Arc<ShardLease>, purpose: Purpose) -> Result<Option<Posit
             count_outcome(lease, "load", "done");
             Ok(position)
         }
-        Load::Fenced { by } => Err(fenced(lease, "load", by)),
+        Load::Fenced { by } => Err(fenced(lease, "load", by).await),
     }
 }
 
@@ -183,7 +184,7 @@ async fn save(lease: &Arc<ShardLease>, number: u64, position: Position) -> Resul
             count_outcome(lease, "save", "done");
             Ok(())
         }
-        Save::Fenced { by: Some(by) } => Err(fenced(lease, "save", by)),
+        Save::Fenced { by: Some(by) } => Err(fenced(lease, "save", by).await),
         Save::Fenced { by: None } => {
             lease.claimed.store(false, Ordering::Release);
             count_outcome(lease, "save", "refused");
@@ -285,14 +286,38 @@ fn retry_error(lease: &ShardLease, last: Option<CheckpointError>, lost: Lost) ->
     }
 }
 
-/// Ends our lease, because another owner has claimed the shard.
-fn fenced(lease: &ShardLease, operation: &'static str, by: FencingToken) -> SaveError {
+/// Ends our lease, because another owner has claimed the shard or an operator has reset it.
+///
+/// A supervised program would be killed along with its other shards, so it only drains after a
+/// reset. That is safe because the shard can't move until we ack (O4).
+async fn fenced(lease: &ShardLease, operation: &'static str, by: FencingToken) -> SaveError {
+    count_outcome(lease, operation, "refused");
+    let is_supervised = lease.served.context.early_stop == Some(EarlyStop::Membership);
+    if is_supervised && Box::pin(was_reset(lease, by)).await {
+        warn!(keyspace = %lease.served.keyspace, work = %lease.work(),
+            "an operator reset the checkpoint; restarting the program");
+        lease.state.drain();
+        let key = lease.state.lease_info().key.clone();
+        return SaveError::Lost(Lost::new(key, LostCause::Superseded));
+    }
     warn!(keyspace = %lease.served.keyspace, shard = %lease.shard, token = %lease.token, %by,
         "checkpoint rejected; the shard has a new owner or its checkpoint was reset");
-    count_outcome(lease, operation, "refused");
     let error = lost(lease, LostCause::Superseded);
     lease.served.reload();
     error
+}
+
+/// Returns whether our grant has survived the assignment that the fence came from.
+async fn was_reset(lease: &ShardLease, fence: FencingToken) -> bool {
+    let (served, context) = (&lease.served, &lease.served.context);
+    let load = context.load_document(&*served.store, &served.keyspace, context.now());
+    let Ok(Ok(Some(stored))) = lease.state.run(load).await else {
+        return false;
+    };
+    Document::decode(stored.epoch, &stored.document).is_ok_and(|document| {
+        let slot = document.slots.get(usize::from(lease.shard.get()));
+        fence <= document.epoch.into() && slot.and_then(Slot::token) == Some(lease.token)
+    })
 }
 
 fn lost(lease: &ShardLease, cause: LostCause) -> SaveError {

@@ -88,6 +88,9 @@ pub struct DenseShard {
 
 /// Abstracts over the two kinds of shard guard.
 pub(super) trait Guard: Send + 'static {
+    /// Whether the planner can give this work to another member.
+    const CAN_MOVE: bool = true;
+
     /// Returns a guard backed by `state`, and a token that fires when the guard is dropped.
     fn of(lease: Arc<ShardLease>, state: Arc<LeaseState>) -> (Self, CancellationToken)
     where
@@ -95,8 +98,10 @@ pub(super) trait Guard: Send + 'static {
 }
 
 macro_rules! guard {
-    ($guard:ident) => {
+    ($guard:ident, can_move: $can_move:literal) => {
         impl Guard for $guard {
+            const CAN_MOVE: bool = $can_move;
+
             fn of(lease: Arc<ShardLease>, state: Arc<LeaseState>) -> (Self, CancellationToken) {
                 let dropped = CancellationToken::new();
                 let alive = dropped.clone().drop_guard();
@@ -154,8 +159,8 @@ macro_rules! guard {
     };
 }
 
-guard!(OwnedShard);
-guard!(DenseShard);
+guard!(OwnedShard, can_move: true);
+guard!(DenseShard, can_move: false);
 
 impl OwnedShard {
     /// Creates a guard for work that the application runs itself.

@@ -26,7 +26,8 @@ use crate::runtime::tasks::catch_panic;
 ///   capture a connection pool. If it fails, panics or times out, the set keeps its current items.
 ///
 /// Only the member that currently plans the set reads its source. Order and duplicates don't
-/// matter.
+/// matter. If a new planner's list lacks running items, the other members get to try their lists
+/// before those items stop.
 ///
 /// A name must be 1 to 400 bytes long and can't contain NUL. A set holds up to 896 KiB, counting
 /// each name's length plus 24 bytes, which is about 15,000 UUIDs. A fixed list that exceeds these

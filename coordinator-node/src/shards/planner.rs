@@ -4,6 +4,7 @@
 mod controls;
 mod driver;
 mod moves;
+mod review;
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::item_source::SourceConfig;
 use crate::members::Membership;
 use crate::runtime::context::Context;
+use crate::shards::failing::FailingWork;
 use driver::Driver;
 
 /// Spawns a task that campaigns to be the keyspace's planner. When the guard is dropped or the node
@@ -25,7 +27,7 @@ pub(crate) fn serve(
     membership: &Arc<Membership>,
     config: PlannerConfig,
     strategy: Arc<dyn Strategy>,
-    source: Option<SourceConfig>,
+    source: Option<(SourceConfig, Arc<FailingWork>)>,
 ) -> Option<DropGuard> {
     let end = CancellationToken::new();
     let driver = Driver::new(context, membership, config, strategy, source, end.clone())?;

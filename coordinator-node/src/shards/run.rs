@@ -1,8 +1,7 @@
 //! Runs one task per owned shard, for `run_shards`, `run_dense` and `items`.
 
-use std::future::Future;
+use std::future::{Future, pending};
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::excerpt;
@@ -18,14 +17,11 @@ use crate::runtime::failures::Listed;
 use crate::runtime::portable::sleep;
 use crate::runtime::spans;
 use crate::runtime::tasks::catch_panic;
+use crate::shards::failing::RECOVERED_AFTER;
 use crate::shards::keyspace::{
     GrantId, OnError, Service, ShardConfig, ShardHandler, ShardLease, Stop,
 };
 use crate::telemetry;
-
-/// How long restarted work must run to count as recovered. This exceeds typical pool and request
-/// timeouts, so work that keeps timing out stays marked as failing.
-const RECOVERED_AFTER: Duration = Duration::from_secs(120);
 
 /// Serves a keyspace until the node shuts down, the configuration is rejected, or work fails under
 /// [`OnError::Stop`].
@@ -139,6 +135,9 @@ where
             let attempt = lease.state.child();
             let (guard, dropped) = G::of(lease.clone(), attempt.clone());
             let Err(source) = self.run_once(&lease, guard).await else {
+                if failures > 0 && lease.state.lease().is_ok() {
+                    lease.served.failing.finished(lease.work());
+                }
                 return;
             };
             // The work may have moved its guard or views to other tasks.
@@ -157,6 +156,8 @@ where
             if self.config.on_error == OnError::Stop {
                 return self.fail(&lease, source);
             }
+            let delay = backoff.next(&mut random);
+            (lease.served.failing).failed((lease.work(), &lease.state), &error, delay);
             let failure = FailingShard {
                 keyspace: keyspace.into(),
                 shard,
@@ -170,9 +171,12 @@ where
                 return;
             }
             attempt.lose(LostCause::Released);
-            let delay = backoff.next(&mut random);
             recovered_at = context.now() + delay + RECOVERED_AFTER;
             lease.ticket.report(failure, Some(recovered_at));
+            if G::CAN_MOVE && lease.move_if_failing() {
+                lease.state.until_drain(pending::<()>()).await;
+                return;
+            }
             let delay = sleep(delay);
             if lease.state.until_drain(delay).await.is_none() {
                 return;

@@ -101,3 +101,71 @@ async fn a_skipped_name_is_reported_until_it_is_removed() {
     pass(130.0).await;
     assert_eq!(node.health().failures, []);
 }
+
+/// N7.
+#[tokio::test(start_paused = true)]
+async fn a_stale_list_stops_nothing_while_another_member_has_the_current_one() {
+    for crashes in [false, true] {
+        let fleet = Fleet::new();
+        let planner = fleet.join("a", numbered(12)).await;
+        until(|| fleet.counts() == [12]).await;
+        let stale = fleet.join("b", numbered(2)).await;
+        until(|| fleet.counts() == [6, 6]).await;
+        fleet.join("c", numbered(12)).await;
+        until(|| fleet.counts() == [4, 4, 4]).await;
+        let starts = fleet.starts();
+        if crashes {
+            fleet.store.link("a").crash();
+        } else {
+            planner.shutdown().await.unwrap();
+        }
+        until(|| reports(&stale, "lacks 10 of the 12 items")).await;
+        pass(300.0).await;
+        assert_eq!((fleet.counts(), fleet.starts()), (vec![6, 6], starts + 4));
+    }
+}
+
+/// N7.
+#[tokio::test(start_paused = true)]
+async fn a_lone_stale_member_waits_for_a_restart_and_yields_to_a_late_one() {
+    for (absence, survivors) in [(40.0, 12), (100.0, 2)] {
+        let fleet = Fleet::new();
+        let planner = fleet.join("a", numbered(12)).await;
+        until(|| fleet.counts() == [12]).await;
+        fleet.join("b", numbered(2)).await;
+        until(|| fleet.counts() == [6, 6]).await;
+        planner.shutdown().await.unwrap();
+        pass(absence).await;
+        assert_eq!(fleet.counts(), [survivors]);
+        fleet.join("c", numbered(12)).await;
+        pass(200.0).await;
+        assert_eq!(fleet.counts(), [6, 6]);
+    }
+}
+
+/// N7.
+#[tokio::test(start_paused = true)]
+async fn a_removal_that_every_member_agrees_on_applies_within_seconds() {
+    let fleet = Fleet::new();
+    let old = fleet.join("a", numbered(12)).await;
+    until(|| fleet.counts() == [12]).await;
+    for member in ["b", "c", "d"] {
+        fleet.join(member, numbered(3)).await;
+    }
+    until(|| fleet.counts() == [3; 4]).await;
+    old.shutdown().await.unwrap();
+    pass(10.0).await;
+    assert_eq!(fleet.items(), numbered(3));
+}
+
+/// N7.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_fleet_never_starts_a_removed_item() {
+    let fleet = Fleet::new();
+    let old = fleet.join("a", numbered(12)).await;
+    until(|| fleet.counts() == [12]).await;
+    old.shutdown().await.unwrap();
+    fleet.join("b", numbered(2)).await;
+    pass(30.0).await;
+    assert_eq!((fleet.counts(), fleet.starts()), (vec![2], 14));
+}

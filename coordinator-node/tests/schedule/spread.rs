@@ -89,3 +89,64 @@ async fn a_burst_of_due_runs_starts_in_batches() {
         assert_eq!(started.load(Ordering::Relaxed), expected);
     }
 }
+
+/// Starts 400 slow jobs that are all due at one minute past midnight, followed by `job`.
+async fn behind_a_burst(burst: &str, job: &str) -> Fleet {
+    let fleet = Fleet::at(MIDNIGHT);
+    let node = fleet.node("a").await;
+    for name in 0..400 {
+        let schedule = node.schedule(name.to_string(), burst).spread();
+        tokio::spawn(schedule.run(succeed));
+    }
+    let schedule = |node: &Node| node.schedule("job", job).spread();
+    fleet.run_on(&node, schedule, async |_| Ok(())).await;
+    fleet.until(100.0).await;
+    fleet
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_does_not_starve_a_more_frequent_schedule() {
+    let fleet = behind_a_burst("1 0 * * *", "@every 5s").await;
+    let history = fleet.history().await;
+    assert!(history.len() >= 19, "{history:?}");
+    assert!(
+        history.iter().all(|it| !it.contains("skipped")),
+        "{history:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn runs_that_are_skipped_in_a_burst_blame_the_load() {
+    let fleet = behind_a_burst("@every 6s", "@every 5s").await;
+    let reasons: Vec<_> = (fleet.report().await.runs.into_iter())
+        .filter_map(|run| run.detail)
+        .collect();
+    assert!(!reasons.is_empty());
+    assert!(
+        reasons
+            .iter()
+            .all(|it| it.contains("busy starting other runs")),
+        "{reasons:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_failure_outlives_the_history_and_a_new_description_shows_before_the_next_run() {
+    let fleet = Fleet::at(MIDNIGHT);
+    let mut results =
+        std::iter::once(Err("disk full".into())).chain(std::iter::repeat_with(|| Ok(())));
+    let work = move |_| std::future::ready(results.next().unwrap());
+    let old = fleet
+        .start_with("a", |it| spread(it).keep_runs(2), work)
+        .await;
+    fleet.until(305.0).await;
+    old.shutdown().await.unwrap();
+    fleet
+        .start("b", |it| spread(it).keep_runs(2).description("Backs up"))
+        .await;
+    fleet.until(310.0).await;
+    assert_eq!(fleet.history().await, ["4 succeeded", "5 succeeded"]);
+    let report = fleet.report().await;
+    assert_eq!(report.last_failure.unwrap().detail.unwrap(), "disk full");
+    assert_eq!(report.description.unwrap(), "Backs up");
+}

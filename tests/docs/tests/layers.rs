@@ -17,13 +17,15 @@ const ALLOWED: (&str, &str) = ("keyspace::served", "keyspace::shard_lease");
 /// Modules of `coordinator-node` that live in a feature's directory but belong to a lower layer.
 /// `node::inner` owns the services, and the features' public types hold a reference to it. Each of
 /// these modules is checked as a top-level module, so it must not import from its parent either.
-const SEPARATE_LAYERS: [[&str; 2]; 9] = [
+const SEPARATE_LAYERS: [[&str; 2]; 11] = [
     ["election", "handover"],
     ["election", "vote"],
     ["node", "inner"],
     ["schedule", "catalog"],
     ["schedule", "poller"],
     ["schedule", "slots"],
+    ["schedule", "starts"],
+    ["shards", "failing"],
     ["shards", "item_source"],
     ["shards", "keyspace"],
     ["shards", "planner"],

@@ -10,6 +10,8 @@ use super::line::unquote;
 use crate::exec::ScheduleOptions;
 use crate::values;
 
+const DESCRIPTION: &str = "description";
+
 pub(super) struct Annotation {
     pub(super) line: usize,
     pub(super) name: Option<String>,
@@ -27,6 +29,10 @@ impl Annotation {
 
     /// Applies `key=value` pairs, and returns an error for each invalid one.
     pub(super) fn apply(&mut self, text: &str) -> Vec<anyhow::Error> {
+        let text = match self.take_description(text) {
+            Ok(rest) => rest,
+            Err(error) => return vec![error],
+        };
         let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
         let pairs = text.split(|it: char| it.is_whitespace() || it == ',');
         let pairs = pairs.filter(|pair| !pair.is_empty());
@@ -36,6 +42,26 @@ impl Annotation {
                 .with_context(|| format!("invalid setting `{key}`"))
         });
         results.filter_map(Result::err).collect()
+    }
+
+    /// Applies a description, which is the only value that can contain spaces, and returns the rest.
+    fn take_description(&mut self, text: &str) -> Result<String> {
+        let found = text.match_indices(DESCRIPTION).find_map(|(at, _)| {
+            let (before, after) = (&text[..at], &text[at + DESCRIPTION.len()..]);
+            let is_key = !before.contains('#') && (at == 0 || before.ends_with([' ', '\t', ',']));
+            let value = after.trim_start().strip_prefix('=')?.trim_start();
+            is_key.then_some((before, value))
+        });
+        let Some((before, value)) = found else {
+            return Ok(text.into());
+        };
+        let (description, after) = match value.chars().next() {
+            Some(quote @ ('"' | '\'')) => (value[1..].split_once(quote))
+                .context("invalid setting `description`: the closing quote is missing")?,
+            _ => value.split_once(char::is_whitespace).unwrap_or((value, "")),
+        };
+        self.settings.description = (!description.is_empty()).then(|| description.into());
+        Ok(format!("{before} {after}"))
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result<()> {
@@ -55,10 +81,13 @@ impl Annotation {
             }
             "retry-interrupted" => settings.retry_interrupted = flag(value)?,
             "retry-unknown" => settings.retry_unknown = flag(value)?,
+            "keep-output" => settings.keep_output = flag(value)?,
+            "tag-output" => settings.tag_output = flag(value)?,
             "time-zone" => settings.time_zone = time_zone(value)?,
             _ => bail!(
-                "expected KEY=VALUE, where KEY is name, timeout, retries, retry-delay, \
-                 retry-interrupted, retry-unknown, jitter, skip-after, keep-runs or time-zone"
+                "expected KEY=VALUE, where KEY is name, description, timeout, retries, retry-delay, \
+                 retry-interrupted, retry-unknown, jitter, skip-after, keep-runs, keep-output, \
+                 tag-output or time-zone; put a description in quotes"
             ),
         }
         Ok(())

@@ -12,12 +12,13 @@ use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use coordinator_core::MAX_POSITION_BYTES;
-use coordinator_node::{OwnedItem, OwnedShard, SaveError};
+use coordinator_node::{LostCause, OwnedItem, OwnedShard, SaveError};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -138,17 +139,25 @@ impl_checkpointed!(OwnedItem);
 
 /// Looks up a program's guards, without keeping them from being released.
 #[derive(Clone, Default)]
-pub(super) struct Guards(Arc<Mutex<BTreeMap<Work, Weak<dyn Checkpointed>>>>);
+pub(super) struct Guards {
+    by_work: Arc<Mutex<BTreeMap<Work, Weak<dyn Checkpointed>>>>,
+    was_fenced: Arc<AtomicBool>,
+}
 
 impl Guards {
+    /// Returns whether a request was refused because of a reset or a new owner since the last call.
+    pub(super) fn take_fenced(&self) -> bool {
+        self.was_fenced.swap(false, Ordering::SeqCst)
+    }
+
     pub(super) fn insert(&self, work: Work, guard: &Arc<impl Checkpointed + 'static>) {
-        let mut guards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guards = self.by_work.lock().unwrap_or_else(PoisonError::into_inner);
         let guard = Arc::downgrade(guard);
         guards.insert(work, guard);
     }
 
     fn get(&self, work: &Work) -> Option<Arc<dyn Checkpointed>> {
-        let guards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let guards = self.by_work.lock().unwrap_or_else(PoisonError::into_inner);
         // A program under `--shards` can inherit `COORDINATOR_ITEM` from an outer `exec`.
         let as_shard = || match work {
             Work::Item(name) => guards.get(&Work::Shard(name.parse().ok()?)),
@@ -204,12 +213,17 @@ async fn serve(listener: UnixListener, guards: Guards) {
 
 fn respond(guards: &Guards, request: Request) -> impl Future<Output = Response> + use<> {
     let access = guards.get(&request.work).map(|it| it.access(request.save));
+    let was_fenced = guards.was_fenced.clone();
     async move {
         let Some(access) = access else {
             return Response::NotOwned;
         };
         match access.await {
             Ok(position) => Response::Done(position),
+            Err(SaveError::Lost(lost)) if lost.cause == LostCause::Superseded => {
+                was_fenced.store(true, Ordering::SeqCst);
+                Response::NotOwned
+            }
             // The library retries during an outage until the lease expires.
             Err(SaveError::Lost(_) | SaveError::Unavailable { .. }) => Response::NotOwned,
             Err(error) => Response::Failed(error.to_string()),

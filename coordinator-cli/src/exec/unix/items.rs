@@ -3,11 +3,12 @@
 //! The programs are supervised in our own tasks. The library pauses a work future while its lease
 //! is unconfirmed, which would leave the program running unsupervised.
 
-use std::future::ready;
+use std::future::{pending, ready};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use coordinator_core::Backoff;
+use coordinator_node::__private::{item_failed, item_finished};
 use coordinator_node::{ItemConfig, OwnedItem};
 use futures_util::FutureExt as _;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
@@ -170,6 +171,7 @@ async fn run_item(
         let reason = match end {
             Ok(End::Exited(0)) => {
                 info!("the program for item `{name}` finished; it runs again if the item moves");
+                item_finished(&item);
                 return Ok(());
             }
             // The loop ends unless the item is still ours.
@@ -178,7 +180,12 @@ async fn run_item(
             Err(Aborted::NotStarted(error)) if error.is::<Failure>() => return Err(error),
             Err(aborted) => failure::message(&aborted.into()),
         };
-        warn!("the program for item `{name}` failed: {reason}; restarting in {delay:?}");
+        if item_failed(&item, &reason, delay) {
+            warn!("the program for item `{name}` failed: {reason}; moving it to another member");
+            _ = item.until_drain(pending::<()>()).await;
+        } else {
+            warn!("the program for item `{name}` failed: {reason}; restarting in {delay:?}");
+        }
     }
     info!("{member} stopped working on item `{name}`");
     Ok(())

@@ -31,6 +31,18 @@ pub(crate) enum Role {
     Cron,
 }
 
+impl Role {
+    pub(crate) fn metadata(&self) -> Vec<(&'static str, String)> {
+        let (command, program) = match self {
+            Self::Program(program, ..) => ("exec", program.as_str()),
+            Self::Cron => ("cron", "cron"),
+            Self::Lock => ("exec", "lock"),
+        };
+        let version = format!("{command} {}", env!("CARGO_PKG_VERSION"));
+        vec![("program", program.into()), ("version", version)]
+    }
+}
+
 pub(super) async fn join(
     target: &Target,
     options: &MemberOptions,
@@ -39,30 +51,23 @@ pub(super) async fn join(
     let mut backend = target.connect(Access::Own).await?;
     let max_ttl = backend.locks.as_ref().map_or(MAX_TTL, |it| it.ttl_limit());
     check_ttl(options.ttl, max_ttl)?;
-    let (command, program) = match role {
-        Role::Program(program, ..) => ("exec", program.as_str()),
-        Role::Cron => ("cron", "cron"),
-        Role::Lock => {
-            // Locks are often taken in a loop, and each join leaves a record for an hour. Drop the
-            // bus too, or the node would send heartbeats over the bus instead.
-            (backend.members, backend.bus) = (None, None);
-            ("exec", "lock")
-        }
-    };
+    if *role == Role::Lock {
+        // Locks are often taken in a loop, and each join leaves a record for an hour. Drop the
+        // bus too, or the node would send heartbeats over the bus instead.
+        (backend.members, backend.bus) = (None, None);
+    }
     let member = options.member.clone().map_or_else(default_name, Ok)?;
     let attempt = || {
         let mut builder = Node::builder(target.group.as_str())
             .backend(backend.clone())
             .member(member.clone())
-            .metadata("program", program)
-            .metadata(
-                "version",
-                format!("{command} {}", env!("CARGO_PKG_VERSION")),
-            )
             .keep_history()
             .drain_on_request()
             .ttl(options.ttl)
             .drain_timeout(options.stop_timeout());
+        for (key, value) in role.metadata() {
+            builder = builder.metadata(key, value);
+        }
         let mut leases = EarlyStop::Leases;
         if let Role::Program(_, profile, held) = role {
             builder = profile.apply(builder);

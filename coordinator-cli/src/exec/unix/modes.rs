@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::info;
 
+use super::capture::Capture;
 use super::diagnostics::layout_conflict;
 use super::holding::{Grant, Holding, Subject};
 use super::item_source::Source;
@@ -115,6 +116,7 @@ fn invocation(options: &Options) -> Invocation {
     Invocation {
         argv: options.program.clone(),
         schedule: options.name.clone(),
+        capture: (options.name.as_ref()).and_then(|name| Capture::new(name, &options.schedule)),
         ..Invocation::default()
     }
 }

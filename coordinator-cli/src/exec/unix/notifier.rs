@@ -51,6 +51,7 @@ impl Notifier {
             ("COORDINATOR_MEMBER", member.unwrap_or_default()),
             ("COORDINATOR_OUTCOME", run.outcome.to_string()),
             ("COORDINATOR_DETAIL", run.detail.clone().unwrap_or_default()),
+            ("COORDINATOR_OUTPUT", run.output.clone().unwrap_or_default()),
             ("COORDINATOR_WILL_RETRY", will_retry.to_string()),
         ]);
         let (turns, pending) = (self.turns.clone(), self.pending.subscribe());

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io::{self, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -11,6 +12,7 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
 
+use super::capture::Capture;
 use super::children::{self, Child};
 use super::folder::Folder;
 use super::holding::{Holding, Variables};
@@ -39,6 +41,8 @@ pub(crate) struct Invocation {
     pub(crate) item: Option<String>,
     /// Whether the run lasts until its background processes have exited too.
     pub(crate) includes_background: bool,
+    /// Receives the output of one run, instead of the command inheriting ours.
+    pub(crate) capture: Option<Arc<Capture>>,
 }
 
 /// A command's standard input.
@@ -106,6 +110,9 @@ impl Program {
         }
         if let Some(directory) = &invocation.directory {
             command.current_dir(directory);
+        }
+        if let Some(capture) = &invocation.capture {
+            (capture.attach(&mut command)).context("cannot capture the program's output")?;
         }
         let child = Child::spawn(&mut command).with_context(|| match &invocation.directory {
             Some(directory) => format!("cannot start the program in {}", directory.display()),

@@ -1,6 +1,7 @@
 //! Runs a program for a scheduled run, and reports the outcome to the schedule.
 
 use coordinator_core::BoxError;
+use coordinator_node::__private::keep_output;
 use coordinator_node::ScheduledRun;
 
 use super::holding::Subject;
@@ -27,7 +28,13 @@ pub(super) async fn execute(
     run: &ScheduledRun,
 ) -> Result<End, Aborted> {
     let subject = Subject::Due(run.due, run.attempt);
-    supervise_lease(supervisor, invocation, run.lease.clone(), subject).await
+    let end = supervise_lease(supervisor, invocation, run.lease.clone(), subject).await;
+    if let Some(capture) = &invocation.capture
+        && let Some(output) = capture.finish().await
+    {
+        keep_output(run, output);
+    }
+    end
 }
 
 /// Marks the run according to how the program ended, and returns the result to record.

@@ -11,6 +11,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use super::checkpoints::Guards;
 use super::holding::{Holding, Subject};
 use super::probes::Active;
 use super::program::{Invocation, Program};
@@ -113,6 +114,7 @@ async fn run_once(
     }
     // Time spent waiting to start doesn't count toward the stall limit.
     holding.report_progress();
+    holding.guards().map(Guards::take_fenced);
     let program = deadline(holding, ttl)
         .and_then(|deadline| Program::start(invocation, supervisor, holding, deadline))
         .map_err(Aborted::NotStarted)?;
@@ -205,7 +207,12 @@ impl Run<'_> {
             let code = self.program.check()?;
             self.launch_permit.take_if(|_| self.program.is_launched());
             if code.is_some() && self.stop_reason.is_none() {
-                self.check_for_broadcast(interval).await;
+                // A script may exit as soon as a checkpoint reset makes its save fail.
+                if self.holding.guards().is_some_and(Guards::take_fenced) {
+                    self.terminate(Reason::Drain);
+                } else {
+                    self.check_for_broadcast(interval).await;
+                }
             }
             if !self.extend_deadline()? {
                 self.program.signal_all(Signal::SIGKILL);
@@ -307,6 +314,7 @@ impl Run<'_> {
             && let Some(revision) = self.program.acked()
         {
             self.holding.ack(revision);
+            self.holding.guards().map(Guards::take_fenced);
         }
         let oldest = self.holding.awaits_ack_since();
         self.kill_at = oldest.map(|revoked| revoked + self.supervisor.options.drain_timeout);
@@ -378,6 +386,8 @@ impl Run<'_> {
         let is_lost_to = |cause| self.holding.lost_to(cause).is_some();
         let reason = if is_lost_to(LostCause::StoreReset) {
             "the store lost the lease"
+        } else if is_lost_to(LostCause::Superseded) && self.holding.first_shard().is_some() {
+            "the work has a new owner, or its checkpoint was reset"
         } else if is_lost_to(LostCause::Superseded) {
             "the store ended the lease"
         } else if self.holding.first_shard().is_some() {

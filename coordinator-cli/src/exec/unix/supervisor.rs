@@ -34,6 +34,14 @@ impl Supervisor {
         &self.node
     }
 
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.backend
+    }
+
+    pub(crate) fn ttl(&self) -> std::time::Duration {
+        self.options.ttl
+    }
+
     /// Waits for SIGHUP, including one that arrived before this call. Cancel safe.
     pub(crate) async fn hangup(&self) {
         self.shared.hangup.notified().await;

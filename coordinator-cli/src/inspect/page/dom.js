@@ -13,6 +13,9 @@ let marks = {};
 export const byId = id => document.getElementById(id);
 export const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 export const short = text => text.replace(/(member-[0-9a-f]{8})-[0-9a-f-]{27}/g, "$1");
+// Returns whether a shard or item is in a state, or is "pinned" or "failing".
+export const isIn = ({ state, pin, error }, word) => state === word || (word === "pinned" && Boolean(pin))
+  || (word === "failing" && error !== undefined);
 export const small = (...children) => element("small", "", ...children);
 export const member = name => (name ? colored(element("span", "member", short(name)), name) : small("none"));
 
@@ -24,8 +27,8 @@ export function element(tag, className, ...children) {
 
 // Returns phrases such as "64 shards", "2 moving" and "frozen".
 export function keyspaceFacts({ item_set, frozen, shards }) {
-  const counts = ["moving", "unowned", "pinned"].flatMap(word => {
-    const count = shards.filter(it => (word === "pinned" ? it.pin : it.state === word)).length;
+  const counts = ["failing", "moving", "unowned", "pinned"].flatMap(word => {
+    const count = shards.filter(it => isIn(it, word)).length;
     return count ? [`${count} ${word}`] : [];
   });
   return [counted(shards.length, item_set ? "item" : "shard"), ...counts, ...(frozen ? ["frozen"] : [])];

@@ -1,6 +1,6 @@
 // Renders the item sets. Only the first matches are drawn, so that a large set stays readable.
 
-import { byId, counted, element, fill, keyspaceFacts, member, short, small } from "./dom.js";
+import { byId, counted, element, fill, isIn, keyspaceFacts, member, short, small } from "./dom.js";
 
 const INITIAL_ROWS = 18;
 const MORE_ROWS = 120;
@@ -10,7 +10,7 @@ let sets = [];
 let selected = null;
 let limit = INITIAL_ROWS;
 
-const urgency = ({ state, pin }) => ({ unowned: 3, moving: 2 })[state] ?? (pin ? 1 : 0);
+const urgency = it => ["pinned", "moving", "failing", "unowned"].findLastIndex(word => isIn(it, word));
 
 export function showItems(state, selectedMember) {
   sets = state.keyspaces.filter(it => it.item_set);
@@ -21,8 +21,8 @@ export function showItems(state, selectedMember) {
 
 function draw() {
   const query = byId("item-filter").value.trim().toLowerCase();
-  const matches = ({ item, owner, state, pin }) => (selected === null || selected === owner)
-    && (item.toLowerCase().includes(query) || query === state || (query === "pinned" && pin));
+  const matches = it => (selected === null || selected === it.owner)
+    && (it.item.toLowerCase().includes(query) || isIn(it, query));
   let hidden = 0;
   fill("item-title", ["Items ", selected === null ? "" : small("owned by ", member(selected))]);
   fill("item-sets", sets.map(set => {
@@ -43,9 +43,10 @@ function shares({ shards }) {
   return element("p", "chips", ...owners.map(name => element("span", "", member(name), " ", small(counts.get(name)))));
 }
 
-function row({ item, state, owner, next, pin }) {
+function row({ item, state, owner, next, pin, error }) {
   const notes = [state === "moving" && (next ? `moving to ${next}` : "moving"), pin && `pinned to ${pin}`];
-  return element("div", "row", element("span", "", item, " ", small(short(notes.filter(Boolean).join(", ")))),
+  const failing = error === undefined ? "" : Object.assign(element("small", "problem", "failing "), { title: error });
+  return element("div", "row", element("span", "", item, " ", failing, small(short(notes.filter(Boolean).join(", ")))),
     owner ? member(owner) : element("span", "problem", "unowned"));
 }
 

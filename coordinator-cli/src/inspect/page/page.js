@@ -7,6 +7,8 @@ import { showSchedules, statusCounts } from "./schedules.js";
 const MAX_LEASES = 30;
 const MAX_HOLDERS = 12;
 const MAX_CONTROLS = 30;
+const MAX_FAILURES = 12;
+const MAX_NAMES = 8;
 const MAX_CHANGES = 12;
 const MAX_CELLS = 4096;
 const FRESH_MS = 5000;
@@ -73,6 +75,16 @@ function quarantine() {
     element("p", "", "The store grants no new leases or shards until any that it lost have expired. Current holders continue.")];
 }
 
+function failure({ keyspace: name, member: owner, kind, work, count, at, error }) {
+  const names = work.slice(0, MAX_NAMES).map(([it]) => it);
+  const more = kind !== "list" && count > names.length ? ` and ${count - names.length} more` : "";
+  const times = Math.max(0, ...work.map(([, failures]) => failures));
+  const label = { failing: "✕ failing", moved: "moved away", list: "list differs" }[kind];
+  return element("div", "failure", element("span", `badge ${kind === "failing" ? kind : "overdue"}`, label),
+    element("span", "", element("b", "", name), ` ${names.join(", ")}${more}`), member(owner),
+    element("span", "cell", error, small(times > 1 ? `${times} failures, last at ` : "", time(at))));
+}
+
 function controls() {
   const older = short(state.controls_ignored_by.join(", "));
   const warning = state.controls_error
@@ -98,12 +110,13 @@ function members() {
   return [element("h2", "", counted(rows.length, "member")), element("div", isCompact ? "many" : "", ...rows)];
 }
 
-function cell({ shard, state: condition, owner, next, token, pin }) {
+function cell({ shard, state: condition, owner, next, token, pin, error }) {
   const node = colored(element("span", condition, shard), owner);
   node.classList.toggle("fresh", Date.now() - token < FRESH_MS);
   node.classList.toggle("other", selected !== null && selected !== owner);
+  node.classList.toggle("broken", error !== undefined);
   node.classList.toggle("pinned", Boolean(pin));
-  const details = `${next ? ` → ${next}` : ""}${pin ? `, pinned to ${pin}` : ""}`;
+  const details = `${next ? ` → ${next}` : ""}${pin ? `, pinned to ${pin}` : ""}${error ? `, failing: ${error}` : ""}`;
   return selectable(node, owner, `shard ${shard}: ${owner ?? "unowned"}${details}`);
 }
 
@@ -112,12 +125,13 @@ function keyspace({ name, frozen, shards }) {
   const map = element("div", shards.length > 128 ? "map fine" : "map");
   for (let first = 0; first < shards.length; first += perCell) {
     const some = shards.slice(first, first + perCell);
-    map.append(cell(inState(some, "unowned")[0] ?? inState(some, "moving")[0] ?? some.find(it => it.pin) ?? some[0]));
+    map.append(cell(inState(some, "unowned")[0] ?? inState(some, "moving")[0] ?? some.find(it => it.error)
+      ?? some.find(it => it.pin) ?? some[0]));
   }
   const facts = keyspaceFacts({ frozen, shards });
   if (perCell > 1) facts.push(`${perCell} per cell`);
   const legend = selected === null
-    ? small("Striped: moving. Red: unowned. Outlined: just moved. Round: pinned. Click a shard to see its owner.")
+    ? small("Striped: moving. Red: unowned. Red corner: failing. Outlined: just moved. Round: pinned. Click a shard to see its owner.")
     : element("p", "", small("Highlighted: "), member(selected));
   return element("section", "", element("h2", "", name, " ", small(facts.join(" · "))), map, legend);
 }
@@ -140,6 +154,8 @@ function draw() {
   fill("group", [state.group]);
   byId("quarantine").hidden = !state.quarantine && !state.quarantine_error;
   fill("quarantine", quarantine());
+  byId("failures").hidden = !state.failures.length;
+  fill("failures", [element("h2", "", "Recent failures"), ...capped(state.failures, MAX_FAILURES, failure)]);
   byId("controls").hidden = !state.controls.length && !state.controls_error;
   fill("controls", controls());
   fill("leases", leases());
@@ -156,6 +172,9 @@ function findProblems() {
     const keyspaces = state.keyspaces.filter(it => it.item_set === (noun === "item"));
     const unowned = inState(keyspaces.flatMap(it => it.shards), "unowned").length;
     if (unowned) problems.push(`${counted(unowned, noun)} unowned`);
+    const failures = state.failures.filter(it => it.kind === "failing" && keyspaces.some(({ name }) => name === it.keyspace));
+    const failing = failures.reduce((sum, it) => sum + it.count, 0);
+    if (failing) problems.push(`${counted(failing, noun)} failing`);
   }
   return problems;
 }

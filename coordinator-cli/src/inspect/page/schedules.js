@@ -7,7 +7,7 @@ const MORE_ROWS = 100;
 // Longer errors are only shown in full in the list of runs.
 const MAX_ERROR_CHARS = 70;
 const SYMBOLS = {
-  healthy: "✓", failing: "✕", overdue: "!", paused: "‖", running: "▸", new: "·",
+  healthy: "✓", failing: "✕", overdue: "!", paused: "‖", running: "▸", new: "·", retired: "–",
   succeeded: "✓", failed: "✕", timed_out: "✕", interrupted: "!", skipped: "–",
 };
 
@@ -48,7 +48,8 @@ export function showSchedules(state) {
 
 function draw() {
   const query = byId("schedule-filter").value.trim().toLowerCase();
-  const matches = schedules.filter(it => it.name.toLowerCase().includes(query) || it.status === query);
+  const matches = schedules.filter(it => `${it.name}\n${it.description ?? ""}`.toLowerCase().includes(query)
+    || it.status === query);
   const shown = matches.filter((it, index) => index < limit || it.name === opened);
   const rows = shown.flatMap(it => (it.name === opened ? [row(it), runList()] : [row(it)]));
   fill("schedule-rows", query && !rows.length ? [small("No matching schedules.")] : rows);
@@ -57,13 +58,14 @@ function draw() {
 }
 
 function row(schedule) {
-  const { name, status, cron, time_zone, recent } = schedule;
+  const { name, description, status, cron, time_zone, recent } = schedule;
   const ticks = recent.map(it => Object.assign(element("span", it, symbol(it)), { title: words(it) }));
   const strip = element("span", "recent", ...ticks);
   strip.setAttribute("role", "img");
   strip.setAttribute("aria-label", `Recent runs: ${recent.map(words).join(", ") || "none"}`);
   const node = element("button", `schedule is-${status}`, badge(status),
-    cell(element("b", "", name), small(`${cron} (${time_zone})`)), strip, lastRun(schedule), nextRun(schedule));
+    cell(element("b", "", name), description ? element("div", "", description) : "", small(`${cron} (${time_zone})`)),
+    strip, lastRun(schedule), nextRun(schedule));
   node.id = `schedule:${name}`;
   node.setAttribute("aria-expanded", name === opened);
   node.onclick = () => toggle(name);
@@ -82,6 +84,7 @@ function lastRun({ running_since, leader, last_outcome, last_finished, last_succ
 }
 
 function nextRun({ status, next, retry_at, leader, unconfirmed, spread }) {
+  if (status === "retired") return cell("no longer in the crontab");
   if (status === "paused") return cell("no runs until resumed");
   let when = next ? `${status === "overdue" ? "was due" : "due"} ${time(next)}` : "no more due times";
   if (retry_at) when = `retry ${time(retry_at)}`;
@@ -93,7 +96,18 @@ function nextRun({ status, next, retry_at, leader, unconfirmed, spread }) {
 
 function runList() {
   if (!Array.isArray(runs)) return element("div", "runs", small(runs));
-  return element("div", "runs", ...(runs.length ? runs.map(runRow).toReversed() : [small("No runs yet.")]));
+  if (!runs.length) return element("div", "runs", small("No runs yet."));
+  return element("div", "runs", lastFailure(), ...runs.map(runRow).toReversed());
+}
+
+function lastFailure() {
+  const run = runs.findLast(it => ["failed", "timed_out"].includes(it.outcome) || it.output);
+  if (!run) return "";
+  const hint = "No output was stored. To see a program's last lines here, pass --keep-output to coordinator cron or exec.";
+  return element("div", "last-failure",
+    element("p", "", element("b", "", "Last failure: "), element("span", "problem", run.detail ?? words(run.outcome)),
+      " on ", member(run.member), small(` due ${time(run.due)}`)),
+    run.output ? element("pre", "", run.output) : small(hint));
 }
 
 function runRow({ due, through, count, attempt, manual, member: name, duration, outcome, detail }) {

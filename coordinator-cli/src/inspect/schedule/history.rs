@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use anyhow::Result;
 use coordinator_node::{Operator, RunEntry};
 
-use crate::inspect::output::{Output, date_time, elapsed};
+use crate::inspect::output::{Output, date_time, elapsed, print};
 use crate::inspect::runs::{self, Run};
 
 #[derive(clap::Args)]
@@ -21,7 +21,8 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
-        let all = runs::report(operator, &self.name).await?.runs;
+        let report = runs::report(operator, &self.name).await?;
+        let all: Vec<_> = runs::with_last_failure(&report).cloned().collect();
         let limit = self.limit.map_or(usize::MAX, NonZeroUsize::get);
         let shown = &all[all.len().saturating_sub(limit)..];
         self.output.table(
@@ -29,7 +30,22 @@ impl Arguments {
             ["DUE", "ATTEMPT", "MEMBER", "STARTED", "DURATION", "OUTCOME"],
             shown.iter().map(row),
             &format!("`{}` has not run yet", self.name),
-        )
+        )?;
+        let last = shown
+            .iter()
+            .rev()
+            .find_map(|run| Some((run, run.output.as_ref()?)));
+        if let Some((run, output)) = last.filter(|_| !self.output.json) {
+            print("")?;
+            print(&format!(
+                "Last output of the run due at {}:",
+                date_time(run.due)
+            ))?;
+            for line in output.lines() {
+                print(&format!("  {}", line.replace('\t', "    ")))?;
+            }
+        }
+        Ok(())
     }
 }
 

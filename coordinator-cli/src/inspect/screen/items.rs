@@ -10,7 +10,7 @@ use crate::inspect::fleet::{Keyspace, Shard, State};
 
 impl Screen<'_> {
     /// Lists every item if they all fit. Otherwise, shows a count for each owner, followed by the
-    /// items that are unowned, moving or pinned.
+    /// items that are unowned, moving, failing or pinned.
     pub(super) fn items(&self, set: &Keyspace, rows: usize) -> (Line<'static>, Lines) {
         let title = self.keyspace_title(set, "");
         if set.shards.len() <= rows * self.columns {
@@ -31,9 +31,9 @@ impl Screen<'_> {
             let mut notable: Vec<_> = set
                 .shards
                 .iter()
-                .filter(|it| it.state != State::Owned || it.pin.is_some())
+                .filter(|it| it.state != State::Owned || it.pin.is_some() || it.error.is_some())
                 .collect();
-            notable.sort_by_key(|it| Reverse(it.state));
+            notable.sort_by_key(|it| Reverse((it.state, it.error.is_some())));
             let notable = notable.into_iter().map(|it| self.item(it));
             lines.extend(self.grid(notable.collect(), rows - lines.len()));
         }

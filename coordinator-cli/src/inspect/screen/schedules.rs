@@ -111,7 +111,9 @@ fn member_of(schedule: &ScheduleSummary) -> &str {
 
 fn next(schedule: &ScheduleSummary) -> String {
     match (schedule.retry_at, schedule.next) {
-        _ if schedule.is(ScheduleStatus::Paused) => String::new(),
+        _ if schedule.is(ScheduleStatus::Paused) || schedule.is(ScheduleStatus::Retired) => {
+            String::new()
+        }
         (Some(at), _) => format!("retry {}", relative(at.max(Timestamp::now()))),
         (None, Some(at)) => format!("due {}", relative(at)),
         (None, None) => String::new(),
@@ -134,9 +136,9 @@ fn activity(schedule: &ScheduleSummary) -> String {
         (Some(outcome), _) => runs::describe(outcome, last.and_then(|run| run.detail.as_deref())),
         (None, _) => "no runs yet".to_owned(),
     };
-    if schedule.lacks_leader() {
-        format!("no leader; {result}")
-    } else {
-        result
+    match &schedule.description {
+        _ if schedule.lacks_leader() => format!("no leader; {result}"),
+        Some(description) => format!("{result} ({description})"),
+        None => result,
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn schedules(lab: &Lab, url: Option<&str>) -> Vec<Value> {
 
 /// Polls until `check` returns a value.
 #[track_caller]
-pub(super) fn wait_for<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn wait_for<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + 2 * MAX_WAIT;
     loop {
         if let Some(value) = check() {

@@ -98,10 +98,20 @@ fn survive_faults(lab: &Lab, url: &str, restart: impl FnOnce(&dyn Fn())) {
     let mut fleet = Fleet::start(lab, url);
     fleet.await_recovery("startup");
 
+    fleet.edit_crontab();
+    fleet.reload(0);
+    fleet.await_recovery("a reload on one member");
+    fleet.reload(1);
+    fleet.reload(2);
+    fleet.finish_rollout();
+    fleet.await_recovery("a reload on every member");
+
+    fleet.edit_crontab();
     // The last new member's clock stays 30 days ahead until that member is killed.
     for preload in [None, None, Some(&*skew)] {
         fleet.replace_oldest(SIGTERM, preload);
     }
+    fleet.finish_rollout();
     fleet.await_recovery("a rolling deploy with a skewed clock");
 
     let held = fleet.hold_job();

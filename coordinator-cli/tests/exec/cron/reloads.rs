@@ -52,10 +52,11 @@ fn a_running_job_survives_being_moved_and_deleted() {
         "1 added, 0 changed, 0 deleted"
     );
     reload(&lab, &member, "@every 1s echo tick");
-    member.after("`coordinator schedule remove echo-");
+    member.after("1 deleted");
     member.after("tick");
     write(&lab, "go", "");
     member.after("old ended");
+    member.until_printed("`coordinator schedule remove echo-");
     for _ in 0..3 {
         member.after("tick");
     }

@@ -4,6 +4,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use coordinator_core::{FencingToken, MemberId, NUMBER_LIMIT, ShardId};
 
+use crate::runtime::fields;
+
 /// A change in the ownership of a lease or a set of shards. See [`Operator`](crate::Operator) for
 /// an example.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +33,10 @@ pub struct HistoryEntry {
     pub shards: Vec<ShardId>,
     /// A human-readable reason for the change.
     pub cause: String,
+    /// The names of the items in those slots, if the keyspace is an item set. Only the first 4 KB of
+    /// names are recorded, and none by versions before 0.1.3.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
+    pub items: Vec<String>,
 }
 
 #[cfg(feature = "serde")]
@@ -55,6 +61,7 @@ impl HistoryEntry {
             to: None,
             shards: Vec::new(),
             cause: String::new(),
+            items: Vec::new(),
         }
     }
 
@@ -62,7 +69,7 @@ impl HistoryEntry {
     pub(super) fn to_line(&self) -> String {
         let at = self.at.duration_since(UNIX_EPOCH).unwrap_or_default();
         let shards: Vec<_> = self.shards.iter().map(ToString::to_string).collect();
-        let fields: [&str; 8] = [
+        let header: [&str; 8] = [
             &format!("{:013}", at.as_millis()),
             &self.token.to_string(),
             &self.kind,
@@ -72,12 +79,14 @@ impl HistoryEntry {
             &shards.join(" "),
             &self.cause,
         ];
-        fields.map(escape).join("\t") + "\n"
+        // Each item is marked, so that later versions can append other fields.
+        let items = self.items.iter().map(|name| format!("={name}"));
+        fields::join(header.into_iter().map(str::to_owned).chain(items))
     }
 
     /// Parses a line, ignoring any extra fields added by newer versions.
     pub(super) fn from_line(line: &str) -> Option<Self> {
-        let mut fields = line.split('\t').map(unescape);
+        let mut fields = fields::split(line);
         let member = |name: String| (!name.is_empty()).then(|| name.into());
         let at = fields
             .next()?
@@ -93,18 +102,7 @@ impl HistoryEntry {
             to: member(fields.next()?),
             shards: fields.next()?.split(' ').flat_map(str::parse).collect(),
             cause: fields.next()?,
+            items: (fields.filter_map(|it| it.strip_prefix('=').map(str::to_owned))).collect(),
         })
     }
-}
-
-fn escape(text: &str) -> String {
-    text.replace('%', "%25")
-        .replace('\t', "%09")
-        .replace('\n', "%0A")
-}
-
-fn unescape(text: &str) -> String {
-    text.replace("%0A", "\n")
-        .replace("%09", "\t")
-        .replace("%25", "%")
 }

@@ -16,6 +16,8 @@ pub(in crate::schedule) const ABANDONED: &str =
 const DATA_LOSS: &str = "the store restarted or was restored, and may have lost data";
 /// The maximum number of intervals in [`Ledger::spent`](crate::schedule::record::Ledger::spent).
 const MAX_SPENT: usize = 16;
+/// A record that is missing this long after its schedule replaced another was removed or lost.
+const MAX_INHERITED_DELAY: Duration = Duration::from_hours(2);
 
 impl<'a> Plan<'a> {
     /// Returns the plan for a new term. `started` is when this member began running the schedule,
@@ -39,6 +41,9 @@ impl<'a> Plan<'a> {
             plan.adopt_local_tzdata(view.now);
         } else {
             plan.adopt_expression(view.now, started, lost_at);
+        }
+        if let Some(at) = definition.settings.starts_after {
+            plan.skip(at.min(view.now), "the job had another name at the time");
         }
         if let Some(lost_at) = lost_at {
             plan.account_for_data_loss(lost_at.min(view.now), view);
@@ -214,6 +219,9 @@ fn new_record(definition: &Definition, view: &View, started: Timestamp) -> Recor
     // Catch up on runs that were due while this member waited, unless the store can't tell us
     // whether it has lost the record since then.
     let after = view.intact_since.map_or(view.now, |_| started);
+    let inherited = (definition.settings.starts_after)
+        .filter(|at| *at >= earlier(view.now, MAX_INHERITED_DELAY));
+    let after = inherited.map_or(after, |at| at.min(view.now));
     let mut record = Record {
         cron: definition.calendar.expression().into(),
         time_zone: definition.calendar.time_zone().into(),

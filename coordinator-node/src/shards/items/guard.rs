@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_core::{BoxError, Keyspace, ShardGuard, ShardId};
 use tokio_util::sync::CancellationToken;
@@ -53,6 +54,20 @@ impl OwnedItem {
     fn state(&self) -> &Arc<LeaseState> {
         self.0.state()
     }
+}
+
+/// Reports a failure of work that the caller restarts itself, after `delay`. Returns `true` if the
+/// item is moving instead, in which case it is about to be drained or lost.
+pub fn item_failed(item: &OwnedItem, error: &str, delay: Duration) -> bool {
+    let lease = &item.0.lease;
+    (lease.served.failing).failed((lease.work(), &lease.state), error, delay);
+    lease.move_if_failing()
+}
+
+/// Reports that such work has succeeded.
+pub fn item_finished(item: &OwnedItem) {
+    let lease = &item.0.lease;
+    lease.served.failing.finished(lease.work());
 }
 
 impl_lease_guard!(

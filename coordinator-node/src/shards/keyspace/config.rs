@@ -15,7 +15,8 @@ pub const DEFAULT_SHARDS: u16 = 256;
 /// What to do when shard work fails or panics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnError {
-    /// Restart the work with exponential backoff for as long as the shard is owned.
+    /// Restart the work with exponential backoff for as long as the shard is owned. After three
+    /// failures over at least 5 s, the shard moves if another member's work is healthy.
     #[default]
     Restart,
     /// Drain the other shards, then return the error.

@@ -319,6 +319,7 @@ impl Driver {
         if let Some(request) = commands.serve {
             self.serve(request);
         }
+        self.ask_to_move(&commands.given_up);
         if commands.reload {
             self.reload();
         }
@@ -359,8 +360,9 @@ impl Driver {
         config.items = served.items.is_some();
         config.stall_limit = served.stall_limit;
         config.max_document_bytes = self.served.store.max_document_bytes();
-        let (strategy, source) = (served.strategy.clone(), served.items.clone());
-        planner::serve(context, membership, config, strategy, source)
+        let source = served.items.clone();
+        let source = source.map(|source| (source, self.served.failing.clone()));
+        planner::serve(context, membership, config, served.strategy.clone(), source)
     }
 
     fn stop_serving(&mut self, how: Stop) {

@@ -1,6 +1,7 @@
 //! State shared between a keyspace's driver and its services, shard leases and guards.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,6 +14,7 @@ use super::shard_lease::{GrantId, ShardLease};
 use crate::members::Membership;
 use crate::runtime::context::Context;
 use crate::runtime::watch;
+use crate::shards::failing::FailingWork;
 
 /// Receives granted shards on behalf of `run_shards`, `run_dense` or `Shards`.
 pub(crate) trait ShardHandler: Send + Sync + 'static {
@@ -42,6 +44,7 @@ pub(crate) struct ServedKeyspace {
     pub(crate) store: Arc<dyn AssignmentStore>,
     pub(crate) store_id: StoreId,
     pub(crate) keyspace: Keyspace,
+    pub(crate) failing: Arc<FailingWork>,
     /// Set from the time a service starts validating until it is dropped.
     reserved: Mutex<bool>,
     commands: Mutex<PendingCommands>,
@@ -81,6 +84,8 @@ pub(crate) struct PendingCommands {
     pub(crate) stop: Option<Stop>,
     pub(crate) serve: Option<ServeRequest>,
     pub(crate) reload: bool,
+    /// Grants that another member should try.
+    pub(crate) given_up: BTreeSet<GrantId>,
 }
 
 impl ServedKeyspace {
@@ -92,6 +97,7 @@ impl ServedKeyspace {
     ) -> Self {
         Self {
             store_id: store.store(),
+            failing: FailingWork::new(&context, &membership, &keyspace),
             context,
             membership,
             store,
@@ -146,6 +152,12 @@ impl ServedKeyspace {
     /// Asks the driver to read the document again.
     pub(crate) fn reload(&self) {
         self.commands.lock().reload = true;
+        self.commands_added.notify_one();
+    }
+
+    /// Asks the planner to move a shard whose work isn't running (N6).
+    pub(crate) fn give_up(&self, id: GrantId) {
+        self.commands.lock().given_up.insert(id);
         self.commands_added.notify_one();
     }
 

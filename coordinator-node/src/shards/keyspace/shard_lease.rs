@@ -6,8 +6,9 @@ use std::sync::atomic::AtomicBool;
 
 use coordinator_core::__private::item_checkpoint;
 use coordinator_core::{
-    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId,
+    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId, Work,
 };
+use tracing::info;
 
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace};
 use crate::lease::{LeaseState, SharedWindow};
@@ -101,6 +102,22 @@ impl ShardLease {
 
     pub(crate) fn id(&self) -> GrantId {
         (self.shard, self.token)
+    }
+
+    pub(crate) fn work(&self) -> Work {
+        self.item.as_deref().map_or(self.shard.into(), Work::from)
+    }
+
+    /// Passes failed work to another member if that is likely to help (N6), and returns whether it
+    /// did. The work must have stopped.
+    pub(crate) fn move_if_failing(&self) -> bool {
+        let (served, work) = (&self.served, self.work());
+        let should_move = served.failing.should_move(&work);
+        if should_move {
+            info!(keyspace = %served.keyspace, %work, "work keeps failing; passing it to another member");
+            served.give_up(self.id());
+        }
+        should_move
     }
 }
 

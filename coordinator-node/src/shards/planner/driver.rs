@@ -24,6 +24,7 @@ use tracing::{debug, info, trace, warn};
 
 use super::controls::ControlWatcher;
 use super::moves::MoveTracker;
+use super::review::{Review, Verdict};
 use crate::lease::{
     CampaignConfig, CampaignResult, HeldLease, LeaseState, Persistence, Role, keep_campaigning,
 };
@@ -32,13 +33,17 @@ use crate::runtime::active_work::WorkKind;
 use crate::runtime::backend_call;
 use crate::runtime::call_slot::CallSlot;
 use crate::runtime::context::Context;
+use crate::runtime::failures::Listed;
 use crate::runtime::recovery::Recovery;
 use crate::runtime::watch;
+use crate::shards::failing::FailingWork;
 use crate::shards::item_source::{ItemFeed, SourceConfig};
 use crate::telemetry;
 
 /// How long a former planner keeps reporting its error while it waits for the lease.
 const STANDBY_AFTER: Duration = Duration::from_secs(3);
+/// How long other members get to take the lease from a planner that doubts its list.
+const PASS_COOL_DOWN: Duration = Duration::from_secs(2);
 
 enum PlannerLease {
     /// Waiting until this time before campaigning.
@@ -55,7 +60,8 @@ pub(super) struct Driver {
     membership: Arc<Membership>,
     keyspace: Keyspace,
     machine: Planner,
-    source: Option<SourceConfig>,
+    source: Option<(SourceConfig, Arc<FailingWork>)>,
+    review: Review,
     /// Reads an item set's source while this member is the planner.
     items: Option<ItemFeed>,
     locks: Arc<dyn LockBackend>,
@@ -93,7 +99,7 @@ impl Driver {
         membership: &Arc<Membership>,
         config: PlannerConfig,
         strategy: Arc<dyn Strategy>,
-        source: Option<SourceConfig>,
+        source: Option<(SourceConfig, Arc<FailingWork>)>,
         end: CancellationToken,
     ) -> Option<Self> {
         let mut membership_state = membership.state();
@@ -109,6 +115,7 @@ impl Driver {
             controls: CallSlot::new(),
             last_known: None,
             source,
+            review: Review::new(context.timing.ttl()),
             items: None,
             moves: context.history.clone().map(track),
             machine: Planner::new(config, strategy),
@@ -156,6 +163,9 @@ impl Driver {
                 Some(answer) = OptionFuture::from(elected) => self.elected(answer),
                 Ok(()) = self.membership_state.changed() => self.follow_membership(),
                 Some(list) = OptionFuture::from(items) => self.on_items(list),
+            }
+            if self.review_list() {
+                self.dispatch(Event::Tick);
             }
         }
     }
@@ -242,7 +252,7 @@ impl Driver {
                 debug!(keyspace = %self.keyspace, member = %self.context.member_id, %token, "planning");
                 self.gauge(1.0);
                 let source = self.source.as_ref();
-                self.items = source.map(|source| source.follow(&self.context, &self.keyspace));
+                self.items = source.map(|(source, _)| source.follow(&self.context, &self.keyspace));
                 self.dispatch(Event::Leading { token });
                 self.watch_controls();
             }
@@ -259,13 +269,43 @@ impl Driver {
     /// Applies a new list, or resigns if the source keeps failing (N2).
     fn on_items(&mut self, list: Option<ItemList>) {
         if let Some(list) = list {
-            self.machine.set_items(list);
+            if let Some(list) = self.review.offer(list) {
+                self.machine.set_items(list);
+            }
             return self.dispatch(Event::Tick);
         }
         warn!(keyspace = %self.keyspace, "the item source keeps failing; resigning so that another member can try");
         self.dispatch(Event::Lost);
         // Keep the cool-down short, because there may be no other member to handle a failover.
         self.give_up_lease(self.context.timing.ttl());
+    }
+
+    /// Applies the term's first list, or resigns if it may be stale (N7). Returns whether the state
+    /// machine has a new list.
+    fn review_list(&mut self) -> bool {
+        let (Some((_, failing)), Some(_)) = (&self.source, &self.items) else {
+            return false;
+        };
+        let verdict = (self.review).step(self.context.now(), self.machine.is_settled());
+        if let Some(error) = self.review.take_problem() {
+            let name = format!("item-list/{}", self.keyspace);
+            warn!(keyspace = %self.keyspace, "{error}");
+            self.context.failures.list(&name, &error, Listed::Briefly);
+            failing.report_source(&error);
+        }
+        match verdict {
+            Some(Verdict::Apply(list)) => {
+                self.machine.set_items(list);
+                return true;
+            }
+            Some(Verdict::Pass) => {
+                info!(keyspace = %self.keyspace, "resigning so that another member can compare its list");
+                self.dispatch(Event::Lost);
+                self.give_up_lease(PASS_COOL_DOWN);
+            }
+            None => {}
+        }
+        false
     }
 
     /// Postpones the term's first plan until the operator controls have been read (O2).
@@ -329,6 +369,11 @@ impl Driver {
         if let Event::SwapAnswered { request, answer } = &event {
             self.log_swap(*request, answer.as_ref().ok());
         }
+        if self.items.is_some() {
+            // Review the list first, or the first plan could start items that it lacks.
+            (self.review).observe(&event, &self.keyspace, self.context.instance);
+            self.review_list();
+        }
         self.dispatch(event);
     }
 
@@ -385,6 +430,7 @@ impl Driver {
 
     fn stop_listening(&mut self) {
         self.items = None;
+        self.review.end_term();
         self.hint.cancel();
         self.controls.cancel();
         self.last_known = None;

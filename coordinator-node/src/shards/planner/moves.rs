@@ -14,17 +14,20 @@ use crate::runtime::history::{HistoryEntry, Recorder};
 
 /// Larger moves are split into several entries, so each one fits in the ledger.
 const MAX_SHARDS_PER_ENTRY: usize = 1_024;
+/// Without a limit, one large move of items would evict the rest of the history.
+const MAX_NAME_BYTES: usize = 4_096;
 
 pub(super) struct MoveTracker {
     recorder: Arc<Recorder>,
     keyspace: Keyspace,
     document: Option<Document>,
-    /// The members that owned shards the last time no handoff was in progress. All others count as
-    /// new.
+    /// The members that have owned shards while no handoff was in progress. All others count as new.
     established: BTreeSet<MemberLife>,
     snapshot: Arc<Snapshot>,
     /// Members evicted by this planner. Snapshots only show them as `Due`.
     evicted: BTreeSet<MemberLife>,
+    /// Why each grant was revoked, for causes that may be gone by the time it has moved.
+    revocations: BTreeMap<(ShardId, Epoch), String>,
     plan: Option<PlannedSwap>,
     pub(super) directives: Directives,
 }
@@ -38,6 +41,7 @@ impl MoveTracker {
             established: BTreeSet::new(),
             snapshot: Arc::default(),
             evicted: BTreeSet::new(),
+            revocations: BTreeMap::new(),
             plan: None,
             directives: Directives::default(),
         }
@@ -90,6 +94,7 @@ impl MoveTracker {
         {
             if plan.expected == self.document.as_ref().map(|old| old.epoch) {
                 self.record_moves(&new);
+                self.explain_revocations(&new);
             }
             self.remember(new);
         }
@@ -99,15 +104,41 @@ impl MoveTracker {
         let is_moving = |slot: &Slot| matches!(slot, Slot::Revoking { .. });
         if self.established.is_empty() || !document.slots.iter().any(is_moving) {
             let owners: BTreeSet<_> = document.slots.iter().filter_map(Slot::owner).collect();
-            self.established = owners
-                .iter()
-                .filter_map(|at| document.member(*at))
-                .cloned()
-                .collect();
+            // A member that has lost all of its shards isn't new when it gets some back.
+            (self.established)
+                .retain(|(id, incarnation)| self.snapshot.get(id, *incarnation).is_some());
+            let owners = owners.iter().filter_map(|at| document.member(*at));
+            self.established.extend(owners.cloned());
         }
         self.evicted
             .retain(|member| document.members.contains(member));
         self.document = Some(document);
+    }
+
+    fn explain_revocations(&mut self, new: &Document) {
+        let mut known = std::mem::take(&mut self.revocations);
+        for (shard, slot) in new.numbered() {
+            if let Slot::Revoking { token, .. } = *slot {
+                let cause = known.remove(&(shard, token));
+                let cause = cause.or_else(|| self.revocation_cause(shard));
+                (self.revocations).extend(cause.map(|cause| ((shard, token), cause)));
+            }
+        }
+    }
+
+    fn revocation_cause(&self, shard: ShardId) -> Option<String> {
+        let old = self.document.as_ref()?;
+        let Slot::Owned { token, .. } = *old.slots.get(usize::from(shard.get()))? else {
+            return None;
+        };
+        let (id, incarnation) = old.owner(shard)?;
+        let reports = &self.snapshot.get(id, *incarnation)?.report;
+        let report = reports.get(&self.keyspace).filter(|it| it.seen >= token);
+        if report.is_some_and(|it| it.draining.contains(&shard)) {
+            Some(format!("it kept failing or stalled on {id}"))
+        } else {
+            (self.directives.is_cordoned(id)).then(|| format!("{id} was cordoned"))
+        }
     }
 
     fn record_moves(&self, new: &Document) {
@@ -127,7 +158,14 @@ impl MoveTracker {
         }
         for ((from, to, cause), shards) in moves {
             for shards in shards.chunks(MAX_SHARDS_PER_ENTRY) {
+                let names = (shards.iter()).filter_map(|it| old.item(*it).or(new.item(*it)));
+                let mut bytes = 0;
+                let names = names.take_while(|name| {
+                    bytes += name.len() + 2;
+                    bytes <= MAX_NAME_BYTES
+                });
                 self.recorder.record(&HistoryEntry {
+                    items: names.map(str::to_owned).collect(),
                     from: from.map(|(id, _)| id.clone()),
                     to: to.map(|(id, _)| id.clone()),
                     shards: shards.to_vec(),
@@ -139,7 +177,7 @@ impl MoveTracker {
     }
 
     /// Returns the cause of a move if it concerns the slot rather than its owners.
-    fn slot_cause(&self, old: &Document, new: &Document, shard: ShardId) -> Option<&'static str> {
+    fn slot_cause(&self, old: &Document, new: &Document, shard: ShardId) -> Option<&str> {
         let work = match (old.item(shard), new.item(shard)) {
             (None, Some(_)) => return Some("items added"),
             (Some(_), None) => return Some("items removed"),
@@ -152,6 +190,9 @@ impl MoveTracker {
         let token = old.slots.get(usize::from(shard.get()))?.token()?;
         if self.directives.restarts(shard, token) {
             return Some("checkpoint reset");
+        }
+        if let Some(cause) = self.revocations.get(&(shard, token)) {
+            return Some(cause);
         }
         let (id, incarnation) = new.owner(shard)?;
         let owner = self.snapshot.get(id, *incarnation)?;

@@ -8,12 +8,16 @@ use serde_json::Value;
 pub(super) const JOBS: usize = 50;
 /// The number of seconds between a job's due times.
 pub(super) const PERIOD: usize = 5;
+/// How many of the jobs each edit renames.
+pub(super) const EDITED: usize = 5;
 
 /// A line that a job logged.
 #[derive(Debug)]
 pub(super) struct Event {
     pub(super) kind: String,
     job: String,
+    /// Identifies the job across renames.
+    number: usize,
     due: Timestamp,
     attempt: u64,
     pub(super) member: String,
@@ -30,6 +34,7 @@ impl Event {
             attempt: words[3].parse().unwrap(),
             member: words[4].into(),
             pid: words[5].parse().unwrap(),
+            number: words[6].parse().unwrap(),
         }
     }
 
@@ -49,12 +54,18 @@ pub(super) fn time(value: &Value) -> Timestamp {
 }
 
 pub(super) fn check(history: &[Value], log: &[Event]) {
-    assert_eq!(history.len(), JOBS);
+    assert_eq!(history.len(), JOBS + 2 * EDITED);
+    let mut versions = BTreeMap::<_, Vec<_>>::new();
     for job in history {
         let events: Vec<_> = log.iter().filter(|it| job["name"] == it.job).collect();
-        every_due_time_is_recorded_once(job);
-        attempts_neither_repeat_nor_overlap(&events);
+        versions.entry(events[0].number).or_default().push(job);
         history_matches_log(job, &events);
+    }
+    assert_eq!(versions.len(), JOBS);
+    for (number, versions) in versions {
+        let events: Vec<_> = log.iter().filter(|it| it.number == number).collect();
+        every_due_time_is_recorded_once(&versions);
+        attempts_neither_repeat_nor_overlap(&events);
     }
     let mut outcomes = BTreeMap::<_, usize>::new();
     for run in history.iter().flat_map(runs) {
@@ -66,9 +77,12 @@ pub(super) fn check(history: &[Value], log: &[Event]) {
     assert!(outcomes.contains_key("interrupted"));
 }
 
-fn every_due_time_is_recorded_once(job: &Value) {
+fn every_due_time_is_recorded_once(versions: &[&Value]) {
     let mut recorded = Vec::new();
-    for run in runs(job) {
+    for (job, run) in versions
+        .iter()
+        .flat_map(|job| runs(job).iter().map(move |run| (job, run)))
+    {
         let first = time(&run["due"]);
         let last = if run["through"].is_null() {
             first
@@ -87,8 +101,9 @@ fn every_due_time_is_recorded_once(job: &Value) {
     }
 
     recorded.sort_unstable();
-    let expected = (recorded[0]..time(&job["next"]).as_second()).step_by(PERIOD);
-    assert_eq!(recorded, expected.collect::<Vec<_>>(), "{job}");
+    let next = versions.iter().map(|job| time(&job["next"])).max().unwrap();
+    let expected = (recorded[0]..next.as_second()).step_by(PERIOD);
+    assert_eq!(recorded, expected.collect::<Vec<_>>(), "{versions:?}");
 }
 
 fn attempts_neither_repeat_nor_overlap(events: &[&Event]) {

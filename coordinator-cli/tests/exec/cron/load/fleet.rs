@@ -9,14 +9,14 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::audit::{Event, JOBS, PERIOD, runs, time};
+use super::audit::{EDITED, Event, JOBS, PERIOD, runs, time};
 use crate::cron::fixture::{schedules, wait_for, write};
 use crate::lab::{Lab, Running};
 
 /// A held job keeps logging, so an overlapping run would show up as interleaved lines.
 const SCRIPT: &str = r#"
 log() {
-    echo "$1 $COORDINATOR_SCHEDULE $COORDINATOR_DUE $COORDINATOR_ATTEMPT $COORDINATOR_MEMBER $$" >> jobs.log
+    echo "$1 $COORDINATOR_SCHEDULE $COORDINATOR_DUE $COORDINATOR_ATTEMPT $COORDINATOR_MEMBER $$ $JOB" >> jobs.log
 }
 log began
 while [ -e "hold-$COORDINATOR_MEMBER" ]; do log held; sleep 0.2; done
@@ -29,6 +29,9 @@ pub(super) struct Fleet<'a> {
     /// Oldest first.
     members: VecDeque<(String, Running)>,
     started: usize,
+    /// The version of the crontab that members load, and the one that they all have.
+    edits: usize,
+    deployed_edits: usize,
 }
 
 impl<'a> Fleet<'a> {
@@ -41,11 +44,29 @@ impl<'a> Fleet<'a> {
             url,
             members: VecDeque::new(),
             started: 0,
+            edits: 0,
+            deployed_edits: 0,
         };
         for _ in 0..3 {
             fleet.add_member(None);
         }
         fleet
+    }
+
+    /// Changes the commands of a few jobs, in the file that members load from now on.
+    pub(super) fn edit_crontab(&mut self) {
+        self.edits += 1;
+    }
+
+    pub(super) fn reload(&self, member: usize) {
+        let (name, process) = &self.members[member];
+        self.write_crontab(name);
+        process.signal(Signal::SIGHUP);
+    }
+
+    /// Makes [`Self::await_recovery`] expect the edited jobs to have replaced the old ones.
+    pub(super) fn finish_rollout(&mut self) {
+        self.deployed_edits = self.edits;
     }
 
     /// Stops the oldest member in the middle of a run, and starts a new member.
@@ -78,15 +99,18 @@ impl<'a> Fleet<'a> {
         let since = Timestamp::now();
         let is_success = |run: &Value| run["outcome"] == "succeeded" && time(&run["due"]) > since;
         wait_for(&format!("recovery from {fault}"), || {
-            let all = schedules(self.lab, Some(&self.url));
+            let mut all = schedules(self.lab, Some(&self.url));
+            let retired = all.extract_if(.., |job| job["status"] == "retired").count();
             let recovered = all.iter().filter(|job| runs(job).iter().any(is_success));
             let has_run = |name: &str| {
                 all.iter()
                     .flat_map(runs)
                     .any(|run| run["member"] == name && is_success(run))
             };
-            (recovered.count() == JOBS && self.members.iter().all(|(name, _)| has_run(name)))
-                .then_some(())
+            (recovered.count() == JOBS
+                && retired == self.deployed_edits * EDITED
+                && self.members.iter().all(|(name, _)| has_run(name)))
+            .then_some(())
         });
         println!(
             "recovered from {fault} in {:.1}s",
@@ -108,10 +132,7 @@ impl<'a> Fleet<'a> {
     fn add_member(&mut self, preload: Option<&Path>) {
         self.started += 1;
         let name = format!("m{}", self.started);
-        // Each member reads the lines in a different order and from a different path.
-        let mut lines: Vec<_> = (0..JOBS).map(crontab_entry).collect();
-        lines.rotate_left(self.started);
-        write(self.lab, &name, &lines.concat());
+        self.write_crontab(&name);
         let mut command = self.lab.command(&format!(
             "cron {name} -q --member {name} --ttl 5s --keep-runs 250 --wait-for-store 2m"
         ));
@@ -122,6 +143,13 @@ impl<'a> Fleet<'a> {
             .stderr(File::options().create(true).append(true).open(log).unwrap());
         self.members
             .push_back((name, Running(command.spawn().unwrap())));
+    }
+
+    /// Each member reads the lines from a different path, and they start in different orders.
+    fn write_crontab(&self, member: &str) {
+        let mut lines: Vec<_> = (0..JOBS).map(|it| crontab_entry(it, self.edits)).collect();
+        lines.rotate_left(self.started);
+        write(self.lab, member, &lines.concat());
     }
 
     fn await_exit_of_oldest(&mut self) {
@@ -150,13 +178,21 @@ impl Drop for Fleet<'_> {
     }
 }
 
-fn crontab_entry(job: usize) -> String {
+fn crontab_entry(job: usize, edits: usize) -> String {
     let annotation = [
         "",
         "# coordinator: retries=2 retry-delay=1s retry-interrupted\n",
     ][job % 2];
+    let version = if job < EDITED { edits } else { 0 };
+    let script = format!("sh job.sh {version}");
+    let command = match job % 4 {
+        0 => script,
+        1 => format!("timeout 1h {script}"),
+        2 => format!("setsid {script}"),
+        _ => format!("{script} &"),
+    };
     format!(
-        "{annotation}{}-59/{PERIOD} * * * * * * . ./job.sh {job}\n",
+        "{annotation}{}-59/{PERIOD} * * * * * * JOB={job} {command}\n",
         job % PERIOD
     )
 }

@@ -37,6 +37,7 @@ impl Driver {
             ended_early: false,
         };
         self.runs.insert(lease.id(), run);
+        self.served.failing.granted(|| lease.work(), &lease.state);
         request.handler.start(lease);
     }
 

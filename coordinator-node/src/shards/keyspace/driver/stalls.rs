@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coordinator_core::Moment;
+use coordinator_core::{Moment, Work};
 use tracing::warn;
 
+use super::super::shard_lease::GrantId;
 use super::{Driver, Run};
 use crate::runtime::failures::Listed;
 
@@ -37,12 +38,18 @@ impl Driver {
             let error = format!("canceled after making no progress for {limit:?} (stall_limit)");
             warn!(%name, %error, "work stalled");
             context.failures.list(&name, &error, Listed::UntilRestart);
+            let work = run.item.as_deref().map_or(shard.into(), Work::from);
+            (self.served.failing).failed((work, &run.state), &error, context.timing.ttl());
             stalled.insert((shard, token));
         }
-        if !stalled.is_empty() {
-            let actions = self
-                .machine
-                .step_stalled(now, &stalled, now + context.timing.ttl());
+        self.ask_to_move(&stalled);
+    }
+
+    /// Cancels runs, which restart here after a TTL unless the planner has moved them.
+    pub(super) fn ask_to_move(&mut self, runs: &BTreeSet<GrantId>) {
+        if !runs.is_empty() {
+            let (now, ttl) = (self.now(), self.served.context.timing.ttl());
+            let actions = self.machine.step_stalled(now, runs, now + ttl);
             self.perform_all(actions);
         }
     }

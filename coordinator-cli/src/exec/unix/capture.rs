@@ -1,0 +1,156 @@
+//! Relays a scheduled program's output, for `--tag-output` and `--keep-output`.
+//!
+//! Each stream has a thread, so that a slow reader of our output holds up the program as it would
+//! without the relay, but never delays a renewal.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, ErrorKind, PipeReader, Read as _, Write as _};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use coordinator_node::__private::redacted;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::exec::settings::ScheduleOptions;
+
+const MAX_TAIL_BYTES: usize = 2_048;
+/// A longer line is relayed in parts. Writes up to this size don't interleave in a pipe.
+const MAX_LINE_BYTES: usize = 3_500;
+/// How long to wait for the last output. A daemon may keep the pipes open.
+const END_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Capture {
+    tag: Option<String>,
+    /// The latest output of both streams. It has one byte too many once it has been cut.
+    tail: Option<Mutex<VecDeque<u8>>>,
+    /// Each thread has a receiver.
+    relays: watch::Sender<()>,
+}
+
+impl Capture {
+    /// Returns `None` if the program can inherit our output.
+    pub(crate) fn new(schedule: &str, options: &ScheduleOptions) -> Option<Arc<Self>> {
+        (options.tag_output || options.keep_output).then(|| {
+            Arc::new(Self {
+                tag: options.tag_output.then(|| format!("[{schedule}] ")),
+                tail: options.keep_output.then(Mutex::default),
+                relays: watch::Sender::new(()),
+            })
+        })
+    }
+
+    pub(super) fn attach(self: &Arc<Self>, command: &mut Command) -> io::Result<()> {
+        command.stdout(self.pipe_to(io::stdout().as_fd())?);
+        command.stderr(self.pipe_to(io::stderr().as_fd())?);
+        Ok(())
+    }
+
+    /// Waits for the output to end, and returns its tail if that is to be kept.
+    pub(super) async fn finish(&self) -> Option<String> {
+        timeout(END_TIMEOUT, self.relays.closed()).await.ok();
+        let text = printable(self.tail()?.make_contiguous());
+        (!text.is_empty()).then_some(text)
+    }
+
+    fn pipe_to(self: &Arc<Self>, target: BorrowedFd<'_>) -> io::Result<Stdio> {
+        let ((reader, writer), target) = (io::pipe()?, File::from(target.try_clone_to_owned()?));
+        let (capture, running) = (self.clone(), self.relays.subscribe());
+        std::thread::Builder::new().spawn(move || {
+            capture.relay(reader, target);
+            drop(running);
+        })?;
+        Ok(writer.into())
+    }
+
+    /// Write errors are ignored, because a job shouldn't fail along with the log collector.
+    fn relay(&self, mut source: PipeReader, mut target: File) {
+        let (mut buffer, mut line) = ([0; 8_192], Vec::new());
+        loop {
+            let bytes = match source.read(&mut buffer) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Ok(0) | Err(_) => return self.write_line(&mut line, &mut target),
+                Ok(count) => &buffer[..count],
+            };
+            if let Some(mut tail) = self.tail() {
+                tail.extend(bytes);
+                let excess = tail.len().saturating_sub(MAX_TAIL_BYTES + 1);
+                tail.drain(..excess);
+            }
+            if self.tag.is_none() {
+                target.write_all(bytes).ok();
+                continue;
+            }
+            for &byte in bytes {
+                let starts_character = byte.leading_ones() != 1 || line.len() > MAX_LINE_BYTES + 3;
+                if line.len() >= MAX_LINE_BYTES && starts_character && byte != b'\n' {
+                    self.write_line(&mut line, &mut target);
+                }
+                line.push(byte);
+                if byte == b'\n' {
+                    self.write_line(&mut line, &mut target);
+                }
+            }
+        }
+    }
+
+    fn write_line(&self, line: &mut Vec<u8>, target: &mut File) {
+        if let (Some(tag), false) = (&self.tag, line.is_empty()) {
+            let text = line.strip_suffix(b"\n").unwrap_or(line);
+            target
+                .write_all(&[tag.as_bytes(), text, b"\n"].concat())
+                .ok();
+            line.clear();
+        }
+    }
+
+    fn tail(&self) -> Option<MutexGuard<'_, VecDeque<u8>>> {
+        let tail = self.tail.as_ref()?;
+        Some(tail.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Converts a tail to plain text without colors, other control characters or URLs' passwords.
+fn printable(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let (mut result, mut text) = (String::new(), &*text);
+    if bytes.len() > MAX_TAIL_BYTES {
+        // The first word may be the end of a URL, in which a password wouldn't be recognized.
+        let start = text.find('\n').filter(|at| *at < MAX_TAIL_BYTES / 2);
+        let start = start.or_else(|| text.find(char::is_whitespace));
+        text = &text[start.unwrap_or(text.len())..];
+        result.push('…');
+    }
+    let text = text.replace("\r\n", "\n");
+    let mut characters = text.chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '\u{1b}' if characters.next_if_eq(&'[').is_some() => {
+                characters.find(|it| !matches!(it, ' '..='?'));
+            }
+            '\r' | '\n' => result.push('\n'),
+            other if other.is_control() && other != '\t' => result.push('\u{fffd}'),
+            other => result.push(other),
+        }
+    }
+    redacted(result.trim_end())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tail_is_plain_text_without_passwords() {
+        let output = b"\x1b[1;31mred\x1b[0m\r\n\0\xff\tredis://app:hunter2@db down\n";
+        assert_eq!(
+            printable(output),
+            "red\n\u{fffd}\u{fffd}\tredis://app:***@db down"
+        );
+        let cut = format!("ter2@db {}", "x".repeat(MAX_TAIL_BYTES));
+        assert!(printable(cut.as_bytes()).starts_with("… xx"));
+    }
+}

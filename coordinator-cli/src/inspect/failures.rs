@@ -1,0 +1,118 @@
+//! The shards and items that members report as failing.
+
+use std::cmp::Reverse;
+
+use anyhow::Result;
+use coordinator_node::__private::{FailureReport, failure_reports};
+use coordinator_node::{Operator, Work};
+use jiff::Timestamp;
+use serde::Serialize;
+
+use super::fleet::{Fleet, time_of};
+use super::output::{abridged, counted, ranges};
+
+/// Work that has failed on one member with the same error.
+#[derive(Clone, PartialEq, Serialize)]
+pub(super) struct Failure {
+    pub(super) keyspace: String,
+    pub(super) member: String,
+    pub(super) kind: Kind,
+    /// The shards or items, with their numbers of consecutive failures.
+    pub(super) work: Vec<(Work, u32)>,
+    /// How many there are, including those that the member had no room to name.
+    pub(super) count: usize,
+    pub(super) at: Timestamp,
+    pub(super) error: String,
+}
+
+/// Ordered from worst to best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Kind {
+    /// The member still owns the work.
+    Failing,
+    /// The member's list of items differs from the set.
+    List,
+    /// The work has left the member since it failed.
+    Moved,
+}
+
+impl Failure {
+    /// Returns a phrase such as `tenants/acme`, `orders/0-3` or `tenants: acme, initech`.
+    pub(super) fn subject(&self) -> String {
+        let keyspace = &self.keyspace;
+        let shards = self.work.iter().filter_map(|(work, _)| match work {
+            Work::Shard(shard) => Some(shard.get()),
+            Work::Item(_) => None,
+        });
+        match (&self.work[..], ranges(&shards.collect::<Vec<_>>())) {
+            _ if self.kind == Kind::List => keyspace.clone(),
+            (work, _) if work.len() < self.count => format!("{} in {keyspace}", self.count),
+            ([(work, _)], _) => format!("{keyspace}/{work}"),
+            (work, shards) if shards.is_empty() => {
+                let names = work.iter().map(|(name, _)| name.to_string());
+                format!("{keyspace}: {}", abridged(names, 30))
+            }
+            (_, shards) if shards.len() <= 20 => format!("{keyspace}/{shards}"),
+            _ => format!("{keyspace}, {}", counted(self.count, "shard")),
+        }
+    }
+}
+
+/// Returns the live members' failures, worst first, and marks the failing shards in `fleet`.
+pub(super) async fn read(operator: &Operator, fleet: &mut Fleet) -> Result<Vec<Failure>> {
+    if fleet.keyspaces.is_empty() {
+        return Ok(Vec::new());
+    }
+    let reports = failure_reports(operator).await?.into_iter();
+    let mut failures: Vec<_> = reports.flat_map(|it| classify(it, fleet)).collect();
+    failures.sort_by_key(|it| (it.kind, Reverse(it.count)));
+    Ok(failures)
+}
+
+fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
+    let member = fleet
+        .snapshot
+        .live()
+        .find(|it| it.instance == report.instance);
+    let mut keyspaces = fleet.keyspaces.iter_mut();
+    let keyspace = keyspaces.find(|it| it.name == report.keyspace.as_str());
+    let (Some(member), Some(keyspace)) = (member.map(|it| it.id.to_string()), keyspace) else {
+        return Vec::new();
+    };
+    let unnamed = report.total.saturating_sub(report.work.len());
+    let (failing, moved): (Vec<_>, Vec<_>) = report.work.into_iter().partition(|(work, _)| {
+        let slot = keyspace.find_mut(work);
+        let slot = slot.filter(|it| it.owner.as_ref() == Some(&member));
+        slot.map(|it| it.error = Some(report.error.clone()))
+            .is_some()
+    });
+    // Assume that the unnamed work is still there, as far as the member owns enough of it.
+    let owned = keyspace.owned_by(&member);
+    let unnamed_failing = unnamed.min(owned - failing.len().min(owned));
+    let parts = [
+        (Kind::Failing, failing.len() + unnamed_failing, failing),
+        (Kind::Moved, moved.len() + unnamed - unnamed_failing, moved),
+        (Kind::List, usize::from(report.total == 0), Vec::new()),
+    ];
+    let parts = parts.into_iter().filter(|(_, count, _)| *count > 0);
+    let failures = parts.map(|(kind, count, work)| Failure {
+        keyspace: keyspace.name.clone(),
+        member: member.clone(),
+        kind,
+        work,
+        count,
+        at: time_of(report.at),
+        error: report.error.clone(),
+    });
+    failures.collect()
+}
+
+/// Returns how many of a keyspace's shards or items are failing.
+pub(super) fn count(failures: &[Failure], keyspace: &str) -> usize {
+    let failing = failures.iter().filter(|it| it.kind == Kind::Failing);
+    failing
+        .filter(|it| it.keyspace == keyspace)
+        .map(|it| it.count)
+        .sum()
+}

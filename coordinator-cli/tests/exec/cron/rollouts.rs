@@ -1,0 +1,195 @@
+//! J7: edits that reach the members one at a time.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use jiff::Timestamp;
+use nix::sys::signal::Signal::{SIGHUP, SIGTERM};
+
+use super::fixture::{schedules, wait_for, write};
+use crate::lab::{Lab, Process};
+
+const TICK: &str = "# coordinator: name=tick\n@every 1s true\n";
+
+fn purge(days: u32) -> String {
+    format!("@every 1s echo $COORDINATOR_DUE {days} >> runs\n")
+}
+
+fn start(lab: &Lab, file: &str, crontab: &str) -> Process {
+    write(lab, file, crontab);
+    let mut member = Process::start(lab.command(&format!("cron {file} --ttl 30s")));
+    member.after("loaded");
+    member
+}
+
+fn reload(lab: &Lab, member: &mut Process, file: &str, crontab: &str) {
+    write(lab, file, crontab);
+    member.child.signal(SIGHUP);
+    member.after("reloaded");
+}
+
+fn stop(member: &mut Process) {
+    member.child.signal(SIGTERM);
+    member.end();
+}
+
+fn runs(lab: &Lab) -> Vec<(Timestamp, u32)> {
+    let text = fs::read_to_string(lab.0.path().join("runs")).unwrap_or_default();
+    let lines = text
+        .split_inclusive('\n')
+        .filter_map(|it| it.strip_suffix('\n')?.split_once(' '));
+    lines
+        .map(|(due, days)| (due.parse().unwrap(), days.parse().unwrap()))
+        .collect()
+}
+
+/// Waits for three more runs of one version, and returns the versions that ran since the first.
+fn await_runs(lab: &Lab, days: u32) -> BTreeSet<u32> {
+    let since = Timestamp::now();
+    wait_for(&format!("runs of version {days}"), || {
+        let runs = runs(lab)
+            .into_iter()
+            .skip_while(|it| it.0 <= since || it.1 != days);
+        let versions: Vec<_> = runs.map(|it| it.1).collect();
+        let count = versions.iter().filter(|it| **it == days).count();
+        (count >= 3).then(|| versions.into_iter().collect())
+    })
+}
+
+#[track_caller]
+fn assert_no_repeats(lab: &Lab) {
+    let runs = runs(lab);
+    assert!(runs.is_sorted_by(|a, b| a.0 < b.0), "{runs:?}");
+}
+
+fn statuses(lab: &Lab) -> Vec<String> {
+    let all = schedules(lab, None);
+    all.iter()
+        .map(|it| it["status"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+fn await_retired(lab: &Lab, count: usize) {
+    wait_for(&format!("{count} retired jobs"), || {
+        (statuses(lab).iter().filter(|it| *it == "retired").count() == count).then_some(())
+    });
+}
+
+/// J7.
+#[test]
+fn one_version_runs_at_a_time_while_members_reload_and_roll_back() {
+    let lab = Lab::new();
+    let mut members = ["a", "b"].map(|file| (file, start(&lab, file, &purge(30))));
+    await_runs(&lab, 30);
+    for (old, new) in [(30, 60), (60, 30)] {
+        for ((file, member), expected) in members.iter_mut().zip([old, new]) {
+            reload(&lab, member, file, &purge(new));
+            assert_eq!(await_runs(&lab, expected), [expected].into());
+        }
+        await_retired(&lab, 1);
+    }
+    assert_no_repeats(&lab);
+    members[0].1.until_printed("appears to replace `echo-");
+}
+
+/// J7.
+#[test]
+fn one_version_runs_at_a_time_while_members_are_replaced() {
+    // Two files are related if they have the same path or share a job. Naming a job renames it too.
+    let named = format!(
+        "# coordinator: name=purge\n# @ops owns this job\n{}",
+        purge(30)
+    );
+    for (file, old, new, days) in [
+        ("a", purge(30), purge(60), 60),
+        ("b", purge(30) + TICK, purge(60) + TICK, 60),
+        ("b", purge(30), named, 30),
+    ] {
+        let lab = Lab::new();
+        let mut first = start(&lab, "a", &old);
+        await_runs(&lab, 30);
+        let _second = start(&lab, file, &new);
+        assert_eq!(await_runs(&lab, 30), [30].into());
+        assert_no_repeats(&lab);
+        stop(&mut first);
+        await_runs(&lab, days);
+
+        // A machine that missed the deploy comes back.
+        let _stale = start(&lab, "a", &old);
+        assert_eq!(await_runs(&lab, days), [days].into());
+        assert_no_repeats(&lab);
+        await_retired(&lab, 1);
+    }
+}
+
+/// J7.
+#[test]
+fn two_edits_that_wait_for_the_same_job_do_not_both_start() {
+    let lab = Lab::new();
+    let mut first = start(&lab, "crontab", &purge(30));
+    await_runs(&lab, 30);
+    let mut members = [60, 90].map(|days| start(&lab, "crontab", &purge(days)));
+    for member in &mut members {
+        member.after("appears to replace");
+    }
+    stop(&mut first);
+    let winner = wait_for("a new version", || runs(&lab).pop().filter(|it| it.1 != 30)).1;
+    assert_eq!(await_runs(&lab, winner), [winner].into());
+    stop(&mut members[usize::from(winner == 90)]);
+    await_runs(&lab, 150 - winner);
+    assert_no_repeats(&lab);
+}
+
+#[test]
+fn a_pause_during_a_rollout_applies_to_the_new_version() {
+    let lab = Lab::new();
+    let mut old = start(&lab, "crontab", &purge(30));
+    await_runs(&lab, 30);
+    let mut new = start(&lab, "crontab", &purge(60));
+    let name = new.after("appears to replace `");
+    lab.expect(
+        &format!("schedule pause {}", name.split('`').next().unwrap()),
+        0,
+        "",
+    );
+    stop(&mut old);
+    new.after("starts paused");
+    wait_for("the new job", || {
+        statuses(&lab).contains(&"paused".into()).then_some(())
+    });
+    assert!(runs(&lab).iter().all(|it| it.1 == 30));
+}
+
+#[test]
+fn similar_jobs_in_unrelated_crontabs_both_run_and_are_never_retired() {
+    let lab = Lab::new();
+    let mut first = start(&lab, "a", &purge(30));
+    await_runs(&lab, 30);
+    let _second = start(&lab, "b", &purge(60));
+    assert_eq!(await_runs(&lab, 60), [30, 60].into());
+    stop(&mut first);
+    await_runs(&lab, 60);
+    assert!(!statuses(&lab).contains(&"retired".into()));
+}
+
+#[test]
+fn a_deleted_job_is_retired_once_no_member_has_it_and_can_be_restored() {
+    for restarts in [false, true] {
+        let (lab, both) = (Lab::new(), purge(30) + TICK);
+        let mut members = ["a", "b"].map(|file| (file, start(&lab, file, &both)));
+        for (file, member) in &mut members {
+            await_runs(&lab, 30);
+            assert!(!statuses(&lab).contains(&"retired".into()));
+            if restarts {
+                stop(member);
+                *member = start(&lab, file, TICK);
+            } else {
+                reload(&lab, member, file, TICK);
+            }
+        }
+        await_retired(&lab, 1);
+        reload(&lab, &mut members[0].1, "a", &both);
+        await_runs(&lab, 30);
+        await_retired(&lab, 0);
+    }
+}

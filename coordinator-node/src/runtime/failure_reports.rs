@@ -1,0 +1,146 @@
+//! The stored form of members' failing shards and items (N6). It is informational only.
+//!
+//! Members are hashed into a few checkpoints of a reserved keyspace, each of which uses its fence
+//! as a revision number. A member only rewrites its own lines, and drops those of departed members.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+
+use coordinator_backend_kit::__private::Precompiled;
+use coordinator_core::{
+    CheckpointError, CheckpointStore, FencingToken, Group, Instance, Keyspace, MAX_POSITION_BYTES,
+    Position, Routing, ShardId, StoredCheckpoint, Work, without_passwords,
+};
+
+use crate::runtime::fields;
+
+const KEYSPACE: &str = "coordinator:failures";
+const BUCKETS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
+const MAX_ERROR_CHARS: usize = 200;
+
+/// Work that failed on one member with the same error.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailureReport {
+    /// The member that the work failed on.
+    pub instance: Instance,
+    /// The keyspace or item set.
+    pub keyspace: Keyspace,
+    /// The time of the latest failure on the member's clock, in Unix milliseconds.
+    pub at: u64,
+    /// The error, redacted and truncated.
+    pub error: String,
+    /// How many shards or items failed, or 0 for a problem with the member's item source.
+    pub total: usize,
+    /// As many of those as fit, with their numbers of consecutive failures.
+    pub work: Vec<(Work, u32)>,
+}
+
+impl FailureReport {
+    fn to_line(&self) -> String {
+        let header = [
+            self.instance.to_string(),
+            self.keyspace.to_string(),
+            self.at.to_string(),
+            self.error.clone(),
+            self.total.to_string(),
+        ];
+        let work = self.work.iter().flat_map(|(work, failures)| {
+            let name = match work {
+                Work::Shard(shard) => format!("#{shard}"),
+                Work::Item(item) => format!("={item}"),
+            };
+            [name, failures.to_string()]
+        });
+        fields::join(header.into_iter().chain(work))
+    }
+
+    fn from_line(line: &str) -> Option<Self> {
+        let mut fields = fields::split(line);
+        let mut report = Self {
+            instance: fields.next()?.parse().ok()?,
+            keyspace: fields.next()?.into(),
+            at: fields.next()?.parse().ok()?,
+            error: fields.next()?,
+            total: fields.next()?.parse().ok()?,
+            work: Vec::new(),
+        };
+        while let (Some(name), Some(failures)) = (fields.next(), fields.next()) {
+            let work = match name.split_at_checked(1)? {
+                ("#", shard) => Work::Shard(shard.parse().ok()?),
+                (_, item) => Work::Item(item.to_owned()),
+            };
+            report.work.push((work, failures.parse().ok()?));
+        }
+        Some(report)
+    }
+}
+
+/// Hides the passwords in any URLs and connection strings that `text` quotes.
+pub fn redacted(text: &str) -> String {
+    let words = text.split_inclusive(char::is_whitespace).map(|piece| {
+        let word = piece.trim_end();
+        if word.contains("://") || word.to_ascii_lowercase().contains("password=") {
+            without_passwords(word) + &piece[word.len()..]
+        } else {
+            piece.to_owned()
+        }
+    });
+    words.collect()
+}
+
+/// Prepares an error for a report.
+pub(crate) fn summarize(error: &str) -> String {
+    let text = redacted(error).replace('\0', " ");
+    text.chars().take(MAX_ERROR_CHARS).collect()
+}
+
+/// A snapshot of a group's reports.
+pub(crate) struct FailureReports(BTreeMap<ShardId, StoredCheckpoint>);
+
+impl FailureReports {
+    pub(crate) fn read<'f>(
+        store: &'f dyn CheckpointStore,
+        group: &'f Group,
+    ) -> Precompiled<'f, Result<Self, CheckpointError>> {
+        Precompiled::new(async move { store.list(group, &KEYSPACE.into()).await.map(Self) })
+    }
+
+    pub(crate) fn all(&self) -> Vec<FailureReport> {
+        self.0.values().flat_map(parse).collect()
+    }
+
+    /// Replaces the reports in a member's bucket that `keep` rejects with `new`. Returns `false` if
+    /// another member changed the bucket first.
+    pub(crate) async fn replace(
+        &self,
+        (store, group): (&dyn CheckpointStore, &Group),
+        member: Instance,
+        keep: impl Fn(&FailureReport) -> bool,
+        new: &[FailureReport],
+    ) -> Result<bool, CheckpointError> {
+        let bucket = Routing::default().shard_of(member.to_string().as_bytes(), BUCKETS);
+        let old = self.0.get(&bucket).cloned().unwrap_or_default();
+        let kept = parse(&old).filter(keep).map(|it| it.to_line());
+        let mut lines: Vec<_> = kept.collect();
+        let mut bytes: usize = lines.iter().map(String::len).sum();
+        lines.extend(new.iter().map(FailureReport::to_line).take_while(|line| {
+            bytes += line.len();
+            bytes <= MAX_POSITION_BYTES
+        }));
+        lines.sort();
+        let text = lines.concat();
+        if text == old.position.as_ref().map_or("", Position::as_str) {
+            return Ok(true);
+        }
+        let new = StoredCheckpoint {
+            fence: FencingToken::new(old.fence.get() + 1),
+            position: Some(Position::new(text)),
+        };
+        store.replace(group, &KEYSPACE.into(), bucket, &new).await
+    }
+}
+
+fn parse(stored: &StoredCheckpoint) -> impl Iterator<Item = FailureReport> {
+    let text = stored.position.as_ref().map_or("", Position::as_str);
+    text.split('\n').filter_map(FailureReport::from_line)
+}

@@ -1,0 +1,259 @@
+//! Tracks a keyspace's failing work on this member, publishes it, and decides when another member
+//! should try it (N6).
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use coordinator_backend_kit::Mutex;
+use coordinator_core::{
+    CheckpointError, CheckpointStore, Clock as _, Instance, Keyspace, Moment, Work,
+};
+use tokio::sync::Notify;
+use tracing::debug;
+
+use crate::lease::LeaseState;
+use crate::members::Membership;
+use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
+use crate::runtime::context::Context;
+use crate::runtime::failure_reports::{FailureReport, FailureReports, summarize};
+use crate::runtime::portable::{sleep, timeout};
+
+/// How long restarted work must run to count as recovered. This exceeds typical pool and request
+/// timeouts, so work that keeps timing out stays marked as failing.
+pub(crate) const RECOVERED_AFTER: Duration = Duration::from_secs(120);
+/// How long a failure stays published once the work has left this member.
+const REMEMBERED_FOR: Duration = Duration::from_mins(10);
+
+/// Work moves once it has failed this often, over at least this long.
+const MIN_FAILURES: u32 = 3;
+const MIN_FAILING_TIME: Duration = Duration::from_secs(5);
+/// How long other members get to report the same outage.
+const REPORT_DELAY: Duration = Duration::from_secs(2);
+/// Work that has failed on this many other members is probably broken itself.
+const MAX_MEMBERS_TRIED: usize = 3;
+
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
+/// Limits on what one member publishes, because every failing member reads all of it.
+const MAX_ERRORS: usize = 8;
+const MAX_NAME_BYTES: usize = 2_048;
+const OTHER_ERRORS: &str = "other errors; see the member's log";
+
+pub(crate) struct FailingWork {
+    context: Arc<Context>,
+    membership: Arc<Membership>,
+    keyspace: Keyspace,
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// The key `None` stands for the item source.
+    failures: BTreeMap<Option<Work>, Failure>,
+    /// The other members' reports for the keyspace, and when they were read.
+    others: Option<(Vec<FailureReport>, Moment)>,
+    is_publishing: bool,
+}
+
+struct Failure {
+    lease: Weak<LeaseState>,
+    count: u32,
+    since: Moment,
+    /// When the work was or will be restarted.
+    restart_at: Moment,
+    unix_millis: u64,
+    error: String,
+}
+
+impl Failure {
+    fn is_over(&self, now: Moment) -> bool {
+        let is_owned = self.lease.upgrade().is_some_and(|it| it.lease().is_ok());
+        let kept_for = if is_owned {
+            RECOVERED_AFTER
+        } else {
+            REMEMBERED_FOR
+        };
+        now >= self.restart_at + kept_for
+    }
+}
+
+impl FailingWork {
+    pub(crate) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<Membership>,
+        keyspace: &Keyspace,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: context.clone(),
+            membership: membership.clone(),
+            keyspace: keyspace.clone(),
+            state: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    /// Records a failure of work that restarts after `delay`.
+    pub(crate) fn failed(
+        self: &Arc<Self>,
+        (work, lease): (Work, &Arc<LeaseState>),
+        error: &str,
+        delay: Duration,
+    ) {
+        self.record(Some(work), Arc::downgrade(lease), error, delay);
+    }
+
+    /// Publishes a problem with this member's item source.
+    pub(crate) fn report_source(self: &Arc<Self>, problem: &str) {
+        self.record(None, Weak::new(), problem, Duration::ZERO);
+    }
+
+    /// Gives work that has returned to this member the chance to recover.
+    pub(crate) fn granted(&self, work: impl FnOnce() -> Work, lease: &Arc<LeaseState>) {
+        let failures = &mut self.state.lock().failures;
+        if !failures.is_empty()
+            && let Some(failure) = failures.get_mut(&Some(work()))
+        {
+            (failure.lease, failure.restart_at) = (Arc::downgrade(lease), self.context.now());
+        }
+    }
+
+    pub(crate) fn finished(&self, work: Work) {
+        if self.state.lock().failures.remove(&Some(work)).is_some() {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Returns whether the work keeps failing, and another member is likely to do better.
+    pub(crate) fn should_move(&self, work: &Work) -> bool {
+        let (members, state) = (self.membership.live(), self.state.lock());
+        let (Some(failure), Some((reports, read_at))) =
+            (state.failures.get(&Some(work.clone())), &state.others)
+        else {
+            return false;
+        };
+        let mut totals = BTreeMap::<Instance, usize>::new();
+        let mut tried = Vec::new();
+        for report in reports {
+            let total = totals.entry(report.instance).or_default();
+            *total = total.saturating_add(report.total);
+            let is_listed = report.work.iter().any(|(it, _)| it == work);
+            tried.extend(is_listed.then_some(report.instance));
+        }
+        // If a shared dependency is down, moving work would only pile it onto one member.
+        let tolerated = (state.failures.len() / 2).max(1);
+        let has_candidate = members.iter().any(|member| {
+            member.instance != self.context.instance
+                && member.profile.weight > 0
+                && member.profile.keyspaces.contains(&self.keyspace)
+                && !tried.contains(&member.instance)
+                && (totals.get(&member.instance)).is_none_or(|total| *total <= tolerated)
+        });
+        has_candidate
+            && tried.len() < MAX_MEMBERS_TRIED
+            && failure.count >= MIN_FAILURES
+            && self.context.now() >= failure.since + MIN_FAILING_TIME
+            && *read_at >= failure.since + REPORT_DELAY
+    }
+
+    fn record(
+        self: &Arc<Self>,
+        work: Option<Work>,
+        lease: Weak<LeaseState>,
+        error: &str,
+        delay: Duration,
+    ) {
+        let (now, mut state) = (self.context.now(), self.state.lock());
+        let earlier = state.failures.remove(&work).filter(|it| !it.is_over(now));
+        if earlier.is_none() {
+            self.changed.notify_one();
+        }
+        let failure = Failure {
+            lease,
+            count: earlier.as_ref().map_or(0, |it| it.count).saturating_add(1),
+            since: earlier.map_or(now, |it| it.since),
+            restart_at: now + delay,
+            unix_millis: self.context.clock.wall_millis(),
+            error: summarize(error),
+        };
+        state.failures.insert(work, failure);
+        if let Some(store) = self.context.backend.checkpoints.clone()
+            && !std::mem::replace(&mut state.is_publishing, true)
+        {
+            drop(state);
+            let task = self.clone().keep_publishing(store);
+            self.context.spawn_until_stopped(task);
+        }
+    }
+
+    /// Makes no requests while nothing is failing, and fewer the longer an outage lasts.
+    async fn keep_publishing(self: Arc<Self>, store: Arc<dyn CheckpointStore>) {
+        let mut extra_delay = Duration::ZERO;
+        loop {
+            let reports = self.reports();
+            let outcome = call_within(CALL_TIMEOUT, self.publish(&*store, &reports)).await;
+            if !matches!(outcome, Ok(Ok(true))) {
+                debug!(keyspace = %self.keyspace, ?outcome, "cannot publish failures; retrying");
+            } else if reports.is_empty() {
+                self.changed.notified().await;
+                extra_delay = Duration::ZERO;
+                continue;
+            }
+            sleep(MIN_INTERVAL).await;
+            extra_delay = match timeout(extra_delay, self.changed.notified()).await {
+                Ok(()) => Duration::ZERO,
+                Err(_) => (extra_delay * 2 + MIN_INTERVAL).min(MAX_INTERVAL),
+            };
+        }
+    }
+
+    async fn publish(
+        &self,
+        store: &dyn CheckpointStore,
+        reports: &[FailureReport],
+    ) -> Result<bool, CheckpointError> {
+        let (context, asked_at) = (&self.context, self.context.now());
+        let stored = FailureReports::read(store, &context.group).await?;
+        let members = self.membership.live();
+        let keep = |report: &FailureReport| {
+            members.iter().any(|it| it.instance == report.instance)
+                && (report.instance, &report.keyspace) != (context.instance, &self.keyspace)
+        };
+        let mut others = stored.all();
+        others.retain(|it| it.keyspace == self.keyspace && keep(it));
+        self.state.lock().others = Some((others, asked_at));
+        (stored.replace((store, &context.group), context.instance, keep, reports)).await
+    }
+
+    /// Forgets old failures, and groups the rest by error.
+    fn reports(&self) -> Vec<FailureReport> {
+        let (now, failures) = (self.context.now(), &mut self.state.lock().failures);
+        failures.retain(|_, failure| !failure.is_over(now));
+        let (mut reports, mut bytes) = (BTreeMap::new(), 0);
+        for (work, failure) in &*failures {
+            let has_room = reports.len() < MAX_ERRORS || reports.contains_key(&*failure.error);
+            let error = if has_room {
+                &failure.error
+            } else {
+                OTHER_ERRORS
+            };
+            let report = reports.entry(error).or_insert_with(|| FailureReport {
+                instance: self.context.instance,
+                keyspace: self.keyspace.clone(),
+                at: 0,
+                error: error.to_owned(),
+                total: 0,
+                work: Vec::new(),
+            });
+            report.at = report.at.max(failure.unix_millis);
+            if let Some(work) = work {
+                report.total += 1;
+                bytes += work.to_string().len() + 4;
+                let entry = (bytes <= MAX_NAME_BYTES).then(|| (work.clone(), failure.count));
+                report.work.extend(entry);
+            }
+        }
+        reports.into_values().collect()
+    }
+}

@@ -1,0 +1,187 @@
+//! Decides whether a new planner may apply a list that lacks items of the stored set (N7).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coordinator_core::__private::ItemList;
+use coordinator_core::machine::planner::PlannerEvent;
+use coordinator_core::{
+    Document, Instance, Keyspace, MemberLife, Moment, PlannerFence, Slot, Snapshot,
+};
+
+/// How many TTLs a lone planner waits for a restarting member before it removes most of the set.
+const HOLD_TTLS: u32 = 6;
+/// How many TTLs each member may take to consider its own list and pass the lease on.
+const TURN_TTLS: u32 = 3;
+
+pub(super) enum Verdict {
+    Apply(ItemList),
+    /// Resign, so that another member's list is considered.
+    Pass,
+}
+
+/// Lasts across a member's terms.
+pub(super) struct Review {
+    ttl: Duration,
+    /// The term's list, until it is applied.
+    pending: Option<ItemList>,
+    phase: Phase,
+    /// What the set contained when the term began.
+    stored: Option<Stored>,
+    /// This term's live members, and those among them that could plan instead.
+    members: Option<(BTreeSet<MemberLife>, BTreeSet<MemberLife>)>,
+    /// The members that this one last passed the lease to, and until when a return counts as theirs.
+    asked: Option<(BTreeSet<MemberLife>, Moment)>,
+    problem: Option<String>,
+}
+
+#[derive(Default)]
+struct Stored {
+    /// Without the items that were already being removed.
+    items: ItemList,
+    owners: Vec<MemberLife>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Unreviewed,
+    /// The list lacks items, which have been kept since this time.
+    Doubted(Moment),
+    /// Items were removed without a second opinion, because no other member was there.
+    Unconfirmed,
+    Trusted,
+}
+
+impl Review {
+    pub(super) fn new(ttl: Duration) -> Self {
+        Self {
+            ttl,
+            pending: None,
+            phase: Phase::Unreviewed,
+            stored: None,
+            members: None,
+            asked: None,
+            problem: None,
+        }
+    }
+
+    pub(super) fn end_term(&mut self) {
+        (self.pending, self.stored, self.members) = (None, None, None);
+        self.phase = Phase::Unreviewed;
+    }
+
+    /// Returns the list if it needs no review. A source that changes isn't stale.
+    pub(super) fn offer(&mut self, list: ItemList) -> Option<ItemList> {
+        let has_changed = self.pending.as_ref().is_some_and(|old| *old != list);
+        if has_changed || self.phase == Phase::Trusted {
+            (self.pending, self.phase) = (None, Phase::Trusted);
+            return Some(list);
+        }
+        self.pending = Some(list);
+        None
+    }
+
+    /// Takes note of a store response. `own` is this member.
+    pub(super) fn observe(&mut self, event: &PlannerEvent, set: &Keyspace, own: Instance) {
+        match event {
+            _ if self.phase == Phase::Trusted => {}
+            PlannerEvent::LeadAnswered {
+                answer: Ok(PlannerFence::Led(stored)),
+                ..
+            } => {
+                let document = stored
+                    .as_ref()
+                    .map(|it| Document::decode(it.epoch, &it.document));
+                let document = document.and_then(Result::ok);
+                self.stored = Some(document.map(Stored::new).unwrap_or_default());
+            }
+            PlannerEvent::SnapshotAnswered {
+                answer: Ok(snapshot),
+                ..
+            } => self.observe_members(snapshot, set, own),
+            _ => {}
+        }
+    }
+
+    fn observe_members(&mut self, snapshot: &Snapshot, set: &Keyspace, own: Instance) {
+        let (mut live, mut peers) = (BTreeSet::new(), BTreeSet::new());
+        for member in snapshot.live() {
+            let key = (member.id.clone(), member.incarnation);
+            if member.instance != own && member.profile.keyspaces.contains(set) {
+                peers.insert(key.clone());
+            }
+            live.insert(key);
+        }
+        self.members = Some((live, peers));
+    }
+
+    /// Returns a warning for the user, once.
+    pub(super) fn take_problem(&mut self) -> Option<String> {
+        self.problem.take()
+    }
+
+    /// Call this after each event of an active planner, of which heartbeats provide a steady stream.
+    /// `is_settled` says whether it has handled any failover.
+    pub(super) fn step(&mut self, now: Moment, is_settled: bool) -> Option<Verdict> {
+        let (list, (live, peers)) = (self.pending.as_ref()?, self.members.as_ref()?);
+        let Stored { items, owners } = self.stored.as_ref()?;
+        if self.phase == Phase::Unconfirmed {
+            return (is_settled && !peers.is_empty()).then(|| self.pass(now));
+        }
+        let missing: Vec<_> = items.difference(list).collect();
+        let Some(example) = missing.first() else {
+            self.phase = Phase::Trusted;
+            return self.pending.take().map(Verdict::Apply);
+        };
+        let lacks = format!(
+            "this member's list lacks {} of the {} items, such as `{example}`",
+            missing.len(),
+            items.len()
+        );
+        let since = match self.phase {
+            Phase::Doubted(since) => since,
+            Phase::Unreviewed | Phase::Unconfirmed | Phase::Trusted => now,
+        };
+        let is_running = owners.iter().any(|it| live.contains(it));
+        let mut asked = self.asked.iter();
+        if asked.any(|(asked, until)| asked == peers && now < *until) {
+            self.phase = Phase::Trusted;
+            return self.pending.take().map(Verdict::Apply);
+        }
+        let is_held = missing.len() * 2 > items.len() && now < since + self.ttl * HOLD_TTLS;
+        if !is_running || peers.is_empty() && !is_held {
+            self.problem = is_running.then(|| format!("{lacks}, so they were removed"));
+            self.phase = Phase::Unconfirmed;
+            return Some(Verdict::Apply(list.clone()));
+        }
+        if self.phase == Phase::Unreviewed {
+            self.phase = Phase::Doubted(since);
+            self.problem = Some(format!(
+                "{lacks}; they will stop unless another member lists them, so update the list if \
+                 it is stale"
+            ));
+            return Some(Verdict::Apply(list | items));
+        }
+        let is_ready = is_settled || now >= since + self.ttl;
+        (is_ready && !peers.is_empty()).then(|| self.pass(now))
+    }
+
+    fn pass(&mut self, now: Moment) -> Verdict {
+        let peers = self.members.take().unwrap_or_default().1;
+        let turns = u32::try_from(peers.len()).unwrap_or(u32::MAX);
+        let until = now + (self.ttl * TURN_TTLS).saturating_mul(turns);
+        self.asked = Some((peers, until));
+        Verdict::Pass
+    }
+}
+
+impl Stored {
+    fn new(document: Document) -> Self {
+        let slots = document.numbered();
+        let kept = slots.filter(|(_, slot)| !matches!(slot, Slot::Revoking { next: None, .. }));
+        Self {
+            items: (kept.filter_map(|(shard, _)| Some(document.item(shard)?.into()))).collect(),
+            owners: document.members,
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! N6: work that keeps failing is published, and moves if that can help.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use coordinator_memory::MemoryStore;
+use coordinator_node::__private::{FailureReport, failure_reports};
+use coordinator_node::{Node, ShardConfig};
+
+use super::fleet::numbered;
+use crate::support::fleet::until;
+use crate::support::{builder, pass};
+
+const MEMBERS: [&str; 3] = ["a", "b", "c"];
+const POISON: &str = "item-00000";
+
+#[derive(Default)]
+struct State {
+    /// The member that each item last ran on without failing.
+    healthy: BTreeMap<String, &'static str>,
+    /// Every token that each item has had.
+    tokens: BTreeMap<String, Vec<u64>>,
+    fails: Option<fn(&str, &str) -> bool>,
+}
+
+struct Fleet {
+    store: MemoryStore,
+    state: Arc<Mutex<State>>,
+    nodes: Vec<Node>,
+}
+
+impl Fleet {
+    async fn start(items: usize) -> Self {
+        let (store, state) = (MemoryStore::new(), Arc::<Mutex<State>>::default());
+        let mut nodes = Vec::new();
+        for member in MEMBERS {
+            let node = builder(&store, member)
+                .keep_history()
+                .start()
+                .await
+                .unwrap();
+            let state = state.clone();
+            tokio::spawn(node.items("set", numbered(items)).run(async move |item| {
+                loop {
+                    {
+                        let (mut state, name) = (state.lock().unwrap(), item.name());
+                        let tokens = state.tokens.entry(name.into()).or_default();
+                        tokens.push(item.token()?.get());
+                        tokens.dedup();
+                        if state.fails.is_some_and(|fails| fails(member, name)) {
+                            state.healthy.remove(name);
+                            return Err(format!("{name}: redis://app:hunter2@db is down").into());
+                        }
+                        state.healthy.insert(name.into(), member);
+                    }
+                    if !item.tick(std::time::Duration::from_secs(1)).await {
+                        return Ok(());
+                    }
+                }
+            }));
+            nodes.push(node);
+        }
+        pass(20.0).await;
+        state.lock().unwrap().tokens.clear();
+        Self {
+            store,
+            state,
+            nodes,
+        }
+    }
+
+    fn fail_where(&self, fails: fn(&str, &str) -> bool) {
+        self.state.lock().unwrap().fails = Some(fails);
+    }
+
+    fn healthy_on(&self, member: &str) -> usize {
+        let state = self.state.lock().unwrap();
+        state.healthy.values().filter(|it| **it == member).count()
+    }
+
+    fn moves(&self) -> usize {
+        let state = self.state.lock().unwrap();
+        state.tokens.values().map(|it| it.len() - 1).sum()
+    }
+
+    async fn reports(&self) -> Vec<FailureReport> {
+        let operator = builder(&self.store, "operator").operator().await.unwrap();
+        failure_reports(&operator).await.unwrap()
+    }
+}
+
+/// N6.
+#[tokio::test(start_paused = true)]
+async fn the_work_of_broken_members_moves_to_a_healthy_one_and_stays_during_a_freeze() {
+    let fleet = Fleet::start(12).await;
+    let placement = fleet.nodes[0].placement();
+    placement.freeze_all().await.unwrap();
+    fleet.fail_where(|member, _| member != "c");
+    pass(40.0).await;
+    assert_eq!(fleet.healthy_on("c"), 12);
+    let moves = fleet.moves();
+    pass(300.0).await;
+    assert_eq!(fleet.moves(), moves);
+
+    let operator = builder(&fleet.store, "operator").operator().await.unwrap();
+    let last = operator.history().await.unwrap().pop().unwrap();
+    assert!(
+        last.cause.starts_with("it kept failing or stalled on "),
+        "{last:?}"
+    );
+    assert!(last.items[0].starts_with("item-"), "{last:?}");
+}
+
+/// N6.
+#[tokio::test(start_paused = true)]
+async fn a_shared_outage_moves_nothing_and_is_published_until_the_work_recovers() {
+    let fleet = Fleet::start(900).await;
+    assert_eq!(fleet.reports().await, []);
+    fleet.fail_where(|_, _| true);
+    pass(120.0).await;
+    assert_eq!(fleet.moves(), 0);
+    let reports = fleet.reports().await;
+    assert_eq!(reports.iter().map(|it| it.total).sum::<usize>(), 900);
+    assert!(
+        reports
+            .iter()
+            .any(|it| it.error.ends_with("redis://app:***@db is down"))
+    );
+    assert!(format!("{reports:?}").len() < 30_000);
+
+    fleet.fail_where(|_, _| false);
+    pass(200.0).await;
+    assert_eq!(fleet.reports().await, []);
+}
+
+/// N6.
+#[tokio::test(start_paused = true)]
+async fn an_item_that_fails_everywhere_tries_each_member_and_then_stays() {
+    let fleet = Fleet::start(12).await;
+    fleet.fail_where(|_, item| item == POISON);
+    pass(150.0).await;
+    assert_eq!(fleet.reports().await.len(), MEMBERS.len());
+    let moves = fleet.moves();
+    pass(400.0).await;
+    assert_eq!(fleet.moves(), moves);
+    assert!(moves <= 6, "{moves}");
+}
+
+/// N6.
+#[tokio::test(start_paused = true)]
+async fn a_failing_shard_moves_too() {
+    let (store, owner) = (MemoryStore::new(), Arc::new(Mutex::new("")));
+    for member in ["broken", "healthy"] {
+        let (node, seen) = (
+            builder(&store, member).start().await.unwrap(),
+            owner.clone(),
+        );
+        let sharding = node.sharding(ShardConfig::new("k", 1));
+        tokio::spawn(sharding.run(async move |shard| {
+            *seen.lock().unwrap() = member;
+            if member == "broken" {
+                return Err("no disk".into());
+            }
+            shard.draining().await;
+            Ok(())
+        }));
+        until(|| *owner.lock().unwrap() == member).await;
+    }
+}
