@@ -16,6 +16,8 @@ mod job;
 mod lineage;
 mod options;
 #[cfg(unix)]
+mod pairing;
+#[cfg(unix)]
 mod pauses;
 #[cfg(unix)]
 mod rollout;

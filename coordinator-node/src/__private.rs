@@ -17,6 +17,7 @@ use crate::runtime::failure_reports::FailureReports;
 pub use crate::runtime::failure_reports::{FailureReport, redacted};
 #[cfg(feature = "schedule")]
 pub use crate::schedule::{Crontabs, Origin};
+use crate::shards::failing::FailingWork;
 pub use crate::shards::{forward_shards, item_failed, item_finished};
 
 /// Tells the node that its caller begins to stop work at 70% of the TTL.
@@ -83,6 +84,16 @@ pub fn starting_after(schedule: crate::Schedule, time: Option<jiff::Timestamp>) 
 #[cfg(feature = "schedule")]
 pub fn keep_output(run: &crate::ScheduledRun, output: String) {
     run.set_output(output);
+}
+
+/// Publishes that the program which ran these shards has failed, before the member exits.
+pub async fn report_exit(node: &Node, keyspace: &str, shards: &[u16], error: &str) {
+    let failing = FailingWork::new(
+        &node.inner.context,
+        &node.inner.membership,
+        &keyspace.into(),
+    );
+    Box::pin(failing.report_exit(shards, error)).await;
 }
 
 /// Returns what members have published about their failing work, including departed members.

@@ -4,7 +4,7 @@
 //! The other submodules implement the public API.
 
 mod checkpoint;
-mod failing;
+pub(crate) mod failing;
 mod guard;
 mod item_source;
 mod items;

@@ -77,6 +77,7 @@ fn open_steps_and_full_names_equal_their_standard_forms() {
         ("0 0 2/10 February/3 *", "0 0 2,12,22 2,5,8,11 *"),
         ("0 0 * * 1/2", "0 0 * * 1,3,5"),
         ("0 0 * January friday", "0 0 * 1 5"),
+        ("0 0 * Sept tues", "0 0 * 9 2"),
         ("0 0 * * Friday-Monday,wednesday", "0 0 * * 0,1,3,5,6"),
         ("0 0 * * friday#2", "0 0 * * 5#2"),
     ] {

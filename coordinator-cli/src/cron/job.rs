@@ -21,6 +21,8 @@ pub(super) struct Job {
     pub(super) command: Command,
     pub(super) variables: Variables,
     pub(super) settings: ScheduleOptions,
+    /// Whether 0.1.2 ignores the job's `name`, and runs it under the default one.
+    pub(super) was_misnamed: bool,
 }
 
 impl Job {

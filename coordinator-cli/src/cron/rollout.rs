@@ -103,6 +103,7 @@ impl Rollout {
             pauses.retain(|(name, _)| !jobs.contains_key(name));
             let is_new = |job: &&Job| match origins.get(&job.name) {
                 Some(origin) => origin.retired.is_some(),
+                None if job.was_misnamed => true,
                 None => !listed.contains(&job.name),
             };
             let new: Vec<_> = jobs.values().filter(is_new).collect();
@@ -116,8 +117,10 @@ impl Rollout {
                     origins.insert(name.clone(), origin);
                 }
             }
+            let paused = pauses.iter().filter(|(_, is_paused)| *is_paused);
+            let paused = paused.map(|(name, _)| name.as_str()).collect();
             Ok(Survey {
-                predecessors: self.version.predecessors(&new, &origins),
+                predecessors: self.version.predecessors(&new, &origins, &paused),
                 origins,
                 pauses,
             })
@@ -146,7 +149,7 @@ impl Rollout {
                         warn!(
                             "job `{name}` appears to replace `{old}`, and starts once {member} and \
                              the other members have this crontab too; if the jobs are unrelated, \
-                             use a separate --group"
+                             name the new one or use a separate --group"
                         );
                     }
                 }
@@ -189,6 +192,14 @@ impl Rollout {
             && self.store.pause(&job.name, retired.flatten()).await?
         {
             pauses::announce(&job.name, &predecessor.name);
+        } else if retired.flatten().is_some()
+            && (self.store.report(&job.name).await?).is_some_and(|it| it.paused)
+        {
+            let name = &job.name;
+            warn!(
+                "job `{name}` is back, and is still paused; to start it, run `coordinator schedule \
+                 resume {name}`"
+            );
         }
         // A run that the predecessor missed is only caught up if it is due in both versions (J5).
         let state = report.map(|it| &it.state).filter(|state| {

@@ -1,15 +1,19 @@
 //! The shards and items that members report as failing.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use anyhow::Result;
 use coordinator_node::__private::{FailureReport, failure_reports};
 use coordinator_node::{Operator, Work};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
 use super::fleet::{Fleet, time_of};
 use super::output::{abridged, counted, ranges};
+
+/// A member that has exited can't withdraw its reports.
+const SHOWN_AFTER_EXIT: SignedDuration = SignedDuration::from_mins(10);
 
 /// Work that has failed on one member with the same error.
 #[derive(Clone, PartialEq, Serialize)]
@@ -59,36 +63,52 @@ impl Failure {
     }
 }
 
-/// Returns the live members' failures, worst first, and marks the failing shards in `fleet`.
+/// Returns the recent failures, worst first, and marks the failing shards in `fleet`.
 pub(super) async fn read(operator: &Operator, fleet: &mut Fleet) -> Result<Vec<Failure>> {
     if fleet.keyspaces.is_empty() {
         return Ok(Vec::new());
     }
     let reports = failure_reports(operator).await?.into_iter();
     let mut failures: Vec<_> = reports.flat_map(|it| classify(it, fleet)).collect();
-    failures.sort_by_key(|it| (it.kind, Reverse(it.count)));
+    failures.sort_by_key(|it| (it.kind, Reverse(it.at)));
+    // A member that keeps restarting reports the same failure each time.
+    let mut seen = BTreeSet::new();
+    failures.retain(|it| {
+        seen.insert((
+            it.kind,
+            it.member.clone(),
+            it.keyspace.clone(),
+            it.error.clone(),
+        ))
+    });
     Ok(failures)
 }
 
 fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
-    let member = fleet
+    let is_live = fleet
         .snapshot
         .live()
-        .find(|it| it.instance == report.instance);
+        .any(|it| it.instance == report.instance);
+    let is_recent = Timestamp::now().duration_since(time_of(report.at)) < SHOWN_AFTER_EXIT;
+    let member = report.member.to_string();
     let mut keyspaces = fleet.keyspaces.iter_mut();
     let keyspace = keyspaces.find(|it| it.name == report.keyspace.as_str());
-    let (Some(member), Some(keyspace)) = (member.map(|it| it.id.to_string()), keyspace) else {
+    let Some(keyspace) = keyspace.filter(|_| is_live || is_recent && report.total > 0) else {
         return Vec::new();
     };
     let unnamed = report.total.saturating_sub(report.work.len());
     let (failing, moved): (Vec<_>, Vec<_>) = report.work.into_iter().partition(|(work, _)| {
         let slot = keyspace.find_mut(work);
-        let slot = slot.filter(|it| it.owner.as_ref() == Some(&member));
+        let slot = slot.filter(|it| is_live && it.owner.as_ref() == Some(&member));
         slot.map(|it| it.error = Some(report.error.clone()))
             .is_some()
     });
     // Assume that the unnamed work is still there, as far as the member owns enough of it.
-    let owned = keyspace.owned_by(&member);
+    let owned = if is_live {
+        keyspace.owned_by(&member)
+    } else {
+        0
+    };
     let unnamed_failing = unnamed.min(owned - failing.len().min(owned));
     let parts = [
         (Kind::Failing, failing.len() + unnamed_failing, failing),

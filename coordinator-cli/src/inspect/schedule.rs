@@ -114,9 +114,12 @@ async fn cancel(operator: &Operator, name: &str) -> Result<()> {
     loop {
         let report = runs::report(operator, name).await?;
         if runs::in_progress(&report).is_none_or(|it| it.due != due) {
+            let run = report.runs.iter().rfind(|it| it.due == due);
+            let outcome =
+                run.map(|it| format!(" ({})", runs::describe(it.outcome, it.detail.as_deref())));
+            let (due, outcome) = (date_time(due), outcome.unwrap_or_default());
             return print(&format!(
-                "the run of `{name}` due at {} has ended",
-                date_time(due)
+                "the run of `{name}` due at {due} has ended{outcome}"
             ));
         }
         ensure!(

@@ -132,3 +132,17 @@ fn a_live_reset_drains_the_program() {
         assert!(!owner.seen.contains("killed"), "{}", owner.seen);
     }
 }
+
+#[test]
+fn a_crash_that_ends_the_member_is_shown_afterward() {
+    let lab = Lab::new();
+    for _ in 0..2 {
+        assert_eq!(
+            start(&lab, "--count 2 --member b", "exit 3").end().code(),
+            Some(3)
+        );
+    }
+    let status = lab.expect("status", 0, "");
+    let line = "orders/0-1 from b: exit code 3, so the member exited";
+    assert_eq!(status.matches(line).count(), 1, "{status}");
+}

@@ -9,7 +9,7 @@ use std::num::NonZeroU16;
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{
     CheckpointError, CheckpointStore, FencingToken, Group, Instance, Keyspace, MAX_POSITION_BYTES,
-    Position, Routing, ShardId, StoredCheckpoint, Work, without_passwords,
+    MemberId, Position, Routing, ShardId, StoredCheckpoint, Work, without_passwords,
 };
 
 use crate::runtime::fields;
@@ -23,6 +23,8 @@ const MAX_ERROR_CHARS: usize = 200;
 pub struct FailureReport {
     /// The member that the work failed on.
     pub instance: Instance,
+    /// That member's name.
+    pub member: MemberId,
     /// The keyspace or item set.
     pub keyspace: Keyspace,
     /// The time of the latest failure on the member's clock, in Unix milliseconds.
@@ -39,6 +41,7 @@ impl FailureReport {
     fn to_line(&self) -> String {
         let header = [
             self.instance.to_string(),
+            self.member.to_string(),
             self.keyspace.to_string(),
             self.at.to_string(),
             self.error.clone(),
@@ -58,6 +61,7 @@ impl FailureReport {
         let mut fields = fields::split(line);
         let mut report = Self {
             instance: fields.next()?.parse().ok()?,
+            member: fields.next()?.into(),
             keyspace: fields.next()?.into(),
             at: fields.next()?.parse().ok()?,
             error: fields.next()?,
@@ -79,7 +83,13 @@ impl FailureReport {
 pub fn redacted(text: &str) -> String {
     let words = text.split_inclusive(char::is_whitespace).map(|piece| {
         let word = piece.trim_end();
-        if word.contains("://") || word.to_ascii_lowercase().contains("password=") {
+        let url = word
+            .split_once("://")
+            .filter(|(_, rest)| rest.matches('@').count() > 1);
+        if let (Some((scheme, _)), Some(host)) = (url, word.rfind('@')) {
+            // The password may contain anything, so hide everything that could be part of it.
+            without_passwords(&format!("{scheme}://***{}", &word[host..])) + &piece[word.len()..]
+        } else if word.contains("://") || word.to_ascii_lowercase().contains("password=") {
             without_passwords(word) + &piece[word.len()..]
         } else {
             piece.to_owned()

@@ -41,6 +41,8 @@ pub struct Origin {
     /// The job's default name, if it has another one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// The job's first line.
+    pub line: usize,
     /// The job's expression.
     pub times: String,
     /// When the last member stopped running the job.

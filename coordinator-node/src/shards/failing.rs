@@ -33,6 +33,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(2);
 /// Work that has failed on this many other members is probably broken itself.
 const MAX_MEMBERS_TRIED: usize = 3;
 
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// Limits on what one member publishes, because every failing member reads all of it.
@@ -107,6 +108,21 @@ impl FailingWork {
     /// Publishes a problem with this member's item source.
     pub(crate) fn report_source(self: &Arc<Self>, problem: &str) {
         self.record(None, Weak::new(), problem, Duration::ZERO);
+    }
+
+    /// Publishes the failure of shards whose member is about to exit.
+    pub(crate) async fn report_exit(self: &Arc<Self>, shards: &[u16], error: &str) {
+        let Some(store) = &self.context.backend.checkpoints else {
+            return;
+        };
+        // The caller doesn't stay long enough for the background task to be of use.
+        self.state.lock().is_publishing = true;
+        for shard in shards {
+            self.record(Some((*shard).into()), Weak::new(), error, Duration::ZERO);
+        }
+        let reports = self.reports();
+        let publish = async { while let Ok(false) = self.publish(&**store, &reports).await {} };
+        drop(call_within(EXIT_TIMEOUT, publish).await);
     }
 
     /// Gives work that has returned to this member the chance to recover.
@@ -240,6 +256,7 @@ impl FailingWork {
             };
             let report = reports.entry(error).or_insert_with(|| FailureReport {
                 instance: self.context.instance,
+                member: self.context.member_id.clone(),
                 keyspace: self.keyspace.clone(),
                 at: 0,
                 error: error.to_owned(),

@@ -132,9 +132,13 @@ async fn a_lone_stale_member_waits_for_a_restart_and_yields_to_a_late_one() {
         let fleet = Fleet::new();
         let planner = fleet.join("a", numbered(12)).await;
         until(|| fleet.counts() == [12]).await;
-        fleet.join("b", numbered(2)).await;
+        let (list, source) = watch::channel(numbered(1));
+        fleet.join("b", source).await;
         until(|| fleet.counts() == [6, 6]).await;
         planner.shutdown().await.unwrap();
+        pass(5.0).await;
+        // An edit to a stale list doesn't make it current.
+        list.send_replace(numbered(2));
         pass(absence).await;
         assert_eq!(fleet.counts(), [survivors]);
         fleet.join("c", numbered(12)).await;

@@ -16,6 +16,8 @@ pub(super) struct Annotation {
     pub(super) line: usize,
     pub(super) name: Option<String>,
     pub(super) settings: ScheduleOptions,
+    /// Whether a comment follows that makes 0.1.2 ignore the settings.
+    pub(super) was_ignored: bool,
 }
 
 impl Annotation {
@@ -23,6 +25,7 @@ impl Annotation {
         Self {
             line,
             name: None,
+            was_ignored: false,
             settings: defaults.clone(),
         }
     }

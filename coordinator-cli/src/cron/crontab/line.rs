@@ -19,8 +19,13 @@ const WEEKDAYS: [&str; 7] = [
 pub(super) enum Line<'a> {
     Blank,
     Comment,
+    /// A comment that 0.1.2 mistakes for a disabled job, such as `@ops owns this job`.
+    Prose,
     /// A job that is commented out.
-    Disabled,
+    Disabled {
+        time: String,
+        command: &'a str,
+    },
     /// A comment that resembles an annotation.
     NearMiss,
     /// The settings in a `# coordinator:` comment.
@@ -60,17 +65,15 @@ impl<'a> Line<'a> {
         match annotation(text) {
             Some(settings) => Self::Annotation(settings),
             None if resembles_annotation(uncommented) => Self::NearMiss,
-            None if Self::is_valid_job(uncommented) => Self::Disabled,
-            None => Self::Comment,
+            None => match Self::job(uncommented) {
+                Ok(Self::Job { fields, command }) => {
+                    let time = time_of(&fields);
+                    Calendar::new(&time, "UTC")
+                        .map_or(Self::Prose, |_| Self::Disabled { time, command })
+                }
+                _ => Self::Comment,
+            },
         }
-    }
-
-    /// Tells a job from prose such as `@ops owns this job`.
-    fn is_valid_job(text: &'a str) -> bool {
-        let Ok(Self::Job { fields, .. }) = Self::job(text) else {
-            return false;
-        };
-        Calendar::new(&time_of(&fields), "UTC").is_ok()
     }
 
     fn variable(text: &'a str) -> Result<Self> {

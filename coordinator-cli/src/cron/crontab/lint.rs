@@ -68,6 +68,10 @@ pub(super) fn command(job: &Job) -> Option<String> {
         Some("HOME is not a directory on this machine".into())
     } else if !job.can_execute(&job.shell()) {
         Some("SHELL is missing or not executable on this machine".into())
+    } else if job.shell().ends_with("/sh")
+        && (job.command.words().iter()).any(|it| it.starts_with("&>"))
+    {
+        Some("in sh, `&>` can start the job in the background and hide its exit code; write `>FILE 2>&1`".into())
     } else if job.is_program_missing() {
         let program = job.command.program()?;
         let may_be_user = !program.contains(['/', '.']) && job.command.words().len() > 1;

@@ -21,6 +21,8 @@ const NEAR_MISS: &str = "this comment is ignored; to apply it to the next job, s
     exactly `# coordinator:`";
 const ABOVE_DISABLED: &str = "these settings are ignored because the next job is commented out; \
     move them directly above their job, or add a blank line after the disabled one";
+const ADOPTED: &str = "these settings apply to the next job, because the commented-out line looks \
+    like an old version of it; move them below that line, or add a blank line after it";
 
 pub(super) struct Crontab {
     pub(super) jobs: Vec<Job>,
@@ -43,6 +45,7 @@ pub(super) fn parse(text: &str, defaults: &ScheduleOptions, has_user_column: boo
         variables: Variables::default(),
         zone: None,
         annotation: None,
+        disabled: None,
         doubts: Vec::new(),
         jobs: BTreeMap::new(),
         diagnostics: BTreeSet::new(),
@@ -74,6 +77,8 @@ struct Parser<'a> {
     zone: Option<String>,
     /// Settings for the next job.
     annotation: Option<Annotation>,
+    /// Settings above a commented-out job, and that job's time and command.
+    disabled: Option<(Annotation, String, String)>,
     /// Warnings about ignored settings, by line. They only apply if a job follows directly.
     doubts: Vec<(usize, &'static str)>,
     jobs: BTreeMap<String, Job>,
@@ -88,17 +93,21 @@ impl Parser<'_> {
             Line::Blank => {
                 self.reject_unused_annotation();
                 self.doubts.clear();
+                self.disabled = None;
             }
             Line::NearMiss => self.doubts.push((self.line, NEAR_MISS)),
-            // The next job must not inherit a disabled job's name.
-            Line::Disabled => {
-                let settings = self.annotation.take();
-                self.doubts
-                    .extend(settings.map(|it| (it.line, ABOVE_DISABLED)));
+            Line::Prose => {
+                if let Some(annotation) = &mut self.annotation {
+                    annotation.was_ignored = true;
+                }
+            }
+            Line::Disabled { time, command } => {
+                if let Some(annotation) = self.annotation.take() {
+                    self.disabled = Some((annotation, time, command.into()));
+                }
             }
             Line::Annotation(text) => {
-                self.doubts
-                    .retain(|(_, warning)| *warning != ABOVE_DISABLED);
+                self.disabled = None;
                 let mut annotation = self.take_annotation();
                 for error in annotation.apply(text) {
                     self.fail(self.line, &error);
@@ -110,6 +119,7 @@ impl Parser<'_> {
                 self.set_variable(name, value)?;
             }
             Line::Job { fields, command } => {
+                self.adopt_disabled(&time_of(&fields), command);
                 let doubts = self.doubts.drain(..);
                 let warnings = doubts.map(|(line, text)| (line, Severity::Warning, text.into()));
                 self.diagnostics.extend(warnings);
@@ -119,6 +129,25 @@ impl Parser<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Applies a commented-out job's settings if that is an old version of this job. Any other job
+    /// must not inherit its name.
+    fn adopt_disabled(&mut self, time: &str, command: &str) {
+        let Some((mut annotation, old_time, old_command)) = self.disabled.take() else {
+            return;
+        };
+        let is_same_job = (self
+            .command(&old_command)
+            .ok()
+            .zip(self.command(command).ok()))
+        .is_some_and(|(old, new)| {
+            old.words() == new.words() || old.label() == new.label() && old_time == time
+        });
+        let warning = if is_same_job { ADOPTED } else { ABOVE_DISABLED };
+        self.doubts.push((annotation.line, warning));
+        annotation.was_ignored = true;
+        self.annotation = is_same_job.then_some(annotation);
     }
 
     fn set_variable(&mut self, name: &str, value: &str) -> Result<()> {
@@ -137,6 +166,7 @@ impl Parser<'_> {
             line,
             name,
             settings,
+            was_ignored,
         } = self.take_annotation();
         if let Err(error) = settings.check() {
             // Settings have the same names as the flags, without the dashes.
@@ -152,6 +182,7 @@ impl Parser<'_> {
         }
         let command = self.command(command)?;
         Ok(Job {
+            was_misnamed: was_ignored && name.is_some(),
             name: name.unwrap_or_else(|| command.default_name()),
             lines: vec![self.line],
             times: [time].into(),

@@ -127,16 +127,22 @@ fn annotations_override_the_flags_for_one_job() {
 }
 
 #[test]
-fn prose_between_an_annotation_and_its_job_changes_nothing() {
+fn prose_or_an_old_line_between_an_annotation_and_its_job_changes_nothing() {
     for comment in [
         "@ops owns this job",
         "24 7 365 a 1 day",
         "@every day, really",
+        "@daily a --old",
+        "@hourly a",
     ] {
         let jobs = jobs(&format!(
             "# coordinator: name=nightly\n# {comment}\n@daily a"
         ));
-        assert_eq!(jobs[0].name, "nightly", "{comment}");
+        assert_eq!(
+            (&*jobs[0].name, jobs[0].was_misnamed),
+            ("nightly", true),
+            "{comment}"
+        );
     }
 }
 
@@ -203,6 +209,7 @@ fn warns_about_likely_mistakes() {
         ("0 3 * * * * true", "read as seconds"),
         ("PATH=/bin\n@daily no-such-user /bin/sh", "pass --system"),
         ("@daily true\n@daily true", "only runs once"),
+        ("@daily true &>/dev/null", "write `>FILE 2>&1`"),
         ("0 16 */2 * sat true", "both its day and its weekday"),
         ("0 0 16 13 * */5 * true", "because `*/5` starts"),
         (

@@ -5,9 +5,10 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, ErrorKind, PipeReader, Read as _, Write as _};
-use std::os::fd::{AsFd as _, BorrowedFd};
-use std::process::{Command, Stdio};
+use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -44,8 +45,18 @@ impl Capture {
     }
 
     pub(super) fn attach(self: &Arc<Self>, command: &mut Command) -> io::Result<()> {
-        command.stdout(self.pipe_to(io::stdout().as_fd())?);
-        command.stderr(self.pipe_to(io::stderr().as_fd())?);
+        let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
+        let identity = |file: &File| file.metadata().map(|it| (it.dev(), it.ino()));
+        let is_shared = identity(&stdout)? == identity(&stderr)?;
+        let pipe = self.pipe_to(stdout)?;
+        // Only a single pipe preserves the order of the two streams.
+        command.stderr(if is_shared {
+            pipe.try_clone()?
+        } else {
+            self.pipe_to(stderr)?
+        });
+        command.stdout(pipe);
         Ok(())
     }
 
@@ -56,14 +67,14 @@ impl Capture {
         (!text.is_empty()).then_some(text)
     }
 
-    fn pipe_to(self: &Arc<Self>, target: BorrowedFd<'_>) -> io::Result<Stdio> {
-        let ((reader, writer), target) = (io::pipe()?, File::from(target.try_clone_to_owned()?));
+    fn pipe_to(self: &Arc<Self>, target: File) -> io::Result<PipeWriter> {
+        let (reader, writer) = io::pipe()?;
         let (capture, running) = (self.clone(), self.relays.subscribe());
         std::thread::Builder::new().spawn(move || {
             capture.relay(reader, target);
             drop(running);
         })?;
-        Ok(writer.into())
+        Ok(writer)
     }
 
     /// Write errors are ignored, because a job shouldn't fail along with the log collector.
@@ -120,8 +131,8 @@ fn printable(bytes: &[u8]) -> String {
     if bytes.len() > MAX_TAIL_BYTES {
         // The first word may be the end of a URL, in which a password wouldn't be recognized.
         let start = text.find('\n').filter(|at| *at < MAX_TAIL_BYTES / 2);
-        let start = start.or_else(|| text.find(char::is_whitespace));
-        text = &text[start.unwrap_or(text.len())..];
+        let word = text.split(char::is_whitespace).next().unwrap_or_default();
+        text = &text[start.or_else(|| word.rfind('@')).unwrap_or(0)..];
         result.push('…');
     }
     let text = text.replace("\r\n", "\n");
@@ -151,6 +162,8 @@ mod tests {
             "red\n\u{fffd}\u{fffd}\tredis://app:***@db down"
         );
         let cut = format!("ter2@db {}", "x".repeat(MAX_TAIL_BYTES));
-        assert!(printable(cut.as_bytes()).starts_with("… xx"));
+        assert!(printable(cut.as_bytes()).starts_with("…@db xx"));
+        assert!(printable(&[b'x'; 3_000]).ends_with("xx"));
+        assert_eq!(printable(b"pg://u:p@ss/w#rd@db"), "pg://***@db");
     }
 }

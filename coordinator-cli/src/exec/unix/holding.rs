@@ -258,14 +258,18 @@ impl Holding {
     }
 
     /// Returns the currently assigned shard numbers in order, or the dense index.
-    fn numbers(&self) -> Vec<String> {
+    pub(super) fn shards(&self) -> Vec<u16> {
         self.grants
             .iter()
             .filter_map(|grant| match grant.subject {
-                Subject::Shard(number, _) | Subject::Part(number, _) => Some(number.to_string()),
+                Subject::Shard(number, _) | Subject::Part(number, _) => Some(number),
                 Subject::Whole | Subject::Due(..) => None,
             })
             .collect()
+    }
+
+    fn numbers(&self) -> Vec<String> {
+        self.shards().iter().map(u16::to_string).collect()
     }
 
     fn add(&mut self, grant: Grant) {

@@ -9,8 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use coordinator_core::__private::check_item_set;
 use coordinator_core::check_name;
-use coordinator_node::__private::EarlyStop;
-use coordinator_node::__private::forward_shards;
+use coordinator_node::__private::{EarlyStop, forward_shards, report_exit};
 use coordinator_node::{AcquireError, Calendar, DenseShard, RunError, ShardConfig};
 use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
@@ -27,7 +26,7 @@ use super::lock::LockMode;
 use super::lock_request::LockRequest;
 use super::member::{Outcome, run_member};
 use super::program::Invocation;
-use super::signals::code_of;
+use super::signals::{code_of, describe};
 use super::supervise::{Aborted, End, supervise_lease, supervise_shards};
 use super::supervisor::Supervisor;
 use super::{items, launcher, scheduled};
@@ -180,7 +179,7 @@ async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outco
         "{} is waiting for an assignment in keyspace `{name}`",
         node.id()
     );
-    let work = follow_assignment(supervisor, options, Holding::fed_by(arrivals));
+    let work = follow_assignment(supervisor, options, name, Holding::fed_by(arrivals));
     let outcome = tokio::try_join!(work, serve);
     if outcome.is_err()
         && let Some(conflict) =
@@ -195,6 +194,7 @@ async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outco
 async fn follow_assignment(
     supervisor: &Supervisor,
     options: &Options,
+    keyspace: &str,
     mut holding: Holding,
 ) -> Outcome {
     let change_signal = match options.on_change {
@@ -217,8 +217,15 @@ async fn follow_assignment(
         )
         .await?;
         if let ControlFlow::Break(code) = final_code(supervisor, end) {
+            let shards = holding.shards();
+            let report = async {
+                if let End::Exited(code @ 1..) = end {
+                    let error = format!("{}, so the member exited", describe(code));
+                    report_exit(&supervisor.node, keyspace, &shards, &error).await;
+                }
+            };
             drop(holding);
-            supervisor.node.shutdown().await.ok();
+            drop(tokio::join!(supervisor.node.shutdown(), report));
             return Ok(code);
         }
     }

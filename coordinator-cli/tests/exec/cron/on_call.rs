@@ -80,7 +80,7 @@ fn a_canceled_run_stops_without_a_retry_or_an_alert() {
     });
     lab.expect("schedule run job", 0, "");
     member.after("slow began");
-    lab.expect("schedule cancel job", 0, "has ended");
+    lab.expect("schedule cancel job", 0, "has ended (interrupted: canceled");
     write(&lab, "go", "");
     lab.expect("schedule run job --wait", 0, "");
     let history = lab.command("schedule history job --json").output().unwrap();

@@ -176,7 +176,7 @@ fn similar_jobs_in_unrelated_crontabs_both_run_and_are_never_retired() {
 fn a_deleted_job_is_retired_once_no_member_has_it_and_can_be_restored() {
     for restarts in [false, true] {
         let (lab, both) = (Lab::new(), purge(30) + TICK);
-        let mut members = ["a", "b"].map(|file| (file, start(&lab, file, &both)));
+        let mut members = ["a"; 2].map(|file| (file, start(&lab, file, &both)));
         for (file, member) in &mut members {
             await_runs(&lab, 30);
             assert!(!statuses(&lab).contains(&"retired".into()));

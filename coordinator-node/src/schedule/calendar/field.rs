@@ -150,7 +150,7 @@ impl Field {
             match self
                 .names
                 .iter()
-                .find(|name| name.eq_ignore_ascii_case(word))
+                .find(|name| word.len() > 3 && name.starts_with(&word.to_ascii_uppercase()))
             {
                 Some(name) => format!("{}{}", &name[..3], &part[word.len()..]),
                 None => part.into(),

@@ -8,6 +8,7 @@ use coordinator_core::machine::planner::PlannerEvent;
 use coordinator_core::{
     Document, Instance, Keyspace, MemberLife, Moment, PlannerFence, Slot, Snapshot,
 };
+use tracing::warn;
 
 /// How many TTLs a lone planner waits for a restarting member before it removes most of the set.
 const HOLD_TTLS: u32 = 6;
@@ -70,15 +71,18 @@ impl Review {
         self.phase = Phase::Unreviewed;
     }
 
-    /// Returns the list if it needs no review. A source that changes isn't stale.
+    /// Returns the list that applies now, if it is new and doesn't have to wait for a review.
     pub(super) fn offer(&mut self, list: ItemList) -> Option<ItemList> {
-        let has_changed = self.pending.as_ref().is_some_and(|old| *old != list);
-        if has_changed || self.phase == Phase::Trusted {
-            (self.pending, self.phase) = (None, Phase::Trusted);
+        if self.phase == Phase::Trusted {
             return Some(list);
         }
-        self.pending = Some(list);
-        None
+        let has_changed = self.pending.as_ref() != Some(&list);
+        let list = self.pending.insert(list);
+        match (self.phase, &self.stored) {
+            (Phase::Doubted(_), Some(stored)) if has_changed => Some(&*list | &stored.items),
+            (Phase::Unconfirmed, _) if has_changed => Some(list.clone()),
+            _ => None,
+        }
     }
 
     /// Takes note of a store response. `own` is this member.
@@ -129,6 +133,15 @@ impl Review {
             return (is_settled && !peers.is_empty()).then(|| self.pass(now));
         }
         let missing: Vec<_> = items.difference(list).collect();
+        let is_running = owners.iter().any(|it| live.contains(it));
+        if let (Phase::Unreviewed, true, Some(example)) =
+            (self.phase, is_running, list.difference(items).next())
+        {
+            warn!(
+                "adding items such as `{example}`, which the previous planner didn't have; if they \
+                 were removed on purpose, update this member's list"
+            );
+        }
         let Some(example) = missing.first() else {
             self.phase = Phase::Trusted;
             return self.pending.take().map(Verdict::Apply);
@@ -142,7 +155,6 @@ impl Review {
             Phase::Doubted(since) => since,
             Phase::Unreviewed | Phase::Unconfirmed | Phase::Trusted => now,
         };
-        let is_running = owners.iter().any(|it| live.contains(it));
         let mut asked = self.asked.iter();
         if asked.any(|(asked, until)| asked == peers && now < *until) {
             self.phase = Phase::Trusted;

@@ -1,0 +1,162 @@
+//! Guesses which deleted job each new job was edited from.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use coordinator_node::__private::Origin;
+
+use super::command::label_of;
+use super::job::Job;
+
+/// What is known about a job that isn't in the file.
+pub(super) struct Former<'a> {
+    name: &'a str,
+    /// The default name, which stands for the command.
+    command: String,
+    times: String,
+    line: usize,
+    /// The command's words, which only a member that has had the job knows.
+    words: Option<Vec<&'a str>>,
+    evidence: Evidence,
+    is_paused: bool,
+}
+
+/// Why a job may come from another version of this crontab, from weakest to strongest.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+pub(super) enum Evidence {
+    None,
+    SamePath,
+    SharedJob,
+}
+
+/// What two jobs have in common.
+#[derive(Clone, Copy, PartialEq)]
+enum Likeness {
+    Command,
+    ProgramAndTimes,
+    Program,
+    Times,
+}
+
+pub(super) struct Match<'a> {
+    pub(super) name: &'a str,
+    /// If false, the jobs could also be unrelated.
+    pub(super) is_certain: bool,
+}
+
+impl<'a> Former<'a> {
+    pub(super) fn deleted_here(job: &'a Job) -> Self {
+        Self {
+            name: &job.name,
+            command: job.command.default_name(),
+            times: job.expression(),
+            line: job.lines[0],
+            words: Some(job.command.words()),
+            evidence: Evidence::SharedJob,
+            is_paused: false,
+        }
+    }
+
+    pub(super) fn stored(
+        name: &'a str,
+        origin: &Origin,
+        evidence: Evidence,
+        is_paused: bool,
+    ) -> Self {
+        Self {
+            name,
+            command: origin.command.clone().unwrap_or_else(|| name.into()),
+            times: origin.times.clone(),
+            line: origin.line,
+            words: None,
+            evidence,
+            is_paused,
+        }
+    }
+
+    fn is_named(&self) -> bool {
+        self.name != self.command
+    }
+
+    /// `is_only_change` says whether one job was deleted and one added.
+    fn likeness(&self, new: &Self, is_only_change: bool) -> Option<Likeness> {
+        let (is_reload, is_related) = (self.words.is_some(), self.evidence == Evidence::SharedJob);
+        if self.command == new.command {
+            let is_plausible = !self.is_named() || self.evidence > Evidence::None;
+            return is_plausible.then_some(Likeness::Command);
+        }
+        let program = label_of(&self.command).filter(|_| self.evidence > Evidence::None)?;
+        // The edit may have wrapped the program in another, such as `timeout`.
+        let is_program = |word: &&str| word.rsplit('/').next() == Some(program);
+        let same_program =
+            label_of(&new.command) == Some(program) || new.words.iter().flatten().any(is_program);
+        let is_named = self.is_named() || new.is_named();
+        match (same_program, self.times == new.times) {
+            (true, true) if is_reload || !is_named => Some(Likeness::ProgramAndTimes),
+            _ if is_named => None,
+            (true, false) if is_related || self.is_paused => Some(Likeness::Program),
+            (false, true) if is_related && is_only_change || is_reload && self.line == new.line => {
+                Some(Likeness::Times)
+            }
+            _ => None,
+        }
+    }
+
+    /// Counts the words that are the same at the start or the end of both commands.
+    fn shared_words(&self, new: &Self) -> usize {
+        let (Some(old), Some(new)) = (&self.words, &new.words) else {
+            return 0;
+        };
+        let leading = old.iter().zip(new).filter(|(a, b)| a == b);
+        let trailing = (old.iter().rev().zip(new.iter().rev())).filter(|(a, b)| a == b);
+        leading.count() + trailing.count()
+    }
+}
+
+/// Pairs the most similar jobs first, and equally similar ones in the order of their lines.
+///
+/// Stored jobs with the same program and times can't be told apart. A paused one therefore matches
+/// every such job, and so does any if there are more new jobs than old ones.
+pub(super) fn pair<'a>(new: &[&Job], old: &[Former<'a>]) -> BTreeMap<String, Match<'a>> {
+    use Likeness::{Command, Program, ProgramAndTimes, Times};
+
+    let related = old.iter().filter(|it| it.evidence == Evidence::SharedJob);
+    let is_only_change = new.len() == 1 && related.count() == 1;
+    let mut left: Vec<_> = new.iter().map(|job| Former::deleted_here(job)).collect();
+    let (mut matches, mut taken) = (BTreeMap::new(), vec![false; old.len()]);
+    for likeness in [Command, ProgramAndTimes, Program, Times] {
+        let best = |job: &Former<'_>, taken: &[bool]| {
+            let candidates = old.iter().enumerate().filter(|(at, it)| {
+                (!taken[*at] || it.words.is_none() && likeness == ProgramAndTimes)
+                    && it.likeness(job, is_only_change) == Some(likeness)
+            });
+            candidates.max_by_key(|(at, it)| {
+                (
+                    it.shared_words(job),
+                    it.is_paused,
+                    !taken[*at],
+                    Reverse(it.line),
+                )
+            })
+        };
+        left.sort_by_cached_key(|job| {
+            let words = best(job, &taken).map(|(_, it)| it.shared_words(job));
+            (Reverse(words), job.line)
+        });
+        left.retain(|job| {
+            let Some((at, former)) = best(job, &taken) else {
+                return true;
+            };
+            taken[at] = true;
+            let is_certain = match likeness {
+                Command => former.words.is_some() || !former.is_named(),
+                ProgramAndTimes => former.words.is_some(),
+                Program | Times => false,
+            };
+            let name = former.name;
+            matches.insert(job.name.to_owned(), Match { name, is_certain });
+            false
+        });
+    }
+    matches
+}
