@@ -51,6 +51,18 @@ impl Mark {
     }
 
     fn of(process: Pid) -> Option<Self> {
+        // Every watchdog checks every process, and the system call is much faster than the file. It
+        // only fails for a process that has exited or changed its user or group.
+        #[cfg(target_os = "linux")]
+        {
+            let (mut soft, mut hard) = (0, 0);
+            let limits = Some((&mut soft, &mut hard));
+            match rlimit::prlimit(process.as_raw(), rlimit::Resource::LOCKS, None, limits) {
+                Ok(()) => return Some(Self(soft)),
+                Err(error) if error.kind() != std::io::ErrorKind::PermissionDenied => return None,
+                Err(_) => {}
+            }
+        }
         Self::parse(&limits_of(process)?.0)
     }
 }

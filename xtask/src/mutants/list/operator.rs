@@ -50,9 +50,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["RESET-KEPT"],
         edits: &[expression(
             CHECKPOINT,
-            "Err(fenced(lease, \"save\", by))",
+            "Err(fenced(lease, \"save\", by).await)",
             "let mut again = checkpoint.clone(); again.token = by; \
-             drop(store.save(&again).await); Err(fenced(lease, \"save\", by))",
+             drop(store.save(&again).await); Err(fenced(lease, \"save\", by).await)",
         )],
     },
     Mutant {
