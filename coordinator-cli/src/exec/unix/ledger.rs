@@ -95,7 +95,7 @@ pub(super) struct Entries {
 }
 
 impl Entries {
-    pub(super) fn read(mut file: File) -> anyhow::Result<Self> {
+    pub(super) fn read(mut file: &File) -> anyhow::Result<Self> {
         file.rewind()?;
         let mut entries = Self::default();
         for line in io::read_to_string(file)?.lines().map(str::trim) {
@@ -124,12 +124,12 @@ mod tests {
         for group in [4_000_000, 50, 600] {
             ledger.add_key(key.clone())?;
             let slot = ledger.add_group(Pid::from_raw(group), Some(Mark::random()))?;
-            let entries = Entries::read(ledger.share()?)?;
+            let entries = Entries::read(&ledger.share()?)?;
             assert_eq!(entries.groups, [7, group].map(Pid::from_raw));
             ledger.remove_group(slot)?;
             assert_eq!(ledger.file.metadata()?.len(), 96);
         }
-        let entries = Entries::read(ledger.share()?)?;
+        let entries = Entries::read(&ledger.share()?)?;
         assert_eq!(entries.groups, [Pid::from_raw(7)]);
         assert_eq!((entries.keys, entries.marks.len()), (vec![key], 1));
         Ok(())

@@ -114,12 +114,13 @@ impl Program {
         if let Some(capture) = &invocation.capture {
             (capture.attach(&mut command)).context("cannot capture the program's output")?;
         }
+        let ledger = supervisor.shared.releaser.ledger();
         let child = Child::spawn(&mut command).with_context(|| match &invocation.directory {
             Some(directory) => format!("cannot start the program in {}", directory.display()),
             None => "cannot start the program".into(),
         })?;
         Ok(Self {
-            watchdog: Watchdog::start((child.pid(), mark), folder.path(), deadline)?,
+            watchdog: Watchdog::start((child.pid(), mark), folder.path(), deadline, ledger)?,
             _tracked: supervisor
                 .shared
                 .releaser

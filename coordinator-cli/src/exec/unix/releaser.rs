@@ -100,6 +100,11 @@ impl Releaser {
         }
     }
 
+    /// Returns the ledger, which the releaser empties once every program in it has exited.
+    pub(super) fn ledger(&self) -> Option<File> {
+        self.update(|running| running.ledger.share())
+    }
+
     /// Kills the releaser if the update fails, since it must never act on an incomplete ledger.
     fn update<T>(&self, change: impl FnOnce(&mut Running) -> io::Result<T>) -> Option<T> {
         let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -154,11 +159,11 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let identity: Identity = serde_json::from_str(&message)?;
-    let entries = Entries::read(File::from(io::stdout().as_fd().try_clone_to_owned()?))?;
+    let ledger = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     let runtime = Builder::new_current_thread().enable_all().build()?;
     // After one TTL, there is nothing left to release.
     let result = runtime.block_on(async {
-        let released = timeout(identity.ttl, Box::pin(clean_up(&identity, entries))).await;
+        let released = timeout(identity.ttl, Box::pin(clean_up(&identity, ledger))).await;
         released.context("timed out waiting for the program to exit or the store to respond")?
     });
     // Don't wait for a blocking call, such as a DNS lookup.
@@ -169,8 +174,11 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn clean_up(identity: &Identity, entries: Entries) -> anyhow::Result<()> {
+async fn clean_up(identity: &Identity, ledger: File) -> anyhow::Result<()> {
+    let entries = Entries::read(&ledger)?;
     kill_and_wait(entries.groups, &entries.marks).await;
+    // This tells the watchdogs that they don't have to look for descendants.
+    ledger.set_len(0).ok();
     let target = Target::new(&identity.url, &identity.group);
     let mut backend = target.connect(Access::Release).await?;
     backend.members.take_if(|_| !identity.has_joined);

@@ -28,6 +28,8 @@ pub(super) const NAME: &str = "lease-watchdog";
 /// The clock is polled because timeouts do not advance while the machine is suspended.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const KILL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long to wait for the releaser, which may have been killed along with the supervisor.
+const RELEASER_TIMEOUT: Duration = Duration::from_millis(500);
 const MIN_EXTENSION: Duration = Duration::from_millis(1);
 
 /// Reads a system-wide clock that includes time spent suspended.
@@ -51,6 +53,7 @@ impl Watchdog {
         (group, mark): (Pid, Mark),
         folder: &Path,
         deadline: Duration,
+        ledger: Option<File>,
     ) -> anyhow::Result<Self> {
         let (reader, mut pipe) = io::pipe()?;
         pipe.write_all(&deadline.as_nanos().to_ne_bytes())?;
@@ -60,7 +63,7 @@ impl Watchdog {
             .arg(folder)
             .env(MARK_VARIABLE, mark.to_string())
             .stdin(reader)
-            .stdout(Stdio::null());
+            .stdout(ledger.map_or_else(Stdio::null, Stdio::from));
         let process = Child::spawn(&mut command).context("cannot start the watchdog")?;
         Ok(Self {
             process,
@@ -120,27 +123,43 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
         .context("missing watchdog arguments")?;
     let group = Pid::from_raw(group.to_string_lossy().parse()?);
     // Treat EOF and errors like a missed deadline.
-    wait_for_deadline().ok();
+    let mut deadline = Duration::ZERO;
+    wait_for_deadline(&mut deadline).ok();
     killpg(group, Signal::SIGKILL).ok();
-    let marks = Mark::from_environment().into_iter().collect();
-    while kill_marked(&marks) {
-        std::thread::sleep(KILL_INTERVAL);
+    if !has_releaser_finished(deadline).unwrap_or(false) {
+        let marks = Mark::from_environment().into_iter().collect();
+        while kill_marked(&marks) {
+            std::thread::sleep(KILL_INTERVAL);
+        }
     }
     fs::remove_dir_all(folder).ok();
     Ok(ExitCode::SUCCESS)
 }
 
-fn wait_for_deadline() -> anyhow::Result<()> {
+/// If the supervisor has died, lets the releaser kill every program's descendants in one search.
+/// Hundreds of watchdogs that each search all processes would delay the takeover.
+fn has_releaser_finished(deadline: Duration) -> anyhow::Result<bool> {
+    let ledger = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let give_up_at = deadline.min(now()? + RELEASER_TIMEOUT);
+    while ledger.metadata()?.is_file() && now()? + KILL_INTERVAL < give_up_at {
+        if ledger.metadata()?.len() == 0 {
+            return Ok(true);
+        }
+        std::thread::sleep(KILL_INTERVAL);
+    }
+    Ok(false)
+}
+
+fn wait_for_deadline(deadline: &mut Duration) -> anyhow::Result<()> {
     // Read unbuffered, because `poll` would not see buffered data.
     let mut pipe = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let mut deadline = Duration::ZERO;
     loop {
         let left = deadline.saturating_sub(now()?);
         let wait = PollTimeout::try_from(left.min(CLOCK_CHECK_INTERVAL))?;
         if poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)], wait)? > 0 {
             let mut bytes = [0; 16];
             pipe.read_exact(&mut bytes)?;
-            deadline = Duration::from_nanos_u128(u128::from_ne_bytes(bytes));
+            *deadline = Duration::from_nanos_u128(u128::from_ne_bytes(bytes));
         } else if left.is_zero() {
             return Ok(());
         }
