@@ -72,7 +72,7 @@ impl Arguments {
             routes = routes.layer(from_fn(only_local_names));
         } else {
             note(
-                "anyone who can reach this address can read the group's names, metadata and job errors",
+                "anyone who can reach this address can read the group's names, metadata, errors and stored job output",
             );
         }
         print(&format!(

@@ -41,7 +41,7 @@ impl Fenced {
         }
     }
 
-    /// Completes if a transaction of this process seems to block one of the locks for good. `name`
+    /// Completes if one of this process's own transactions keeps blocking one of the locks. `name`
     /// is the name of the whole request.
     pub(crate) async fn self_blockage(&self, node: &Node, name: &str, locks: &[String]) -> Error {
         let session_of = |it| Some(lock(&self.0).get(it)?.1.clone());

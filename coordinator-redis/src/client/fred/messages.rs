@@ -45,7 +45,7 @@ pub(super) fn drain(mut buffer: broadcast::Receiver<Message>) -> Messages {
 /// A future that is polled by the thread that wakes it.
 struct InlineTask {
     future: Mutex<Option<BoxFuture<'static, ()>>>,
-    /// The wakeups that no poll has covered yet. Whoever raises this from zero polls.
+    /// The wakeups that no poll has covered yet. The caller that increments this from zero does the polling.
     wakes: AtomicUsize,
 }
 
