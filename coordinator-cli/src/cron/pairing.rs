@@ -8,6 +8,10 @@ use coordinator_node::__private::Origin;
 use super::command::label_of;
 use super::job::Job;
 
+/// How many of the jobs on each side of its position a new job is compared with. Comparing thousands
+/// of edited jobs with each other would delay renewals.
+const NEIGHBORS: usize = 50;
+
 /// What is known about a job that isn't in the file.
 pub(super) struct Former<'a> {
     name: &'a str,
@@ -113,6 +117,49 @@ impl<'a> Former<'a> {
     }
 }
 
+/// Finds the old jobs that are worth comparing with a new one, as indexes into their list.
+struct Index {
+    new_lines: Vec<usize>,
+    /// The old jobs that may come from this crontab, in the order of their lines.
+    ordered: Vec<usize>,
+    paused: Vec<usize>,
+    by_command: BTreeMap<String, Vec<usize>>,
+}
+
+impl Index {
+    fn new(new: &[Former<'_>], old: &[Former<'_>]) -> Self {
+        let mut new_lines: Vec<_> = new.iter().map(|it| it.line).collect();
+        new_lines.sort_unstable();
+        let mut ordered: Vec<_> = (0..old.len())
+            .filter(|at| old[*at].evidence > Evidence::None)
+            .collect();
+        ordered.sort_by_key(|at| old[*at].line);
+        let paused = ordered.iter().copied().filter(|at| old[*at].is_paused);
+        let mut by_command = BTreeMap::<_, Vec<_>>::new();
+        for (at, job) in old.iter().enumerate() {
+            by_command.entry(job.command.clone()).or_default().push(at);
+        }
+        Self {
+            new_lines,
+            paused: paused.take(NEIGHBORS).collect(),
+            ordered,
+            by_command,
+        }
+    }
+
+    fn candidates(&self, job: &Former<'_>) -> impl Iterator<Item = usize> {
+        let rank = self.new_lines.partition_point(|line| *line < job.line);
+        let center = rank * self.ordered.len() / self.new_lines.len();
+        let nearby = self.ordered.iter().skip(center.saturating_sub(NEIGHBORS));
+        let same = self.by_command.get(&job.command).into_iter().flatten();
+        nearby
+            .take(2 * NEIGHBORS)
+            .chain(same)
+            .chain(&self.paused)
+            .copied()
+    }
+}
+
 /// Pairs the most similar jobs first, and equally similar ones in the order of their lines.
 ///
 /// Stored jobs with the same program and times can't be told apart. A paused one therefore matches
@@ -123,10 +170,12 @@ pub(super) fn pair<'a>(new: &[&Job], old: &[Former<'a>]) -> BTreeMap<String, Mat
     let related = old.iter().filter(|it| it.evidence == Evidence::SharedJob);
     let is_only_change = new.len() == 1 && related.count() == 1;
     let mut left: Vec<_> = new.iter().map(|job| Former::deleted_here(job)).collect();
+    let index = Index::new(&left, old);
     let (mut matches, mut taken) = (BTreeMap::new(), vec![false; old.len()]);
     for likeness in [Command, ProgramAndTimes, Program, Times] {
         let best = |job: &Former<'_>, taken: &[bool]| {
-            let candidates = old.iter().enumerate().filter(|(at, it)| {
+            let candidates = index.candidates(job).map(|at| (at, &old[at]));
+            let candidates = candidates.filter(|(at, it)| {
                 (!taken[*at] || it.words.is_none() && likeness == ProgramAndTimes)
                     && it.likeness(job, is_only_change) == Some(likeness)
             });

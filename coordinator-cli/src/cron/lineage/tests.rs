@@ -115,3 +115,18 @@ fn a_crontab_at_another_path_does_not_delete_jobs_although_it_shares_one() {
     assert!(web.deleted(&origins).is_empty());
     assert_eq!(restart("@daily shared").deleted(&origins).len(), 1);
 }
+
+#[test]
+fn a_thousand_jobs_that_are_edited_together_keep_their_order() {
+    let text = |days| {
+        (1..=1_000)
+            .map(|it| format!("@daily a {it} {days}"))
+            .collect::<Vec<_>>()
+            .join("\n")
+    };
+    let old = restart(&text(30));
+    let expected: Vec<_> = (1..=1_000).map(|line| (line, line)).collect();
+    for new in [load(&old, &text(60)), restart(&text(60))] {
+        assert_eq!(pairs(&old, &new, &origins_of(&old), 0), expected);
+    }
+}
