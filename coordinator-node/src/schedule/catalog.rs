@@ -30,7 +30,8 @@ impl Row for Listing {
     const KEYSPACE: &str = "coordinator:schedules";
 }
 
-/// Where a crontab job comes from (J7). Paths and commands are only stored as hashes.
+/// Where a crontab job comes from. Paths and commands are only stored as hashes.
+// See J7.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Origin {
