@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use coordinator_servers::KUBERNETES_BIN;
 
-use crate::artifacts;
+use crate::artifacts::{self, Artifact};
 use crate::bindings;
 use crate::error::Error;
 use crate::process;
@@ -35,9 +35,6 @@ const TARGETS: &[(&str, Target)] = &[
     ("bus/50_subscribers", Target::AtLeast(200e3)),
 ];
 
-/// The package that contains every benchmark.
-const PACKAGE: &str = "coordinator-bench";
-
 /// The benchmark that uses real stores. It takes ten minutes, so it only runs if you specify a
 /// suite.
 const STORE_BENCH: &str = "stores";
@@ -45,7 +42,7 @@ const STORE_BENCH: &str = "stores";
 /// The suite that compares Coordinator with other locking tools.
 const PEERS: &str = "peers";
 
-// Each of these suites needs the Cargo feature of the same name, and no other programs.
+// These suites don't run the command.
 const MYSQL: &str = "mysql";
 const KUBERNETES: &str = "kubernetes";
 
@@ -74,14 +71,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         return run_store_bench(suite, arguments);
     }
     let output_dir = process::target_dir().join("criterion");
-    let benches = artifacts::build("bench", &["bench", "--package", PACKAGE, "--no-run"])?;
+    let benches = build(&["--bench=*"])?;
     for bench in benches.iter().filter(|bench| bench.name != STORE_BENCH) {
-        let mut command = Command::new(&bench.executable);
-        command.arg("--bench").args(arguments).stdin(Stdio::null());
-        command
-            .current_dir(&bench.package)
-            .env("CRITERION_HOME", &output_dir);
-        process::run(&mut command)?;
+        process::run(command(bench, arguments).env("CRITERION_HOME", &output_dir))?;
     }
     let filter = arguments.first().map_or("", String::as_str);
     let mut found = Vec::new();
@@ -96,13 +88,37 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
+/// Builds the benchmarks and the node that they start. Every suite selects the same packages and
+/// features, so that the libraries are only optimized once.
+fn build(selection: &[&str]) -> Result<Vec<Artifact>, Error> {
+    let mut build = process::cargo(["build", "--release", "--all-features"]);
+    build.args([
+        "--package=coordinator-bench",
+        "--package=coordinator-integration",
+    ]);
+    artifacts::build_with("bench", build.args(selection))
+}
+
+/// Builds the command on its own, so that it doesn't get the benchmarks' features.
+fn build_command() -> Result<(), Error> {
+    let mut build = process::cargo(["build", "--release", "--all-features"]);
+    process::run(build.arg("--package=coordinator-cli"))
+}
+
+fn command(bench: &Artifact, arguments: &[String]) -> Command {
+    let mut command = Command::new(&bench.executable);
+    command.arg("--bench").args(arguments);
+    command.current_dir(&bench.package).stdin(Stdio::null());
+    command
+}
+
 /// Runs the store benchmark, which starts its own servers and nodes, and prints its own table.
 fn run_store_bench(suite: &str, arguments: &[String]) -> Result<(), Error> {
-    let mut command = process::cargo(["bench", "--package", PACKAGE, "--bench", STORE_BENCH]);
-    if [MYSQL, KUBERNETES].contains(&suite) {
-        command.args(["--features", suite]);
-    } else {
-        process::build_release(&["coordinator-integration", "coordinator-cli"])?;
+    let bench = build(&["--bench", STORE_BENCH, "--bin=test-node"])?.pop();
+    let missing = || Error::Unexpected("cargo did not build the store benchmark".to_owned());
+    let mut command = command(&bench.ok_or_else(missing)?, arguments);
+    if ![MYSQL, KUBERNETES].contains(&suite) {
+        build_command()?;
         let node = process::built("release", "test-node");
         let cli = process::built("release", "coordinator");
         command.env("COORDINATOR_TEST_NODE", node.get_program());
@@ -116,7 +132,7 @@ fn run_store_bench(suite: &str, arguments: &[String]) -> Result<(), Error> {
     if suite == PEERS {
         command.env("COORDINATOR_TEST_PEERS", build_peers()?);
     }
-    process::run(command.arg("--").args(arguments))
+    process::run(&mut command)
 }
 
 /// Builds the third-party clients, which are outside the workspace, and returns the executable.

@@ -27,8 +27,7 @@ pub(super) fn run(arguments: &[String]) -> Result<(), Error> {
     }
     if !has_binary {
         if !is_debug {
-            let mut build = process::cargo(["build", "--release", "--all-features"]);
-            process::run(build.arg("--package=coordinator-cli"))?;
+            super::build_command()?;
         }
         let cli = process::built(profile, "coordinator");
         bench.arg("--binary").arg(cli.get_program());
