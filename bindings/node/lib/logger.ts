@@ -25,9 +25,17 @@ export type Log = (level: keyof Logger, message: string, fields?: LogRecord['fie
 export function createLog({ onLog, logger, debug }: ConnectOptions): Log {
   const write = onLog ?? (logger && (({ level, message }: LogRecord) => logger[level]?.(message)))
   return (level, message, fields = {}) => {
-    const print = () => console.error(`coordinator ${level}: ${message}`)
+    const print = () => printIfPossible(`coordinator ${level}: ${message}`)
     if (write) new Promise(resolve => resolve(write({ level, message, fields }))).catch(print)
     else if (debug || level === 'error' || level === 'warn') print()
+  }
+}
+
+function printIfPossible(line: string): void {
+  try {
+    console.error(line)
+  } catch {
+    // Standard error can't be opened, or the application has replaced `console.error`.
   }
 }
 

@@ -148,6 +148,21 @@ for (const [name, logger] of [
     assert.match(child.errors.join('\n'), /^coordinator error: .*boom/m)
     assert.deepEqual(child.lines, [])
   })
+
+  test(`work is retried if standard error is unusable and the logger ${name}`, async t => {
+    const child = t.eval(`
+      import { connect } from 'coordinator-fleet'
+      console.error = () => { throw new Error('open EBADF') }
+      const node = await connect('memory:', { group: 'test', logger: ${logger} })
+      let terms = 0
+      node.election('e', () => {
+        if (++terms === 1) throw new Error('boom')
+        console.log('retried')
+        node.close()
+      })`)
+    assert.equal(await child.exited, 0)
+    assert.deepEqual(child.lines, ['retried'])
+  })
 }
 
 async function fakeStore(t, onConnection) {

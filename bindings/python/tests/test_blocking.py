@@ -239,6 +239,17 @@ def test_a_log_handler_that_uses_the_node_does_not_block_it(blocking, monkeypatc
         assert held.token
 
 
+def test_a_broken_log_filter_does_not_swallow_a_callbacks_error(blocking, monkeypatch):
+    started, lists = Queue(), [["a"], None]
+
+    def names():
+        return list(lists.pop()) if lists else ["a"]
+
+    monkeypatch.setattr(logging.getLogger("coordinator_fleet"), "filters", [lambda _: 1 / 0])
+    blocking.items("tenants", names, refresh_every=0.1)(started.put)
+    assert started.get(timeout=DEADLINE).name == "a"
+
+
 @on("sqlite")
 def test_a_sqlite_file_with_the_applications_tables_is_rejected(url):
     Node(url, group="test").start().close()

@@ -2,9 +2,12 @@
 import { writeSync } from 'node:fs'
 import { connect } from 'coordinator-fleet'
 
-const node = await connect('sqlite:fleet.db', { group: 'billing' })
+// Under Wine, `console` can't write to a Unix pipe.
+const print = (/** @type {string} */ line) => writeSync(1, `${line}\n`)
+
+const logger = { error: print, warn: print }
+const node = await connect('sqlite:fleet.db', { group: 'billing', logger })
 node.election('scheduler', async term => {
-  // Under Wine, `console.log` can't write to a Unix pipe.
-  for await (const _ of term.every(1000)) writeSync(1, `running due jobs with token ${term.token}\n`)
+  for await (const _ of term.every(1000)) print(`running due jobs with token ${term.token}`)
 })
 process.once('SIGINT', () => node.close())

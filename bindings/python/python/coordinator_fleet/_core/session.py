@@ -70,7 +70,7 @@ class Session(ABC):
     def __init__(self, options: Fields, credentials: Callback | None) -> None:
         import logging  # Slow to import, and not needed before this point.
 
-        self.log = logging.getLogger("coordinator_fleet")
+        self._logger = logging.getLogger("coordinator_fleet")
         self.leases: dict[int, BaseLease[Any]] = {}
         self.failures: dict[str, str] = {}
         self.interrupted, self.closed = Operation(), Operation()
@@ -85,7 +85,7 @@ class Session(ABC):
             self.bridge = Bridge()
         except BridgeError as error:
             raise translate(error) from None
-        debug, info = map(self.log.isEnabledFor, (logging.DEBUG, logging.INFO))
+        debug, info = map(self._logger.isEnabledFor, (logging.DEBUG, logging.INFO))
         self.connected = self.start(encode("connect", **options, debug=debug, quiet=not info))
         self.connected.add_callback(self._on_connected)
         _running.add(self)
@@ -172,14 +172,19 @@ class Session(ABC):
             if not self.is_inherited and (lease.trust_left or not isinstance(error, LeaseLost)):
                 extra = {"coordinator": {"key": lease.key, "service": lease.service}}
                 message = "work for `%s` raised an exception"
-                self.log.error(message, lease.key, exc_info=error, extra=extra)
+                self.log("error", message, lease.key, exc_info=error, extra=extra)
         finally:
             self.finish(lease, error)
 
     def reject(self, handle: int, callback: Callback, error: BaseException) -> None:
         """Report that a callback raised an exception."""
-        self.log.error("the %s callback failed", callback.name, exc_info=error)
+        self.log("error", "the %s callback failed", callback.name, exc_info=error)
         self.call("reply", id=handle, error=describe(error))
+
+    def log(self, level: str, message: str, *values: object, **options: Any) -> None:
+        """Write a log message. A broken handler or filter must not interrupt the caller."""
+        with suppress(Exception):
+            self._logger.log(_LOG_LEVELS[level], message, *values, stacklevel=2, **options)
 
     def is_held_by(self, owner: object) -> bool:
         """Return whether a task or thread is working under a lease."""
@@ -208,7 +213,7 @@ class Session(ABC):
         if error and error["kind"] != "closed":
             if not log_only:
                 raise exception(error)
-            self.log.warning("%s", error["message"])
+            self.log("warn", "%s", error["message"])
 
     def dispatch(self) -> None:
         """Handle the queued events. This also tells the bridge that Python is responsive."""
@@ -234,10 +239,7 @@ class Session(ABC):
             case "callback":
                 self._on_callback(event["id"], event["owner"])
             case "log":
-                # A broken log handler must not stop the delivery of other events.
-                with suppress(Exception):
-                    extra = {"coordinator": event["fields"]}
-                    self.log.log(_LOG_LEVELS[event["level"]], event["message"], extra=extra)
+                self.log(event["level"], event["message"], extra={"coordinator": event["fields"]})
 
     def _on_work(self, serving: Operation | None, fields: Fields) -> None:
         if not isinstance(serving, _Serving):
@@ -275,8 +277,7 @@ class Session(ABC):
         error, name = serving.error, serving.service.name
         if error and not isinstance(exception(error), Closed):
             self.failures[name] = error["message"]
-            with suppress(Exception):
-                self.log.error("service `%s` failed: %s", name, error["message"])
+            self.log("error", "service `%s` failed: %s", name, error["message"])
             self.interrupted.complete(error=error)
 
     def _stop_if_idle(self) -> None:

@@ -57,7 +57,8 @@ class Turns:
             if time.monotonic() - self._passed_at < _WARN_AFTER:
                 return
             self._passed_at = time.monotonic()
-        lease._session.log.error(
+        lease._session.log(
+            "error",
             "%d threads of `%s` can't run, because its active ones haven't waited in `every` for "
             "%d s; loop on `every`, or raise `concurrency`",
             len(self._waiters),
