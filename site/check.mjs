@@ -145,6 +145,18 @@ for (const screen of Object.keys(SCREENS)) {
       });
     }
 
+    visit(screen, "the last store's features are shown with their names", async (page) => {
+      await follow(page, "See which features each store supports");
+      const cells = page.locator("#features-by-store ~ .table-wrapper tr").nth(1).locator("td");
+      if (screen === "phone") await cells.last().scrollIntoViewIfNeeded();
+      const frame = await page.locator("main").boundingBox();
+      for (const cell of [cells.first(), cells.last()]) {
+        const { x, width } = await cell.boundingBox();
+        const middle = x + width / 2;
+        assert.ok(frame.x < middle && middle < frame.x + frame.width, "a column is hidden");
+      }
+    });
+
     visit(screen, "the chosen language applies to every guide", async (page) => {
       await follow(page, "elections and locks");
       await page.getByRole("button", { name: "Python" }).first().click();
