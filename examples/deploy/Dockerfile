@@ -1,7 +1,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package coordinator-cli
+RUN cargo build --release --locked --all-features --package coordinator-cli
 
 FROM debian:bookworm-slim
 # Add the packages that your jobs need.
