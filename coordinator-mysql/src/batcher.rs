@@ -93,7 +93,10 @@ async fn run<T, R, F>(
     let _in_flight = gate.in_flight.acquire().await;
     batch.close();
     let mut entries = Vec::new();
-    while batch.recv_many(&mut entries, MAX_BATCH).await > 0 {}
+    // In tokio 1.49, `recv_many` panics on a closed channel unless its buffer is empty.
+    while let Some(entry) = batch.recv().await {
+        entries.push(entry);
+    }
     // The next batch has nothing to gain from waiting if this one has already overflowed.
     let turn = (entries.len() < MAX_BATCH).then_some(turn);
     let mut responding = pin!(respond(entries, send));
