@@ -182,7 +182,9 @@ impl MySql {
                     .args(Self::NO_FLUSH),
             )?;
         } else {
-            programs::run(self.command(&self.program)?.arg("--initialize"))?;
+            // MySQL 8.0 can't create its system tables if the test's settings disable autocommit.
+            let options = ["--initialize", "--autocommit=1"];
+            programs::run(self.command(&self.program)?.args(options))?;
         }
         let sql = format!(
             "CREATE DATABASE IF NOT EXISTS app;\n\
