@@ -13,8 +13,10 @@ from compatibility.programs import example_versions
 from support import DEADLINE, block_until, on
 
 GUNICORN = "gunicorn flask_app:app --config gunicorn_config.py --bind fd://{fd}"
+# If a worker dies during a health check, uvicorn only replaces it once the check has timed out.
+HEALTH_CHECK = f"--timeout-worker-healthcheck {DEADLINE // 2}"
 SERVERS = {
-    "uvicorn": "uvicorn fastapi_app:app --fd {fd} --timeout-worker-healthcheck 60",
+    "uvicorn": f"uvicorn fastapi_app:app --fd {{fd}} {HEALTH_CHECK}",
     "gunicorn": GUNICORN,
     "gunicorn-preload": f"{GUNICORN} --preload",
 }
