@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
-    CheckpointError, CheckpointStore, Clock as _, Instance, Keyspace, Moment, Work,
+    Backoff, CheckpointError, CheckpointStore, Clock as _, Instance, Keyspace, Moment, Work,
 };
 use tokio::sync::Notify;
 use tracing::debug;
@@ -216,9 +216,17 @@ impl FailingWork {
     /// Makes no requests while nothing is failing, and fewer the longer an outage lasts.
     async fn keep_publishing(self: Arc<Self>, store: Arc<dyn CheckpointStore>) {
         let mut extra_delay = Duration::ZERO;
+        let mut conflicts = Backoff::new(MIN_INTERVAL, MAX_INTERVAL);
         loop {
             let reports = self.reports();
             let outcome = call_within(CALL_TIMEOUT, self.publish(&*store, &reports)).await;
+            if matches!(outcome, Ok(Ok(false))) {
+                // Work that fails together is published on the same schedule. Without jitter, the
+                // same writer could lose every time.
+                sleep(conflicts.next(&mut self.context.fork_random())).await;
+                continue;
+            }
+            conflicts.reset();
             if !matches!(outcome, Ok(Ok(true))) {
                 debug!(keyspace = %self.keyspace, ?outcome, "cannot publish failures; retrying");
             } else if reports.is_empty() {

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use coordinator_memory::MemoryStore;
 use coordinator_node::__private::{FailureReport, failure_reports};
 use coordinator_node::{Node, ShardConfig};
+use tokio::time::{Instant, sleep_until};
 
 use super::fleet::numbered;
 use crate::support::fleet::until;
@@ -53,7 +55,7 @@ impl Fleet {
                         }
                         state.healthy.insert(name.into(), member);
                     }
-                    if !item.tick(std::time::Duration::from_secs(1)).await {
+                    if !item.tick(Duration::from_secs(1)).await {
                         return Ok(());
                     }
                 }
@@ -131,6 +133,26 @@ async fn a_shared_outage_moves_nothing_and_is_published_until_the_work_recovers(
     fleet.fail_where(|_, _| false);
     pass(200.0).await;
     assert_eq!(fleet.reports().await, []);
+}
+
+/// N6. A member's keyspaces share one record, so their writes conflict.
+#[tokio::test(start_paused = true)]
+async fn keyspaces_that_start_failing_together_are_all_published() {
+    const KEYSPACES: usize = 8;
+    let store = MemoryStore::new();
+    let node = builder(&store, "a").start().await.unwrap();
+    store.link("a").delay(Duration::from_millis(5));
+    let outage = Instant::now() + Duration::from_secs(20);
+    for keyspace in 0..KEYSPACES {
+        let sharding = node.sharding(ShardConfig::new(format!("k{keyspace}"), 1));
+        tokio::spawn(sharding.run(async move |_| {
+            sleep_until(outage).await;
+            Err("no disk".into())
+        }));
+    }
+    sleep_until(outage + Duration::from_secs(10)).await;
+    let operator = builder(&store, "operator").operator().await.unwrap();
+    assert_eq!(failure_reports(&operator).await.unwrap().len(), KEYSPACES);
 }
 
 /// N6.
