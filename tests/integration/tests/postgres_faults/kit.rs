@@ -25,3 +25,16 @@ pub(crate) async fn connect(url: &str) -> Tested<Client> {
     tokio::spawn(async move { drop(connection.await) });
     Ok(client)
 }
+
+/// Makes storing a message fail if the session has a nonzero value for `setting`.
+pub(crate) async fn require_disabled(admin: &Client, setting: &str) -> Tested {
+    let trigger = format!(
+        "create function coordinator.is_disabled() returns trigger language plpgsql as $$ begin
+            assert coalesce(current_setting('{setting}', true), '0') = '0';
+            return new;
+        end $$;
+        create trigger is_disabled before insert on coordinator.log
+            for each row execute function coordinator.is_disabled()"
+    );
+    Ok(admin.batch_execute(&trigger).await?)
+}

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::{acquire, backend, round_trip};
-use crate::kit::{Fake, Tested, connect};
+use crate::kit::{Fake, Tested, connect, require_disabled};
 
 /// Rewrites a protocol message's body, given its tag. Returns whether to forward the message.
 type Rewrite = fn(u8, &mut Vec<u8>) -> bool;
@@ -163,14 +163,6 @@ const SESSION_STATE: &str = "select array(\
     union all select pg_listening_channels() \
     union all select 'advisory lock' from pg_locks where locktype = 'advisory' and pid = pg_backend_pid())";
 
-const REQUIRE_NO_TIMEOUT: &str = "
-    create function coordinator.has_no_timeout() returns trigger language plpgsql as $$ begin
-        assert current_setting('backend_flush_after') = '0';
-        return new;
-    end $$;
-    create trigger has_no_timeout before insert on coordinator.log
-        for each row execute function coordinator.has_no_timeout()";
-
 /// P7: the pooler ignores our startup options, and shares one server connection between us and the
 /// application.
 #[tokio::test]
@@ -202,7 +194,7 @@ async fn settings_change_only_on_dedicated_connections() -> Tested {
     assert_eq!(state().await?, before);
 
     let admin = connect(&server.url()).await?;
-    admin.batch_execute(REQUIRE_NO_TIMEOUT).await?;
+    require_disabled(&admin, "backend_flush_after").await?;
     let own = backend(format!("{url}?spill=always")).await?;
     let stored = round_trip(&own, "own").await;
     stored.context("the role's timeout applies to our own session")

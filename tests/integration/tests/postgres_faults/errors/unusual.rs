@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::fake::Fake;
 use super::refused::address;
-use crate::kit::{LONG, Sandbox, Tested, connect};
+use crate::kit::{LONG, Sandbox, Tested, connect, require_disabled};
 
 /// Windows servers reject `client_connection_check_interval`, and RDS Proxy rejects all startup
 /// options. Neither is a login failure.
@@ -111,16 +111,6 @@ const DEFAULTS: &str = "\
     do $$ begin if current_setting('server_version_num')::int >= 170000 then \
         alter role postgres set transaction_timeout = '1min'; end if; end $$";
 
-/// `transaction_timeout` also applies to the statement that disables it, so it can't be as short as
-/// the others. This trigger checks its value instead.
-const REQUIRE_NO_TIMEOUT: &str = "
-    create function coordinator.has_no_timeout() returns trigger language plpgsql as $$ begin
-        assert coalesce(current_setting('transaction_timeout', true), '0') = '0';
-        return new;
-    end $$;
-    create trigger has_no_timeout before insert on coordinator.log
-        for each row execute function coordinator.has_no_timeout()";
-
 #[tokio::test]
 async fn role_defaults_do_not_affect_our_sessions() -> Tested {
     let Some(server) = Postgres::start(&[]).await? else {
@@ -131,7 +121,9 @@ async fn role_defaults_do_not_affect_our_sessions() -> Tested {
     let url = format!("{}?spill=always", server.url());
     let start = |name: &'static str| Node::builder("g").member(name).url(url.as_str()).start();
     let (a, b) = (start("a").await?, start("b").await?);
-    admin.batch_execute(REQUIRE_NO_TIMEOUT).await?;
+    // This timeout also applies to the statement that disables it, so it can't be as short as the
+    // others. Check its value instead.
+    require_disabled(&admin, "transaction_timeout").await?;
     let topic = Topic::<Bytes>::named("t".to_owned());
     let mut received = b.bus().subscribe(&topic).await?;
     a.bus()
