@@ -1,5 +1,7 @@
 //! Sentinel failovers.
 
+use std::time::Duration;
+
 use coordinator_harness::process::now;
 use coordinator_harness::redis::{SENTINEL_NAME, Sentinels};
 use coordinator_harness::{Direction, Mode, Proxy, Redis};
@@ -100,19 +102,22 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
 /// they see the promotion, so there are never two leaders.
 #[tokio::test]
 async fn i8_members_leave_a_primary_that_sentinels_have_replaced_while_it_runs() -> Tested {
+    // Members can switch up to 2 s apart. If the leader switches first, its lease must outlast that
+    // on the old primary, even if it was just about to renew.
+    let ttl = Duration::from_secs(4);
     let client = wanted_client();
     let Some(primary) = Redis::start(&[]).await? else {
         return Ok(());
     };
     let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
     let sandbox = Sandbox::on(client, &primary)
-        .max_ttl(QUARANTINE)
+        .max_ttl(ttl)
         .with("trust_empty_store", "true");
     let sentinels = Sentinels::of(&primary, 3, LONG).await?;
     let url = sandbox.at(&sentinels.url(&primary));
-    let mut members = vec![Member::start("a", &url, TTL, &[LEAD])?];
+    let mut members = vec![Member::start("a", &url, ttl, &[LEAD])?];
     members[0].until("elected x").await?;
-    members.push(Member::start("b", &url, TTL, &[LEAD])?);
+    members.push(Member::start("b", &url, ttl, &[LEAD])?);
     members[1].until("ready").await?;
     sandbox.until_waiting(1).await?;
     replica.until_caught_up(&primary).await?;
@@ -123,13 +128,16 @@ async fn i8_members_leave_a_primary_that_sentinels_have_replaced_while_it_runs()
     // Either the leader renews on the new primary and continues (I6), or its term ends. In both cases one member
     // leads.
     replica.until_info("replication", "role", "master").await?;
+    // This member only knows the new primary, so it would be elected if the leader stayed behind.
+    members.push(Member::start("c", &url, ttl, &[LEAD])?);
+    members[2].until("ready").await?;
     // Watch until well after the quarantine, when the new primary could elect a second leader.
-    let all = until_confirmed(&mut members, "x", TTL, now() + QUARANTINE * 2).await?;
+    let all = until_confirmed(&mut members, "x", ttl, now() + ttl).await?;
     one_at_a_time(&all, 1);
     for member in &mut members {
         assert_eq!(member.count("error").await, 0);
     }
-    let terms = members[0].count("elected x").await + members[1].count("elected x").await;
+    let terms = all.len();
     println!("I8 with Sentinel, {client}: {terms} terms across a manual failover");
     for member in &mut members {
         member.quit().await?;
