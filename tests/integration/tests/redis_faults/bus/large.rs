@@ -29,6 +29,8 @@ async fn b7_a_large_message_does_not_delay_renewals() -> Tested {
         let Acquisition::Granted(token) = locks.acquire(&claim).await? else {
             panic!("the lock should be free");
         };
+        // Load the renewal script now. At the throttled rate, sending it would look like silence.
+        assert_eq!(locks.renew(&claim, token).await?, Renewal::Renewed);
         proxy.set(Direction::ToServer, Mode::Throttle(20_000));
         let before = proxy.passed(Direction::ToServer);
         let large = [Frame::new(
