@@ -9,7 +9,7 @@ use crate::{artifacts, process};
 
 const LIMIT: Duration = Duration::from_mins(15);
 
-/// The tests mostly wait, so more of them can run concurrently than there are cores.
+/// Most tests spend their time waiting, so more of them can run concurrently than there are cores.
 const THREADS: &str = "--test-threads=16";
 
 /// The modules of the `files` tests that depend on the kernel's file locks. They need Unix.
@@ -28,11 +28,15 @@ pub(super) fn test(platform: &Platform) -> Result<(), Error> {
     let mut outcome = Ok(());
     for program in programs {
         let mut test = platform.command(&program.executable);
-        test.current_dir(&program.package).arg(THREADS);
+        test.current_dir(&program.package);
         // These need a fast machine to themselves.
         test.args(LOAD_CHECKS.iter().flat_map(|name| ["--skip", name]));
         if program.name == "files" {
+            // These start processes, and an emulator translates SQLite again in each one. With more
+            // tests than cores, that can take longer than the backend's request timeout.
             test.args(FILE_LOCK_TESTS);
+        } else {
+            test.arg(THREADS);
         }
         outcome = outcome.and(process::run_for(&mut test, LIMIT));
     }
