@@ -121,6 +121,9 @@ async fn i8_members_leave_a_primary_that_sentinels_have_replaced_while_it_runs()
     members[1].until("ready").await?;
     sandbox.until_waiting(1).await?;
     replica.until_caught_up(&primary).await?;
+    // Keep the Sentinels from demoting the old primary, which would force the members to leave it.
+    let deny = ["ACL", "SETUSER", "default", "-slaveof", "-replicaof"];
+    primary.ask(&deny).await?;
     // Trigger a manual failover while the primary is still running.
     let command = ["SENTINEL", "FAILOVER", SENTINEL_NAME];
     sentinels.all()[0].ask(&command).await?;
