@@ -217,7 +217,8 @@ fn a_crashing_item_shows_its_error_and_moves_to_a_healthy_member() {
     };
     shows("status", "failing  tenants/a on broken: exit code 3");
     shows("items tenants", "failing");
-    assert_starts(&mut start(&lab, FILE, POLL), &["a"]);
+    let mut healthy = start(&lab, FILE, POLL);
+    assert_starts(&mut healthy, &["a"]);
     shows("status", "tenants/a from broken: exit code 3");
     shows(
         "history --member broken",
