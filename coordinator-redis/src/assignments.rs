@@ -19,11 +19,11 @@ use crate::requests::Requests;
 use crate::script::{Script, script};
 use crate::verdict::{Verdict, quarantined};
 
-static LOAD: Script = script!(Unchecked, "assignment_load").reads();
+static LOAD: Script = script!(Unchecked, "assignment_load").reads().takes_over();
 static EPOCH: Script = script!(Unchecked, "assignment_epoch").reads();
 static LIST: Script = script!(Unchecked, "assignment_list").reads();
-static LEAD: Script = script!(Unchecked, "assignment_lead");
-static SWAP: Script = script!(ChecksIdentity, "assignment_swap");
+static LEAD: Script = script!(Unchecked, "assignment_lead").takes_over();
+static SWAP: Script = script!(ChecksIdentity, "assignment_swap").takes_over();
 
 /// Returns the key of the hash that stores a keyspace's assignment.
 pub(crate) fn assignment_key(tag: &Tag, keyspace: &str) -> Bytes {

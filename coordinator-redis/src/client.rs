@@ -10,6 +10,7 @@ mod error_codes;
 mod event_queue;
 #[cfg(feature = "client-fred")]
 mod fred;
+mod freshness;
 mod gather;
 mod library;
 mod link;
@@ -31,6 +32,7 @@ pub(crate) mod tests;
 mod tls;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -197,6 +199,10 @@ pub(crate) trait Client: Send + Sync {
         let host = self.address();
         Ok(vec![ServerReply { host, results }])
     }
+
+    /// Tells the client about a lease's or member's TTL, which limits how long it may take to
+    /// notice a failover.
+    fn note_ttl(&self, _ttl: Duration) {}
 
     /// Returns a client for each primary of a cluster, or none outside a cluster.
     fn cluster_primaries(&self) -> Vec<Arc<dyn Client>> {

@@ -27,11 +27,11 @@ use crate::store_status;
 use crate::verdict::{Verdict, quarantined};
 use wait_queue::WaiterGuard;
 
-static ACQUIRE: Script = script!(Grants, "lease_acquire");
+static ACQUIRE: Script = script!(Grants, "lease_acquire").takes_over();
 static RELEASE: Script = script!(Unchecked, "lease_release");
 static HOLDER: Script = script!(Unchecked, "lease_holder").reads();
 static HOLDERS: Script = script!(Unchecked, "lease_holders").reads();
-static VACATE: Script = script!(Grants, "lease_vacate");
+static VACATE: Script = script!(Grants, "lease_vacate").takes_over();
 static LIST: Script = script!(Unchecked, "lease_list").reads();
 static WAIT: Script = script!(ChecksIdentity, "lease_wait");
 static CANCEL_WAIT: Script = script!(Unchecked, "lease_cancel_wait");
@@ -162,6 +162,7 @@ impl Requests {
 impl LeaseRequests for Requests {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         self.connections.check_may_grant()?;
+        self.connections.client.note_ttl(claim.ttl);
         if let Some(holder) = self.holder_ahead_of(claim).await? {
             return Ok(Acquisition::HeldBy(holder));
         }

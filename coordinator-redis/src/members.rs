@@ -17,7 +17,7 @@ use crate::requests::Requests;
 use crate::script::{Script, script};
 use crate::verdict::{Verdict, quarantined};
 
-static JOIN: Script = script!(ChecksIdentity, "member_join");
+static JOIN: Script = script!(ChecksIdentity, "member_join").takes_over();
 static HEARTBEAT: Script = script!(ChecksIdentity, "member_heartbeat");
 static LEAVE: Script = script!(Unchecked, "member_leave");
 static EVICT: Script = script!(ChecksIdentity, "member_evict");
@@ -101,6 +101,7 @@ impl Requests {
 
 impl MemberRequests for Requests {
     async fn join(&self, join: &Join) -> Result<Joined, StoreError> {
+        self.connections.client.note_ttl(join.ttl);
         let since = self.connections.known_members.since(&join.group);
         let mut args = vec![
             self.tag(&join.group).channel(),

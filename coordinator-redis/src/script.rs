@@ -81,6 +81,7 @@ pub(crate) struct Script {
     kind: Kind,
     /// Whether the script only writes to repair or initialize what it reads.
     is_read: bool,
+    is_takeover: bool,
     command: EvalCommand,
     sha: OnceLock<String>,
     /// The script's dry run for each [`EvalCommand`].
@@ -115,6 +116,7 @@ impl Script {
             body,
             kind,
             is_read: false,
+            is_takeover: false,
             command: EvalCommand::Eval,
             sha: OnceLock::new(),
             dry_runs: [OnceLock::new(), OnceLock::new()],
@@ -125,6 +127,16 @@ impl Script {
     pub(crate) const fn reads(mut self) -> Self {
         self.is_read = true;
         self
+    }
+
+    /// Marks a script whose reply can give the caller another process's lease, name or shards (I8).
+    pub(crate) const fn takes_over(mut self) -> Self {
+        self.is_takeover = true;
+        self
+    }
+
+    pub(crate) fn is_takeover(&self) -> bool {
+        self.is_takeover
     }
 
     /// Returns this script without its writes, or `None` if writing is its purpose.

@@ -10,7 +10,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use coordinator_backend_kit::{LoginRefused, Mutex, StoreError, lenient_timeout};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
+use super::freshness::Freshness;
 use super::gather::gather;
 use super::refresher::Refresher;
 use super::sentinel::Sentinels;
@@ -46,6 +48,8 @@ pub(super) struct PrimaryClient {
     /// Incremented whenever `current` changes, while its lock is held.
     changed: watch::Sender<u64>,
     refresher: Refresher,
+    /// Has no effect without Sentinels, because only the old primary itself could be asked.
+    freshness: Freshness,
     /// Capacity of each listener's event queue, in bytes.
     listen_bytes: usize,
 }
@@ -99,6 +103,7 @@ impl PrimaryClient {
             refusal: Mutex::default(),
             changed: watch::Sender::new(0),
             refresher: Refresher::default(),
+            freshness: Freshness::new(),
             listen_bytes,
         });
         client.set_primary(client.find_primary(None).await?);
@@ -149,7 +154,9 @@ impl PrimaryClient {
     async fn find_primary(&self, timed_out: Option<&Host>) -> Result<Primary, ConnectError> {
         match &self.discovery {
             PrimaryDiscovery::Sentinels(sentinels) => {
+                let began = Instant::now();
                 let host = sentinels.primary(&self.address).await?;
+                self.freshness.record_query(began, sentinels.has_majority());
                 self.connect_to(&host).await.map_err(|error| match error {
                     // Either Sentinel's information is stale, or the promotion hasn't completed
                     // yet.
@@ -216,10 +223,12 @@ impl PrimaryClient {
         let role = match &self.discovery {
             PrimaryDiscovery::Servers(_) => role(known.client.as_ref(), ROLE_TIMEOUT).await,
             PrimaryDiscovery::Sentinels(sentinels) => {
+                let began = Instant::now();
                 match sentinels.primary(&self.address).await {
                     // Sentinel has replaced this primary, so its grants are no longer valid (I8).
                     Ok(host) if host != known.host => Role::Replica,
                     Ok(_) | Err(_) => {
+                        self.freshness.record_query(began, sentinels.has_majority());
                         match role(known.client.as_ref(), ROLE_TIMEOUT_WITH_SENTINELS).await {
                             Role::Replica => Role::Replica,
                             Role::Primary | Role::Unknown | Role::TimedOut => Role::Primary,
@@ -285,12 +294,35 @@ impl Client for PrimaryClient {
             (self.changed.subscribe(), current.clone())
         };
         let primary = primary.ok_or_else(|| self.unavailable())?.client;
+        let confirmed = async {
+            let reply = primary.eval(script, keys, args).await?;
+            if self.freshness.is_query_due() {
+                self.refresher.request();
+            }
+            if script.is_takeover() {
+                tokio::select! {
+                    () = self.freshness.wait(|| self.refresher.request()) => {}
+                    () = self.refresher.stopped() => {}
+                }
+            }
+            Ok(reply)
+        };
         // T8: a primary that has been replaced may never respond.
-        self.refresher.observe(tokio::select! {
+        let reply = tokio::select! {
             biased;
-            reply = primary.eval(script, keys, args) => reply,
-            _ = changed.changed() => Err(StoreError::indeterminate("the primary has changed")),
+            reply = confirmed => Some(reply),
+            _ = changed.changed() => None,
+        };
+        // I8: the Sentinels may have confirmed the next primary, and not the one that replied.
+        let is_void = script.is_takeover() && changed.has_changed().unwrap_or(true);
+        self.refresher.observe(match reply {
+            Some(reply) if !is_void => reply,
+            _ => Err(StoreError::indeterminate("the primary has changed")),
         })
+    }
+
+    fn note_ttl(&self, ttl: Duration) {
+        self.freshness.note_ttl(ttl);
     }
 
     async fn publish(

@@ -6,14 +6,18 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::Closer;
 use coordinator_backend_kit::StoreError;
 use coordinator_core::ErrorKind;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 /// Minimum delay between refreshes, no matter how many calls fail.
 const MIN_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
-pub(super) struct Refresher(Arc<Notify>);
+pub(super) struct Refresher {
+    requested: Arc<Notify>,
+    /// Has a receiver for as long as the task is running.
+    running: watch::Sender<()>,
+}
 
 impl Refresher {
     /// Calls `refresh` every `interval` and on request, while the client is open.
@@ -27,10 +31,13 @@ impl Refresher {
         C: Send + Sync + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let (client, requested) = (Arc::downgrade(client), self.0.clone());
+        let (client, requested) = (Arc::downgrade(client), self.requested.clone());
+        let running = self.running.clone();
         tokio::spawn(closer.while_open(move || {
             let (client, requested) = (client.clone(), requested.clone());
+            let running = running.subscribe();
             async move {
+                let _running = running;
                 loop {
                     drop(timeout(interval, requested.notified()).await);
                     let Some(client) = client.upgrade() else {
@@ -44,7 +51,12 @@ impl Refresher {
     }
 
     pub(super) fn request(&self) {
-        self.0.notify_one();
+        self.requested.notify_one();
+    }
+
+    /// Waits until requests are no longer served, because the client or its runtime has shut down.
+    pub(super) async fn stopped(&self) {
+        self.running.closed().await;
     }
 
     /// Requests a refresh if `result` is an error that could indicate a failover.
@@ -54,5 +66,28 @@ impl Refresher {
             self.request();
         }
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    #[test]
+    fn it_is_stopped_once_its_runtime_has_shut_down() {
+        let runtime = Builder::new_current_thread().enable_time().build().unwrap();
+        let (refresher, closer) = (Refresher::default(), Closer::default());
+        let refreshed = Arc::new(Notify::new());
+        runtime.block_on(async {
+            let refresh = |refreshed: Arc<Notify>| async move { refreshed.notify_one() };
+            refresher.start(&refreshed, &closer, Duration::ZERO, refresh);
+            refreshed.notified().await;
+        });
+        assert!(refresher.stopped().now_or_never().is_none());
+        drop(runtime);
+        assert!(refresher.stopped().now_or_never().is_some());
     }
 }

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use coordinator_backend_kit::StoreError;
+use coordinator_backend_kit::{StoreError, lenient_timeout};
 use coordinator_core::BoxError;
-use tokio::time::timeout;
 
 use super::gather::gather;
 use super::{Client, ClientFactory, ServerKind};
@@ -30,6 +29,7 @@ pub(super) struct Sentinels {
     last_failed: Vec<AtomicBool>,
     /// The `config-epoch` of the last accepted reply.
     latest_epoch: AtomicU64,
+    has_majority: AtomicBool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +53,7 @@ impl Sentinels {
             all: sentinels.collect::<Result<_, _>>()?,
             last_failed: hosts.iter().map(|_| AtomicBool::new(false)).collect(),
             latest_epoch: AtomicU64::new(0),
+            has_majority: AtomicBool::new(false),
         })
     }
 
@@ -76,6 +77,8 @@ impl Sentinels {
                 None => {}
             }
         }
+        let has_majority = responses.len() * 2 > self.all.len();
+        self.has_majority.store(has_majority, Ordering::Relaxed);
         let no_primary = |source: BoxError| ConnectError::NoPrimary {
             host: address.to_owned(),
             source,
@@ -91,6 +94,11 @@ impl Sentinels {
                 "the reachable Sentinels haven't seen the latest failover".into(),
             )),
         }
+    }
+
+    /// Returns whether a majority answered the last query.
+    pub(super) fn has_majority(&self) -> bool {
+        self.has_majority.load(Ordering::Relaxed)
     }
 
     /// Returns whether enough Sentinels have replied to stop waiting. A majority is always enough.
@@ -112,9 +120,9 @@ impl Sentinels {
     ) -> Result<SentinelReply, ConnectError> {
         let timed_out = |_| failed(sentinel, StoreError::unavailable("timed out"));
         let query = async {
-            let connected = timeout(RESPONSE_TIMEOUT, sentinel.ensure_connected()).await;
+            let connected = lenient_timeout(RESPONSE_TIMEOUT, sentinel.ensure_connected()).await;
             connected.map_err(timed_out)??;
-            let response = timeout(RESPONSE_TIMEOUT, self.query(sentinel)).await;
+            let response = lenient_timeout(RESPONSE_TIMEOUT, self.query(sentinel)).await;
             (response.map_err(timed_out)?).map_err(|error| failed(sentinel, error))
         };
         match query.await {
@@ -254,6 +262,7 @@ mod tests {
             last_failed: all.iter().map(|_| AtomicBool::new(false)).collect(),
             all: all.into(),
             latest_epoch: AtomicU64::new(0),
+            has_majority: AtomicBool::new(false),
         };
         assert_eq!(sentinels.primary("").await.unwrap(), response(1).primary);
         *far.lock() = (Some(GRACE * 3), 2);

@@ -56,6 +56,10 @@ impl StoreClient {
         self.client.address()
     }
 
+    pub(crate) fn note_ttl(&self, ttl: Duration) {
+        self.client.note_ttl(ttl);
+    }
+
     pub(crate) fn is_cluster(&self) -> bool {
         self.client.is_cluster()
     }
