@@ -2,10 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "test code")]
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
 use coordinator_conformance::proxy::Proxy;
 use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
 use coordinator_core::trust::MAX_TTL;
@@ -18,15 +17,16 @@ const TABLES: [&str; 5] = ["alias", "counter", "identity", "message", "record"];
 
 #[derive(Clone, Default)]
 struct Server {
-    /// Replaces the shared server in checks that restart it.
-    private: Arc<Mutex<Option<MySql>>>,
+    /// Replaces the shared server in checks that restart it. All of a check's attempts use the same
+    /// one, because initializing a server takes much longer than restarting it.
+    private: Arc<OnceLock<MySql>>,
     /// One proxy per connection, in checks that disconnect one.
     proxies: Arc<tokio::sync::Mutex<Option<Vec<Proxy>>>>,
 }
 
 impl Server {
     fn url(&self) -> Option<String> {
-        let private = self.private.lock().as_ref().map(MySql::url);
+        let private = self.private.get().map(MySql::url);
         private
             .or_else(inherited_address)
             .or_else(|| MySql::shared().map(MySql::url))
@@ -75,14 +75,14 @@ impl Faults for Server {
     }
 
     async fn prepare_restart(&self, _: &str) {
-        *self.private.lock() = MySql::find()
-            .is_ok()
-            .then(|| MySql::start(MySql::NO_FLUSH).unwrap());
+        if MySql::find().is_ok() {
+            self.private
+                .get_or_init(|| MySql::start(MySql::NO_FLUSH).unwrap());
+        }
     }
 
     async fn restart(&self, _: &str) -> Fault {
-        let server = self.private.lock();
-        let server = server.as_ref().unwrap();
+        let server = self.private.get().unwrap();
         server.crash().unwrap();
         server.start_again().unwrap();
         Fault::Done
