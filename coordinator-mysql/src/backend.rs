@@ -68,8 +68,7 @@ impl MySqlBackend {
             let records = Arc::new(Records::new(pool.clone(), identity));
             let janitor = Arc::new(Task::default());
             if config.cleanup {
-                let records = records.clone();
-                janitor.run_while_open(&pool.spawner, move || janitor::run(records.clone()));
+                janitor.run_while_open(&pool.spawner, &records, janitor::run);
             }
             let store = Arc::new(Store {
                 id,

@@ -18,6 +18,7 @@ use std::time::Duration;
 use coordinator_backend_kit::{Mutex, StoreError, lenient_timeout};
 use coordinator_core::ErrorKind;
 use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -92,13 +93,24 @@ impl Pool {
             connector: Connector::new(config),
         });
         let weak = Arc::downgrade(&pool);
-        pool.spawner.spawn(pool.spawner.closer.on_close(async move {
+        pool.spawner.on_each_runtime(move |runtime| {
+            if let Some(pool) = weak.upgrade() {
+                pool.move_to(runtime);
+            }
+        });
+        pool
+    }
+
+    fn move_to(self: &Arc<Self>, runtime: &Handle) {
+        // A previous runtime's sockets can still send a write, but can't wait for its response.
+        self.retire();
+        let weak = Arc::downgrade(self);
+        runtime.spawn(self.spawner.closer.on_close(async move {
             if let Some(pool) = weak.upgrade() {
                 pool.orphans.forget();
                 pool.disconnect();
             }
         }));
-        pool
     }
 
     pub(crate) fn config(&self) -> &MySqlConfig {

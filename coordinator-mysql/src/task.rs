@@ -1,14 +1,19 @@
 //! Spawns the backend's tasks.
 
+use std::sync::Arc;
+
 use coordinator_backend_kit::__private::Closer;
 use coordinator_backend_kit::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
+type Setup = Box<dyn Fn(&Handle) + Send>;
+
 /// Spawns tasks on the runtime that connected the backend. A socket belongs to the runtime that
 /// opened it, so a connection opened on a caller's runtime would stall whenever that one is idle.
 pub(crate) struct Spawner {
     home: Mutex<(Handle, JoinHandle<()>)>,
+    setups: Mutex<Vec<Setup>>,
     pub(crate) closer: Closer,
 }
 
@@ -16,6 +21,7 @@ impl Spawner {
     pub(crate) fn new() -> Self {
         Self {
             home: Mutex::new(Self::current()),
+            setups: Mutex::default(),
             closer: Closer::default(),
         }
     }
@@ -25,8 +31,19 @@ impl Spawner {
         let mut home = self.home.lock();
         if home.1.is_finished() {
             *home = Self::current();
+            for setup in &*self.setups.lock() {
+                setup(&home.0);
+            }
         }
         home.0.spawn(task)
+    }
+
+    /// Calls `setup` now, and again before the first task is spawned on any later runtime. It runs
+    /// under the spawner's lock, so it must spawn its tasks through the given handle.
+    pub(crate) fn on_each_runtime(&self, setup: impl Fn(&Handle) + Send + 'static) {
+        let home = self.home.lock();
+        setup(&home.0);
+        self.setups.lock().push(Box::new(setup));
     }
 
     /// Returns the current runtime, and a task that only finishes when it shuts down.
@@ -56,15 +73,26 @@ impl Task {
         }
     }
 
-    /// Starts a task that no request would restart after the backend is reopened.
-    pub(crate) fn run_while_open<F>(
-        &self,
+    /// Starts a task that no request would restart after the backend is reopened or its runtime
+    /// shuts down.
+    pub(crate) fn run_while_open<T, F>(
+        self: &Arc<Self>,
         spawner: &Spawner,
-        start: impl Fn() -> F + Send + 'static,
+        state: &Arc<T>,
+        run: fn(Arc<T>) -> F,
     ) where
+        T: Send + Sync + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        *self.0.lock() = Some(spawner.spawn(spawner.closer.while_open(start)));
+        // The state may own the spawner, so a strong reference would be a cycle.
+        let (task, state) = (Arc::downgrade(self), Arc::downgrade(state));
+        let closer = spawner.closer.clone();
+        spawner.on_each_runtime(move |runtime| {
+            if let (Some(task), Some(state)) = (task.upgrade(), state.upgrade()) {
+                let running = runtime.spawn(closer.while_open(move || run(state.clone())));
+                *task.0.lock() = Some(running);
+            }
+        });
     }
 }
 

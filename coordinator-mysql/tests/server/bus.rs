@@ -9,7 +9,7 @@ use crate::sandbox::{LONG, Sandbox, connect};
 
 const TOPIC: Topic = Topic::new("t");
 
-fn frame(publisher: u8, sequence: u64) -> Frame {
+pub(crate) fn frame(publisher: u8, sequence: u64) -> Frame {
     Frame::new(
         TOPIC,
         "a".into(),

@@ -277,21 +277,6 @@ async fn canceled_requests_do_not_exhaust_or_corrupt_the_pool() {
     assert_eq!(locks.renew(&b, token).await.unwrap(), Renewal::Renewed);
 }
 
-#[test]
-fn the_backend_outlives_the_runtime_that_connected_it() {
-    let Some(server) = coordinator_servers::MySql::shared() else {
-        return;
-    };
-    let runtime = || {
-        tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap()
-    };
-    let locks = runtime().block_on(async { Sandbox::on(server).locks().await });
-    runtime().block_on(take(&locks, "k"));
-}
-
 /// T6
 #[tokio::test]
 async fn abandoned_connection_attempts_do_not_exhaust_the_pool() {

@@ -18,6 +18,7 @@ mod overload;
 mod pacing;
 mod read_only;
 mod rivalry;
+mod runtimes;
 mod sandbox;
 mod session_defaults;
 mod settings;
