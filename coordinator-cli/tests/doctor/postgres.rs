@@ -130,7 +130,7 @@ fn warns_about_a_pooler_and_checks_role_defaults() {
     let (path, port) = (folder.path().display(), server.port());
     let settings = format!(
         "[databases]\npostgres = host=127.0.0.1 port={port} user=app password=hunter2\n[pgbouncer]\n\
-         unix_socket_dir = {path}\npidfile = {path}/pgbouncer.pid\nauth_type = any\npool_mode = transaction\n"
+         unix_socket_dir = {path}\nauth_type = any\npool_mode = transaction\n"
     );
     let mut command = Command::new(program);
     command.arg(
@@ -139,7 +139,8 @@ fn warns_about_a_pooler_and_checks_role_defaults() {
             .unwrap(),
     );
     Account::run(account.as_ref(), &mut command);
-    let mut pooler = KillOnDrop(command.stderr(Stdio::piped()).spawn().unwrap());
+    command.stderr(Stdio::piped());
+    let mut pooler = KillOnDrop(folder.spawn("pgbouncer", &mut command).unwrap());
     let mut log = BufReader::new(pooler.0.stderr.take().unwrap()).lines();
     assert!(log.any(|line| line.unwrap().contains("process up")));
 

@@ -90,10 +90,8 @@ impl Cluster {
     /// Starts every member, and waits until the cluster accepts writes.
     pub(crate) fn start_again(&mut self) -> Result<()> {
         for index in 0..self.members.len() {
-            let process = Process(self.command(index)?.spawn()?);
-            // This lets the folder's cleaner stop the member if we are killed.
-            let pid = process.0.id().to_string();
-            self.folder.write(&format!("{index}.pid"), &pid, None)?;
+            let mut command = self.command(index)?;
+            let process = Process(self.folder.spawn(&index.to_string(), &mut command)?);
             self.members[index].process = Some(process);
         }
         self.wait_until_writable()

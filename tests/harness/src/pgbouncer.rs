@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use coordinator_servers::{
-    Account, Error, Folder, PGBOUNCER_PLACES, Port, accepts, detach, find_program,
-};
+use coordinator_servers::{Account, Error, Folder, PGBOUNCER_PLACES, Port, accepts, find_program};
 use tokio::task;
 use tokio::time::sleep;
 use tokio_postgres::Config;
@@ -104,11 +102,9 @@ impl PgBouncer {
         let account = account.as_ref();
         let (folder, port) = (Folder::new(account)?, Port::free()?);
         let users = folder.write("users.txt", &server.users(), account)?;
-        let location = |name: &str| folder.path().join(name).display().to_string();
         let files = lines(&[
             ("auth_file", &users.display().to_string()),
-            ("pidfile", &location("pgbouncer.pid")),
-            ("logfile", &location("log")),
+            ("logfile", &folder.path().join("log").display().to_string()),
         ]);
         let text = [
             &server.settings(port.number(), pooling),
@@ -123,8 +119,7 @@ impl PgBouncer {
         command.current_dir(folder.path()).stdin(Stdio::null());
         command.stdout(Stdio::null()).stderr(Stdio::null());
         Account::run(account, &mut command);
-        detach(&mut command);
-        let process = command.spawn().map_err(Error::io("start PgBouncer"))?;
+        let process = folder.spawn("pgbouncer", &mut command)?;
         Ok(Self {
             process,
             server,

@@ -14,6 +14,7 @@ use crate::os;
 /// Stops every process that has a PID file in the directory, then removes the directory. PIDs can
 /// be reused, so a process is only stopped if its command line contains the directory.
 const REMOVE_FOLDER: &str = r#"
+folder=$1
 command_line() {
     if [ -e "/proc/$1/cmdline" ]; then
         tr '\0' ' ' < "/proc/$1/cmdline"
@@ -21,28 +22,29 @@ command_line() {
         ps -p "$1" -o args=
     fi
 }
-for file in "$1"/data/postmaster.pid "$1"/*.pid; do
-    [ -e "$file" ] || continue
-    process=$(head -n 1 "$file")
-    case "$(command_line "$process")" in
-        *"$1"*)
-            # Redis has no handler for QUIT and may have been started with it ignored.
-            case "$file" in
-                */redis.pid) signal=KILL ;;
-                *) signal=QUIT ;;
-            esac
-            kill -s CONT "$process"
-            kill -s "$signal" "$process"
-            tries=0
-            while kill -0 "$process" && [ -e "$file" ] && [ "$tries" -lt 100 ]; do
-                sleep 0.1
-                tries=$((tries + 1))
-            done
-            [ -e "$file" ] && kill -s KILL "$process"
-            ;;
+is_ours() {
+    case "$(command_line "$1")" in
+        *"$folder"*) return 0 ;;
+        *) return 1 ;;
     esac
+}
+stop() {
+    is_ours "$2" || return
+    kill -s CONT "$2"
+    kill -s "$1" "$2"
+    tries=0
+    while is_ours "$2" && [ "$tries" -lt 100 ]; do
+        sleep 0.1
+        tries=$((tries + 1))
+    done
+}
+for file in "$folder"/*.pid; do
+    process=$(cat "$file") && [ -n "$process" ] || continue
+    # Postgres needs a chance to stop its children and free its shared memory.
+    [ "$file" = "$folder/postgres.pid" ] && stop QUIT "$process"
+    stop KILL "$process"
 done
-rm -rf "$1"
+rm -rf "$folder"
 "#;
 
 const KILL_PROCESS: &str = r#"kill -s KILL "$1""#;

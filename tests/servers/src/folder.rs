@@ -3,6 +3,7 @@
 use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
 
 use crate::account::Account;
 use crate::cleaner::Cleaner;
@@ -13,7 +14,7 @@ use crate::random;
 /// A private temporary directory.
 ///
 /// It is removed on drop, or when this process exits for any reason. In the latter case, the
-/// servers listed in `data/postmaster.pid` and `*.pid` are stopped first.
+/// servers that were started with [`Self::spawn`] are stopped first.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
@@ -44,6 +45,20 @@ impl Folder {
     /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Starts a server that is stopped if this process is killed. Its command line must contain this
+    /// directory's path, and no other running server in the directory may have the same name.
+    pub fn spawn(&self, name: &str, command: &mut Command) -> Result<Child, Error> {
+        os::detach(command);
+        let process = command.spawn();
+        let mut process = process.map_err(Error::at("start", Path::new(command.get_program())))?;
+        // A server's own PID file won't do, because it is missing while the server starts or stops.
+        if let Err(error) = self.write(&format!("{name}.pid"), &process.id().to_string(), None) {
+            drop(process.kill().and_then(|()| process.wait()));
+            return Err(error);
+        }
+        Ok(process)
     }
 
     /// Writes a file that only `account` (or the current user, if `None`) can read.

@@ -12,7 +12,7 @@ use std::{env, thread};
 use crate::error::Error;
 use crate::folder::Folder;
 use crate::port::Port;
-use crate::{account, os, programs, random, skip};
+use crate::{account, programs, random, skip};
 
 /// Binary names, in order of preference.
 const NAMES: &[&str] = &["mariadbd", "mysqld"];
@@ -24,6 +24,8 @@ const LOCATIONS: &[&str] = &[
     "/usr/local/mysql/bin",
     "/opt/homebrew/bin",
 ];
+
+const LOG: &str = "log";
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -135,7 +137,6 @@ impl MySql {
 
     /// Starts a stopped server with the same data and port.
     pub fn start_again(&self) -> Result<(), Error> {
-        let log = self.folder.path().join("log");
         let mut command = self.command(&self.program)?;
         if account::is_root()? {
             command.arg("--user=root");
@@ -144,21 +145,14 @@ impl MySql {
             .arg("--bind-address=127.0.0.1")
             .arg(format!("--port={}", self.port.number()))
             .arg(self.path_option("socket", "socket"))
-            .arg(self.path_option("pid-file", "mysql.pid"))
-            .arg(self.path_option("init-file", "init.sql"))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(File::create(&log).map_err(Error::at("create", &log))?);
-        os::detach(&mut command);
+            .arg(self.path_option("pid-file", "pid"))
+            .arg(self.path_option("init-file", "init.sql"));
         let mut process = self.process();
-        let process = process.insert(command.spawn().map_err(Error::at("start", &self.program))?);
+        let process = process.insert(self.spawn(&mut command)?);
         let began = Instant::now();
         while !self.sends_handshake() {
             if !matches!(process.try_wait(), Ok(None)) || began.elapsed() > START_TIMEOUT {
-                return Err(Error::failed(
-                    "start MySQL",
-                    fs::read_to_string(log).unwrap_or_default(),
-                ));
+                return Err(self.failure("start MySQL"));
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -184,7 +178,10 @@ impl MySql {
         } else {
             // MySQL 8.0 can't create its system tables if the test's settings disable autocommit.
             let options = ["--initialize", "--autocommit=1"];
-            programs::run(self.command(&self.program)?.args(options))?;
+            let mut process = self.spawn(self.command(&self.program)?.args(options))?;
+            if !process.wait().is_ok_and(|status| status.success()) {
+                return Err(self.failure("initialize MySQL"));
+            }
         }
         let sql = format!(
             "CREATE DATABASE IF NOT EXISTS app;\n\
@@ -195,6 +192,18 @@ impl MySql {
             password = self.password
         );
         self.folder.write("init.sql", &sql, None).map(drop)
+    }
+
+    fn spawn(&self, command: &mut Command) -> Result<Child, Error> {
+        let log = self.folder.path().join(LOG);
+        let log = File::create(&log).map_err(Error::at("create", &log))?;
+        command.stdin(Stdio::null()).stdout(Stdio::null());
+        self.folder.spawn("mysql", command.stderr(log))
+    }
+
+    fn failure(&self, operation: &str) -> Error {
+        let log = fs::read_to_string(self.folder.path().join(LOG));
+        Error::failed(operation, log.unwrap_or_default())
     }
 
     fn command(&self, program: &Path) -> Result<Command, Error> {

@@ -12,7 +12,6 @@ use crate::account::Account;
 use crate::binaries::Binaries;
 use crate::error::Error;
 use crate::folder::{self, Folder};
-use crate::os;
 use crate::port::Port;
 use crate::programs::{self, children, signal, wait_for_exit};
 use crate::template::Template;
@@ -333,8 +332,7 @@ impl Postgres {
         let mut command = self.command("postgres");
         command.arg("-D").arg(self.data());
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
-        os::detach(&mut command);
-        command.spawn().map_err(Error::io("start the server"))
+        self.folder.spawn("postgres", &mut command)
     }
 
     /// Waits until the PID file shows that the server is accepting connections.

@@ -283,8 +283,7 @@ impl Redis {
     fn first_start(&mut self, settings: &[(&str, &str)]) -> Result<(), Error> {
         self.set(SETTINGS)?;
         let folder = self.folder.path().display().to_string();
-        let pid_file = format!("{folder}/redis.pid");
-        self.set(&[("pidfile", &pid_file), ("dir", &format!("{folder}/data"))])?;
+        self.set(&[("dir", &format!("{folder}/data"))])?;
         if self.kind != Kind::Sentinel {
             self.set(STORE_SETTINGS)?;
             let password = self.password.as_str();
@@ -339,8 +338,7 @@ impl Redis {
             command.arg("--sentinel");
         }
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
-        os::detach(&mut command);
-        command.spawn().map_err(Error::io("start the server"))
+        self.folder.spawn("redis", &mut command)
     }
 
     /// Waits until the new process responds.

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use crate::error::Error;
 use crate::folder::Folder;
-use crate::{os, programs};
+use crate::programs;
 
 /// A control plane process, which is killed on drop.
 #[derive(Debug)]
@@ -29,17 +29,8 @@ impl KubernetesComponent {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(file);
-        os::detach(&mut command);
-        let process = command
-            .spawn()
-            .map_err(Error::io(format!("start {name}")))?;
-        let component = Self { process, log };
-        folder.write(
-            &format!("{name}.pid"),
-            &component.process.id().to_string(),
-            None,
-        )?;
-        Ok(component)
+        let process = folder.spawn(name, &mut command)?;
+        Ok(Self { process, log })
     }
 
     /// Returns everything that the process has logged.
