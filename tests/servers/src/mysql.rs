@@ -160,28 +160,9 @@ impl MySql {
     }
 
     fn initialize(&self) -> Result<(), Error> {
-        if programs::run(Command::new(&self.program).args(["--no-defaults", "--version"]))?
-            .contains("MariaDB")
-        {
-            let sibling = self.program.with_file_name("../bin/mariadb-install-db");
-            let installer = if sibling.is_file() {
-                sibling
-            } else {
-                "mariadb-install-db".into()
-            };
-            let installer = installer.canonicalize().unwrap_or(installer);
-            programs::run(
-                self.command(&installer)?
-                    .arg("--skip-test-db")
-                    .args(Self::NO_FLUSH),
-            )?;
-        } else {
-            // MySQL 8.0 can't create its system tables if the test's settings disable autocommit.
-            let options = ["--initialize", "--autocommit=1"];
-            let mut process = self.spawn(self.command(&self.program)?.args(options))?;
-            if !process.wait().is_ok_and(|status| status.success()) {
-                return Err(self.failure("initialize MySQL"));
-            }
+        let mut process = self.spawn(&mut self.initializer()?)?;
+        if !process.wait().is_ok_and(|status| status.success()) {
+            return Err(self.failure("initialize MySQL"));
         }
         let sql = format!(
             "CREATE DATABASE IF NOT EXISTS app;\n\
@@ -192,6 +173,25 @@ impl MySql {
             password = self.password
         );
         self.folder.write("init.sql", &sql, None).map(drop)
+    }
+
+    /// Returns the command that creates the system tables.
+    fn initializer(&self) -> Result<Command, Error> {
+        let version =
+            programs::run(Command::new(&self.program).args(["--no-defaults", "--version"]))?;
+        if !version.contains("MariaDB") {
+            let mut command = self.command(&self.program)?;
+            // MySQL 8.0 can't create its system tables if the test's settings disable autocommit.
+            command.args(["--initialize", "--autocommit=1"]);
+            return Ok(command);
+        }
+        let sibling = self.program.with_file_name("../bin/mariadb-install-db");
+        let installer = sibling
+            .canonicalize()
+            .unwrap_or_else(|_| "mariadb-install-db".into());
+        let mut command = self.command(&installer)?;
+        command.arg("--skip-test-db").args(Self::NO_FLUSH);
+        Ok(command)
     }
 
     fn spawn(&self, command: &mut Command) -> Result<Child, Error> {

@@ -42,7 +42,9 @@ fn is_registered(parent: &Folder) -> bool {
 #[test]
 fn a_starting_server_does_not_outlive_a_killed_test() {
     if env::var_os(HANG_ON).is_some() {
-        return drop(MySql::start(&[]));
+        // This only returns if something went wrong, in which case the parent reports it.
+        let outcome = format!("{:?}", MySql::start(&[]));
+        return fs::write(env::temp_dir().join("pipe"), outcome).unwrap();
     }
     for option in ["--initialize", "--port"] {
         let folder = Folder::new(None).unwrap();
