@@ -11,7 +11,7 @@ use crate::feeds::{Feeds, Subscription};
 use crate::messages;
 use crate::poller::Watch;
 use crate::records::Records;
-use crate::task::Task;
+use crate::task::{Shutdown, Task};
 
 const MAX_PAYLOAD_BYTES: usize = 4 * 1024 * 1024;
 
@@ -58,11 +58,12 @@ impl ClusterBus for Bus {
         let first = topics.first().cloned().unwrap_or(Topic::new("*"));
         let head = messages::head(&self.records).await;
         let head = head.map_err(|error| error.into_bus_error("subscribe to", &first))?;
-        self.reader.keep_running(&self.records.pool.spawner, || {
+        let shutdown = self.reader.keep_running(&self.records.pool.spawner, || {
             self.feeds.clone().run(self.records.clone())
         });
         Ok(Box::new(MySqlFeed {
             subscription: self.feeds.add(topics, head),
+            shutdown,
             _reader: self.reader.clone(),
         }))
     }
@@ -74,12 +75,17 @@ impl ClusterBus for Bus {
 
 struct MySqlFeed {
     subscription: Arc<Subscription>,
+    shutdown: Shutdown,
     _reader: Arc<Task>,
 }
 
 #[async_trait]
 impl Feed for MySqlFeed {
     async fn next(&mut self) -> Option<FeedEvent> {
-        Some(self.subscription.next().await)
+        tokio::select! {
+            biased;
+            event = self.subscription.next() => Some(event),
+            () = self.shutdown.wait() => None,
+        }
     }
 }

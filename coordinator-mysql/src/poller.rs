@@ -47,13 +47,16 @@ impl Poller {
         }
     }
 
-    /// Waits until the number may differ from `known`, or a poll fails.
+    /// Waits until the number may differ from `known`, or polling fails or stops.
     pub(crate) async fn changed(&self, watch: Watch, known: u64) {
         let mut waiter = self.waiters.lock().add(watch);
-        self.task.keep_running(&self.pool.spawner, || {
+        let mut shutdown = self.task.keep_running(&self.pool.spawner, || {
             run(self.pool.clone(), self.waiters.clone())
         });
-        while waiter.notified().await == Some(known) {}
+        tokio::select! {
+            () = async { while waiter.notified().await == Some(known) {} } => {}
+            () = shutdown.wait() => {}
+        }
     }
 
     /// Wakes this process's waiters after one of its own writes.
@@ -128,4 +131,31 @@ async fn poll(pool: &Arc<Pool>, watches: &[Watch]) -> StoreResult<BTreeMap<Id, u
     rows.iter()
         .map(|row| Ok((Id::from_bytes(row.bytes(0)?)?, row.number(1)?)))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+    use crate::MySqlConfig;
+
+    #[test]
+    fn a_wait_ends_when_the_polling_runtime_shuts_down() {
+        // This runtime never runs a task, so nothing connects.
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
+        let entered = runtime.enter();
+        let poller = Poller::new(Pool::new(
+            MySqlConfig::from_url("mysql://localhost/app").unwrap(),
+        ));
+        drop(entered);
+        let mut changed = pin!(poller.changed(Watch::Messages, 0));
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(changed.as_mut().poll(&mut context).is_pending());
+        drop(runtime);
+        assert!(changed.poll(&mut context).is_ready());
+    }
 }

@@ -93,7 +93,7 @@ impl Pool {
             connector: Connector::new(config),
         });
         let weak = Arc::downgrade(&pool);
-        pool.spawner.on_each_runtime(move |runtime| {
+        pool.spawner.on_each_runtime(move |runtime, _| {
             if let Some(pool) = weak.upgrade() {
                 pool.move_to(runtime);
             }

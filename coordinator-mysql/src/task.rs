@@ -5,14 +5,15 @@ use std::sync::Arc;
 use coordinator_backend_kit::__private::Closer;
 use coordinator_backend_kit::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-type Setup = Box<dyn Fn(&Handle) + Send>;
+type Setup = Box<dyn Fn(&Handle, &Shutdown) + Send>;
 
 /// Spawns tasks on the runtime that connected the backend. A socket belongs to the runtime that
 /// opened it, so a connection opened on a caller's runtime would stall whenever that one is idle.
 pub(crate) struct Spawner {
-    home: Mutex<(Handle, JoinHandle<()>)>,
+    home: Mutex<(Handle, Shutdown)>,
     setups: Mutex<Vec<Setup>>,
     pub(crate) closer: Closer,
 }
@@ -28,49 +29,69 @@ impl Spawner {
 
     /// Spawns a task. Moves to the caller's runtime if the original one has shut down.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.spawn_watched(task).0
+    }
+
+    /// Like `spawn`, but also returns the shutdown of the runtime that was chosen.
+    fn spawn_watched(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> (JoinHandle<()>, Shutdown) {
         let mut home = self.home.lock();
-        if home.1.is_finished() {
+        if home.1.has_begun() {
             *home = Self::current();
             for setup in &*self.setups.lock() {
-                setup(&home.0);
+                setup(&home.0, &home.1);
             }
         }
-        home.0.spawn(task)
+        (home.0.spawn(task), home.1.clone())
     }
 
     /// Calls `setup` now, and again before the first task is spawned on any later runtime. It runs
     /// under the spawner's lock, so it must spawn its tasks through the given handle.
-    pub(crate) fn on_each_runtime(&self, setup: impl Fn(&Handle) + Send + 'static) {
+    pub(crate) fn on_each_runtime(&self, setup: impl Fn(&Handle, &Shutdown) + Send + 'static) {
         let home = self.home.lock();
-        setup(&home.0);
+        setup(&home.0, &home.1);
         self.setups.lock().push(Box::new(setup));
     }
 
-    /// Returns the current runtime, and a task that only finishes when it shuts down.
-    fn current() -> (Handle, JoinHandle<()>) {
-        (Handle::current(), tokio::spawn(std::future::pending()))
+    fn current() -> (Handle, Shutdown) {
+        let (sender, receiver) = watch::channel(());
+        // A runtime drops its tasks when it shuts down, which closes the channel.
+        tokio::spawn(async move { sender.closed().await });
+        (Handle::current(), Shutdown(receiver))
     }
 }
 
-impl Drop for Spawner {
-    fn drop(&mut self) {
-        self.home.lock().1.abort();
+/// Detects that a runtime has shut down.
+#[derive(Clone)]
+pub(crate) struct Shutdown(watch::Receiver<()>);
+
+impl Shutdown {
+    fn has_begun(&self) -> bool {
+        self.0.has_changed().is_err()
+    }
+
+    pub(crate) async fn wait(&mut self) {
+        self.0.changed().await.ok();
     }
 }
 
 /// A background task that starts on demand and ends when it is dropped or the backend is closed.
 #[derive(Default)]
-pub(crate) struct Task(Mutex<Option<JoinHandle<()>>>);
+pub(crate) struct Task(Mutex<Option<(JoinHandle<()>, Shutdown)>>);
 
 impl Task {
-    pub(crate) fn keep_running<F>(&self, spawner: &Spawner, start: impl FnOnce() -> F)
+    /// Starts the task unless it is running. A caller that waits for the task's results must also
+    /// wait for the returned shutdown, because the task ends with its runtime.
+    pub(crate) fn keep_running<F>(&self, spawner: &Spawner, start: impl FnOnce() -> F) -> Shutdown
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let mut task = self.0.lock();
-        if task.as_ref().is_none_or(JoinHandle::is_finished) {
-            *task = Some(spawner.spawn(spawner.closer.until_closed(start())));
-        }
+        task.take_if(|(task, shutdown)| task.is_finished() || shutdown.has_begun());
+        let spawn = || spawner.spawn_watched(spawner.closer.until_closed(start()));
+        task.get_or_insert_with(spawn).1.clone()
     }
 
     /// Starts a task that no request would restart after the backend is reopened or its runtime
@@ -87,10 +108,10 @@ impl Task {
         // The state may own the spawner, so a strong reference would be a cycle.
         let (task, state) = (Arc::downgrade(self), Arc::downgrade(state));
         let closer = spawner.closer.clone();
-        spawner.on_each_runtime(move |runtime| {
+        spawner.on_each_runtime(move |runtime, shutdown| {
             if let (Some(task), Some(state)) = (task.upgrade(), state.upgrade()) {
                 let running = runtime.spawn(closer.while_open(move || run(state.clone())));
-                *task.0.lock() = Some(running);
+                *task.0.lock() = Some((running, shutdown.clone()));
             }
         });
     }
@@ -98,7 +119,7 @@ impl Task {
 
 impl Drop for Task {
     fn drop(&mut self) {
-        if let Some(task) = self.0.lock().take() {
+        if let Some((task, _)) = self.0.lock().take() {
             task.abort();
         }
     }

@@ -1,10 +1,12 @@
 //! A backend keeps working after the runtime that connected it has shut down.
 
+use coordinator_core::{FeedEvent, Start};
 use coordinator_servers::MySql;
 use tokio::runtime::Builder;
+use tokio::time::timeout;
 
 use crate::bus::frame;
-use crate::sandbox::{Sandbox, connect, take};
+use crate::sandbox::{LONG, Sandbox, connect, take};
 
 fn on_new_runtime<T>(task: impl Future<Output = T>) -> T {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
@@ -51,5 +53,25 @@ fn old_messages_are_still_deleted_on_the_next_runtime() {
         take(backend.locks.as_ref().unwrap(), "k").await;
         let oldest = "SELECT MIN(id) FROM $_message";
         sandbox.until_number(oldest, 3).await;
+    });
+}
+
+#[test]
+fn a_feed_ends_with_its_runtime_and_can_be_opened_again() {
+    let Some(server) = MySql::shared() else {
+        return;
+    };
+    let topics = [frame(0, 1).topic];
+    let (bus, mut feed) = on_new_runtime(async {
+        let bus = Sandbox::on(server).backend().await.bus.unwrap();
+        let feed = bus.subscribe(&topics, Start::Now).await.unwrap();
+        (bus, feed)
+    });
+    on_new_runtime(async {
+        assert!(timeout(LONG, feed.next()).await.unwrap().is_none());
+        let mut feed = bus.subscribe(&topics, Start::Now).await.unwrap();
+        bus.publish(&[frame(0, 1)]).await.unwrap();
+        let event = timeout(LONG, feed.next()).await.unwrap();
+        assert!(matches!(event, Some(FeedEvent::Frame { .. })), "{event:?}");
     });
 }
