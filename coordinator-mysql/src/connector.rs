@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::config::MySqlConfig;
 use crate::connection::Connection;
-use crate::error::{Class, ConnectError, ServerError};
+use crate::error::{Class, ConnectError, ServerError, unusable_plugin};
 use crate::server::{Server, without_session_setup};
 
 /// How long to wait after a server has accepted the credentials but turned out to be unusable.
@@ -125,6 +125,7 @@ impl Connector {
                 options = options.username(user);
             }
         }
+        let user = options.get_username().to_owned();
         let mut connection = self.dial(&options).await;
         // Once the server has cached the password, later logins work without TLS again.
         if connection.as_ref().is_err_and(needs_encryption)
@@ -135,7 +136,8 @@ impl Connector {
                 encrypted => connection = encrypted,
             }
         }
-        let mut connection = Connection::new(connection.map_err(|error| self.explain(&error))?);
+        let mut connection =
+            Connection::new(connection.map_err(|error| self.explain(&error, &user))?);
         let address = self.config.address();
         match Server::set_up(&mut connection, &self.config).await {
             Ok((server, id)) if server.is_writable || self.config.accepts_replica => {
@@ -162,8 +164,11 @@ impl Connector {
         options.connect().await
     }
 
-    fn explain(&self, error: &sqlx::Error) -> ConnectError {
+    fn explain(&self, error: &sqlx::Error, user: &str) -> ConnectError {
         let address = self.config.address();
+        if let Some(source) = unusable_plugin(error, user).map(LoginRefused::new) {
+            return ConnectError::LoginRefused { address, source };
+        }
         if let Some(error) = ServerError::of(error) {
             let reason = error.to_string();
             return if error.class() == Class::Login {

@@ -168,7 +168,9 @@ impl ServerError {
             1146 | 1412 => Class::MissingTable,
             1049 => Class::MissingDatabase,
             1290 | 1792 | 1836 => Class::ReadOnly,
-            1045 | 1130 | 1698 | 1820 | 1862 | 3118 | 3159 | 4151 => Class::Login,
+            1045 | 1130 | 1251 | 1275 | 1698 | 1820 | 1862 | 3118 | 3159 | 3955 | 4150 | 4151 => {
+                Class::Login
+            }
             1044 | 1142 | 1143 | 1227 => Class::Privilege,
             1054 | 1064 | 1153 | 1193 | 1264 | 1286 | 1406 | 1665 => Class::Unsupported,
             1040 | 1203 | 1226 => Class::TooManyConnections,
@@ -186,6 +188,30 @@ impl ServerError {
             1129 => "; flush the server's host cache, and raise `max_connect_errors`",
             _ => self.class().advice(),
         }
+    }
+}
+
+/// Explains a failed login if its cause is the user's authentication plugin.
+pub(crate) fn unusable_plugin(error: &sqlx::Error, user: &str) -> Option<String> {
+    const SUPPORTED: &str =
+        "`caching_sha2_password` on MySQL or `mysql_native_password` on MariaDB";
+    match (error, ServerError::of(error)) {
+        // MySQL picks a random plugin for an unknown user, and 8.4 may pick one that isn't loaded.
+        (_, Some(error @ ServerError { number: 1524, .. })) => Some(format!(
+            "{error}; check that user `{user}` exists, and that it uses {SUPPORTED}"
+        )),
+        (sqlx::Error::Protocol(text), _) if text.contains("unknown authentication plugin") => {
+            // sqlx appends its own source location.
+            let text = text.split(" (").next()?;
+            Some(format!("{text}; user `{user}` must use {SUPPORTED}"))
+        }
+        (sqlx::Error::Protocol(text), _) if text.contains("cleartext_plugin disabled") => {
+            Some(format!(
+                "the server asks user `{user}` for a cleartext password; to allow that, add \
+             `enable-cleartext-plugin=true` to the URL"
+            ))
+        }
+        _ => None,
     }
 }
 

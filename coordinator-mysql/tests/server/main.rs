@@ -17,6 +17,7 @@ mod other_drivers;
 mod overload;
 mod pacing;
 mod read_only;
+mod refusals;
 mod rivalry;
 mod runtimes;
 mod sandbox;

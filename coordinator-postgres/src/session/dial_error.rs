@@ -16,6 +16,13 @@ const NOT_NOW: [SqlState; 4] = [
     SqlState::CRASH_SHUTDOWN,
 ];
 
+/// What the driver says if it can't use the authentication method that the server asks for.
+const UNUSABLE_METHOD: [&str; 3] = [
+    "unsupported authentication method",
+    "unsupported SASL mechanism",
+    "server did not use channel binding",
+];
+
 /// Converts a driver error from a connection attempt.
 pub(super) fn connect_error(address: &HostAddress, error: tokio_postgres::Error) -> ConnectError {
     let host = address.to_string();
@@ -35,6 +42,10 @@ pub(super) fn connect_error(address: &HostAddress, error: tokio_postgres::Error)
         } else if text.contains("password missing") {
             let reason = "the server requires a password, but none was found in the URL or the \
                  password file";
+            let source = LoginRefused::new(reason).into();
+            ConnectError::Refused { host, source }
+        } else if UNUSABLE_METHOD.iter().any(|words| text.contains(words)) {
+            let reason = format!("{text}; let this user log in with `scram-sha-256` over TLS");
             let source = LoginRefused::new(reason).into();
             ConnectError::Refused { host, source }
         } else {
@@ -106,4 +117,32 @@ pub(super) fn worse_of(before: ConnectError, error: ConnectError) -> ConnectErro
 pub(super) fn lacks_entry(error: &ConnectError) -> bool {
     // Match on the file name, which isn't localized.
     LoginRefused::find(error).is_some_and(|refused| refused.to_string().contains("pg_hba.conf"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt as _, duplex};
+    use tokio_postgres::{Config, NoTls};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unusable_authentication_method_is_a_refused_login() {
+        // These requests are for GSSAPI, OAuth and a cleartext password.
+        let cases: [(&[u8], &str); 3] = [
+            (b"R\0\0\0\x08\0\0\0\x07", ""),
+            (b"R\0\0\0\x15\0\0\0\x0aOAUTHBEARER\0\0", ""),
+            (b"R\0\0\0\x08\0\0\0\x03", "channel_binding=require"),
+        ];
+        for (request, options) in cases {
+            let (client, mut server) = duplex(1024);
+            server.write_all(request).await.unwrap();
+            let config: Config = format!("user=u password=p {options}").parse().unwrap();
+            let error = config.connect_raw(client, NoTls).await.err().unwrap();
+            let (host, name, port) = ("db".to_owned(), "db".to_owned(), 5432);
+            let error = connect_error(&HostAddress::Tcp { host, name, port }, error);
+            assert!(LoginRefused::find(&error).is_some(), "{error:?}");
+            assert!(!error.is_transient());
+        }
+    }
 }
