@@ -1,12 +1,13 @@
 //! Local time and fleet time.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use coordinator_core::{Clock, Moment};
 use tokio::time::Instant;
 
 use crate::mutex::Mutex;
+use crate::virtual_time::is_time_virtual;
 
 /// If the wall clock gains this much on the steady clock, the machine may have been suspended.
 const MIN_SUSPEND: Duration = Duration::from_secs(30);
@@ -28,6 +29,7 @@ pub(super) struct Now {
 pub(super) struct Clocks {
     custom: Option<Arc<dyn Clock>>,
     origin: Instant,
+    is_virtual: bool,
     last: Mutex<Now>,
 }
 
@@ -36,6 +38,7 @@ impl Clocks {
         let clocks = Self {
             custom,
             origin: Instant::now(),
+            is_virtual: is_time_virtual(),
             last: Mutex::default(),
         };
         let (steady, wall) = (clocks.steady(), clocks.wall());
@@ -79,11 +82,43 @@ impl Clocks {
     fn wall(&self) -> Moment {
         Moment::since_origin(match &self.custom {
             Some(clock) => Duration::from_millis(clock.wall_millis()),
-            None => SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+            None if self.is_virtual => virtual_wall(),
+            None => system_wall(),
         })
     }
 }
 
+fn system_wall() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// Returns a wall clock time that follows tokio's paused clock, as the steady clock does.
+fn virtual_wall() -> Duration {
+    // All backends share the origin, so their wall clocks agree.
+    static ORIGIN: LazyLock<(Instant, Duration)> =
+        LazyLock::new(|| (std::time::Instant::now().into(), system_wall()));
+    let ((origin, wall), now) = (*ORIGIN, Instant::now());
+    // The clock may have been paused before the origin.
+    (wall + now.duration_since(origin)).saturating_sub(origin.duration_since(now))
+}
+
 pub(super) fn millis(time: Moment) -> u64 {
     u64::try_from(time.as_duration().as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Otherwise, a conformance test in virtual time would fail whenever its thread is stalled.
+    #[tokio::test(start_paused = true)]
+    async fn real_time_does_not_affect_paused_clocks() {
+        let clocks = Clocks::new(None);
+        let before = clocks.now();
+        let step = Duration::from_millis(1);
+        std::thread::sleep(step * 5);
+        tokio::time::advance(step).await;
+        assert_eq!(clocks.now().fleet, before.fleet + step);
+        assert_eq!(Clocks::new(None).now().wall, before.wall + step);
+    }
 }
