@@ -68,6 +68,7 @@ impl Liveness {
         self.connections.runtime.spawn(async move {
             if let Err(error) = update_proof(&connections).await {
                 debug!(%error, "cannot update the liveness proof");
+                connections.reports.update_failed.notify_one();
             }
         })
     }
@@ -150,6 +151,7 @@ async fn maintain_proof(connections: &Connections) {
         tokio::select! {
             changed = control.changed() => if changed.is_err() { return },
             changed = listener.changed() => if changed.is_err() { return },
+            () = connections.reports.update_failed.notified() => {}
             () = sleep(delay) => {}
         }
     }
@@ -173,7 +175,8 @@ async fn update_proof(connections: &Connections) -> Result<(), StoreError> {
     let Some(sessions) = sessions.filter(|_| !reports.state.lock().instances.is_empty()) else {
         return Ok(());
     };
-    if proof.is_some() && reports.state.lock().unreported.is_empty() {
+    let is_acknowledged = proof.as_ref().is_some_and(|proof| proof.run.is_some());
+    if is_acknowledged && reports.state.lock().unreported.is_empty() {
         return Ok(());
     }
     let proof = match proof {
@@ -196,7 +199,7 @@ async fn update_proof(connections: &Connections) -> Result<(), StoreError> {
             let has_others = reports.state.lock().instances.len() > reported.len();
             if was_dead || proof.run.is_none() || !has_others {
                 let notify = connections.sql(NOTIFY_WATCHER);
-                // This only fails if the session is lost, which triggers a new proof anyway.
+                // The periodic lookup also makes up for a notification that fails.
                 drop(proof.sessions[0].query(&notify, &[&proof.lock]).await);
             }
             // Restart the watch task with the new lock.

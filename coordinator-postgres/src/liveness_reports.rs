@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::Instance;
-use tokio::sync::watch as signal;
+use tokio::sync::{Notify, watch as signal};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::DropGuard;
 use uuid::Uuid;
@@ -39,6 +39,8 @@ pub(crate) struct LivenessReports {
     pub(crate) state: Mutex<State>,
     /// Serializes proof updates.
     pub(crate) update_mutex: tokio::sync::Mutex<()>,
+    /// Asks the background task to retry an update, which can fail without a session ending.
+    pub(crate) update_failed: Notify,
     /// Counts how many times both sessions closed while the proof was active.
     pub(crate) session_losses: signal::Sender<u64>,
 }
@@ -90,6 +92,7 @@ impl LivenessReports {
             idle_limit: (config.max_ttl * 2).max(Duration::from_mins(1)),
             state: Mutex::default(),
             update_mutex: tokio::sync::Mutex::default(),
+            update_failed: Notify::new(),
             session_losses: signal::Sender::new(0),
         }
     }

@@ -48,9 +48,10 @@ const MAX_CANCELS: usize = 20;
 /// How long a closing backend waits for the cancellation.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The connect timeout for the watch session. It is short because crashes go undetected while a
-/// connection attempt hangs.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for the first attempt to open the watch session. It is short because crashes go
+/// undetected while an attempt hangs.
+const FIRST_DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_DIAL_TIMEOUT: Duration = Duration::from_secs(32);
 
 /// Watches the ring until the future is dropped. This function is cancel safe.
 pub(super) async fn watch(connections: &Connections, session: &mut Option<Session>) {
@@ -90,6 +91,7 @@ async fn watch_next(
     let mut ring_changed = connections.listen(NotificationKind::Lease, subject);
     let row = connections.call_row(NEXT_PROCESS, &[&own]).await?;
     let next: Option<i64> = row.read(0)?;
+    let mut reconnected = liveness_lock.clone();
     // True if our own lock changed, or false if the ring changed.
     let changed = async {
         tokio::select! {
@@ -114,10 +116,13 @@ async fn watch_next(
         return Ok(());
     };
     if session.as_ref().is_none_or(Session::is_ended) {
-        let dialed = timeout(DIAL_TIMEOUT, dial(connections)).await;
-        let late = |_| StoreError::unavailable("timed out opening the crash detection connection");
+        let dialed = tokio::select! {
+            dialed = dial_with_growing_timeout(connections) => dialed,
+            // The attempt may be stuck on a server that we have since left.
+            _ = reconnected.changed() => return Ok(()),
+        };
         let refused = |error: ConnectError| StoreError::unavailable(error.to_string());
-        *session = Some(dialed.map_err(late)?.map_err(refused)?);
+        *session = Some(dialed.map_err(refused)?);
     }
     let Some(watching) = session else {
         return Ok(());
@@ -160,6 +165,19 @@ async fn cancel(
         }
     }
     Ok(None)
+}
+
+/// Doubles the timeout whenever it expires. On a slow link or a busy server, no attempt would ever
+/// finish within the first timeout.
+async fn dial_with_growing_timeout(connections: &Connections) -> Result<Session, ConnectError> {
+    let mut limit = FIRST_DIAL_TIMEOUT;
+    loop {
+        if let Ok(dialed) = timeout(limit, dial(connections)).await {
+            return dialed;
+        }
+        debug!(?limit, "timed out opening the crash detection connection");
+        limit = (limit * 2).min(MAX_DIAL_TIMEOUT);
+    }
 }
 
 async fn dial(connections: &Connections) -> Result<Session, ConnectError> {
