@@ -88,6 +88,7 @@ mod precompiled;
 pub mod properties;
 #[cfg(feature = "records")]
 mod records;
+mod runtime_shutdown;
 mod safe_name;
 mod store_adapter;
 mod store_error;
@@ -154,6 +155,7 @@ pub mod __private {
     pub use crate::pacing::Pacing;
     pub use crate::poll_once::poll_once;
     pub use crate::precompiled::Precompiled;
+    pub use crate::runtime_shutdown::RuntimeShutdown;
     #[cfg(feature = "tls")]
     pub use crate::tls::{
         NoCryptoProvider, TlsVerification, crypto_provider, server_verifier, trust_extra_roots,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::RuntimeShutdown;
 use coordinator_backend_kit::{check_batch, check_topic};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
@@ -11,7 +12,7 @@ use crate::feeds::{Feeds, Subscription};
 use crate::messages;
 use crate::poller::Watch;
 use crate::records::Records;
-use crate::task::{Shutdown, Task};
+use crate::task::Task;
 
 const MAX_PAYLOAD_BYTES: usize = 4 * 1024 * 1024;
 
@@ -75,7 +76,7 @@ impl ClusterBus for Bus {
 
 struct MySqlFeed {
     subscription: Arc<Subscription>,
-    shutdown: Shutdown,
+    shutdown: RuntimeShutdown,
     _reader: Arc<Task>,
 }
 

@@ -208,7 +208,7 @@ pub(crate) fn unusable_plugin(error: &sqlx::Error, user: &str) -> Option<String>
         (sqlx::Error::Protocol(text), _) if text.contains("cleartext_plugin disabled") => {
             Some(format!(
                 "the server asks user `{user}` for a cleartext password; to allow that, add \
-             `enable-cleartext-plugin=true` to the URL"
+                 `enable-cleartext-plugin=true` to the URL"
             ))
         }
         _ => None,

@@ -2,18 +2,17 @@
 
 use std::sync::Arc;
 
-use coordinator_backend_kit::__private::Closer;
+use coordinator_backend_kit::__private::{Closer, RuntimeShutdown};
 use coordinator_backend_kit::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-type Setup = Box<dyn Fn(&Handle, &Shutdown) + Send>;
+type Setup = Box<dyn Fn(&Handle, &RuntimeShutdown) + Send>;
 
 /// Spawns tasks on the runtime that connected the backend. A socket belongs to the runtime that
 /// opened it, so a connection opened on a caller's runtime would stall whenever that one is idle.
 pub(crate) struct Spawner {
-    home: Mutex<(Handle, Shutdown)>,
+    home: Mutex<(Handle, RuntimeShutdown)>,
     setups: Mutex<Vec<Setup>>,
     pub(crate) closer: Closer,
 }
@@ -36,7 +35,7 @@ impl Spawner {
     fn spawn_watched(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
-    ) -> (JoinHandle<()>, Shutdown) {
+    ) -> (JoinHandle<()>, RuntimeShutdown) {
         let mut home = self.home.lock();
         if home.1.has_begun() {
             *home = Self::current();
@@ -49,42 +48,32 @@ impl Spawner {
 
     /// Calls `setup` now, and again before the first task is spawned on any later runtime. It runs
     /// under the spawner's lock, so it must spawn its tasks through the given handle.
-    pub(crate) fn on_each_runtime(&self, setup: impl Fn(&Handle, &Shutdown) + Send + 'static) {
+    pub(crate) fn on_each_runtime(
+        &self,
+        setup: impl Fn(&Handle, &RuntimeShutdown) + Send + 'static,
+    ) {
         let home = self.home.lock();
         setup(&home.0, &home.1);
         self.setups.lock().push(Box::new(setup));
     }
 
-    fn current() -> (Handle, Shutdown) {
-        let (sender, receiver) = watch::channel(());
-        // A runtime drops its tasks when it shuts down, which closes the channel.
-        tokio::spawn(async move { sender.closed().await });
-        (Handle::current(), Shutdown(receiver))
-    }
-}
-
-/// Detects that a runtime has shut down.
-#[derive(Clone)]
-pub(crate) struct Shutdown(watch::Receiver<()>);
-
-impl Shutdown {
-    fn has_begun(&self) -> bool {
-        self.0.has_changed().is_err()
-    }
-
-    pub(crate) async fn wait(&mut self) {
-        self.0.changed().await.ok();
+    fn current() -> (Handle, RuntimeShutdown) {
+        (Handle::current(), RuntimeShutdown::of_current())
     }
 }
 
 /// A background task that starts on demand and ends when it is dropped or the backend is closed.
 #[derive(Default)]
-pub(crate) struct Task(Mutex<Option<(JoinHandle<()>, Shutdown)>>);
+pub(crate) struct Task(Mutex<Option<(JoinHandle<()>, RuntimeShutdown)>>);
 
 impl Task {
     /// Starts the task unless it is running. A caller that waits for the task's results must also
     /// wait for the returned shutdown, because the task ends with its runtime.
-    pub(crate) fn keep_running<F>(&self, spawner: &Spawner, start: impl FnOnce() -> F) -> Shutdown
+    pub(crate) fn keep_running<F>(
+        &self,
+        spawner: &Spawner,
+        start: impl FnOnce() -> F,
+    ) -> RuntimeShutdown
     where
         F: Future<Output = ()> + Send + 'static,
     {

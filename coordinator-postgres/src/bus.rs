@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::RuntimeShutdown;
 use coordinator_backend_kit::{SubscriberQueue, check_batch, check_topic, lenient_timeout};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, ErrorKind, Feed, FeedEvent, Frame, FrameKind, Start, Topic,
@@ -51,6 +52,7 @@ pub(crate) struct PostgresBus {
     /// Serializes LISTEN and UNLISTEN, so that a departing subscriber can't undo a new subscriber's
     /// LISTEN.
     listen_mutex: Arc<tokio::sync::Mutex<()>>,
+    shutdown: RuntimeShutdown,
 }
 
 impl PostgresBus {
@@ -84,6 +86,7 @@ impl PostgresBus {
             janitor: BusJanitor::start(&connections),
             spill: config.spill,
             listen_mutex: Arc::default(),
+            shutdown: RuntimeShutdown::of_current(),
             connections,
         }))
     }
@@ -258,17 +261,24 @@ impl ClusterBus for PostgresBus {
             check_topic("subscribe to", topic)?;
         }
         let any = topics.first().cloned().unwrap_or(Topic::new("*"));
-        if topics.iter().any(Topic::is_channel) {
-            start.must_be_now()?;
-            return self.subscribe_to_channels(topics, &any).await;
+        let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
+        if self.shutdown.has_begun() {
+            return Err(BusError::rejected(
+                "subscribe to",
+                &any,
+                RuntimeShutdown::MESSAGE,
+            ));
         }
-        let feed = if self.spill == Spill::Always {
-            self.open_log_feed(topics, &start).await
+        let feed = if topics.iter().any(Topic::is_channel) {
+            start.must_be_now()?;
+            self.subscribe_to_channels(topics, &any).await?
+        } else if self.spill == Spill::Always {
+            self.open_log_feed(topics, &start).await.map_err(failed)?
         } else {
             start.must_be_now()?;
-            self.open_best_effort_feed(topics).await
+            self.open_best_effort_feed(topics).await.map_err(failed)?
         };
-        feed.map_err(|error| error.into_bus_error("subscribe to", &any))
+        Ok(self.shutdown.guard_feed(feed))
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -142,7 +142,8 @@ impl ClusterBus for RedisBus {
         let start = Some(&start).filter(|_| durable);
         let log = LogFeed::open(pubsub, &self.routers.log, &self.log, topics, start);
         let (live, log) = tokio::try_join!(live, log).map_err(failed)?;
-        Ok(Box::new(CombinedFeed { live, log }))
+        let feed = Box::new(CombinedFeed { live, log });
+        Ok(pubsub.shutdown.guard_feed(feed))
     }
 
     fn capabilities(&self) -> Capabilities {

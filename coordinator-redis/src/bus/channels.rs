@@ -60,7 +60,7 @@ impl Channels {
         let pubsub = self.pubsub.get(open).await?;
         let channels = topics.iter().map(name_of).collect();
         let feed = LiveFeed::open(connections, pubsub, self.queues.0.clone(), channels);
-        Ok(Box::new(feed.await?))
+        Ok(pubsub.shutdown.guard_feed(Box::new(feed.await?)))
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::__private::RuntimeShutdown;
 use coordinator_backend_kit::{StoreError, lenient_timeout};
 use tokio::sync::watch;
 
@@ -40,6 +41,7 @@ pub(super) struct PubSubConnection {
     users: Arc<ChannelUsers>,
     barrier: Arc<SubscribeBarrier>,
     state: watch::Receiver<State>,
+    pub(super) shutdown: RuntimeShutdown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,6 +79,7 @@ impl PubSubConnection {
             users,
             barrier,
             state: states,
+            shutdown: RuntimeShutdown::of_current(),
         })
     }
 
@@ -89,6 +92,9 @@ impl PubSubConnection {
         channels: BTreeSet<Bytes>,
         on_ready: OnReady,
     ) -> Result<ChannelSubscription, StoreError> {
+        if self.shutdown.has_begun() {
+            return Err(StoreError::rejected(RuntimeShutdown::MESSAGE));
+        }
         let mut state = self.state.clone();
         self.with_timeout(async {
             let up = state.wait_for(|state| *state == State::Up).await;

@@ -9,6 +9,7 @@ mod demoted;
 pub(crate) mod effects;
 mod publishing;
 mod refused;
+mod runtimes;
 mod shard_cuts;
 mod shutdown;
 mod waiters;

@@ -31,7 +31,7 @@ async fn no_connection_outlives_a_shutdown_although_handles_do() -> Tested {
 }
 
 /// Takes the backend that a node opened, if the node exposes it.
-fn backend_of(node: &Node) -> Option<Backend> {
+pub(super) fn backend_of(node: &Node) -> Option<Backend> {
     let backend = node.postgres().cloned().map(Backend::from);
     #[cfg(feature = "mysql")]
     let backend = backend.or_else(|| node.mysql().cloned().map(Backend::from));
