@@ -58,27 +58,6 @@ impl LeaseStore {
         }
     }
 
-    /// Returns the matching records and the list's `resourceVersion`. The request specifies no
-    /// version, which makes it a consistent read.
-    async fn select(&self, selector: &str) -> Result<(Listing, String), BoxError> {
-        let list: ObjectList<Lease> = self
-            .api
-            .get(&format!("{}?{selector}", self.api.leases()))
-            .await?;
-        let mut listing = Listing::new();
-        for lease in list.items {
-            if let Some(name) = self.names.record(&lease.metadata) {
-                listing.push((name, to_entry(lease)?));
-            }
-        }
-        Ok((
-            listing,
-            list.metadata
-                .resource_version
-                .ok_or("a list has no resourceVersion")?,
-        ))
-    }
-
     /// Lists the watched records that also meet a label `requirement`, and watches all of them.
     async fn list_and_watch(
         &self,
@@ -99,7 +78,7 @@ impl LeaseStore {
             Some(requirement) => format!("{selector},{requirement}"),
             None => selector.clone(),
         };
-        let (listing, version) = self.select(&listed).await?;
+        let (listing, version) = select(&self.api, &self.names, &listed).await?;
         let watch = Watch::open(self.api.clone(), selector, version).await?;
         let changes = stream::try_unfold(
             (watch, self.names.clone()),
@@ -125,8 +104,9 @@ impl ClocklessStore for LeaseStore {
 
     async fn list(&self, folder: &str) -> Result<Listing, BoxError> {
         let selectors = self.names.select_folder(folder);
-        let request = async {
-            let lists = try_join_all(selectors.iter().map(|it| self.select(it))).await?;
+        let (api, names) = (self.api.clone(), self.names.clone());
+        let request = async move {
+            let lists = try_join_all(selectors.iter().map(|it| select(&api, &names, it))).await?;
             Ok(lists.into_iter().flat_map(|it| it.0).collect())
         };
         self.lists.list(folder, Box::pin(request)).await
@@ -203,6 +183,24 @@ impl ClocklessStore for LeaseStore {
                 "use Postgres or SQLite, or rely on a shorter TTL",
             )
     }
+}
+
+/// Returns the matching records and the list's `resourceVersion`. The request specifies no
+/// version, which makes it a consistent read.
+async fn select(api: &Api, names: &Names, selector: &str) -> Result<(Listing, String), BoxError> {
+    let list: ObjectList<Lease> = api.get(&format!("{}?{selector}", api.leases())).await?;
+    let mut listing = Listing::new();
+    for lease in list.items {
+        if let Some(name) = names.record(&lease.metadata) {
+            listing.push((name, to_entry(lease)?));
+        }
+    }
+    Ok((
+        listing,
+        list.metadata
+            .resource_version
+            .ok_or("a list has no resourceVersion")?,
+    ))
 }
 
 async fn next_change(
