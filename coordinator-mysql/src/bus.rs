@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use coordinator_backend_kit::__private::RuntimeShutdown;
 use coordinator_backend_kit::{check_batch, check_topic};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
@@ -62,11 +61,10 @@ impl ClusterBus for Bus {
         let shutdown = self.reader.keep_running(&self.records.pool.spawner, || {
             self.feeds.clone().run(self.records.clone())
         });
-        Ok(Box::new(MySqlFeed {
+        Ok(shutdown.guard_feed(Box::new(MySqlFeed {
             subscription: self.feeds.add(topics, head),
-            shutdown,
             _reader: self.reader.clone(),
-        }))
+        })))
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -76,17 +74,12 @@ impl ClusterBus for Bus {
 
 struct MySqlFeed {
     subscription: Arc<Subscription>,
-    shutdown: RuntimeShutdown,
     _reader: Arc<Task>,
 }
 
 #[async_trait]
 impl Feed for MySqlFeed {
     async fn next(&mut self) -> Option<FeedEvent> {
-        tokio::select! {
-            biased;
-            event = self.subscription.next() => Some(event),
-            () = self.shutdown.wait() => None,
-        }
+        Some(self.subscription.next().await)
     }
 }
