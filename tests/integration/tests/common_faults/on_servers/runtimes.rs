@@ -1,10 +1,12 @@
 //! A subscriber finds out when the runtime that owns its connection has shut down.
 
-use coordinator_core::{Backend, Start, Topic, with_causes};
+use std::time::Duration;
+
+use coordinator_core::{Backend, Bytes, Start, Topic, with_causes};
 use coordinator_node::Node;
 use tokio::runtime::Builder;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::shutdown::backend_of;
 use crate::kit::{LONG, Sandbox, Store as _, Tested};
@@ -36,6 +38,33 @@ async fn feeds_end_with_the_backends_runtime_and_subscribing_explains_why() -> T
             let error = with_causes(&error.expect("the connection is gone"));
             assert!(error.contains("keep that runtime running"), "{error}");
         }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn health_lists_a_subscription_that_stopped_with_the_backends_runtime() -> Tested {
+    for sandbox in Sandbox::each_with_bus() {
+        let mut builder = Builder::new_multi_thread();
+        let runtime = builder.worker_threads(1).enable_all().build()?;
+        let (backend, _first) = runtime.spawn(open(sandbox.url())).await??;
+        let node = Node::builder("h").backend(backend).start().await?;
+        let _news = node.bus().subscribe(&Topic::<Bytes>::new("news")).await?;
+
+        spawn_blocking(move || drop(runtime)).await?;
+
+        let is_listed = || {
+            let mut failures = node.health().failures.into_iter();
+            failures.any(|it| {
+                it.name.contains("news") && it.error.contains("keep that runtime running")
+            })
+        };
+        let listed = async {
+            while !is_listed() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        assert!(timeout(LONG, listed).await.is_ok(), "{:?}", node.health());
     }
     Ok(())
 }
