@@ -11,9 +11,11 @@ use http::{Request, Response, StatusCode};
 use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use kube::client::Body;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
+use tracing::Instrument as _;
 
 use crate::config::KubernetesConfig;
 use crate::discovery::Cluster;
@@ -81,6 +83,16 @@ impl Connection {
         self.session().client.clone()
     }
 
+    /// Returns the runtime for work that callers share. It is the one that connected the backend,
+    /// until either of them shuts down.
+    pub(crate) fn runtime(&self) -> Handle {
+        if self.closer.is_closed() {
+            Handle::current()
+        } else {
+            self.session().runtime()
+        }
+    }
+
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
         self.send_with(&*self.usable_session().await?, request)
             .await
@@ -116,7 +128,7 @@ impl Connection {
                 client.map_err(unavailable)?.map_err(unavailable)?,
             ));
         }
-        if self.session().runtime.is_closed() {
+        if self.session().running.is_closed() {
             self.rebuild().await;
         } else if self.session().needs_rebuild() && !self.is_rebuilding() {
             timeout(REBUILD_WAIT, self.rebuild()).await.ok();
@@ -134,7 +146,9 @@ impl Connection {
             responses: session.responses.load(Ordering::Relaxed),
             sent_at: Instant::now(),
         };
-        let response = session.client.send(request).await;
+        let response = session.send(request).await;
+        let response =
+            response.ok_or_else(|| format!("a request to {} was interrupted", self.server))?;
         let response = response.map_err(|error| from_transport(&error, &self.server))?;
         session.responses.fetch_add(1, Ordering::Relaxed);
         if response.status() == StatusCode::UNAUTHORIZED {
@@ -161,7 +175,7 @@ impl Connection {
         };
         let mut rebuilder = rebuilder.lock_owned().await;
         let (session, current) = (self.session(), self.current.clone());
-        let is_due = rebuilder.not_before <= Instant::now() || session.runtime.is_closed();
+        let is_due = rebuilder.not_before <= Instant::now() || session.running.is_closed();
         if !(is_due && session.needs_rebuild()) || self.closer.is_closed() {
             return;
         }
@@ -179,7 +193,7 @@ impl Connection {
             }
             rebuilder.not_before = Instant::now() + REBUILD_INTERVAL;
         };
-        spawn_blocking(rebuild).await.ok();
+        self.runtime().spawn_blocking(rebuild).await.ok();
     }
 }
 
@@ -201,21 +215,43 @@ struct Session {
     responses: AtomicU64,
     is_stale: AtomicBool,
     has_warned: AtomicBool,
-    /// Closes when the runtime that runs the client's worker task shuts down.
-    runtime: oneshot::Sender<()>,
+    /// The runtime that created the client, or received it from the application.
+    home: Handle,
+    /// Closes when that runtime shuts down.
+    running: oneshot::Sender<()>,
 }
 
 impl Session {
     fn start(client: Client) -> Arc<Self> {
-        let (runtime, dropped) = oneshot::channel();
+        let (running, dropped) = oneshot::channel();
         tokio::spawn(dropped);
         Arc::new(Self {
             client,
             responses: 0.into(),
             is_stale: false.into(),
             has_warned: false.into(),
-            runtime,
+            home: Handle::current(),
+            running,
         })
+    }
+
+    fn runtime(&self) -> Handle {
+        if self.running.is_closed() {
+            Handle::current()
+        } else {
+            self.home.clone()
+        }
+    }
+
+    /// Sends a request from the client's runtime. A socket belongs to the runtime that opened it, so
+    /// a connection opened on a caller's runtime would stall whenever that one is idle.
+    async fn send(&self, request: Request<Body>) -> Option<kube::Result<Response<Body>>> {
+        let client = self.client.clone();
+        let send = async move { client.send(request).await };
+        // Dropping the set cancels the request.
+        let mut task = JoinSet::new();
+        task.spawn_on(send.in_current_span(), &self.runtime());
+        task.join_next().await?.ok()
     }
 
     /// A client that has never had a response has no idle connections, so an outage doesn't keep
@@ -228,7 +264,7 @@ impl Session {
 
     fn needs_rebuild(&self) -> bool {
         self.is_stale.load(Ordering::Relaxed)
-            || self.runtime.is_closed()
+            || self.running.is_closed()
             || self
                 .client
                 .valid_until()

@@ -7,6 +7,7 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_backend_kit::clockless::Listing;
 use coordinator_core::BoxError;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
@@ -29,6 +30,7 @@ impl SharedLists {
     pub(crate) async fn list(
         &self,
         folder: &str,
+        runtime: impl FnOnce() -> Handle,
         request: impl Future<Output = Result<Listing, BoxError>> + Send + 'static,
     ) -> Result<Listing, BoxError> {
         let queue = self.queue(folder);
@@ -37,7 +39,9 @@ impl SharedLists {
         let send = async {
             let turn = Turn::wait(&queue).await;
             // The request has its own task, so that canceling this call doesn't affect the others.
-            tokio::spawn(turn.send(request).in_current_span()).await?
+            runtime()
+                .spawn(turn.send(request).in_current_span())
+                .await?
         };
         let listing = tokio::select! {
             biased;

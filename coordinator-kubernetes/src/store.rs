@@ -109,7 +109,8 @@ impl ClocklessStore for LeaseStore {
             let lists = try_join_all(selectors.iter().map(|it| select(&api, &names, it))).await?;
             Ok(lists.into_iter().flat_map(|it| it.0).collect())
         };
-        self.lists.list(folder, Box::pin(request)).await
+        let runtime = || self.api.connection.runtime();
+        self.lists.list(folder, runtime, Box::pin(request)).await
     }
 
     async fn swap(

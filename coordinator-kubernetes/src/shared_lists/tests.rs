@@ -24,7 +24,7 @@ async fn run(calls: &[(u64, u64)], latency: fn(u128) -> u64) -> (u32, Vec<Option
         let (lists, requests) = (lists.clone(), requests.clone());
         tokio::spawn(async move {
             sleep(millis(delay)).await;
-            let listing = lists.list("a.", async move {
+            let listing = lists.list("a.", Handle::current, async move {
                 requests.fetch_add(1, Ordering::Relaxed);
                 sleep(millis(latency(start.elapsed().as_millis()))).await;
                 Ok(Listing::new())
@@ -89,7 +89,7 @@ async fn a_steady_stream_of_calls_recovers_from_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn a_request_is_canceled_once_all_of_its_callers_have_left() {
     let (lists, (guard, dropped)) = (SharedLists::default(), oneshot::channel::<()>());
-    let listing = lists.list("a.", async move {
+    let listing = lists.list("a.", Handle::current, async move {
         let _guard = guard;
         pending().await
     });
@@ -104,7 +104,7 @@ async fn many_callers_get_their_errors_promptly() {
         sleep(millis(100)).await;
         Err("forbidden".into())
     };
-    for response in join_all((0..100).map(|_| lists.list("a.", request()))).await {
+    for response in join_all((0..100).map(|_| lists.list("a.", Handle::current, request()))).await {
         assert_eq!(response.unwrap_err().to_string(), "forbidden");
     }
     assert_eq!(start.elapsed().as_millis(), 2_100);
@@ -122,7 +122,7 @@ async fn requests_are_still_shared_after_a_few_quick_failures() {
             Ok(Listing::new())
         }
     };
-    join_all((0..100).map(|_| lists.list("a.", request(requests.clone())))).await;
+    join_all((0..100).map(|_| lists.list("a.", Handle::current, request(requests.clone())))).await;
     assert_eq!(requests.load(Ordering::Relaxed), 4);
 }
 
@@ -136,11 +136,11 @@ async fn one_request_replaces_a_hung_one() {
 #[tokio::test(start_paused = true)]
 async fn a_failure_is_not_shared_and_does_not_delay_the_next_request() {
     let (lists, start) = (SharedLists::default(), Instant::now());
-    let failing = lists.list("a.", async {
+    let failing = lists.list("a.", Handle::current, async {
         sleep(millis(10)).await;
         Err("failed".into())
     });
-    let next = lists.list("a.", async { Ok(Listing::new()) });
+    let next = lists.list("a.", Handle::current, async { Ok(Listing::new()) });
     let (failing, next) = tokio::join!(failing, next);
     assert!(failing.is_err() && next.is_ok());
     assert_eq!(start.elapsed().as_millis(), 10);

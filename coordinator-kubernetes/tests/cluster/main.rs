@@ -13,6 +13,7 @@ mod objects;
 mod quotas;
 mod recovery;
 mod requests;
+mod runtimes;
 mod sandbox;
 mod silence;
 mod watches;

@@ -8,7 +8,6 @@ use coordinator_kubernetes::LoginRefused;
 use coordinator_servers::{Folder, Kubernetes};
 use futures_util::FutureExt as _;
 use serde_json::Value;
-use tokio::runtime::Runtime;
 use tokio::task::block_in_place;
 
 use crate::sandbox::{Sandbox, Tested, acquire, claim, config, connect, until, within};
@@ -153,16 +152,4 @@ fn issue_token(sandbox: &Sandbox, name: &str) -> Tested<String> {
 
 fn accounts(sandbox: &Sandbox) -> String {
     format!("/api/v1/namespaces/{}/serviceaccounts", sandbox.namespace)
-}
-
-#[test]
-fn a_backend_outlives_the_runtime_that_connected_it() -> Tested {
-    let Some(server) = Kubernetes::shared() else {
-        return Ok(());
-    };
-    let locks =
-        Runtime::new()?.block_on(connect(config(&server.url_of(&server.create_namespace()?))))?;
-    Runtime::new()?
-        .block_on(acquire(&locks, "job", "a"))
-        .map(drop)
 }
