@@ -48,8 +48,7 @@ impl KubernetesBackend {
     /// The client is responsible for refreshing its credentials, and its runtime must outlive the
     /// backend. kube's retry layer is safe to use: if a retried write fails, the backend reports an
     /// unknown outcome. A custom retry layer must likewise clone the request's extensions before
-    /// every attempt. Requests and watches run on the runtime that calls this function, so don't
-    /// leave that runtime idle.
+    /// every attempt.
     ///
     /// The backend can't replace your client's connections. If they go silent, it discards HTTP/1.1
     /// connections one at a time, about two per second. With HTTP/2, enable the client's keep-alive

@@ -83,13 +83,17 @@ impl Connection {
         self.session().client.clone()
     }
 
-    /// Returns the runtime for work that callers share. It is the one that connected the backend,
-    /// until either of them shuts down.
+    /// Returns the runtime to send requests from. A socket belongs to the runtime that opened it, so
+    /// a connection opened on a caller's runtime would stall whenever that one is idle.
+    ///
+    /// The caller's runtime is only used after a shutdown, or if the application provided the
+    /// client, because we don't know which runtime that client belongs to.
     pub(crate) fn runtime(&self) -> Handle {
-        if self.closer.is_closed() {
+        let session = self.session();
+        if self.rebuilder.is_none() || self.closer.is_closed() || session.running.is_closed() {
             Handle::current()
         } else {
-            self.session().runtime()
+            session.home.clone()
         }
     }
 
@@ -146,7 +150,7 @@ impl Connection {
             responses: session.responses.load(Ordering::Relaxed),
             sent_at: Instant::now(),
         };
-        let response = session.send(request).await;
+        let response = session.send(request, &self.runtime()).await;
         let response =
             response.ok_or_else(|| format!("a request to {} was interrupted", self.server))?;
         let response = response.map_err(|error| from_transport(&error, &self.server))?;
@@ -235,22 +239,16 @@ impl Session {
         })
     }
 
-    fn runtime(&self) -> Handle {
-        if self.running.is_closed() {
-            Handle::current()
-        } else {
-            self.home.clone()
-        }
-    }
-
-    /// Sends a request from the client's runtime. A socket belongs to the runtime that opened it, so
-    /// a connection opened on a caller's runtime would stall whenever that one is idle.
-    async fn send(&self, request: Request<Body>) -> Option<kube::Result<Response<Body>>> {
+    async fn send(
+        &self,
+        request: Request<Body>,
+        runtime: &Handle,
+    ) -> Option<kube::Result<Response<Body>>> {
         let client = self.client.clone();
         let send = async move { client.send(request).await };
         // Dropping the set cancels the request.
         let mut task = JoinSet::new();
-        task.spawn_on(send.in_current_span(), &self.runtime());
+        task.spawn_on(send.in_current_span(), runtime);
         task.join_next().await?.ok()
     }
 

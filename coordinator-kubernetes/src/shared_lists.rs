@@ -16,7 +16,8 @@ use tracing::Instrument as _;
 /// because a request from each of them would overload a server that is already slow.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 /// An error only goes to the caller that sent the request. After seeing this many failures, a caller
-/// waits for at most `MAX_WAIT` in total, which leaves it time to get its own error.
+/// waits for at most `MAX_WAIT` in total. If requests fail quickly, that leaves it time to get its
+/// own error. Otherwise, it times out.
 const MAX_FAILURES: u64 = 2;
 
 /// Delivers a listing to a caller. The channel closes when the call returns or is canceled.

@@ -109,8 +109,15 @@ impl ClocklessStore for LeaseStore {
             let lists = try_join_all(selectors.iter().map(|it| select(&api, &names, it))).await?;
             Ok(lists.into_iter().flat_map(|it| it.0).collect())
         };
-        let runtime = || self.api.connection.runtime();
-        self.lists.list(folder, runtime, Box::pin(request)).await
+        let (connection, request) = (&self.api.connection, Box::pin(request));
+        if connection.closer.is_closed() {
+            // These requests take turns to build their clients, so a task left behind on an idle
+            // runtime would block the others.
+            return request.await;
+        }
+        self.lists
+            .list(folder, || connection.runtime(), request)
+            .await
     }
 
     async fn swap(
