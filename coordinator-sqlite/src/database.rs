@@ -128,7 +128,8 @@ impl Database {
 fn busy(path: &Path) -> StoreError {
     StoreError::indeterminate(format!(
         "`{}` has been busy for {TIMEOUT:?} (last locked by process {}); if that process or \
-         an inspection command is suspended, resume or kill it",
+         an inspection command is suspended, resume or kill it; otherwise, check for a slow disk \
+         or an overloaded machine",
         path.display(),
         last_user(path).as_deref().unwrap_or("?")
     ))

@@ -264,6 +264,7 @@ async fn a_lock_timeout_reports_the_blocking_process() {
         error.contains(&format!("process {}", std::process::id())),
         "{error}"
     );
+    assert!(error.contains("slow disk"), "{error}");
     lock.unlock().unwrap();
     take(&backend).await;
 }
