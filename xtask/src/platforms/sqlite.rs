@@ -15,6 +15,9 @@ const THREADS: &str = "--test-threads=16";
 /// The modules of the `files` tests that depend on the kernel's file locks. They need Unix.
 const FILE_LOCK_TESTS: [&str; 2] = ["crashes::", "replacement::"];
 
+/// The conformance checks that start a second process.
+const PROCESS_CHECKS: &str = "two_processes_";
+
 /// Runs the unit tests and the conformance suite, and the tests of file locks.
 pub(super) fn test(platform: &Platform) -> Result<(), Error> {
     let mut build = platform.cargo("test")?;
@@ -27,18 +30,25 @@ pub(super) fn test(platform: &Platform) -> Result<(), Error> {
     }
     let mut outcome = Ok(());
     for program in programs {
-        let mut test = platform.command(&program.executable);
-        test.current_dir(&program.package);
-        // These need a fast machine to themselves.
-        test.args(LOAD_CHECKS.iter().flat_map(|name| ["--skip", name]));
-        if program.name == "files" {
-            // These start processes, and an emulator translates SQLite again in each one. With more
-            // tests than cores, that can take longer than the backend's request timeout.
-            test.args(FILE_LOCK_TESTS);
-        } else {
-            test.arg(THREADS);
+        for arguments in runs_of(&program.name) {
+            let mut test = platform.command(&program.executable);
+            test.current_dir(&program.package).args(*arguments);
+            // These need a fast machine to themselves.
+            test.args(LOAD_CHECKS.iter().flat_map(|name| ["--skip", name]));
+            outcome = outcome.and(process::run_for(&mut test, LIMIT));
         }
-        outcome = outcome.and(process::run_for(&mut test, LIMIT));
     }
     outcome
+}
+
+/// Returns the arguments for each run of a test program.
+///
+/// Tests that start processes run one per core, because an emulator translates SQLite again in each
+/// process. With more tests than cores, that can take longer than the backend's request timeout.
+fn runs_of(program: &str) -> &'static [&'static [&'static str]] {
+    match program {
+        "files" => &[&FILE_LOCK_TESTS],
+        "conformance" => &[&[THREADS, "--skip", PROCESS_CHECKS], &[PROCESS_CHECKS]],
+        _ => &[&[THREADS]],
+    }
 }
