@@ -48,7 +48,7 @@ impl KubernetesBackend {
     /// The client is responsible for refreshing its credentials, and its runtime must outlive the
     /// backend. kube's retry layer is safe to use: if a retried write fails, the backend reports an
     /// unknown outcome. A custom retry layer must likewise clone the request's extensions before
-    /// every attempt.
+    /// every attempt. Watches run on the runtime that calls this function, so keep it running.
     ///
     /// The backend can't replace your client's connections. If they go silent, it discards HTTP/1.1
     /// connections one at a time, about two per second. With HTTP/2, enable the client's keep-alive

@@ -72,16 +72,39 @@ struct Queue {
     failures: u64,
 }
 
+#[derive(Clone)]
 struct SentRequest {
     overdue_at: Instant,
+    callers: Arc<[Caller]>,
     /// This channel closes when the request ends.
     running: watch::Sender<()>,
+}
+
+impl SentRequest {
+    /// This also checks the callers, because a task on an idle runtime can't notice that they left.
+    fn is_over(&self) -> bool {
+        self.running.is_closed() || self.callers.iter().all(Caller::is_closed)
+    }
+
+    async fn until_over(&self) {
+        tokio::select! {
+            biased;
+            () = self.running.closed() => {}
+            () = until_gone(&self.callers) => {}
+        }
+    }
+}
+
+async fn until_gone(callers: &[Caller]) {
+    for caller in callers {
+        caller.closed().await;
+    }
 }
 
 /// Permission to send a request on behalf of the callers that have arrived so far.
 struct Turn {
     queue: Arc<Mutex<Queue>>,
-    callers: Vec<Caller>,
+    callers: Arc<[Caller]>,
     _running: watch::Receiver<()>,
 }
 
@@ -92,9 +115,9 @@ impl Turn {
             Instant::now() + MAX_WAIT,
         );
         loop {
-            let (running, until) = {
+            let (sent, until) = {
                 let mut state = queue.lock();
-                let Some(sent) = state.latest.as_ref().filter(|it| !it.running.is_closed()) else {
+                let Some(sent) = state.latest.as_ref().filter(|it| !it.is_over()) else {
                     return Self::take(queue, &mut state);
                 };
                 let mut until = sent.overdue_at;
@@ -104,23 +127,24 @@ impl Turn {
                 if until <= Instant::now() {
                     return Self::take(queue, &mut state);
                 }
-                (sent.running.clone(), until)
+                (sent.clone(), until)
             };
-            timeout_at(until, running.closed()).await.ok();
+            timeout_at(until, sent.until_over()).await.ok();
         }
     }
 
     fn take(queue: &Arc<Mutex<Queue>>, state: &mut Queue) -> Self {
         let (running, receiver) = watch::channel(());
-        let overdue_at = Instant::now() + MAX_WAIT;
+        state.callers.retain(|it| !it.is_closed());
+        let callers = Arc::<[Caller]>::from(state.callers.as_slice());
         state.latest = Some(SentRequest {
-            overdue_at,
+            overdue_at: Instant::now() + MAX_WAIT,
+            callers: callers.clone(),
             running,
         });
-        state.callers.retain(|it| !it.is_closed());
         Self {
             queue: queue.clone(),
-            callers: state.callers.clone(),
+            callers,
             _running: receiver,
         }
     }
@@ -130,18 +154,13 @@ impl Turn {
         self,
         request: impl Future<Output = Result<Listing, BoxError>>,
     ) -> Result<Arc<Listing>, BoxError> {
-        let abandoned = async {
-            for caller in &self.callers {
-                caller.closed().await;
-            }
-        };
         let response = tokio::select! {
             biased;
-            () = abandoned => return Err("the listing is no longer needed".into()),
+            () = until_gone(&self.callers) => return Err("the listing is no longer needed".into()),
             response = request => response,
         };
         let listing = Arc::new(response.inspect_err(|_| self.queue.lock().failures += 1)?);
-        for caller in &self.callers {
+        for caller in &*self.callers {
             // This only fails if the caller has left or already has a listing.
             caller.try_send(listing.clone()).ok();
         }

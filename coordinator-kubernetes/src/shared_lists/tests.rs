@@ -2,6 +2,7 @@ use std::future::pending;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures_util::future::{join_all, try_join_all};
+use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -144,4 +145,16 @@ async fn a_failure_is_not_shared_and_does_not_delay_the_next_request() {
     let (failing, next) = tokio::join!(failing, next);
     assert!(failing.is_err() && next.is_ok());
     assert_eq!(start.elapsed().as_millis(), 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_abandoned_on_an_idle_runtime_does_not_delay_the_next() {
+    let (lists, start) = (SharedLists::default(), Instant::now());
+    let idle = Builder::new_current_thread().build().unwrap();
+    let abandoned = lists.list("a.", || idle.handle().clone(), pending());
+    let next = lists.list("a.", Handle::current, async { Ok(Listing::new()) });
+    let (abandoned, next) = tokio::join!(timeout(millis(10), abandoned), next);
+    idle.shutdown_background();
+    assert!(abandoned.is_err() && next.is_ok());
+    assert_eq!(start.elapsed(), millis(10));
 }
