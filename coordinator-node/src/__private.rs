@@ -1,8 +1,6 @@
 //! Internals for other crates in this workspace. They can change in any release.
 
 use coordinator_backend_kit::__private::BLOCKED;
-#[cfg(any(feature = "rustls", feature = "tls"))]
-pub use coordinator_backend_kit::__private::trust_extra_roots;
 use coordinator_core::__private::excerpt;
 use coordinator_core::{CheckpointError, Instance, MemberId};
 

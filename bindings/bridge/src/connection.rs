@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_node::__private::{
-    generate_name, hold_leases, trust_extra_roots, with_generated_name,
-};
+use coordinator_backend_kit::__private::trust_extra_roots;
+use coordinator_node::__private::{generate_name, hold_leases, with_generated_name};
 use coordinator_node::{Credentials, MemberId, Node, NodeBuilder};
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use serde::Deserialize;
