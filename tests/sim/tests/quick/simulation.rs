@@ -1,12 +1,6 @@
 //! Tests for the simulator: a few seeds per world, exact replay, and the detection, reporting and
 //! shrinking of violations. Use `cargo xtask sim` for long runs.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "tests panic on failure"
-)]
-
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The effect of a partitioned bus on elections among the visible members.
 //!
-//! `COORDINATOR_SEEDS=20 cargo test --release -p coordinator-sim --test votes splits --
+//! `COORDINATOR_SEEDS=20 cargo test --release -p coordinator-sim --test quick splits --
 //! --nocapture` prints the figures quoted in the `Quorum::Urgent` documentation.
 
 use std::time::Duration;

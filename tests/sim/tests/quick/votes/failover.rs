@@ -1,6 +1,6 @@
 //! Failover time after the leader is killed.
 //!
-//! `COORDINATOR_CRASHES=10000 cargo test --release -p coordinator-sim --test votes killed --
+//! `COORDINATOR_CRASHES=10000 cargo test --release -p coordinator-sim --test quick killed --
 //! --nocapture` kills 10,000 leaders, and prints how long it took to replace them.
 
 use std::env;
