@@ -179,48 +179,6 @@ impl CheckpointStore for Broken {
     }
 }
 
-/// No matter which call fails, the node still acquires shards, hands off half of them, routes keys
-/// and records history.
-#[tokio::test(start_paused = true)]
-async fn one_call_that_hangs_or_panics_costs_only_time() {
-    for fault in [Fault::Hangs, Fault::Panics] {
-        // Skip call 0, the initial join, because `start` fails without it.
-        for faulty_call in 1..50 {
-            println!("call {faulty_call}: {fault:?}");
-            let (store, log) = (MemoryStore::new(), Log::default());
-            let mut backend = store.connect("a");
-            let broken = Broken::new(&backend, faulty_call, fault);
-            backend.members = Some(broken.clone());
-            backend.assignments = Some(broken.clone());
-            backend.checkpoints = Some(broken.clone());
-            let a = Node::builder("test").member("a").backend(backend);
-            let a = within(60.0, a.keep_history().start()).await.unwrap();
-            let router = a.router("orders");
-            let orders = || ShardConfig::new("orders", 6);
-            drop(serve(&a, &log, orders(), Duration::ZERO));
-            within(60.0, until(|| log.held_by("a").len() == 6)).await;
-            let b = node(&store, "b").await;
-            drop(serve(&b, &log, orders(), Duration::ZERO));
-            pass(60.0).await;
-
-            assert!(broken.calls.load(Ordering::Relaxed) > faulty_call);
-            assert_eq!((log.held_by("a").len(), log.held_by("b").len()), (3, 3));
-            let routed_to_b = |key: u32| router.owner_of(key.to_string()) == Some("b".into());
-            assert!((0..100).any(routed_to_b));
-            log.check_one_owner();
-            for node in [a, b] {
-                within(30.0, node.shutdown()).await.unwrap();
-            }
-            let operator = builder(&store, "operator").operator().await.unwrap();
-            let history = operator.history().await.unwrap();
-            assert!(
-                history.iter().any(|entry| entry.name == "orders"),
-                "{history:?}"
-            );
-        }
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_hanging_checkpoint_save_is_retried() {
     let store = MemoryStore::new();
@@ -236,4 +194,50 @@ async fn a_hanging_checkpoint_save_is_retried() {
     assert_eq!(shard.load::<u64>().await.unwrap(), None);
     within(70.0, shard.save(7)).await.unwrap();
     assert_eq!(shard.load::<u64>().await.unwrap(), Some(7));
+}
+
+mod extended {
+    use super::*;
+
+    /// No matter which call fails, the node still acquires shards, hands off half of them, routes
+    /// keys and records history.
+    #[tokio::test(start_paused = true)]
+    async fn one_call_that_hangs_or_panics_costs_only_time() {
+        for fault in [Fault::Hangs, Fault::Panics] {
+            // Skip call 0, the initial join, because `start` fails without it.
+            for faulty_call in 1..50 {
+                println!("call {faulty_call}: {fault:?}");
+                let (store, log) = (MemoryStore::new(), Log::default());
+                let mut backend = store.connect("a");
+                let broken = Broken::new(&backend, faulty_call, fault);
+                backend.members = Some(broken.clone());
+                backend.assignments = Some(broken.clone());
+                backend.checkpoints = Some(broken.clone());
+                let a = Node::builder("test").member("a").backend(backend);
+                let a = within(60.0, a.keep_history().start()).await.unwrap();
+                let router = a.router("orders");
+                let orders = || ShardConfig::new("orders", 6);
+                drop(serve(&a, &log, orders(), Duration::ZERO));
+                within(60.0, until(|| log.held_by("a").len() == 6)).await;
+                let b = node(&store, "b").await;
+                drop(serve(&b, &log, orders(), Duration::ZERO));
+                pass(60.0).await;
+
+                assert!(broken.calls.load(Ordering::Relaxed) > faulty_call);
+                assert_eq!((log.held_by("a").len(), log.held_by("b").len()), (3, 3));
+                let routed_to_b = |key: u32| router.owner_of(key.to_string()) == Some("b".into());
+                assert!((0..100).any(routed_to_b));
+                log.check_one_owner();
+                for node in [a, b] {
+                    within(30.0, node.shutdown()).await.unwrap();
+                }
+                let operator = builder(&store, "operator").operator().await.unwrap();
+                let history = operator.history().await.unwrap();
+                assert!(
+                    history.iter().any(|entry| entry.name == "orders"),
+                    "{history:?}"
+                );
+            }
+        }
+    }
 }

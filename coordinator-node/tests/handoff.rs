@@ -423,50 +423,6 @@ async fn groups_and_keyspaces_do_not_disturb_each_other() {
     assert!(balanced(&one, &["a"]));
 }
 
-/// H4, H5, H12, H15: ONE-OWNER holds while random faults are injected, and ALL-OWNED holds after
-/// they stop.
-#[tokio::test(start_paused = true)]
-async fn random_faults_never_give_a_shard_two_owners_and_leave_none_without() {
-    use rand::rngs::StdRng;
-    use rand::{RngExt, SeedableRng};
-
-    for seed in 0..5 {
-        let store = MemoryStore::builder().seed(seed).build();
-        let mut random = StdRng::seed_from_u64(seed);
-        let log = Log::default();
-        let names = ["a", "b", "c", "d"];
-        let mut nodes = Vec::new();
-        for name in names {
-            nodes.push(join(&store, &log, name, Duration::from_millis(300)).await);
-        }
-        for _ in 0..25 {
-            let at = random.random_range(0..names.len());
-            let link = store.link(names[at]);
-            match random.random_range(0..7) {
-                0 => link.cut(),
-                1 | 2 => {
-                    link.heal();
-                    link.clear();
-                }
-                3 => link.pause(),
-                4 => link.resume(),
-                5 => link.lose_replies(true),
-                _ => link.delay(Duration::from_millis(random.random_range(0..3_000))),
-            }
-            pass(random.random_range(0.1..12.0)).await;
-        }
-        for name in names {
-            let link = store.link(name);
-            link.resume();
-            link.heal();
-            link.clear();
-        }
-        within(200.0, until(|| balanced(&log, &names))).await;
-        log.check_one_owner();
-        drop(nodes);
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn members_with_generated_names_get_shards() {
     let (store, log) = (MemoryStore::new(), Log::default());
@@ -484,4 +440,52 @@ async fn members_with_generated_names_get_shards() {
     let names: Vec<&str> = nodes.iter().map(|node| node.id().as_str()).collect();
     within(30.0, until(|| balanced(&log, &names))).await;
     log.check_one_owner();
+}
+
+mod extended {
+    use super::*;
+
+    /// H4, H5, H12, H15: ONE-OWNER holds while random faults are injected, and ALL-OWNED holds
+    /// after they stop.
+    #[tokio::test(start_paused = true)]
+    async fn random_faults_never_give_a_shard_two_owners_and_leave_none_without() {
+        use rand::rngs::StdRng;
+        use rand::{RngExt, SeedableRng};
+
+        for seed in 0..5 {
+            let store = MemoryStore::builder().seed(seed).build();
+            let mut random = StdRng::seed_from_u64(seed);
+            let log = Log::default();
+            let names = ["a", "b", "c", "d"];
+            let mut nodes = Vec::new();
+            for name in names {
+                nodes.push(join(&store, &log, name, Duration::from_millis(300)).await);
+            }
+            for _ in 0..25 {
+                let at = random.random_range(0..names.len());
+                let link = store.link(names[at]);
+                match random.random_range(0..7) {
+                    0 => link.cut(),
+                    1 | 2 => {
+                        link.heal();
+                        link.clear();
+                    }
+                    3 => link.pause(),
+                    4 => link.resume(),
+                    5 => link.lose_replies(true),
+                    _ => link.delay(Duration::from_millis(random.random_range(0..3_000))),
+                }
+                pass(random.random_range(0.1..12.0)).await;
+            }
+            for name in names {
+                let link = store.link(name);
+                link.resume();
+                link.heal();
+                link.clear();
+            }
+            within(200.0, until(|| balanced(&log, &names))).await;
+            log.check_one_owner();
+            drop(nodes);
+        }
+    }
 }

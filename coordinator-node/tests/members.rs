@@ -388,50 +388,54 @@ async fn a_node_that_has_started_sees_itself_in_real_time() {
     }
 }
 
-/// Fills a group to its maximum size with real and simulated members. Checks that none of them
-/// expires, and that an additional member is rejected.
-#[tokio::test(start_paused = true)]
-async fn a_full_group_lives() {
-    let store = MemoryStore::new();
-    let mut nodes = Vec::new();
-    for number in 0..16 {
-        nodes.push(node(&store, &format!("node-{number}")).await);
-    }
-    let members = store.connect("others").members.expect("members");
-    let (group, ttl) = (Group::from("test"), Duration::from_secs(10));
-    let mut incarnations = Vec::new();
-    for number in nodes.len()..MAX_MEMBERS {
-        let id = MemberId::new(format!("m{number}"));
-        let instance = Instance::from_random(number as u128);
-        let join = Join::new(group.clone(), id.clone(), instance, ttl);
-        let joined = members.join(&join).await.expect("store should respond");
-        let Joined::Member { incarnation, .. } = joined else {
-            panic!("expected to join, got {joined:?}");
-        };
-        incarnations.push((id, incarnation));
-    }
-    // Run for three TTLs.
-    for number in 1..=10 {
-        let known = members
-            .snapshot(&group)
-            .await
-            .expect("store should respond")
-            .versions;
-        for (id, incarnation) in &incarnations {
-            let mut beat = Heartbeat::new(group.clone(), id.clone(), *incarnation, number, ttl);
-            beat.known = known;
-            let beat = members.heartbeat(&beat).await;
-            assert!(
-                matches!(beat, Ok(HeartbeatOutcome::Alive { .. })),
-                "{id}: {beat:?}"
-            );
+mod extended {
+    use super::*;
+
+    /// Fills a group to its maximum size with real and simulated members. Checks that none of them
+    /// expires, and that an additional member is rejected.
+    #[tokio::test(start_paused = true)]
+    async fn a_full_group_lives() {
+        let store = MemoryStore::new();
+        let mut nodes = Vec::new();
+        for number in 0..16 {
+            nodes.push(node(&store, &format!("node-{number}")).await);
         }
-        pass(3.0).await;
+        let members = store.connect("others").members.expect("members");
+        let (group, ttl) = (Group::from("test"), Duration::from_secs(10));
+        let mut incarnations = Vec::new();
+        for number in nodes.len()..MAX_MEMBERS {
+            let id = MemberId::new(format!("m{number}"));
+            let instance = Instance::from_random(number as u128);
+            let join = Join::new(group.clone(), id.clone(), instance, ttl);
+            let joined = members.join(&join).await.expect("store should respond");
+            let Joined::Member { incarnation, .. } = joined else {
+                panic!("expected to join, got {joined:?}");
+            };
+            incarnations.push((id, incarnation));
+        }
+        // Run for three TTLs.
+        for number in 1..=10 {
+            let known = members
+                .snapshot(&group)
+                .await
+                .expect("store should respond")
+                .versions;
+            for (id, incarnation) in &incarnations {
+                let mut beat = Heartbeat::new(group.clone(), id.clone(), *incarnation, number, ttl);
+                beat.known = known;
+                let beat = members.heartbeat(&beat).await;
+                assert!(
+                    matches!(beat, Ok(HeartbeatOutcome::Alive { .. })),
+                    "{id}: {beat:?}"
+                );
+            }
+            pass(3.0).await;
+        }
+        for node in &nodes {
+            assert_eq!(node.members().current().len(), MAX_MEMBERS);
+        }
+        let refused = builder(&store, "one-more").start().await;
+        let refused = refused.map(drop).expect_err("the group is full");
+        assert!(refused.to_string().contains("4096"), "{refused}");
     }
-    for node in &nodes {
-        assert_eq!(node.members().current().len(), MAX_MEMBERS);
-    }
-    let refused = builder(&store, "one-more").start().await;
-    let refused = refused.map(drop).expect_err("the group is full");
-    assert!(refused.to_string().contains("4096"), "{refused}");
 }

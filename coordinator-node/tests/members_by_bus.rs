@@ -328,32 +328,6 @@ async fn groups_on_one_bus_are_isolated() {
     assert_eq!(seen[3], ["c"]);
 }
 
-/// G6: 50 members that start together discover each other within two seconds, using a few
-/// heartbeats each. When idle, each member sends three heartbeats per TTL, or slightly more due to
-/// jitter.
-#[tokio::test(start_paused = true)]
-async fn fifty_members_know_each_other_at_a_bounded_price() {
-    let (store, published) = (MemoryStore::new(), Arc::<AtomicUsize>::default());
-    let mut nodes = Vec::new();
-    for number in 0..50 {
-        nodes.push(counted(&store, &format!("m{number:02}"), &published).await);
-    }
-    pass(2.0).await;
-    let all: Vec<_> = nodes
-        .iter()
-        .map(|node| names(&node.members()).len())
-        .collect();
-    assert_eq!(all, vec![50; 50]);
-    let joining = published.swap(0, Ordering::Relaxed);
-    assert!(joining <= 50 * 4, "{joining} heartbeats");
-    pass(100.0).await;
-    let idle = published.load(Ordering::Relaxed);
-    assert!(
-        (1_450..=1_950).contains(&idle),
-        "{idle} heartbeats in ten TTLs"
-    );
-}
-
 /// A node can start while the bus is down. It reports isolation, and discovers the others once the
 /// bus recovers.
 #[tokio::test(start_paused = true)]
@@ -642,4 +616,34 @@ async fn each_node_reports_a_duplicate_name_once() {
         })
         .collect();
     assert_eq!(totals["coordinator_duplicate_names_total"], 3);
+}
+
+mod extended {
+    use super::*;
+
+    /// G6: 50 members that start together discover each other within two seconds, using a few
+    /// heartbeats each. When idle, each member sends three heartbeats per TTL, or slightly more due
+    /// to jitter.
+    #[tokio::test(start_paused = true)]
+    async fn fifty_members_know_each_other_at_a_bounded_price() {
+        let (store, published) = (MemoryStore::new(), Arc::<AtomicUsize>::default());
+        let mut nodes = Vec::new();
+        for number in 0..50 {
+            nodes.push(counted(&store, &format!("m{number:02}"), &published).await);
+        }
+        pass(2.0).await;
+        let all: Vec<_> = nodes
+            .iter()
+            .map(|node| names(&node.members()).len())
+            .collect();
+        assert_eq!(all, vec![50; 50]);
+        let joining = published.swap(0, Ordering::Relaxed);
+        assert!(joining <= 50 * 4, "{joining} heartbeats");
+        pass(100.0).await;
+        let idle = published.load(Ordering::Relaxed);
+        assert!(
+            (1_450..=1_950).contains(&idle),
+            "{idle} heartbeats in ten TTLs"
+        );
+    }
 }

@@ -734,23 +734,27 @@ async fn end(seed: u64, fleet: &mut Fleet) {
     fleet.no_violations(seed, "at the end");
 }
 
-/// While faults are injected, ONE-OWNER must hold, tokens must increase, checkpoints must not go
-/// backward, and no events may be skipped. Afterward, ALL-OWNED must hold and the assignment must
-/// be balanced and stable.
-///
-/// H4, H5, H6, H8, H10, H12, H14, H15, M3, M7, S1, S2, S3, S4, S8, S11, S12, C1, G7, I2.
-#[tokio::test(start_paused = true)]
-async fn fixed_and_dense_keyspaces_keep_their_promises_under_random_faults_and_recover() {
-    let number = |name| {
-        std::env::var(name)
-            .ok()
-            .and_then(|text| text.parse::<u64>().ok())
-    };
-    let seeds = match (number("COORDINATOR_SEED"), number("COORDINATOR_SEEDS")) {
-        (Some(seed), _) => seed..seed + 1,
-        (None, seeds) => 0..seeds.unwrap_or(SEEDS),
-    };
-    for seed in seeds {
-        run(seed).await;
+mod extended {
+    use super::*;
+
+    /// While faults are injected, ONE-OWNER must hold, tokens must increase, checkpoints must not
+    /// go backward, and no events may be skipped. Afterward, ALL-OWNED must hold and the assignment
+    /// must be balanced and stable.
+    ///
+    /// H4, H5, H6, H8, H10, H12, H14, H15, M3, M7, S1, S2, S3, S4, S8, S11, S12, C1, G7, I2.
+    #[tokio::test(start_paused = true)]
+    async fn fixed_and_dense_keyspaces_keep_their_promises_under_random_faults_and_recover() {
+        let number = |name| {
+            std::env::var(name)
+                .ok()
+                .and_then(|text| text.parse::<u64>().ok())
+        };
+        let seeds = match (number("COORDINATOR_SEED"), number("COORDINATOR_SEEDS")) {
+            (Some(seed), _) => seed..seed + 1,
+            (None, seeds) => 0..seeds.unwrap_or(SEEDS),
+        };
+        for seed in seeds {
+            run(seed).await;
+        }
     }
 }

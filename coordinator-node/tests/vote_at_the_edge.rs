@@ -260,47 +260,6 @@ fn note(
     leaderships.push((token, leader));
 }
 
-/// E2, E15, E19, V7: each node starts and cancels claims at random times. Releasing a term frees
-/// the voters from their promises, so no other claim may reuse that term.
-#[tokio::test(start_paused = true)]
-async fn campaigns_of_one_node_never_share_a_term() {
-    for seed in 0..4 {
-        let store = MemoryStore::new();
-        let voters = three(&store, Fault::None).await;
-        for name in VOTERS {
-            store.link(name).delay(Duration::from_millis(3));
-        }
-        let leaderships: Arc<Mutex<Vec<(u64, &'static str)>>> = Arc::default();
-        let mut campaigns = tokio::task::JoinSet::new();
-        for (at, voter) in voters.iter().enumerate() {
-            for more in 0..4 {
-                let mut random = StdRng::seed_from_u64(seed * 64 + at as u64 * 8 + more);
-                let (election, leaderships) = (voter.election(), leaderships.clone());
-                campaigns.spawn(async move {
-                    loop {
-                        let max_wait = random.random_range(0..400);
-                        let max_wait = Duration::from_millis(max_wait);
-                        let leadership = tokio::time::timeout(max_wait, election.campaign()).await;
-                        let Ok(leadership) = leadership else {
-                            continue;
-                        };
-                        let leadership = leadership.expect("should be the leader");
-                        let token = leadership.token().expect("should be the leader").get();
-                        note(&leaderships, token, VOTERS[at], seed);
-                        let duration = random.random_range(0..20);
-                        tokio::time::sleep(Duration::from_millis(duration)).await;
-                        leadership.resign().await.ok();
-                    }
-                });
-            }
-        }
-        let failed = tokio::time::timeout(Duration::from_secs(20), campaigns.join_next()).await;
-        assert!(failed.is_err(), "{failed:?}");
-        let terms = leaderships.lock().expect("mutex poisoned").len();
-        assert!(terms > 5, "seed {seed}: only {terms} terms");
-    }
-}
-
 /// V9: maximum-length names must not produce topic names that the bus rejects.
 #[tokio::test(start_paused = true)]
 async fn elections_work_with_maximum_length_names() {
@@ -324,4 +283,50 @@ async fn a_payload_limit_too_small_for_votes_is_rejected() {
     let error = within(30.0, election.campaign()).await;
     let error = error.expect_err("votes exceed the payload limit");
     assert!(error.to_string().contains("the bus limit is 64"), "{error}");
+}
+
+mod extended {
+    use super::*;
+
+    /// E2, E15, E19, V7: each node starts and cancels claims at random times. Releasing a term
+    /// frees the voters from their promises, so no other claim may reuse that term.
+    #[tokio::test(start_paused = true)]
+    async fn campaigns_of_one_node_never_share_a_term() {
+        for seed in 0..4 {
+            let store = MemoryStore::new();
+            let voters = three(&store, Fault::None).await;
+            for name in VOTERS {
+                store.link(name).delay(Duration::from_millis(3));
+            }
+            let leaderships: Arc<Mutex<Vec<(u64, &'static str)>>> = Arc::default();
+            let mut campaigns = tokio::task::JoinSet::new();
+            for (at, voter) in voters.iter().enumerate() {
+                for more in 0..4 {
+                    let mut random = StdRng::seed_from_u64(seed * 64 + at as u64 * 8 + more);
+                    let (election, leaderships) = (voter.election(), leaderships.clone());
+                    campaigns.spawn(async move {
+                        loop {
+                            let max_wait = random.random_range(0..400);
+                            let max_wait = Duration::from_millis(max_wait);
+                            let leadership =
+                                tokio::time::timeout(max_wait, election.campaign()).await;
+                            let Ok(leadership) = leadership else {
+                                continue;
+                            };
+                            let leadership = leadership.expect("should be the leader");
+                            let token = leadership.token().expect("should be the leader").get();
+                            note(&leaderships, token, VOTERS[at], seed);
+                            let duration = random.random_range(0..20);
+                            tokio::time::sleep(Duration::from_millis(duration)).await;
+                            leadership.resign().await.ok();
+                        }
+                    });
+                }
+            }
+            let failed = tokio::time::timeout(Duration::from_secs(20), campaigns.join_next()).await;
+            assert!(failed.is_err(), "{failed:?}");
+            let terms = leaderships.lock().expect("mutex poisoned").len();
+            assert!(terms > 5, "seed {seed}: only {terms} terms");
+        }
+    }
 }

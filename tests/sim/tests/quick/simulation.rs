@@ -119,42 +119,6 @@ fn schedules_satisfy_the_invariants() {
     assert!(clean(Kind::Schedules, 0..2).elections > 10);
 }
 
-#[test]
-fn the_same_seed_gives_the_same_run() {
-    for (seed, kind) in (40..).zip(Kind::ALL) {
-        let plan = Plan {
-            only: Some(kind),
-            ..Plan::new(seed)
-        };
-        assert_eq!(compare(&plan).unwrap(), None, "seed {seed} of `{kind}`");
-    }
-}
-
-#[test]
-fn many_seeds_are_counted_together_whatever_the_number_of_threads() {
-    let counted = |jobs| {
-        let job = Job {
-            seeds: 10..14,
-            limit: None,
-            only: Some(Kind::Leases),
-            jobs,
-            sample: 2,
-        };
-        let progress = Progress::default();
-        let result = run_all(&job, &progress).unwrap();
-        assert_eq!(progress.so_far().0, 4);
-        assert_eq!(
-            (result.failure, result.tried, result.replayed),
-            (None, 4, 2)
-        );
-        let figures = result.figures;
-        (figures.faults, figures.elections, figures.checks)
-    };
-    let (faults, elections, checks) = counted(1);
-    assert_eq!((faults.clone(), elections, checks), counted(2));
-    assert!(faults.len() > 5 && elections > 4 && checks > 1_000);
-}
-
 /// A deliberately false invariant, which claims that no run has both a pause and a crash.
 #[derive(Default)]
 struct Planted {
@@ -178,46 +142,6 @@ impl Invariant for Planted {
         } else {
             Ok(())
         }
-    }
-}
-
-#[test]
-fn a_planted_violation_is_found_and_its_schedule_made_as_small_as_can_be() {
-    let planted = || -> Vec<Box<dyn Invariant>> { vec![Box::new(Planted::default())] };
-    let found = |seed: &u64| {
-        let plan = Plan::new(*seed);
-        run_with(&plan, planted()).unwrap().violation.is_some()
-    };
-    let seed = (0..50).find(found).expect("pauses and crashes are common");
-    let plan = Plan {
-        trace: Keep::Last,
-        ..Plan::new(seed)
-    };
-    let result = run_with(&plan, planted()).unwrap();
-    let violation = result.violation.unwrap();
-    assert_eq!(violation.invariant, "PLANTED");
-    let last = result.history.lines.last().unwrap();
-    assert!(
-        last.contains("fault: pause") || last.contains("fault: crash"),
-        "{last}"
-    );
-    let shrunk = shrink_with(&plan, &violation, Duration::MAX, planted).unwrap();
-    let schedule = plan.schedule();
-    let kept: BTreeSet<&str> = schedule
-        .iter()
-        .filter(|fault| shrunk.keep.contains(&fault.number))
-        .map(|fault| fault.class.name())
-        .collect();
-    assert!(kept.contains("crash") && kept.contains("pause"), "{kept:?}");
-    // Another fault may be needed to start the member that then crashes or pauses.
-    for number in &shrunk.keep {
-        let others = shrunk.keep.iter().copied().filter(|it| it != number);
-        let plan = Plan {
-            keep: Some(others.collect()),
-            ..plan.clone()
-        };
-        let result = run_with(&plan, planted()).unwrap();
-        assert!(result.violation.is_none(), "{number} of {shrunk:?}");
     }
 }
 
@@ -272,4 +196,84 @@ fn the_last_line_reports_the_result() {
         .output()
         .unwrap();
     assert_eq!(wrong.status.code(), Some(2), "{wrong:?}");
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn the_same_seed_gives_the_same_run() {
+        for (seed, kind) in (40..).zip(Kind::ALL) {
+            let plan = Plan {
+                only: Some(kind),
+                ..Plan::new(seed)
+            };
+            assert_eq!(compare(&plan).unwrap(), None, "seed {seed} of `{kind}`");
+        }
+    }
+
+    #[test]
+    fn many_seeds_are_counted_together_whatever_the_number_of_threads() {
+        let counted = |jobs| {
+            let job = Job {
+                seeds: 10..14,
+                limit: None,
+                only: Some(Kind::Leases),
+                jobs,
+                sample: 2,
+            };
+            let progress = Progress::default();
+            let result = run_all(&job, &progress).unwrap();
+            assert_eq!(progress.so_far().0, 4);
+            assert_eq!(
+                (result.failure, result.tried, result.replayed),
+                (None, 4, 2)
+            );
+            let figures = result.figures;
+            (figures.faults, figures.elections, figures.checks)
+        };
+        let (faults, elections, checks) = counted(1);
+        assert_eq!((faults.clone(), elections, checks), counted(2));
+        assert!(faults.len() > 5 && elections > 4 && checks > 1_000);
+    }
+
+    #[test]
+    fn a_planted_violation_is_found_and_its_schedule_made_as_small_as_can_be() {
+        let planted = || -> Vec<Box<dyn Invariant>> { vec![Box::new(Planted::default())] };
+        let found = |seed: &u64| {
+            let plan = Plan::new(*seed);
+            run_with(&plan, planted()).unwrap().violation.is_some()
+        };
+        let seed = (0..50).find(found).expect("pauses and crashes are common");
+        let plan = Plan {
+            trace: Keep::Last,
+            ..Plan::new(seed)
+        };
+        let result = run_with(&plan, planted()).unwrap();
+        let violation = result.violation.unwrap();
+        assert_eq!(violation.invariant, "PLANTED");
+        let last = result.history.lines.last().unwrap();
+        assert!(
+            last.contains("fault: pause") || last.contains("fault: crash"),
+            "{last}"
+        );
+        let shrunk = shrink_with(&plan, &violation, Duration::MAX, planted).unwrap();
+        let schedule = plan.schedule();
+        let kept: BTreeSet<&str> = schedule
+            .iter()
+            .filter(|fault| shrunk.keep.contains(&fault.number))
+            .map(|fault| fault.class.name())
+            .collect();
+        assert!(kept.contains("crash") && kept.contains("pause"), "{kept:?}");
+        // Another fault may be needed to start the member that then crashes or pauses.
+        for number in &shrunk.keep {
+            let others = shrunk.keep.iter().copied().filter(|it| it != number);
+            let plan = Plan {
+                keep: Some(others.collect()),
+                ..plan.clone()
+            };
+            let result = run_with(&plan, planted()).unwrap();
+            assert!(result.violation.is_none(), "{number} of {shrunk:?}");
+        }
+    }
 }

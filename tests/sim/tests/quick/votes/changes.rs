@@ -54,93 +54,6 @@ async fn roll(
     }
 }
 
-/// V9: the voter list grows from three to five and shrinks back, one voter at a time, while faults
-/// are injected. There are never two leaders, and a leader is elected whenever the lists agree.
-/// Changing two voters at once would allow two majorities.
-#[tokio::test(start_paused = true)]
-async fn a_list_of_voters_that_changes_by_one_name_at_a_time_has_one_leader() {
-    for seed in 0..SEEDS {
-        let (mut fleet, mut random) = (Fleet::new(seed), StdRng::seed_from_u64(seed));
-        let all = names(5);
-        let mut running = 3;
-        let plan = Plan::fixed(&all[..3]);
-        all[..3].iter().for_each(|name| fleet.start(name, &plan));
-        let mut leader = fleet.leader(None, BOUND).await;
-        for voters in [4, 5, 4, 3] {
-            let plan = Plan::fixed(&all[..voters]);
-            if voters > running {
-                fleet.start(&all[running], &plan);
-            }
-            roll(&mut fleet, &all[..voters], &plan, NO_DOWNTIME, &mut random).await;
-            if voters < running {
-                fleet.stop(&all[voters]).await;
-            }
-            running = voters;
-            let known = fleet.leader(None, BOUND).await;
-            sleep(WINDOW * 8).await;
-            let now = fleet.leader(None, BOUND).await;
-            assert!(
-                now.token >= known.token && now.token > leader.token,
-                "seed {seed}: E15"
-            );
-            assert_eq!(
-                fleet.observer().leaders().len(),
-                1,
-                "seed {seed}: with {voters} voters"
-            );
-            leader = now;
-        }
-        fleet.no_violations(seed);
-    }
-}
-
-/// V9: half of the fleet sends a newer message version, with fields the other half doesn't
-/// recognize.
-#[tokio::test(start_paused = true)]
-async fn two_versions_of_the_messages_elect_together_through_a_rolling_upgrade() {
-    for seed in 0..SEEDS {
-        let (mut fleet, mut random) = (Fleet::new(seed), StdRng::seed_from_u64(seed));
-        let all = names(3 + 2 * usize::try_from(seed % 3).expect("the value is below 3"));
-        let old = Plan::fixed(&all);
-        let new = Plan {
-            wrap: Some(Arc::new(|_, bus| Arc::new(Later(bus)))),
-            ..old.clone()
-        };
-        for name in &all {
-            fleet.start(name, &old);
-        }
-        fleet.leader(None, BOUND).await;
-        for plan in [&new, &old] {
-            roll(&mut fleet, &all, plan, NO_DOWNTIME, &mut random).await;
-            sleep(WINDOW * 8).await;
-            assert_eq!(fleet.observer().leaders().len(), 1, "seed {seed}");
-        }
-        fleet.no_violations(seed);
-    }
-}
-
-/// V4, V9: a rolling restart can lengthen the window. To shorten it, each process must stay down
-/// for the length of the old window, so that the promises it made before restarting have expired.
-#[tokio::test(start_paused = true)]
-async fn a_window_may_grow_by_a_rolling_restart_and_shrink_by_a_slow_one() {
-    for seed in 0..SEEDS {
-        let (mut fleet, mut random) = (Fleet::new(seed), StdRng::seed_from_u64(seed));
-        let all = names(3);
-        let short = Plan::fixed(&all);
-        let long = short.clone().window(WINDOW * 6);
-        for name in &all {
-            fleet.start(name, &short);
-        }
-        fleet.leader(None, BOUND).await;
-        for (plan, away) in [(&long, NO_DOWNTIME), (&short, long.window)] {
-            roll(&mut fleet, &all, plan, away, &mut random).await;
-            sleep(long.window * 8).await;
-            assert_eq!(fleet.observer().leaders().len(), 1, "seed {seed}");
-        }
-        fleet.no_violations(seed);
-    }
-}
-
 /// V4: shows why a quick restart can't safely shorten the window. A restarted voter only abstains
 /// for the new, shorter window, even though the leader relies on the voter's old promise for
 /// longer.
@@ -164,4 +77,96 @@ async fn shrinking_the_window_with_a_quick_restart_allows_two_leaders() {
         !fleet.observer().violations.is_empty(),
         "expected the overlap that the documentation warns about"
     );
+}
+
+mod extended {
+    use super::*;
+
+    /// V9: the voter list grows from three to five and shrinks back, one voter at a time, while
+    /// faults are injected. There are never two leaders, and a leader is elected whenever the lists
+    /// agree. Changing two voters at once would allow two majorities.
+    #[tokio::test(start_paused = true)]
+    async fn a_list_of_voters_that_changes_by_one_name_at_a_time_has_one_leader() {
+        for seed in 0..SEEDS {
+            let (mut fleet, mut random) = (Fleet::new(seed), StdRng::seed_from_u64(seed));
+            let all = names(5);
+            let mut running = 3;
+            let plan = Plan::fixed(&all[..3]);
+            all[..3].iter().for_each(|name| fleet.start(name, &plan));
+            let mut leader = fleet.leader(None, BOUND).await;
+            for voters in [4, 5, 4, 3] {
+                let plan = Plan::fixed(&all[..voters]);
+                if voters > running {
+                    fleet.start(&all[running], &plan);
+                }
+                roll(&mut fleet, &all[..voters], &plan, NO_DOWNTIME, &mut random).await;
+                if voters < running {
+                    fleet.stop(&all[voters]).await;
+                }
+                running = voters;
+                let known = fleet.leader(None, BOUND).await;
+                sleep(WINDOW * 8).await;
+                let now = fleet.leader(None, BOUND).await;
+                assert!(
+                    now.token >= known.token && now.token > leader.token,
+                    "seed {seed}: E15"
+                );
+                assert_eq!(
+                    fleet.observer().leaders().len(),
+                    1,
+                    "seed {seed}: with {voters} voters"
+                );
+                leader = now;
+            }
+            fleet.no_violations(seed);
+        }
+    }
+
+    /// V9: half of the fleet sends a newer message version, with fields the other half doesn't
+    /// recognize.
+    #[tokio::test(start_paused = true)]
+    async fn two_versions_of_the_messages_elect_together_through_a_rolling_upgrade() {
+        for seed in 0..SEEDS {
+            let (mut fleet, mut random) = (Fleet::new(seed), StdRng::seed_from_u64(seed));
+            let all = names(3 + 2 * usize::try_from(seed % 3).expect("the value is below 3"));
+            let old = Plan::fixed(&all);
+            let new = Plan {
+                wrap: Some(Arc::new(|_, bus| Arc::new(Later(bus)))),
+                ..old.clone()
+            };
+            for name in &all {
+                fleet.start(name, &old);
+            }
+            fleet.leader(None, BOUND).await;
+            for plan in [&new, &old] {
+                roll(&mut fleet, &all, plan, NO_DOWNTIME, &mut random).await;
+                sleep(WINDOW * 8).await;
+                assert_eq!(fleet.observer().leaders().len(), 1, "seed {seed}");
+            }
+            fleet.no_violations(seed);
+        }
+    }
+
+    /// V4, V9: a rolling restart can lengthen the window. To shorten it, each process must stay
+    /// down for the length of the old window, so that the promises it made before restarting have
+    /// expired.
+    #[tokio::test(start_paused = true)]
+    async fn a_window_may_grow_by_a_rolling_restart_and_shrink_by_a_slow_one() {
+        for seed in 0..SEEDS {
+            let (mut fleet, mut random) = (Fleet::new(seed), StdRng::seed_from_u64(seed));
+            let all = names(3);
+            let short = Plan::fixed(&all);
+            let long = short.clone().window(WINDOW * 6);
+            for name in &all {
+                fleet.start(name, &short);
+            }
+            fleet.leader(None, BOUND).await;
+            for (plan, away) in [(&long, NO_DOWNTIME), (&short, long.window)] {
+                roll(&mut fleet, &all, plan, away, &mut random).await;
+                sleep(long.window * 8).await;
+                assert_eq!(fleet.observer().leaders().len(), 1, "seed {seed}");
+            }
+            fleet.no_violations(seed);
+        }
+    }
 }

@@ -63,45 +63,50 @@ async fn few_messages(voters: usize) {
     );
 }
 
-/// E10: exactly one leader is elected, and the message count is linear in the number of members.
-#[tokio::test(start_paused = true)]
-async fn fifty_that_start_at_once_elect_one_leader_with_few_messages() {
-    few_messages(50).await;
-}
-
 #[tokio::test(start_paused = true)]
 async fn e10_small_fleets_starting_together_elect_one_leader_with_few_messages() {
     few_messages(3).await;
     few_messages(10).await;
 }
 
-/// V10: an idle election costs at most two deliveries per member per heartbeat, with three
-/// heartbeats per window.
-#[tokio::test(start_paused = true)]
-async fn an_election_at_rest_costs_two_deliveries_per_member_and_heartbeat() {
-    for voters in [3, 10, 25] {
-        let (fleet, count) = counted(1, voters);
-        fleet.leader(None, Duration::from_secs(10)).await;
-        sleep(WINDOW * 4).await;
-        let (sent, delivered) = count.so_far();
-        let duration = Duration::from_secs(60);
-        sleep(duration).await;
-        let (sent, delivered) = {
-            let (now_sent, now_delivered) = count.so_far();
-            (now_sent - sent, now_delivered - delivered)
-        };
-        let members = voters as u64;
-        // Every other member acknowledges each heartbeat.
-        let heartbeats = sent / members;
-        let every = 60_000 / heartbeats;
-        println!(
-            "{voters} idle members: a heartbeat every {every} ms, {delivered} deliveries per \
-             minute"
-        );
-        assert!(every >= 160, "a heartbeat every {every} ms");
-        assert!(
-            delivered <= 2 * members * (heartbeats + 1),
-            "{delivered} deliveries"
-        );
+mod extended {
+    use super::*;
+
+    /// E10: exactly one leader is elected, and the message count is linear in the number of
+    /// members.
+    #[tokio::test(start_paused = true)]
+    async fn fifty_that_start_at_once_elect_one_leader_with_few_messages() {
+        few_messages(50).await;
+    }
+
+    /// V10: an idle election costs at most two deliveries per member per heartbeat, with three
+    /// heartbeats per window.
+    #[tokio::test(start_paused = true)]
+    async fn an_election_at_rest_costs_two_deliveries_per_member_and_heartbeat() {
+        for voters in [3, 10, 25] {
+            let (fleet, count) = counted(1, voters);
+            fleet.leader(None, Duration::from_secs(10)).await;
+            sleep(WINDOW * 4).await;
+            let (sent, delivered) = count.so_far();
+            let duration = Duration::from_secs(60);
+            sleep(duration).await;
+            let (sent, delivered) = {
+                let (now_sent, now_delivered) = count.so_far();
+                (now_sent - sent, now_delivered - delivered)
+            };
+            let members = voters as u64;
+            // Every other member acknowledges each heartbeat.
+            let heartbeats = sent / members;
+            let every = 60_000 / heartbeats;
+            println!(
+                "{voters} idle members: a heartbeat every {every} ms, {delivered} deliveries per \
+                 minute"
+            );
+            assert!(every >= 160, "a heartbeat every {every} ms");
+            assert!(
+                delivered <= 2 * members * (heartbeats + 1),
+                "{delivered} deliveries"
+            );
+        }
     }
 }
