@@ -1,4 +1,4 @@
-//! Turns the Rust programs that the manual marks for CI into modules of the `documents` test.
+//! Turns the Rust programs that the manual marks for CI into modules of the `documents` tests.
 //!
 //! `CONTRIBUTING.md` describes the marks.
 
@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             writeln!(code, "mod {name}_{number} {{\n{source}")?;
             writeln!(
                 code,
-                "#[test] fn runs() -> crate::TestResult {{ {test} }}}}"
+                "#[test] fn runs() -> crate::documents::TestResult {{ {test} }}}}"
             )?;
             count += 1;
         }

@@ -3,7 +3,7 @@
 use std::io;
 use std::process::{Command, Output};
 
-use crate::{TestResult, document, index};
+use crate::citations::{TestResult, document, index};
 
 fn run(arguments: &[&str]) -> io::Result<Output> {
     Command::new(env!("CARGO_BIN_EXE_citations"))

@@ -5,7 +5,7 @@ use std::fs;
 
 use coordinator_docs::tree::{self, root};
 
-use crate::{TestResult, documents};
+use crate::documents::{TestResult, documents};
 
 #[test]
 fn troubleshooting_messages_exist_in_the_libraries() -> TestResult {

@@ -1,5 +1,5 @@
-//! Runs the conformance kit against Postgres and Redis with default settings. The `postgres`,
-//! `redis` and `redis_topologies` tests cover the other modes.
+//! Runs the conformance kit against Postgres and Redis with default settings. The `backends`
+//! binary covers the other modes.
 
 use coordinator_integration::postgres::store as on_postgres;
 use coordinator_integration::redis::{by_redis, store as on_redis};

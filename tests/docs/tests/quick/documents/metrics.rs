@@ -6,7 +6,7 @@ use std::{env, fs};
 use coordinator_docs::tree::root;
 use coordinator_node::telemetry::{METRICS, MetricKind};
 
-use crate::TestResult;
+use crate::documents::TestResult;
 
 #[test]
 fn the_metrics_table_matches_the_code() -> TestResult {

@@ -9,7 +9,7 @@ use coordinator_core::{
     StoredDocument, Swapped, Versions,
 };
 
-use crate::world::{TTL, keyspace};
+use crate::handoff::world::{TTL, keyspace};
 
 #[derive(Debug, Clone)]
 struct Record {

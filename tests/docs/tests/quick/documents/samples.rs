@@ -4,7 +4,7 @@ use std::fs;
 
 use coordinator_docs::tree::{self, root};
 
-use crate::TestResult;
+use crate::documents::TestResult;
 
 #[test]
 fn the_deployment_page_matches_the_sample_files() -> TestResult {

@@ -4,7 +4,7 @@ use std::fs;
 
 use coordinator_docs::tree::root;
 
-use crate::{TestResult, documents};
+use crate::documents::{TestResult, documents};
 
 #[test]
 fn every_page_with_rust_code_is_compiled() -> TestResult {

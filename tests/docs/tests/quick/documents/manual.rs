@@ -1,6 +1,6 @@
 //! Checks that the site lists every page, and that CI runs the main guides in every language.
 
-use crate::{TestResult, documents};
+use crate::documents::{TestResult, documents};
 
 const GUIDES: [&str; 5] = ["elections-and-locks", "shards", "items", "schedules", "bus"];
 const LANGUAGES: [&str; 3] = ["rust,no_run", "python", "js"];

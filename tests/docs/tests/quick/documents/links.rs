@@ -6,7 +6,7 @@ use std::path::Path;
 
 use coordinator_docs::tree::root;
 
-use crate::{TestResult, documents};
+use crate::documents::{TestResult, documents};
 
 #[test]
 fn every_path_link_and_anchor_resolves() -> TestResult {

@@ -16,7 +16,7 @@ use coordinator_core::{
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::store::Store;
+use crate::handoff::store::Store;
 
 pub(crate) const TTL: Duration = Duration::from_secs(1);
 const WINDOW: Duration = Duration::from_millis(900);

@@ -3,7 +3,7 @@
 use coordinator_docs::citations::index::{self, Definition};
 use coordinator_docs::citations::scan::{self, Citation};
 
-use crate::{TestResult, document, no_violations, root, uncovered};
+use crate::citations::{TestResult, document, no_violations, root, uncovered};
 
 /// Rules that have no dedicated implementation, with the reason for each.
 const NOT_IMPLEMENTED: &[(&str, &str)] =

@@ -8,7 +8,7 @@ use std::fs;
 
 use coordinator_docs::tree::{self, root};
 
-use crate::TestResult;
+use crate::documents::TestResult;
 
 const DEFINITIONS: [&str; 3] = ["protocol.rs", "events.rs", "fence.rs"];
 /// Python raises a duplicate declaration immediately, and has `stop_service` instead.

@@ -14,7 +14,7 @@ use std::{env, thread};
 use coordinator_harness::postgres;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
-use crate::TestResult;
+use crate::documents::TestResult;
 
 #[allow(
     clippy::pedantic,

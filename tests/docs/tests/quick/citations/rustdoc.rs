@@ -10,7 +10,7 @@ use std::fs;
 use coordinator_docs::citations::scan;
 use coordinator_docs::tree::{self, root};
 
-use crate::{TestResult, no_violations};
+use crate::citations::{TestResult, no_violations};
 
 #[test]
 fn public_rustdoc_cites_no_ids() -> TestResult {

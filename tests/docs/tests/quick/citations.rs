@@ -31,17 +31,17 @@ const EXEMPT_ON_REDIS: &[(&str, &str)] = &[
     ("B20", "application transactions only apply to Postgres"),
 ];
 
-/// Directories with fault-injection tests. Those in `common_faults` run on both stores.
+/// Directories with fault-injection tests. Those in `faults/common` run on both stores.
 const FAULTS: &[&str] = &[
-    "tests/integration/tests/postgres/",
-    "tests/integration/tests/postgres_faults/",
-    "tests/integration/tests/common_faults/",
+    "tests/integration/tests/backends/postgres/",
+    "tests/integration/tests/faults/postgres_faults/",
+    "tests/integration/tests/faults/common/",
 ];
 const FAULTS_ON_REDIS: &[&str] = &[
-    "tests/integration/tests/redis/",
-    "tests/integration/tests/redis_faults/",
-    "tests/integration/tests/redis_topologies/",
-    "tests/integration/tests/common_faults/",
+    "tests/integration/tests/backends/redis/",
+    "tests/integration/tests/faults/redis_faults/",
+    "tests/integration/tests/backends/redis_topologies/",
+    "tests/integration/tests/faults/common/",
 ];
 
 const SIMULATION: &str = "tests/sim/tests/";

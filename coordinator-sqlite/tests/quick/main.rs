@@ -1,0 +1,3 @@
+//! The SQLite tests in the quick tier.
+
+mod conformance;

@@ -1,0 +1,5 @@
+//! Checks the documentation against the code, and the code against its layering rules.
+
+mod citations;
+mod documents;
+mod layers;

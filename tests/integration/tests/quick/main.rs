@@ -1,0 +1,3 @@
+//! The Postgres and Redis tests in the quick tier.
+
+mod conformance;
