@@ -1,8 +1,12 @@
 //! Turns the table into tests.
 
-/// Defines `FEATURES`, and tests every cell without a proxy and with a 10 ms round trip.
+/// Defines `FEATURES`, and tests every cell without a proxy and with a 10 ms round trip. Also tests
+/// the features in `rtt_1s` with a 1 s round trip.
 macro_rules! features {
-    ($([$($support:expr),*] $module:ident::$name:ident $title:literal)*) => {
+    (
+        $([$($support:expr),*] $module:ident::$name:ident $title:literal)*
+        rtt_1s: [$($slow:ident)*]
+    ) => {
         const FEATURES: &[table::Feature] = &[$(table::Feature {
             name: stringify!($name),
             title: $title,
@@ -12,7 +16,7 @@ macro_rules! features {
 
         mod rtt_0ms {
             $(mod $name {
-                on_servers!(0, $name, all);
+                on_servers!(0, $name);
 
                 #[test]
                 fn sqlite() -> anyhow::Result<()> {
@@ -21,34 +25,44 @@ macro_rules! features {
             })*
         }
 
-        delayed!(rtt_10ms, 10, [$($name)*], all);
+        mod extended {
+            delayed!(rtt_10ms, 10, [$($name)*]);
+            delayed!(rtt_1s, 1_000, [$($slow)*]);
+        }
     };
 }
 
 /// Tests the named features through a proxy that adds a round trip of `$millis`.
 macro_rules! delayed {
-    ($module:ident, $millis:literal, [$($name:ident)*], $stores:tt) => {
+    ($module:ident, $millis:literal, [$($name:ident)*]) => {
         mod $module {
             mod requests_are_delayed {
-                on_servers!($millis, requests_are_delayed, $stores);
+                on_servers!($millis, requests_are_delayed);
             }
 
             $(mod $name {
-                on_servers!($millis, $name, $stores);
+                on_servers!($millis, $name);
             })*
         }
     };
 }
 
-/// Defines a test for each of the listed stores, or for `all` that have a server.
+/// Defines a test for each store that has a server.
 macro_rules! on_servers {
-    ($millis:literal, $name:ident, all) => {
-        on_servers!(
+    ($millis:literal, $name:ident) => {
+        on_stores!(
             $millis, $name,
-            (postgres Postgres, pgbouncer PgBouncer, redis Redis, sentinel Sentinel,
-                cluster Cluster, mysql MySql, kubernetes Kubernetes)
+            (postgres Postgres, pgbouncer PgBouncer, redis Redis, sentinel Sentinel, cluster Cluster)
         );
+
+        mod heavy {
+            on_stores!($millis, $name, (mysql MySql, kubernetes Kubernetes));
+        }
     };
+}
+
+/// Defines a test for each of the listed stores.
+macro_rules! on_stores {
     ($millis:literal, $name:ident, ($($test:ident $store:ident),*)) => {$(
         #[test]
         fn $test() -> anyhow::Result<()> {

@@ -1,7 +1,7 @@
 //! Every feature on every store, through the public API.
 //!
 //! The table below generates one test per cell and round-trip time, such as
-//! `rtt_10ms::semaphore::mysql`. It also generates the manual's support table. Each row lists its
+//! `rtt_0ms::semaphore::redis`. It also generates the manual's support table. Each row lists its
 //! cells, its function in [`scenarios`], and its title in the manual.
 #![cfg(unix)]
 
@@ -45,6 +45,6 @@ features! {
     [Yes, Yes,   SPILL, Yes,     Yes,     Yes,     Yes, No ] bus::live_bus "[Message bus](bus.md)"
     [No,  SPILL, SPILL, DURABLE, DURABLE, DURABLE, No,  No ] bus::durable_bus "Durable messages"
     [Yes, Yes,   SPILL, Yes,     Yes,     Yes,     Yes, No ] bus::sharded_topic "Sharded topics"
-}
 
-delayed!(rtt_1s, 1_000, [election failover fixed_shards dense_shards], all);
+    rtt_1s: [election failover fixed_shards dense_shards]
+}

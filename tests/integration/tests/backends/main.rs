@@ -1,0 +1,21 @@
+//! Tests the Postgres and Redis backends against real servers.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::print_stdout,
+    reason = "tests fail by panicking, and print their measurements"
+)]
+
+mod postgres;
+mod redis;
+mod redis_topologies;
+mod rules;
+
+/// The parts of `cargo xtask sql` that don't touch the file system.
+#[path = "../../../../xtask/src/sql"]
+mod generator {
+    pub(crate) mod catalog;
+    pub(crate) mod lexer;
+    pub(crate) mod migration;
+}

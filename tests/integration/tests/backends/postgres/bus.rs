@@ -1,0 +1,14 @@
+//! Tests for the bus.
+
+mod channels;
+mod commits;
+mod disconnects;
+mod from_sql;
+mod kit;
+mod load;
+mod mixed;
+mod poolers;
+mod pools;
+mod retention;
+mod sizes;
+mod versions;

@@ -1,0 +1,5 @@
+//! The conformance suite in further modes.
+
+mod bus;
+mod least_privilege;
+mod locks;

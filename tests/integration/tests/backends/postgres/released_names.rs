@@ -1,0 +1,350 @@
+//! A lock's rows are deleted a few minutes after it is released (K3). The tests backdate the rows
+//! instead of waiting.
+
+use std::time::Duration;
+
+use coordinator_core::{FencingToken, Renewal};
+
+use crate::postgres::store::{Locks, Store, claim, granted, locks};
+use crate::postgres::waits::{until, until_rows};
+
+/// Backdates all leases by three minutes.
+const AGE: &str = "
+    update {schema}.row_lease set token = token - 180000, expires_at = expires_at - interval '3 minutes',
+        released_at = released_at - interval '3 minutes';
+    update {schema}.fence set token = token - 180000";
+/// Duplicates the rows left by a real grant and release, until there are `{count}` names.
+const MULTIPLY: &str = "
+    insert into {schema}.row_lease
+        select md5(i::text)::uuid, 'billing/lock/order/' || md5(i::text)::uuid, owner, instance, i, token, expires_at, released,
+            released_at, next, memory
+        from {schema}.row_lease, generate_series(2, {count}) as i;
+    insert into {schema}.fence
+        select md5(i::text)::uuid, 'billing/lock/order/' || md5(i::text)::uuid, token, owner, instance, i, ttl, released,
+            released_at, next, path, session_identity, memory_identity, lock
+        from {schema}.fence, generate_series(2, {count}) as i";
+const ROWS: &str = "select from {schema}.row_lease union all select from {schema}.fence \
+    union all select from {schema}.closing union all select from {schema}.lease_waiter";
+
+/// Starts a process that runs cleanup every 100 ms.
+async fn cleaner(store: &Store) -> Locks {
+    locks(store.config().clean_every(Duration::from_secs(2))).await
+}
+
+async fn acquire_and_release(locks: &Locks, key: &str) -> FencingToken {
+    let claim = claim(key, "a");
+    let token = granted(locks, &claim).await;
+    locks
+        .release(&claim, token, None)
+        .await
+        .expect("request failed");
+    token
+}
+
+/// Returns the SQLSTATE of a failed fence check.
+async fn fence_error(store: &Store, key: &str, token: FencingToken) -> String {
+    let fence = store.sql(&format!("select {{schema}}.fence('{key}', {token})"));
+    let error = store.client.batch_execute(&fence).await.expect_err("stale");
+    error.code().expect("a code").code().to_owned()
+}
+
+#[tokio::test]
+async fn free_names_are_deleted_and_stale_writes_stay_refused() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let locks = store.locks().await;
+    let stale = acquire_and_release(&locks, "released").await;
+    acquire_and_release(&locks, "awaited").await;
+    for key in ["expired", "held"] {
+        granted(&locks, &claim(key, "a")).await;
+    }
+    store.run(AGE).await;
+    store
+        .run(
+            "update {schema}.row_lease set expires_at = clock_timestamp() + interval '30 seconds' where key = 'held';
+             insert into {schema}.closing select id, key, token from {schema}.row_lease where key = 'released';
+             insert into {schema}.lease_waiter (id, instance, attempt, owner, bell, until)
+                select id, instance, 2, 'b', id, clock_timestamp() + case key when 'awaited' then 1 else -1 end * interval '3 minutes'
+                from {schema}.row_lease where key <> 'held'",
+        )
+        .await;
+    acquire_and_release(&locks, "recent").await;
+
+    let _cleaner = cleaner(&store).await;
+    // Expect two rows for each of the three remaining locks, plus one waiter row.
+    until_rows(&store.client, &store.sql(ROWS), 7).await;
+    let kept: Vec<String> = store
+        .scalar("select array_agg(key order by key) from {schema}.fence")
+        .await;
+    assert_eq!(kept, ["awaited", "held", "recent"]);
+    assert_eq!(fence_error(&store, "released", stale).await, "CO003");
+    assert!(granted(&locks, &claim("released", "b")).await > stale);
+    assert_eq!(fence_error(&store, "released", stale).await, "CO002");
+}
+
+/// K1, P21: new tokens exceed the deleted ones, even for version 1 clients. Cleanup continues while
+/// the clock is behind.
+#[tokio::test]
+async fn tokens_exceed_the_deleted_ones_after_the_clock_steps_back() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let (locks, rows) = (cleaner(&store).await, store.sql(ROWS));
+    let deleted = i64::from(acquire_and_release(&locks, "k").await) - 180_000;
+    store.run(AGE).await;
+    until_rows(&store.client, &rows, 0).await;
+    store.run("create or replace function {schema}.wall() returns bigint language sql as 'select 1000'").await;
+    assert_eq!(
+        i64::from(granted(&locks, &claim("k", "b")).await),
+        deleted + 1
+    );
+    let by_row = "select token from {schema}.row_acquire(gen_random_uuid(), 'old', 'old', gen_random_uuid(), 1, 1000, null)";
+    assert_eq!(store.scalar::<i64>(by_row).await, deleted + 1);
+
+    store
+        .run("update {schema}.deleted_token set highest = highest + 7200000")
+        .await;
+    let by_lock = "select wall from {schema}.lease_view(gen_random_uuid(), 'old', 1)";
+    assert!(store.scalar::<i64>(by_lock).await > deleted + 7_200_000);
+    acquire_and_release(&locks, "ahead").await;
+    store.run("update {schema}.row_lease set released_at = released_at - interval '3 minutes' where key = 'ahead'").await;
+    let ahead = store.sql("select from {schema}.fence where key = 'ahead'");
+    until_rows(&store.client, &ahead, 0).await;
+}
+
+/// Deletes the rows of free locks as if three minutes had passed. Unlike [`AGE`], this leaves their
+/// tokens unchanged.
+async fn delete_free_names(store: &Store) {
+    store
+        .run(
+            "create or replace function {schema}.long_free() returns timestamptz language sql
+                as $$ select clock_timestamp() + interval '1 second' $$;
+             select {schema}.sweep_lease_rows(100)",
+        )
+        .await;
+}
+
+/// I6: a stale lease can't be restored. This also applies to version 1 clients, which don't report
+/// whether they still trust the lease.
+#[tokio::test]
+async fn a_stale_lease_is_not_restored_after_its_successor_was_deleted() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let locks = store.locks().await;
+    let stalled = claim("k", "stalled");
+    let stale = granted(&locks, &stalled).await;
+    store
+        .run("update {schema}.row_lease set expires_at = clock_timestamp()")
+        .await;
+    acquire_and_release(&locks, "k").await;
+    delete_free_names(&store).await;
+    until_rows(&store.client, &store.sql(ROWS), 0).await;
+    store.run("select {schema}.restored()").await;
+
+    let renewal = locks.renew(&stalled, stale).await;
+    assert_eq!(renewal.expect("request failed"), Renewal::Lost);
+    let register = format!(
+        "select {{schema}}.lease_register(gen_random_uuid(), 'k', 1, {stale}, 'old', gen_random_uuid(), 1, 1000, false, false)"
+    );
+    assert!(!store.scalar::<bool>(&register).await);
+    assert_eq!(fence_error(&store, "k", stale).await, "CO003");
+}
+
+/// I6: a long-lived leader's token is usually below the highest deleted one.
+#[tokio::test]
+async fn a_leader_older_than_the_deleted_names_restores_its_lease_after_data_loss() {
+    for loss in [
+        "truncate {schema}.row_lease, {schema}.fence",
+        "delete from {schema}.identity; delete from {schema}.row_lease; delete from {schema}.fence",
+        "delete from {schema}.row_lease; select {schema}.restored()",
+        // Simulates the address moving to another server.
+        "delete from {schema}.row_lease; delete from {schema}.fence;
+         update {schema}.identity set birth = gen_random_uuid()",
+    ] {
+        let Some(store) = Store::shared().await else {
+            return;
+        };
+        let locks = store.locks().await;
+        let held = claim("leader", "a");
+        let token = granted(&locks, &held).await;
+        acquire_and_release(&locks, "later").await;
+        delete_free_names(&store).await;
+        let highest = "select highest from {schema}.deleted_token";
+        assert!(store.scalar::<i64>(highest).await >= i64::from(token));
+        store.run(loss).await;
+        let renewed = async || matches!(locks.renew(&held, token).await, Ok(Renewal::Renewed));
+        until(&format!("the lease is restored after `{loss}`"), renewed).await;
+        store
+            .run(&format!("select {{schema}}.fence('leader', {token})"))
+            .await;
+    }
+}
+
+/// Cleanup must run at startup because a fleet may consist entirely of short-lived commands.
+#[tokio::test]
+async fn a_process_cleans_up_when_it_starts() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let rarely = store.config().clean_every(Duration::from_hours(20));
+    let first = locks(rarely.clone()).await;
+    acquire_and_release(&first, "k").await;
+    store.run(AGE).await;
+    until_rows(
+        &store.client,
+        &store.sql("select from {schema}.name_sweep"),
+        1,
+    )
+    .await;
+    store
+        .run("update {schema}.name_sweep set started_at = started_at - interval '2 hours'")
+        .await;
+    let _second = locks(rarely).await;
+    until_rows(&store.client, &store.sql(ROWS), 0).await;
+}
+
+/// Runs a statement, and returns the number of rows and index entries that it read in the schema.
+async fn rows_read_by(store: &Store, statement: &str) -> i64 {
+    const READ: &str = "(select sum(pg_stat_get_xact_tuples_returned(oid)) from pg_class \
+        where relnamespace = '{schema}'::regnamespace)";
+    // The counters can be reset between transactions, so read both in the same one.
+    store
+        .run(&format!(
+            "select set_config('test.before', {READ}::text, false);
+             {statement};
+             select set_config('test.after', {READ}::text, false)"
+        ))
+        .await;
+    store
+        .scalar(
+            "select current_setting('test.after')::bigint - current_setting('test.before')::bigint",
+        )
+        .await
+}
+
+/// Both cleanup tasks share one advisory lock. If either scanned a whole table in each batch, its
+/// round would take quadratic time and lock out the other.
+#[tokio::test]
+async fn no_batch_reads_a_whole_table_even_if_it_was_planned_while_the_table_was_small() {
+    const NAMES: i64 = 12_000;
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let owner = locks(store.config().clean_every(Duration::MAX)).await;
+    acquire_and_release(&owner, "first").await;
+    let started = store.sql("select from {schema}.name_sweep");
+    until_rows(&store.client, &started, 1).await;
+    store
+        .run("analyze {schema}.row_lease, {schema}.fence; set plan_cache_mode = force_generic_plan")
+        .await;
+    let batches = [
+        "select {schema}.sweep_names(hashtext('{schema}'), 0)",
+        "select {schema}.sweep(hashtext('{schema}'), 0)",
+    ];
+    store.run(&batches.join(";")).await;
+    store.run(AGE).await;
+    store
+        .run(&MULTIPLY.replace("{count}", &NAMES.to_string()))
+        .await;
+
+    for batch in batches.repeat(2) {
+        let read = rows_read_by(&store, batch).await;
+        assert!((1..NAMES).contains(&read), "`{batch}` read {read} rows");
+    }
+}
+
+/// Older clients only call `sweep`, and stop as soon as it reports that the round is complete.
+#[tokio::test]
+async fn the_general_cleanup_continues_past_batches_that_delete_nothing() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let owner = locks(store.config().clean_every(Duration::MAX)).await;
+    acquire_and_release(&owner, "first").await;
+    store.run(AGE).await;
+    store.run(&MULTIPLY.replace("{count}", "2000")).await;
+    store
+        .run("update {schema}.row_lease set released_at = clock_timestamp() where attempt <= 1500")
+        .await;
+
+    let more = "select more from {schema}.sweep(hashtext('{schema}'), 600000)";
+    while store.scalar::<bool>(more).await {}
+    assert_eq!(
+        store
+            .scalar::<i64>("select count(*) from {schema}.fence")
+            .await,
+        1500
+    );
+}
+
+mod load {
+    use coordinator_harness::{Postgres, Schema};
+    use coordinator_postgres::role_sql;
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    const SIZE: &str = "select sum(pg_total_relation_size(oid))::bigint from pg_class \
+        where relnamespace = '{schema}'::regnamespace and relkind = 'r'";
+    /// Describes how far cleanup got and what each session is doing.
+    const PROGRESS: &str = "select jsonb_pretty(jsonb_build_object(
+        'now', now(),
+        'leases', (select count(*) from {schema}.row_lease),
+        'fences', (select count(*) from {schema}.fence),
+        'bytes', (select jsonb_object_agg(t::text, pg_total_relation_size(t)) from {schema}.name_tables() as t),
+        'name_sweep', (select to_jsonb(s) from {schema}.name_sweep as s),
+        'quarantine', {schema}.quarantine(),
+        'sessions', (
+            select jsonb_agg(concat_ws(' | ', usename, state, wait_event, backend_xmin, now() - query_start, query))
+            from pg_stat_activity where datname is not null and pid <> pg_backend_pid()
+        )))";
+
+    /// Runs without autovacuum, as a role that doesn't own the tables, while renewing a lease
+    /// stored on the last page.
+    #[tokio::test]
+    async fn two_hundred_thousand_released_names_leave_less_than_5_mb() {
+        let server = Postgres::start(&[("autovacuum", "off")]).await;
+        let Some(server) = server.expect("cannot start Postgres") else {
+            return;
+        };
+        let store = Store::of(Schema::at(server.url())).await;
+        let owner = locks(store.config().clean_every(Duration::MAX)).await;
+        acquire_and_release(&owner, "first").await;
+        store.run(AGE).await;
+        store.run(&MULTIPLY.replace("{count}", "200000")).await;
+        let held = claim("leader", "a");
+        let token = granted(&owner, &held).await;
+        let initial: i64 = store.scalar(SIZE).await;
+        assert!(initial > 100_000_000, "{initial} bytes");
+        // The failure message depends on this query, so check that it works.
+        store.scalar::<String>(PROGRESS).await;
+
+        store.run("create role guest login password 'guest'").await;
+        store
+            .run(&role_sql(&store.config(), "guest").expect("statements"))
+            .await;
+        let mut guest = store.config().clean_every(Duration::from_secs(2));
+        guest.url = format!("postgres://guest:guest@{}/postgres", server.address());
+        let _cleaner = locks(guest).await;
+        let shrinks = async {
+            while store.scalar::<i64>(SIZE).await > 5_000_000 {
+                let renewal = owner.renew(&held, token).await;
+                assert_eq!(renewal.expect("request failed"), Renewal::Renewed);
+                sleep(Duration::from_millis(250)).await;
+            }
+        };
+        let shrunk = timeout(Duration::from_mins(3), shrinks).await;
+        assert!(
+            shrunk.is_ok(),
+            "{} of {initial} bytes are left: {}\nserver log:\n{}",
+            store.scalar::<i64>(SIZE).await,
+            store.scalar::<String>(PROGRESS).await,
+            server.log()
+        );
+        store
+            .run(&format!("select {{schema}}.fence('leader', {token})"))
+            .await;
+    }
+}
