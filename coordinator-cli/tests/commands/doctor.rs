@@ -1,0 +1,7 @@
+//! Tests `coordinator doctor` and `coordinator migrate` against dedicated test stores.
+
+mod fixture;
+mod postgres;
+mod redis;
+mod replication;
+mod sqlite;

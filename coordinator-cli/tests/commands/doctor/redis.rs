@@ -1,0 +1,139 @@
+//! Tests against standalone, replicated and clustered Redis.
+
+use coordinator_servers::{Redis, RedisProgram, in_a_cluster};
+
+use crate::doctor::fixture::{assert_output, doctor, found, run, seen_member};
+
+fn server() -> Option<Redis> {
+    Some(Redis::start(&found("redis-bin", RedisProgram::find())?, &[]).unwrap())
+}
+
+fn ask(server: &Redis, command: &str) {
+    server.ask(&command.split(' ').collect::<Vec<_>>()).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_lists_members_and_leaves_no_keys() {
+    let Some(server) = server() else { return };
+    let url = server.url();
+    doctor(&url, 0)
+        .has("note", "quarantine", "30s")
+        .has("warning", "survives-crash", "appendonly yes")
+        .has("ok", "clock", "within");
+    run(&["doctor", "--strict", "--backend", &url], 1);
+    assert_output(&["migrate", "--backend", &url], 0, "no schema");
+    assert!(server.ask(&["KEYS", "*"]).unwrap().list().is_empty());
+
+    let trusting = format!("{url}?trust_empty_store=true");
+    let _node = seen_member(&trusting).await;
+    doctor(&trusting, 0).has("warning", "settings", "trust_empty_store");
+    doctor(&url, 0)
+        .has("ok", "quarantine", "none")
+        .has("ok", "processes", "1 connected");
+    doctor(&format!("{url}?max_ttl_seconds=5"), 1).has("problem", "settings", "max_ttl_seconds=30");
+    doctor(&format!("{url}?max_ttl_seconds=60"), 0).has("note", "settings", "30s");
+}
+
+#[test]
+fn eviction_and_memory_exhaustion_are_problems() {
+    let Some(server) = server() else { return };
+    let url = server.url();
+    ask(&server, "CONFIG SET maxmemory-policy allkeys-lru");
+    doctor(&url, 1)
+        .has("problem", "settings", "noeviction")
+        .has("ok", "rights", "");
+    doctor(&format!("{url}?accept_eviction=allkeys-lru"), 0).has(
+        "warning",
+        "never-evicts",
+        "twice",
+    );
+    ask(&server, "CONFIG SET maxmemory-policy noeviction");
+    ask(&server, "CONFIG SET maxmemory 1");
+    doctor(&url, 1)
+        .has("problem", "writes", "memory")
+        .has("warning", "memory", "maxmemory");
+}
+
+#[test]
+fn the_suggested_command_fixes_missing_permissions() {
+    let Some(server) = server() else { return };
+    let url = format!("redis://app:hunter2@{}", server.address());
+    doctor(&url, 69).has("problem", "connection", "password");
+    ask(
+        &server,
+        "ACL SETUSER app on >hunter2 resetchannels ~{coordinator:* +@all -zadd",
+    );
+    doctor(&url, 1).has("problem", "rights", "ZADD");
+    let text = run(&["doctor", "--backend", &url], 1);
+    ask(
+        &server,
+        text.split('`')
+            .find(|part| part.starts_with("ACL SETUSER"))
+            .unwrap(),
+    );
+    doctor(&url, 0).has("ok", "rights", "");
+}
+
+#[test]
+fn min_replicas_to_write_must_be_set_and_satisfied() {
+    let Some(primary) = server() else { return };
+    let replica = Redis::replica_of(&primary, primary.port(), &[]).unwrap();
+    doctor(&replica.url(), 1).has("problem", "primary", "replica");
+    doctor(&primary.url(), 0).has("warning", "primary", "min-replicas-to-write");
+    ask(&primary, "CONFIG SET min-replicas-to-write 2");
+    doctor(&primary.url(), 1)
+        .has("problem", "writes", "replicas")
+        .has("note", "replica lag", "TTL is 18s or less");
+}
+
+/// I10.
+#[test]
+fn settings_that_contradict_the_lossless_promise_are_reported() {
+    let Some(server) = server() else { return };
+    let url = server.url();
+    doctor(&url, 0).has("ok", "lossless", "off");
+    ask(&server, "HSET {coordinator:}:identity: lossless 1");
+    ask(&server, "CONFIG SET no-appendfsync-on-rewrite yes");
+    let _replica = Redis::replica_of(&server, server.port(), &[]).unwrap();
+    ask(&server, "CONFIG SET maxmemory-policy allkeys-lru");
+    doctor(&url, 1)
+        .has("warning", "lossless", "appendonly = no")
+        .has("warning", "lossless", "appendfsync = everysec")
+        .has("warning", "lossless", "no-appendfsync-on-rewrite = yes")
+        .has("warning", "lossless", "allkeys-lru")
+        .has("warning", "lossless", "has replicas");
+}
+
+#[test]
+fn a_url_must_name_exactly_one_primary() {
+    let Some(primary) = server() else { return };
+    let mut replica = Redis::replica_of(&primary, primary.port(), &[]).unwrap();
+    let (first, second) = (primary.address().to_string(), replica.address());
+    let url = primary
+        .url()
+        .replace(&first, &format!("{first},{second},{first}"));
+    doctor(&url, 0).has("ok", "hosts", &format!("{first} is the only primary"));
+    replica.promote().unwrap();
+    doctor(&url, 1).has("problem", "hosts", "2 writable primaries");
+    replica.crash().unwrap();
+    doctor(&url, 0).has("warning", "hosts", &format!("cannot check {second}"));
+}
+
+#[test]
+fn each_primary_of_a_cluster_is_examined() {
+    let Some(program) = found("redis-bin", RedisProgram::find()) else {
+        return;
+    };
+    let nodes = in_a_cluster(&program, 2, &[("cluster-node-timeout", "60000")]).unwrap();
+    assert_output(
+        &["doctor", "--backend", &nodes[0].url()],
+        1,
+        "redis-cluster://",
+    );
+    let url = nodes[0].url().replace("redis:", "redis-cluster:");
+    let findings = doctor(&url, 0);
+    for node in &nodes {
+        findings.has("ok", "memory", &node.address().to_string());
+        assert!(node.ask(&["KEYS", "*"]).unwrap().list().is_empty());
+    }
+}

@@ -1,0 +1,22 @@
+//! Tests `coordinator exec` and shell conventions with the real binary.
+
+#[cfg(target_os = "linux")]
+mod availability;
+mod checkpoints;
+mod cron;
+mod deployment;
+mod descendants;
+mod forced_changes;
+mod items;
+mod jobs;
+mod killed;
+mod load;
+mod locks;
+mod schedule_stores;
+mod scheduled_runs;
+mod services;
+mod shell;
+mod signals;
+mod skew;
+mod startup;
+mod store_errors;

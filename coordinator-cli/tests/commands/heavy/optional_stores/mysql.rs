@@ -1,0 +1,219 @@
+//! The bus, logins and inspection on MySQL.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Instant;
+
+use coordinator_servers::skip::found;
+use coordinator_servers::{MySql, find_program};
+use nix::sys::signal::Signal;
+
+use super::fixture::{READY, Store, WORKER};
+use crate::lab::{Lab, MAX_WAIT};
+
+/// A server for one test, and a client for it.
+struct Private {
+    server: MySql,
+    client: PathBuf,
+}
+
+impl Private {
+    fn start(settings: &[&str]) -> Option<Self> {
+        found("mysql", MySql::find())?;
+        let client = find_program("mariadb", &[]).or_else(|| find_program("mysql", &[]));
+        let client = found("mysql", client.ok_or("cannot find `mariadb` or `mysql`"))?;
+        let server = MySql::start(&[MySql::NO_FLUSH, settings].concat()).unwrap();
+        Some(Self { server, client })
+    }
+
+    fn store(&self) -> Store {
+        Store {
+            lab: Lab::new(),
+            url: format!("{}?{READY}", self.server.url()),
+        }
+    }
+
+    fn run(&self, sql: &str) -> String {
+        let url = self.server.url();
+        let parts: Vec<_> = url.rsplit([':', '/', '@']).collect();
+        let [database, port, host, password, user, ..] = parts[..] else {
+            panic!("unexpected URL format: {url}");
+        };
+        let mut command = Command::new(&self.client);
+        command.env("MYSQL_PWD", password).arg("--no-defaults");
+        command.args(["-NB", "-h", host, "-P", port, "-u", user, "-e", sql]);
+        let output = command.arg(database).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+}
+
+/// Runs the commands that only show something.
+fn inspect(store: &Store) {
+    for (words, part) in [
+        ("status", ""),
+        ("leaders", ""),
+        ("members", ""),
+        ("shards", ""),
+        ("items", ""),
+        ("locks", ""),
+        ("schedules", ""),
+        ("history", "first"),
+        ("controls", ""),
+        ("checkpoint show k/0", "4711"),
+        ("freeze --dry-run", ""),
+        ("store", "max_ttl"),
+    ] {
+        store.expect(words, 0, part);
+    }
+    store.start("watch --json").after(r#""error":null"#);
+    let mut serve = store.start("serve --listen 127.0.0.1:0");
+    serve.after("serving group");
+    store.start("bus tail news").after("listening");
+}
+
+#[test]
+fn inspection_adds_nothing_to_the_binary_log_and_works_on_a_replica() {
+    let Some(private) = Private::start(&["--log-bin", "--server-id=1"]) else {
+        return;
+    };
+    let mut store = private.store();
+    let save = format!("$0 checkpoint load 0 --default 0 && $0 checkpoint save 0 4711 && {WORKER}");
+    let mut worker = store.exec("--shards k --count 1 --member first --ttl 5m", &save);
+    worker.after("working");
+    store.eventually("history", "first");
+    worker.child.signal(Signal::SIGTERM);
+    worker.end();
+
+    // The identity now names another server, as it does on a replica.
+    private.run("UPDATE coordinator_identity SET server = server + 1");
+    let before = private.run("SHOW BINARY LOGS");
+    inspect(&store);
+    store.expect("store --json", 0, "server-changed");
+    store.expect("doctor --wait-for-store 30s", 0, "no new leases");
+    assert_eq!(private.run("SHOW BINARY LOGS"), before);
+
+    private.run("SET GLOBAL binlog_format = STATEMENT");
+    store.expect("doctor", 1, "BINLOG_FORMAT = STATEMENT");
+    private.run("SET GLOBAL read_only = 1");
+    store.url = private.server.read_only_url();
+    inspect(&store);
+    let status = store.expect("store --json", 0, "may be out of date");
+    assert!(!status.contains("server-changed"), "{status}");
+    store.expect("cordon first", 69, "read-only");
+}
+
+#[test]
+fn commands_close_their_connections_cleanly() {
+    let Some(private) = Private::start(&[]) else {
+        return;
+    };
+    let (store, deadline) = (private.store(), Instant::now() + MAX_WAIT);
+    let aborted = || {
+        let sessions = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'admin'";
+        while private.run(sessions).trim() != "1" {
+            assert!(Instant::now() < deadline, "a session is still open");
+        }
+        private.run("SHOW GLOBAL STATUS LIKE 'Aborted_clients'")
+    };
+    // A connection that is too slow to close is aborted, so look for one clean run.
+    loop {
+        let before = aborted();
+        let mut holder = store.worker("--elect e");
+        holder.child.signal(Signal::SIGTERM);
+        holder.end();
+        store.expect("store", 0, "max_ttl");
+        if aborted() == before {
+            return;
+        }
+        assert!(Instant::now() < deadline, "every run aborts a connection");
+    }
+}
+
+/// I11.
+#[test]
+fn doctor_reports_processes_on_different_servers() {
+    let Some(private) = Private::start(&[]) else {
+        return;
+    };
+    let store = private.store();
+    store.expect("migrate", 0, "ready");
+    store.expect("restored", 0, "started");
+    // This pin stays fresh for an hour.
+    let pin = "(UNIX_TIMESTAMP() + 3600) * 1000000";
+    private.run(&format!(
+        "UPDATE coordinator_record SET announced = {pin} WHERE kind = 'store'"
+    ));
+    store.expect("doctor", 0, "a process used another server");
+    private.run("UPDATE coordinator_identity SET server = server + 1");
+    store.expect("doctor", 1, "the fleet uses another server");
+}
+
+#[test]
+fn requests_and_messages_travel_over_the_bus() {
+    let Some(store) = Store::mysql(READY) else {
+        return;
+    };
+    let mut first = store.worker("--elect e --member first");
+    let _second = store.exec("--elect e --member second", WORKER);
+    let mut tail = store.start("bus tail prices");
+    tail.after("listening");
+    store.expect("bus publish prices 4711", 0, "");
+    tail.after("4711");
+    store.eventually("members", "second");
+    store.expect("transfer e second", 0, "from first to second");
+    store.expect("resign e", 0, "second resigned");
+    store.expect("drain first", 0, "first drained");
+    first.end();
+}
+
+#[tokio::test]
+async fn the_command_and_the_library_accept_the_urls_of_other_libraries() {
+    for (scheme, query) in [
+        ("mysql+pymysql", "charset=utf8mb4&read_timeout=5"),
+        (
+            "mariadb+mariadbconnector",
+            "connection_limit=1&pool_timeout=0",
+        ),
+        ("mysql2", "pool=5&reconnect=true&encoding=utf8mb4"),
+        ("mysqlgis", "conn_max_age=600"),
+        ("trilogy", "socket_timeout=9"),
+    ] {
+        let Some(mut store) = Store::mysql(&format!("{READY}&{query}")) else {
+            return;
+        };
+        store.url = store.url.replacen("mysql", scheme, 1);
+        coordinator_node::connect(&store.url).await.unwrap();
+        store.expect("store", 0, "max_ttl");
+    }
+}
+
+#[test]
+fn a_wrong_password_is_neither_retried_nor_shown() {
+    let Some(server) = MySql::shared() else {
+        return;
+    };
+    let store = Store::at(&server.url_as("stranger", "hunter2"), READY);
+    for (command, part) in [
+        ("doctor", "authentication failed"),
+        ("migrate", "stranger"),
+        ("members", "stranger"),
+    ] {
+        let text = store.expect(&format!("{command} --wait-for-store 10m"), 69, part);
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+}
+
+#[test]
+fn a_read_only_user_can_inspect_but_other_commands_name_the_missing_privilege() {
+    let Some(server) = MySql::shared() else {
+        return;
+    };
+    let mut store = Store::at(&server.url(), READY);
+    store.expect("migrate", 0, "ready");
+    store.url = store.url.replace(&server.url(), &server.read_only_url());
+    store.expect("locks", 0, "");
+    for command in ["migrate", "exec --elect e -- true"] {
+        store.expect(command, 69, "command denied");
+    }
+}

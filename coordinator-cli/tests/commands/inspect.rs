@@ -1,0 +1,20 @@
+//! End-to-end tests of the operator commands against in-process nodes.
+
+mod fixture;
+mod foreign_urls;
+mod items;
+mod limits;
+mod live;
+mod live_schedules;
+mod logins;
+mod mistakes;
+mod old_schema;
+mod placement;
+mod read_only;
+mod read_only_sqlite;
+mod retention;
+mod scene;
+mod schedules;
+mod store;
+mod stores;
+mod transfers;

@@ -1,0 +1,156 @@
+//! Error messages for common mistakes.
+
+use std::time::Duration;
+
+use crate::inspect::fixture::{Fleet, ODD_NAME, with_timeout};
+
+/// Each command's expected exit code and message for an empty group.
+pub(crate) const COMMANDS: [(&str, i32, &str); 26] = [
+    ("leaders", 0, "no leaders (check --group"),
+    ("members", 0, "no members (check --group"),
+    ("shards", 0, "no shards (check --group"),
+    ("locks", 0, "no held locks (check --group"),
+    ("schedules", 0, "no schedules (check --group"),
+    ("history", 0, "keep_history()"),
+    ("why 0", 1, "no keyspaces (check --group"),
+    (
+        "watch orders --json",
+        1,
+        "no keyspace `orders` (check --group",
+    ),
+    ("resign x", 1, "no leader of `x` (check --group"),
+    ("transfer x a", 1, "no leader of `x` (check --group"),
+    ("drain a", 1, "no live member `a` (check --group"),
+    ("status", 0, "0 members"),
+    ("items", 0, "no items (check --group"),
+    ("owner 0", 1, "no keyspaces (check --group"),
+    ("leader x", 1, "no leader of `x` (check --group"),
+    ("controls", 0, "no controls (check --group"),
+    ("cordon a --force", 1, "no shards or items (check --group"),
+    ("uncordon a", 1, "no member `a` (check --group"),
+    ("pin 0 a", 1, "no keyspaces (check --group"),
+    ("unpin 0", 1, "no keyspaces (check --group"),
+    ("freeze", 1, "no shards or items (check --group"),
+    ("unfreeze", 0, "no freezes (check --group"),
+    ("resize x --count 2 --from 0", 1, "no keyspace `x` (check"),
+    ("checkpoint list", 0, "no checkpoints (check --group"),
+    ("checkpoint show 0", 1, "no keyspaces (check --group"),
+    ("checkpoint reset 0", 1, "no keyspaces (check --group"),
+];
+
+#[tokio::test]
+async fn an_empty_group_is_explained() {
+    let fleet = Fleet::new();
+    for (line, code, part) in COMMANDS {
+        fleet.assert_output(line, code, part).await;
+    }
+    fleet.assert_output("migrate", 0, "").await;
+    assert_eq!(fleet.assert_output("leaders --json", 0, "").await, "[]\n");
+}
+
+#[tokio::test]
+async fn every_command_has_examples_and_rejects_a_bad_url_or_empty_group() {
+    let fleet = Fleet::new();
+    let others = ["bus tail x", "bus publish x y", "serve --listen 0"];
+    for line in COMMANDS.map(|it| it.0).into_iter().chain(others) {
+        fleet
+            .assert_output(&format!("{line} --help"), 0, "Examples:")
+            .await;
+        fleet
+            .assert_output(&format!("{line} --group="), 1, "name must not be empty")
+            .await;
+        let line = format!("{line} --backend postgers://me:secret@localhost/db");
+        assert!(
+            !fleet
+                .assert_output(&line, 69, "coordinator: invalid store URL")
+                .await
+                .contains("secret")
+        );
+    }
+}
+
+#[tokio::test]
+async fn wrong_arguments_are_explained() {
+    let fleet = Fleet::new();
+    let _a = fleet.worker("a").await;
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let serve = format!("serve --listen {}", taken.local_addr().unwrap());
+    for (line, code, part) in [
+        ("shards order", 1, "choose from: orders"),
+        ("schedules nightly", 1, "no schedule `nightly`"),
+        ("history order", 0, "no matching entries"),
+        ("why orders", 2, "such as orders/17"),
+        ("why orders/abc", 2, "not a shard number"),
+        ("checkpoint show order/abc", 2, "choose from: orders"),
+        ("checkpoint reset orders/70000", 2, "not a shard number"),
+        ("why orders/4", 1, "has 4 shards, numbered from 0"),
+        ("watch", 1, "use --json"),
+        ("resign a", 1, "choose from: scheduler"),
+        ("resign scheduler --timeout soon", 2, "--timeout"),
+        ("transfer scheduler z", 1, "choose from: a"),
+        ("drain z", 1, "choose from: a"),
+        (
+            "checkpoint reset 0",
+            1,
+            "cannot reset orders/0 while a owns it",
+        ),
+        ("bus tail x --oldest", 1, "durable"),
+        ("bus publish", 2, "<TOPIC>"),
+        ("serve --listen 127.0.0.1", 2, "a port or IP:PORT"),
+        (&serve, 1, "use --listen"),
+    ] {
+        fleet.assert_output(line, code, part).await;
+    }
+}
+
+#[tokio::test]
+async fn unsuccessful_requests_are_reported_and_revoke_nothing() {
+    let fleet = Fleet::new();
+    let _a = fleet.worker("a").await;
+    let plain = fleet
+        .builder("plain")
+        .drain_timeout(Duration::from_secs(600))
+        .start()
+        .await
+        .unwrap();
+    let term = plain.election("slow").campaign().await.unwrap();
+    for (line, code, part) in [
+        ("drain plain --timeout 1s", 1, "drain_on_request()"),
+        ("resign slow --timeout 1s", 1, "plain is still the leader"),
+        ("transfer scheduler plain", 1, "`plain` is not a candidate"),
+        ("resign scheduler", 0, "was reelected"),
+        ("leaders", 0, "slow plain"),
+        ("history slow", 0, "no matching entries"),
+    ] {
+        fleet.assert_output(line, code, part).await;
+    }
+    assert!(term.token().is_ok());
+}
+
+#[tokio::test]
+async fn control_characters_are_escaped_and_a_closed_pipe_is_not_an_error() {
+    let fleet = Fleet::new();
+    let _node = fleet.worker(ODD_NAME).await;
+    for line in [
+        "leaders",
+        "members",
+        "members --json",
+        "shards",
+        "history",
+        "why 0",
+    ] {
+        let text = fleet.assert_output(line, 0, "<img src=x>").await;
+        assert!(!text.contains(['\x1b', '\u{9b}', '\t']), "{text:?}");
+        let (_, closed) = std::io::pipe().unwrap();
+        assert!(
+            with_timeout(fleet.command(line).stdout(closed).spawn().unwrap().wait())
+                .await
+                .unwrap()
+                .success()
+        );
+    }
+    let error = fleet
+        .assert_output("checkpoint reset 0", 1, "<img src=x>")
+        .await;
+    assert!(!error.contains('\x1b'), "{error:?}");
+}

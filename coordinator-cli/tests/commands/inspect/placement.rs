@@ -1,0 +1,264 @@
+//! Cordons, pins, freezes, live resets and resizing.
+
+use std::time::Duration;
+
+use coordinator_core::{FencingToken, Instance, Join, Routing, Swap};
+use coordinator_node::{Node, ShardConfig};
+use serde_json::json;
+
+use crate::inspect::fixture::{Fleet, GROUP, with_timeout};
+
+/// Starts `a` and `b`, and waits until each owns two shards.
+async fn pair(fleet: &Fleet) -> [Node; 2] {
+    let nodes = [fleet.worker("a").await, fleet.worker("b").await];
+    fleet
+        .until("members", |all| all.iter().all(|it| it["shards"] == 2))
+        .await;
+    nodes
+}
+
+#[tokio::test]
+async fn a_cordon_moves_what_its_dry_run_predicted() {
+    let fleet = Fleet::new();
+    let _nodes = pair(&fleet).await;
+    let before = fleet.json("shards").await;
+    let of_a = before[0]["shards"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|it| it["owner"] == "a");
+    let moves: Vec<_> = of_a
+        .map(|it| json!({"keyspace": "orders", "shard": it["shard"], "item": null, "from": "a", "to": "b"}))
+        .collect();
+    assert_eq!(
+        fleet.json("cordon a --dry-run").await,
+        json!({"dry_run": true, "changed": false, "moves": moves, "ignored_by": []})
+    );
+    fleet
+        .assert_outputs(&[
+            ("cordon a --dry-run", 0, "orders a b 2 "),
+            ("controls", 0, "has no controls"),
+            ("cordon a --wait 80s", 0, "a owns no shards or items"),
+            ("members", 0, " 0 1 - cordoned "),
+            ("cordon a", 0, "a is already cordoned"),
+            ("controls", 0, "cordon a - in effect"),
+            ("cordon b --dry-run", 0, "until an uncordoned member"),
+            ("uncordon b", 0, "b is not cordoned"),
+            ("uncordon a", 0, "uncordoned a"),
+        ])
+        .await;
+    fleet.until("members", |all| all[0]["shards"] == 2).await;
+}
+
+#[tokio::test]
+async fn a_freeze_delays_cordons_and_pins_and_the_commands_say_so() {
+    let fleet = Fleet::new();
+    let _nodes = pair(&fleet).await;
+    fleet
+        .assert_outputs(&[
+            ("freeze orders", 0, "froze `orders`"),
+            ("cordon a", 0, "until you unfreeze it"),
+            ("cordon a --wait 0", 1, "a still owns 2 shards after"),
+            ("controls", 0, "cordon a - still owns 2 shards"),
+            ("pin 0 a --dry-run", 0, "the target is cordoned"),
+            ("pin 0 b", 0, "while `orders` is frozen"),
+            ("why 0", 0, "it is pinned to b\n`orders` is frozen"),
+            ("unfreeze orders --dry-run", 0, "orders a b 2 "),
+            ("freeze", 0, "froze all keyspaces"),
+            ("unfreeze orders", 1, "without a keyspace"),
+            ("unfreeze", 0, "unfroze all keyspaces"),
+        ])
+        .await;
+    fleet
+        .until("controls", |all| {
+            all.len() == 2 && all.iter().all(|it| it["unmet"].is_null())
+        })
+        .await;
+    fleet
+        .assert_outputs(&[
+            ("shards", 0, "orders b owned b 1 0\n"),
+            ("unpin 0", 0, "unpinned orders/0"),
+            ("unpin 0", 0, "orders/0 is not pinned"),
+            ("controls --clear", 0, "removed all controls"),
+            ("controls", 0, "has no controls"),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn unknown_names_require_force_and_their_controls_can_be_removed() {
+    let fleet = Fleet::new();
+    let _a = fleet.worker("a").await;
+    fleet
+        .assert_outputs(&[
+            ("cordon z", 1, "choose from: a; pass --force"),
+            ("uncordon z", 1, "no member `z`"),
+            ("pin 0", 2, "MEMBER"),
+            ("pin 0 gpu=yes", 1, "use --label"),
+            ("pin 0 z", 1, "pass --force"),
+            ("pin 4 a --force", 1, "out of range"),
+            ("pin orders/x a", 2, "`x` is not a shard number"),
+            ("pin 0 --label gpu", 2, "expected KEY=VALUE"),
+            ("pin 0 --label gpu=yes", 1, "no live member has the label"),
+            ("freeze order", 1, "choose from: orders"),
+            ("unfreeze order", 1, "choose from: orders"),
+            ("controls --dry-run", 2, "--clear"),
+            ("controls", 0, "has no controls"),
+            ("cordon z --force", 0, "cordoned z"),
+            ("pin 0 z --force", 0, "no matching member serves `orders`"),
+            ("controls", 0, "cordon z - not a live member"),
+            ("uncordon z", 0, "uncordoned z"),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn members_that_would_ignore_controls_are_named() {
+    let fleet = Fleet::new();
+    let _a = fleet.worker("a").await;
+    let members = coordinator_node::connect(&fleet.url)
+        .await
+        .unwrap()
+        .members
+        .unwrap();
+    // A default profile advertises the oldest format.
+    let mut join = Join::new(
+        GROUP.into(),
+        "old".into(),
+        Instance::from_random(1),
+        Duration::from_secs(30),
+    );
+    join.profile.keyspaces.insert("orders".into());
+    members.join(&join).await.unwrap();
+    assert_eq!(fleet.json("freeze").await["ignored_by"], json!(["old"]));
+    for line in ["cordon a --dry-run", "controls", "status"] {
+        fleet.assert_output(line, 0, "upgrade old").await;
+    }
+}
+
+#[tokio::test]
+async fn unreadable_controls_are_reported_and_can_be_cleared() {
+    let fleet = Fleet::new();
+    let _a = fleet.worker("a").await;
+    let store = coordinator_node::connect(&fleet.url)
+        .await
+        .unwrap()
+        .assignments
+        .unwrap();
+    let garbage = Swap::new(
+        "coordinator:controls".into(),
+        GROUP.into(),
+        FencingToken::new(1),
+        vec![0xff].into(),
+    );
+    store.swap(&garbage).await.unwrap();
+    let unreadable = "cannot read the operator controls";
+    fleet
+        .assert_outputs(&[
+            ("shards", 0, "orders a owned 4"),
+            ("status", 0, unreadable),
+            ("controls", 1, unreadable),
+            ("freeze", 1, unreadable),
+            ("controls --clear", 0, "removed all controls"),
+            ("freeze", 0, "froze"),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn a_live_reset_restarts_the_owner_from_the_new_position() {
+    let fleet = Fleet::new();
+    let _a = fleet.worker("a").await;
+    fleet.until_positions(&["a"; 4]).await;
+    fleet
+        .assert_outputs(&[
+            ("checkpoint reset orders", 2, "use --all"),
+            ("checkpoint reset --all orders", 1, "pass --live"),
+            (
+                "checkpoint reset 1 --to 7 --live",
+                0,
+                "previous position: a",
+            ),
+        ])
+        .await;
+    fleet.until_positions(&["a", "7a", "a", "a"]).await;
+    assert_eq!(
+        fleet
+            .json("checkpoint reset --all orders --to 9 --live")
+            .await[1],
+        json!({"keyspace": "orders", "shard": 1, "item": null, "previous": "7a"})
+    );
+    fleet.until_positions(&["9a"; 4]).await;
+}
+
+#[tokio::test]
+async fn resize_requires_a_stopped_keyspace_and_starting_positions() {
+    let fleet = Fleet::new();
+    let a = fleet.worker("a").await;
+    fleet.until_positions(&["a"; 4]).await;
+    fleet
+        .assert_outputs(&[
+            ("resize orders --count 6", 2, "--from-beginning"),
+            ("resize orders --count 0 --from 5", 2, "--count"),
+            ("resize orders --count 6 --from 5", 1, "stop"),
+        ])
+        .await;
+    a.shutdown().await.unwrap();
+    fleet
+        .assert_outputs(&[
+            (
+                "resize orders --count 5 --keep-positions",
+                0,
+                "from 4 to 5 shards",
+            ),
+            (
+                "resize orders --count 3 --from-beginning",
+                0,
+                "orders/0 a\n",
+            ),
+            ("checkpoint show 0", 1, "no saved position"),
+            ("resize orders --count 6 --from 5", 0, "from 3 to 6 shards"),
+        ])
+        .await;
+    fleet.until_positions(&["5"; 6]).await;
+
+    let b = fleet.builder("b").start().await.unwrap();
+    let orders = ShardConfig::new("orders", 6).grace_period(Duration::ZERO);
+    tokio::spawn(b.sharding(orders).run(async |shard| {
+        shard.save(shard.load::<u8>().await?.unwrap() + 1).await?;
+        shard.draining().await;
+        Ok(())
+    }));
+    fleet.until_positions(&["6"; 6]).await;
+}
+
+#[tokio::test]
+async fn owners_and_leaders_are_found_with_their_metadata() {
+    let fleet = Fleet::new();
+    let _a = fleet.worker("a").await;
+    let web = fleet
+        .builder("web")
+        .metadata("http", "web:80")
+        .start()
+        .await
+        .unwrap();
+    let term = with_timeout(web.election("api").campaign()).await.unwrap();
+    let token = term.token().unwrap().get();
+    assert_eq!(
+        fleet.json("leader api").await,
+        json!({"member": "web", "token": token, "zone": null, "metadata": {"http": "web:80"}})
+    );
+    let shard = Routing::default().shard_of("k", 4.try_into().unwrap());
+    fleet
+        .assert_outputs(&[
+            ("leader api --metadata http", 0, "web:80\n"),
+            ("leader api --metadata grpc", 1, "no metadata key `grpc`"),
+            ("leader apy", 1, "choose from: api, scheduler"),
+            ("owner 3", 0, "orders/3 a "),
+            ("owner orders --key k", 0, &format!("orders/{shard} a ")),
+            ("owner orders", 2, "--key"),
+            ("drain a", 0, "left"),
+            ("owner 3", 1, "orders/3 has no live owner"),
+        ])
+        .await;
+}
