@@ -1,4 +1,6 @@
 //! Runs the conformance suite on a real API server, as a user who may only access Leases.
+//!
+//! Some checks restart the process's shared server, so the `cluster` tests need their own binary.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 use std::any::Any;
@@ -172,7 +174,11 @@ fn fixture_at(url: String, proxies: Proxies) -> Fixture<Backend> {
         .patience(Duration::from_secs(30))
 }
 
-coordinator_conformance::lock_backend!(locks, fixture().locks());
-coordinator_conformance::membership_store!(members, fixture().members());
-coordinator_conformance::assignment_store!(assignments, fixture().planning());
-coordinator_conformance::checkpoint_store!(checkpoints, fixture().checkpoints());
+mod heavy {
+    use super::fixture;
+
+    coordinator_conformance::lock_backend!(locks, fixture().locks());
+    coordinator_conformance::membership_store!(members, fixture().members());
+    coordinator_conformance::assignment_store!(assignments, fixture().planning());
+    coordinator_conformance::checkpoint_store!(checkpoints, fixture().checkpoints());
+}

@@ -7,13 +7,15 @@
     reason = "test code"
 )]
 
-mod client_go;
-mod connecting;
-mod objects;
-mod quotas;
-mod recovery;
-mod requests;
-mod runtimes;
-mod sandbox;
-mod silence;
-mod watches;
+mod heavy {
+    mod client_go;
+    mod connecting;
+    mod objects;
+    mod quotas;
+    mod recovery;
+    mod requests;
+    mod runtimes;
+    mod sandbox;
+    mod silence;
+    mod watches;
+}

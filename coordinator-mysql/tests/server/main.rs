@@ -1,10 +1,11 @@
-//! Behavior that is specific to MySQL, tested on real servers.
+//! Conformance and MySQL-specific behavior, tested on real servers.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test code")]
 
 mod abandoned;
 mod bus;
 mod cleanup;
+mod conformance;
 mod connecting;
 mod data_loss;
 mod fence;

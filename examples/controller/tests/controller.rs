@@ -13,29 +13,33 @@ use serde_json::Value;
 const LONG: Duration = Duration::from_mins(1);
 const CORE: &str = "/api/v1/namespaces/example";
 
-#[tokio::test]
-async fn only_the_leader_reconciles() -> Result<()> {
-    let Some(server) = Kubernetes::start_or_skip() else {
-        return Ok(());
-    };
-    let kubeconfig = deploy(&server)?;
-    let mut leader = replica(&kubeconfig)?;
-    leader.until("leading", LONG).await?;
-    let mut standby = replica(&kubeconfig)?;
-    standby.until("campaigning", LONG).await?;
-    let first = reconciled(&server, &mut leader, "first", 0).await?;
-    assert_eq!(first["example.com/keys"], "2");
+mod heavy {
+    use super::*;
 
-    let stopped_at = leader.terminate()?;
-    assert!(leader.end().await?.success());
-    assert!(standby.until("leading", LONG).await?.at > stopped_at);
-    assert!(standby.until("reconciled", LONG).await?.at > stopped_at);
-    let second = reconciled(&server, &mut standby, "second", 0).await?;
-    assert!(second["example.com/fence"].as_str() > first["example.com/fence"].as_str());
+    #[tokio::test]
+    async fn only_the_leader_reconciles() -> Result<()> {
+        let Some(server) = Kubernetes::start_or_skip() else {
+            return Ok(());
+        };
+        let kubeconfig = deploy(&server)?;
+        let mut leader = replica(&kubeconfig)?;
+        leader.until("leading", LONG).await?;
+        let mut standby = replica(&kubeconfig)?;
+        standby.until("campaigning", LONG).await?;
+        let first = reconciled(&server, &mut leader, "first", 0).await?;
+        assert_eq!(first["example.com/keys"], "2");
 
-    let fenced = reconciled(&server, &mut standby, "fenced", u64::MAX).await?;
-    assert_eq!(fenced["example.com/keys"], Value::Null);
-    Ok(())
+        let stopped_at = leader.terminate()?;
+        assert!(leader.end().await?.success());
+        assert!(standby.until("leading", LONG).await?.at > stopped_at);
+        assert!(standby.until("reconciled", LONG).await?.at > stopped_at);
+        let second = reconciled(&server, &mut standby, "second", 0).await?;
+        assert!(second["example.com/fence"].as_str() > first["example.com/fence"].as_str());
+
+        let fenced = reconciled(&server, &mut standby, "fenced", u64::MAX).await?;
+        assert_eq!(fenced["example.com/keys"], Value::Null);
+        Ok(())
+    }
 }
 
 /// Applies the manifest, and returns a kubeconfig for its service account.

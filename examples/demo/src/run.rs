@@ -194,8 +194,9 @@ impl Stage {
     }
 }
 
+/// Each of these tests runs the whole demo.
 #[cfg(test)]
-mod tests {
+mod extended {
     use std::future::pending;
 
     use clap::Parser;

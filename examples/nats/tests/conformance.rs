@@ -90,7 +90,11 @@ fn fixture() -> Fixture<Backend> {
         ])
 }
 
-coordinator_conformance::backend!(nats, fixture());
+mod extended {
+    use super::fixture;
+
+    coordinator_conformance::backend!(nats, fixture());
+}
 
 #[tokio::test]
 async fn the_next_node_resumes_from_the_checkpoint() {
