@@ -4,59 +4,28 @@
 use std::sync::Arc;
 
 use crate::support::{node, within};
+use coordinator_intercept::{Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
-    Eviction, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, MembershipError,
-    MembershipStore, Profile, Snapshot, StoreId, Versions, async_trait,
+    Join, Joined, MembershipError, MembershipStore, Profile, async_trait,
 };
-use coordinator_node::{Backend, Group, MemberId, Node};
+use coordinator_node::{MemberId, Node};
 
-/// A store wrapper that replays each join with an empty profile, simulating a delayed request from
-/// the same process.
-struct LateJoins(Arc<dyn MembershipStore>);
+/// Replays each join with an empty profile, simulating a delayed request from the same process.
+struct LateJoins;
 
 #[async_trait]
-impl MembershipStore for LateJoins {
-    async fn join(&self, join: &Join) -> Result<Joined, MembershipError> {
-        let response = self.0.join(join).await;
+impl Interceptor for LateJoins {
+    async fn join(
+        &self,
+        store: &dyn MembershipStore,
+        join: &Join,
+    ) -> Result<Joined, MembershipError> {
+        let response = store.join(join).await;
         let mut late = join.clone();
         late.profile = Profile::new();
-        drop(self.0.join(&late).await);
+        drop(store.join(&late).await);
         response
-    }
-
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
-        self.0.heartbeat(heartbeat).await
-    }
-
-    async fn leave(
-        &self,
-        group: &Group,
-        id: &MemberId,
-        incarnation: Incarnation,
-    ) -> Result<Leave, MembershipError> {
-        self.0.leave(group, id, incarnation).await
-    }
-
-    async fn evict(
-        &self,
-        group: &Group,
-        id: &MemberId,
-        incarnation: Incarnation,
-    ) -> Result<Eviction, MembershipError> {
-        self.0.evict(group, id, incarnation).await
-    }
-
-    async fn snapshot(&self, group: &Group) -> Result<Snapshot, MembershipError> {
-        self.0.snapshot(group).await
-    }
-
-    async fn changed(&self, group: &Group, known: Versions) -> Result<(), MembershipError> {
-        self.0.changed(group, known).await
-    }
-
-    fn store(&self) -> StoreId {
-        self.0.store()
     }
 }
 
@@ -66,12 +35,7 @@ impl MembershipStore for LateJoins {
 async fn a_profile_that_a_late_join_overwrote_is_announced_again() {
     let store = MemoryStore::new();
     let b = node(&store, "b").await;
-    let mut backend = store.connect("a");
-    let members = backend.members.take().expect("backend should have members");
-    let backend = Backend {
-        members: Some(Arc::new(LateJoins(members))),
-        ..backend
-    };
+    let backend = intercept_with(store.connect("a"), Arc::new(LateJoins));
     let a = Node::builder("test").member("a").backend(backend);
     let _a = a
         .metadata("port", "8080")

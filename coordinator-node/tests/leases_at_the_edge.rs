@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use crate::support::{Stopwatch, builder, lead, node, pass, within};
 use coordinator_core::{
-    Acquisition, Claim, Clock, FencingToken, Holder, Instance, Key, LockBackend, LockCapabilities,
-    LockError, MemberId, Moment, Release, Renewal, StoreId, async_trait,
+    Acquisition, Claim, Clock, FencingToken, Holder, Instance, Key, LockBackend, LockError,
+    MemoryId, Moment, Renewal, async_trait,
 };
+use coordinator_intercept::{Action, Call as Request, Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{
     AcquireError, Backend, ElectionConfig, LockConfig, LostCause, Node, RunError, ShutdownError,
@@ -46,9 +47,8 @@ enum Fault {
 
 type Script = Box<dyn Fn(Call) -> Fault + Send + Sync>;
 
-/// Wraps the memory backend's locks to inject faults.
+/// Injects faults into the lease requests.
 struct Faulty {
-    inner: Arc<dyn LockBackend>,
     script: Script,
     acquires: AtomicU32,
     renewing: AtomicBool,
@@ -56,85 +56,74 @@ struct Faulty {
     overtaken: AtomicBool,
 }
 
-impl Faulty {
-    async fn inject<T>(&self, call: Call, key: &Key) -> Result<Option<T>, LockError> {
-        match (self.script)(call) {
-            Fault::None | Fault::HeldForever | Fault::LosesResponse | Fault::Ready => Ok(None),
-            Fault::Slow => {
-                pass(1.0).await;
-                Ok(None)
-            }
-            Fault::Panics => panic!("a bug in the backend"),
-            Fault::Hangs => std::future::pending().await,
-            Fault::Rejects => Err(LockError::rejected("ask", key, "injected rejection")),
-            Fault::QuarantinedForever => Err(LockError::quarantined("ask", key, Duration::MAX)),
-            Fault::Fails => Err(LockError::unavailable("ask", key, "injected outage")),
-        }
-    }
-}
-
 #[async_trait]
-impl LockBackend for Faulty {
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        self.acquires.fetch_add(1, Ordering::Relaxed);
-        if (self.script)(Call::Acquire) == Fault::HeldForever {
-            let (other, token) = (Instance::from_random(7), FencingToken::new(7));
-            let holder = Holder::new("z".into(), other, token).free_in(Duration::MAX);
-            return Ok(Acquisition::HeldBy(holder));
-        }
-        self.inject::<()>(Call::Acquire, &claim.key).await?;
-        let reported = (self.script)(Call::Acquire) != Fault::LosesResponse;
-        let response = self.inner.acquire(claim).await;
-        if reported {
-            response
-        } else {
-            std::future::pending().await
+impl Interceptor for Faulty {
+    fn before(&self, request: Request<'_>) -> Action {
+        let call = match request {
+            Request::Acquire(_) => {
+                self.acquires.fetch_add(1, Ordering::Relaxed);
+                Call::Acquire
+            }
+            Request::Renew(_) => {
+                self.renewing.store(true, Ordering::Relaxed);
+                Call::Renew
+            }
+            Request::Release(_) => {
+                let overtakes = self.renewing.load(Ordering::Relaxed);
+                self.overtaken.fetch_or(overtakes, Ordering::Relaxed);
+                Call::Release
+            }
+            Request::Holder(_) | Request::HoldersOf(_) => Call::Holder,
+            Request::WaitTurn(_) => Call::Wait,
+            _ => return Action::Forward,
+        };
+        match (self.script)(call) {
+            Fault::None | Fault::HeldForever | Fault::LosesResponse | Fault::Ready => {
+                Action::Forward
+            }
+            Fault::Slow => Action::Delay(Duration::from_secs(1)),
+            Fault::Panics => panic!("a bug in the backend"),
+            Fault::Hangs => Action::Hang,
+            Fault::Rejects => Action::rejected("injected rejection"),
+            Fault::QuarantinedForever => Action::quarantined(Duration::MAX),
+            Fault::Fails => Action::unavailable("injected outage"),
         }
     }
 
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        self.renewing.store(true, Ordering::Relaxed);
-        let faulty = self.inject::<()>(Call::Renew, &claim.key).await;
-        self.renewing.store(false, Ordering::Relaxed);
-        faulty?;
-        self.inner.renew(claim, token).await
-    }
-
-    async fn release(
+    async fn acquire(
         &self,
+        store: &dyn LockBackend,
+        claim: &Claim,
+    ) -> Result<Acquisition, LockError> {
+        match (self.script)(Call::Acquire) {
+            Fault::HeldForever => {
+                let (other, token) = (Instance::from_random(7), FencingToken::new(7));
+                let holder = Holder::new("z".into(), other, token).free_in(Duration::MAX);
+                Ok(Acquisition::HeldBy(holder))
+            }
+            Fault::LosesResponse => {
+                drop(store.acquire(claim).await);
+                std::future::pending().await
+            }
+            _ => store.acquire(claim).await,
+        }
+    }
+
+    async fn renew_with_identity(
+        &self,
+        store: &dyn LockBackend,
         claim: &Claim,
         token: FencingToken,
-        next: Option<&MemberId>,
-    ) -> Result<Release, LockError> {
-        let overtakes = self.renewing.load(Ordering::Relaxed);
-        self.overtaken.fetch_or(overtakes, Ordering::Relaxed);
-        self.inject::<()>(Call::Release, &claim.key).await?;
-        self.inner.release(claim, token, next).await
+    ) -> Result<(Renewal, Option<MemoryId>), LockError> {
+        self.renewing.store(false, Ordering::Relaxed);
+        store.renew_with_identity(claim, token).await
     }
 
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        self.inject::<()>(Call::Holder, key).await?;
-        self.inner.holder(key).await
-    }
-
-    async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
-        self.inject::<()>(Call::Wait, &claim.key).await?;
+    async fn wait_turn(&self, store: &dyn LockBackend, claim: &Claim) -> Result<(), LockError> {
         if (self.script)(Call::Wait) == Fault::Ready {
             return Ok(());
         }
-        self.inner.wait_turn(claim).await
-    }
-
-    async fn changed(&self, key: &Key) -> Result<(), LockError> {
-        self.inner.changed(key).await
-    }
-
-    fn capabilities(&self) -> LockCapabilities {
-        self.inner.capabilities()
-    }
-
-    fn store(&self) -> StoreId {
-        self.inner.store()
+        store.wait_turn(claim).await
     }
 }
 
@@ -143,16 +132,13 @@ fn faulty_locks(
     name: &str,
     script: impl Fn(Call) -> Fault + Send + Sync + 'static,
 ) -> (Backend, Arc<Faulty>) {
-    let backend = store.connect(name);
     let faulty = Arc::new(Faulty {
-        inner: backend.locks.clone().expect("the memory backend has locks"),
         script: Box::new(script),
         acquires: AtomicU32::new(0),
         renewing: AtomicBool::new(false),
         overtaken: AtomicBool::new(false),
     });
-    let locks: Option<Arc<dyn LockBackend>> = Some(faulty.clone());
-    (Backend { locks, ..backend }, faulty)
+    (intercept_with(store.connect(name), faulty.clone()), faulty)
 }
 
 async fn start(name: &str, backend: Backend) -> Node {

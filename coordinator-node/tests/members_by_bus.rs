@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::support::{Stopwatch, pass, within};
+use coordinator_intercept::{Action, Call, Interceptor, intercept, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::machine::failure_detector::{HeartbeatMessage, MessageKind};
 use coordinator_node::core::{
@@ -168,33 +169,14 @@ async fn views_diverge_during_a_partition_and_then_converge() {
     }
 }
 
-/// A bus that counts published frames.
-struct Counting {
-    inner: Arc<dyn ClusterBus>,
-    published: Arc<AtomicUsize>,
-}
-
-#[async_trait]
-impl ClusterBus for Counting {
-    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
-        self.published.fetch_add(batch.len(), Ordering::Relaxed);
-        self.inner.publish(batch).await
-    }
-
-    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        self.inner.subscribe(topics, start).await
-    }
-}
-
+/// Starts a node that counts the frames it publishes.
 async fn counted(store: &MemoryStore, name: &str, published: &Arc<AtomicUsize>) -> Node {
-    let all = store.connect(name);
-    let bus = Counting {
-        inner: all.bus.clone().expect("bus should be available"),
-        published: published.clone(),
-    };
-    let backend = only_bus(Backend {
-        bus: Some(Arc::new(bus)),
-        ..all
+    let published = published.clone();
+    let backend = intercept(only_bus(store.connect(name)), move |call| {
+        if let Call::Publish(batch) = call {
+            published.fetch_add(batch.len(), Ordering::Relaxed);
+        }
+        Action::Forward
     });
     let node = Node::builder("test").member(name).backend(backend);
     node.start().await.expect("node should start")
@@ -476,15 +458,17 @@ async fn invalid_heartbeats_are_dropped() {
 /// A feed that closes or panics is reopened without dropping any members.
 #[tokio::test(start_paused = true)]
 async fn a_broken_feed_is_reopened() {
-    struct Breaking(Arc<dyn ClusterBus>);
+    struct Breaking;
     struct Short(Box<dyn Feed>, u32);
     #[async_trait]
-    impl ClusterBus for Breaking {
-        async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
-            self.0.publish(batch).await
-        }
-        async fn subscribe(&self, t: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-            Ok(Box::new(Short(self.0.subscribe(t, start).await?, 12)))
+    impl Interceptor for Breaking {
+        async fn subscribe(
+            &self,
+            bus: &dyn ClusterBus,
+            topics: &[Topic],
+            start: Start,
+        ) -> Result<Box<dyn Feed>, BusError> {
+            Ok(Box::new(Short(bus.subscribe(topics, start).await?, 12)))
         }
     }
     #[async_trait]
@@ -497,11 +481,7 @@ async fn a_broken_feed_is_reopened() {
     }
     let store = MemoryStore::new();
     let nodes = fleet(&store, &["a", "b"]).await;
-    let all = store.connect("c");
-    let backend = only_bus(Backend {
-        bus: Some(Arc::new(Breaking(all.bus.unwrap()))),
-        ..store.connect("c")
-    });
+    let backend = intercept_with(only_bus(store.connect("c")), Arc::new(Breaking));
     let c = Node::builder("test").member("c").backend(backend);
     let c = c.start().await.unwrap();
     let mut members = nodes[0].members();

@@ -6,15 +6,9 @@ use std::time::Duration;
 
 use crate::support::fleet::{Log, serve, until};
 use crate::support::{pass, within};
+use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
-use coordinator_node::core::{
-    AssignmentError, AssignmentStore, Eviction, Heartbeat, HeartbeatOutcome, Incarnation, Join,
-    Joined, Leave, MembershipError, MembershipStore, PlannerFence, Snapshot, StoreId,
-    StoredDocument, Swap, Swapped, Versions, async_trait,
-};
-use coordinator_node::{
-    Backend, Epoch, FencingToken, Group, Keyspace, MemberId, Node, ShardConfig,
-};
+use coordinator_node::{Node, ShardConfig};
 
 /// Counts requests to the store.
 #[derive(Default)]
@@ -32,107 +26,19 @@ impl Counts {
     }
 }
 
-struct Counting<T: ?Sized> {
-    inner: Arc<T>,
-    counts: Arc<Counts>,
-}
-
-#[async_trait]
-impl MembershipStore for Counting<dyn MembershipStore> {
-    async fn join(&self, join: &Join) -> Result<Joined, MembershipError> {
-        self.inner.join(join).await
-    }
-
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
-        self.counts.heartbeats.fetch_add(1, Ordering::Relaxed);
-        self.inner.heartbeat(heartbeat).await
-    }
-
-    async fn leave(
-        &self,
-        group: &Group,
-        id: &MemberId,
-        incarnation: Incarnation,
-    ) -> Result<Leave, MembershipError> {
-        self.inner.leave(group, id, incarnation).await
-    }
-
-    async fn evict(
-        &self,
-        group: &Group,
-        id: &MemberId,
-        incarnation: Incarnation,
-    ) -> Result<Eviction, MembershipError> {
-        self.inner.evict(group, id, incarnation).await
-    }
-
-    async fn snapshot(&self, group: &Group) -> Result<Snapshot, MembershipError> {
-        self.counts.snapshots.fetch_add(1, Ordering::Relaxed);
-        self.inner.snapshot(group).await
-    }
-
-    async fn changed(&self, group: &Group, known: Versions) -> Result<(), MembershipError> {
-        self.inner.changed(group, known).await
-    }
-
-    fn store(&self) -> StoreId {
-        self.inner.store()
-    }
-}
-
-#[async_trait]
-impl AssignmentStore for Counting<dyn AssignmentStore> {
-    async fn load(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-    ) -> Result<Option<StoredDocument>, AssignmentError> {
-        self.counts.loads.fetch_add(1, Ordering::Relaxed);
-        self.inner.load(group, keyspace).await
-    }
-
-    async fn lead(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        token: FencingToken,
-    ) -> Result<PlannerFence, AssignmentError> {
-        self.inner.lead(group, keyspace, token).await
-    }
-
-    async fn swap(&self, swap: &Swap) -> Result<Swapped, AssignmentError> {
-        self.counts.swaps.fetch_add(1, Ordering::Relaxed);
-        self.inner.swap(swap).await
-    }
-
-    async fn changed(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        known: Option<Epoch>,
-    ) -> Result<(), AssignmentError> {
-        self.inner.changed(group, keyspace, known).await
-    }
-
-    fn store(&self) -> StoreId {
-        self.inner.store()
-    }
-}
-
 async fn counted(store: &MemoryStore, name: &str, counts: &Arc<Counts>) -> Node {
-    let backend = store.connect(name);
-    let (inner, counts) = (backend.members.clone().unwrap(), counts.clone());
-    let members = Counting {
-        inner,
-        counts: counts.clone(),
-    };
-    let inner = backend.assignments.clone().unwrap();
-    let assignments = Counting { inner, counts };
-    let backend = Backend {
-        members: Some(Arc::new(members)),
-        assignments: Some(Arc::new(assignments)),
-        ..backend
-    };
+    let counts = counts.clone();
+    let backend = intercept(store.connect(name), move |call| {
+        let count = match call {
+            Call::Heartbeat(_) => &counts.heartbeats,
+            Call::Snapshot(_) => &counts.snapshots,
+            Call::LoadAssignment(_) => &counts.loads,
+            Call::Swap(_) => &counts.swaps,
+            _ => return Action::Forward,
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+        Action::Forward
+    });
     let builder = Node::builder("test").member(name).backend(backend);
     builder.start().await.expect("node should start")
 }

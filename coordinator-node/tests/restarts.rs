@@ -3,30 +3,25 @@
 use std::sync::{Arc, Mutex};
 
 use coordinator_core::{
-    Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockError, MemberId, MemoryId,
-    Release, Renewal, StoreId, async_trait,
+    Claim, FencingToken, LockBackend, LockError, MemoryId, Renewal, async_trait,
 };
+use coordinator_intercept::{Action, Call, Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{ElectionConfig, LockConfig, Node, Quorum};
 
 use crate::support::{lead, pass};
 
 /// Records claims, and answers renewals like a store in quarantine.
+#[derive(Default)]
 struct Recorder {
-    store: Arc<dyn LockBackend>,
     acquired: Mutex<Vec<Claim>>,
     released: Mutex<Vec<Claim>>,
 }
 
 impl Recorder {
     async fn start() -> (Arc<Self>, Node) {
-        let mut backend = MemoryStore::new().connect("a");
-        let recorder = Arc::new(Self {
-            store: backend.locks.unwrap(),
-            acquired: Mutex::default(),
-            released: Mutex::default(),
-        });
-        backend.locks = Some(recorder.clone());
+        let recorder = Arc::<Self>::default();
+        let backend = intercept_with(MemoryStore::new().connect("a"), recorder.clone());
         let node = Node::builder("test").member("a").backend(backend);
         (recorder, node.start().await.unwrap())
     }
@@ -40,40 +35,23 @@ impl Recorder {
 }
 
 #[async_trait]
-impl LockBackend for Recorder {
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        self.acquired.lock().unwrap().push(claim.clone());
-        self.store.acquire(claim).await
-    }
-
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        self.store.renew(claim, token).await
+impl Interceptor for Recorder {
+    fn before(&self, call: Call<'_>) -> Action {
+        match call {
+            Call::Acquire(claim) => self.acquired.lock().unwrap().push(claim.clone()),
+            Call::Release(claim) => self.released.lock().unwrap().push(claim.clone()),
+            _ => {}
+        }
+        Action::Forward
     }
 
     async fn renew_with_identity(
         &self,
+        store: &dyn LockBackend,
         claim: &Claim,
         token: FencingToken,
     ) -> Result<(Renewal, Option<MemoryId>), LockError> {
-        Ok((self.renew(claim, token).await?, Some("new".into())))
-    }
-
-    async fn release(
-        &self,
-        claim: &Claim,
-        token: FencingToken,
-        next: Option<&MemberId>,
-    ) -> Result<Release, LockError> {
-        self.released.lock().unwrap().push(claim.clone());
-        self.store.release(claim, token, next).await
-    }
-
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        self.store.holder(key).await
-    }
-
-    fn store(&self) -> StoreId {
-        self.store.store()
+        Ok((store.renew(claim, token).await?, Some("new".into())))
     }
 }
 

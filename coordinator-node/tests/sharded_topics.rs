@@ -21,7 +21,8 @@ use crate::support::{pass, within};
 
 const EVENTS: Topic<String> = Topic::new("events");
 
-/// A durable bus that counts reads. Its cursors don't sort in log order.
+/// A durable bus that counts reads. Its cursors don't sort in log order. It is a bus of its own,
+/// because these tests control the cursors and the retention.
 #[derive(Default)]
 struct Log {
     frames: watch::Sender<Vec<Frame>>,

@@ -4,16 +4,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::fleet::{Log, Plan, Planned, serve, until, work_on};
+use crate::support::fleet::{Log, Plan, Planned, serve, unplanned, until, work_on};
 use crate::support::{Stopwatch, node, pass, within};
+use coordinator_intercept::{Action, Call, Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
-    AssignmentError, AssignmentStore, Bytes, Layout, PlannerFence, StoreId, StoredDocument, Swap,
-    Swapped, async_trait,
+    AssignmentError, AssignmentStore, Bytes, Layout, PlannerFence, Swap, Swapped, async_trait,
 };
 use coordinator_node::{
-    AcquireError, Backend, DenseShard, Epoch, FencingToken, Group, Keyspace, Node, OwnedShard,
-    RunError, SaveError, ShardConfig,
+    AcquireError, DenseShard, Epoch, FencingToken, Group, Keyspace, Node, OwnedShard, RunError,
+    SaveError, ShardConfig,
 };
 
 const QUICK: Duration = Duration::ZERO;
@@ -364,51 +364,32 @@ async fn late_saves_and_unreadable_positions_are_errors() {
 
 /// A store whose hints always fire immediately, which the contract allows.
 struct SpuriousHints {
-    inner: Arc<dyn AssignmentStore>,
     loads: Arc<AtomicU32>,
     /// Whether the first read hangs.
     first_read_hangs: bool,
 }
 
 #[async_trait]
-impl AssignmentStore for SpuriousHints {
-    async fn load(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-    ) -> Result<Option<StoredDocument>, AssignmentError> {
+impl Interceptor for SpuriousHints {
+    fn before(&self, call: Call<'_>) -> Action {
+        let Call::LoadAssignment(_) = call else {
+            return Action::Forward;
+        };
         let before = self.loads.fetch_add(1, Ordering::Relaxed);
         if self.first_read_hangs && before == 0 {
-            return std::future::pending().await;
+            return Action::Hang;
         }
-        tokio::time::sleep(Duration::from_micros(100)).await;
-        self.inner.load(group, keyspace).await
+        Action::Delay(Duration::from_micros(100))
     }
 
-    async fn lead(
+    async fn assignment_changed(
         &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        token: FencingToken,
-    ) -> Result<PlannerFence, AssignmentError> {
-        self.inner.lead(group, keyspace, token).await
-    }
-
-    async fn swap(&self, swap: &Swap) -> Result<Swapped, AssignmentError> {
-        self.inner.swap(swap).await
-    }
-
-    async fn changed(
-        &self,
+        _: &dyn AssignmentStore,
         _: &Group,
         _: &Keyspace,
         _: Option<Epoch>,
     ) -> Result<(), AssignmentError> {
         Ok(())
-    }
-
-    fn store(&self) -> StoreId {
-        self.inner.store()
     }
 }
 
@@ -417,20 +398,12 @@ impl AssignmentStore for SpuriousHints {
 #[tokio::test(start_paused = true)]
 async fn spurious_hints_do_not_cause_a_busy_loop() {
     let (store, loads) = (MemoryStore::new(), Arc::new(AtomicU32::new(0)));
-    let backend = |name: &str| {
-        let backend = crate::support::fleet::unplanned(&store, name);
-        let inner = backend.assignments.clone().unwrap();
-        let loads = loads.clone();
-        Backend {
-            assignments: Some(Arc::new(SpuriousHints {
-                inner,
-                loads,
-                first_read_hangs: false,
-            })),
-            ..backend
-        }
+    let hints = SpuriousHints {
+        loads: loads.clone(),
+        first_read_hangs: false,
     };
-    let a = Node::builder("test").member("a").backend(backend("a"));
+    let backend = intercept_with(unplanned(&store, "a"), Arc::new(hints));
+    let a = Node::builder("test").member("a").backend(backend);
     let a = a.start().await.unwrap();
     let log = Log::default();
     let _router = a.router("orders");
@@ -457,17 +430,11 @@ async fn spurious_hints_do_not_cause_a_busy_loop() {
 #[tokio::test(start_paused = true)]
 async fn a_router_recovers_from_a_hanging_read() {
     let store = MemoryStore::new();
-    let backend = crate::support::fleet::unplanned(&store, "a");
-    let assignments = SpuriousHints {
-        inner: backend.assignments.clone().unwrap(),
+    let hints = SpuriousHints {
         loads: Arc::default(),
         first_read_hangs: true,
     };
-    let assignments: Option<Arc<dyn AssignmentStore>> = Some(Arc::new(assignments));
-    let backend = Backend {
-        assignments,
-        ..backend
-    };
+    let backend = intercept_with(unplanned(&store, "a"), Arc::new(hints));
     let a = Node::builder("test").member("a").backend(backend);
     let a = a.start().await.unwrap();
     let mut plan = Plan::new(&store, "orders", Layout::Fixed { shards: 6 });

@@ -1,7 +1,6 @@
 //! Tests that if the store may have declared a holder dead, the holder's work pauses until the
 //! lease is confirmed.
 
-use std::future::pending;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -10,9 +9,9 @@ use crate::support::{pass, within};
 use coordinator_core::async_trait;
 use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{
-    Acquisition, Backend, Claim, Clock, FencingToken, Holder, Instance, Key, LockBackend,
-    LockCapabilities, LockError, MemberId, Release, Renewal, StoreId,
+    Backend, Claim, FencingToken, Holder, Instance, Key, LockBackend, LockCapabilities, LockError,
 };
+use coordinator_intercept::{Action, Call, Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{LeaseView, LockConfig, LostCause, Node, RunError};
 use tokio::sync::Notify;
@@ -27,10 +26,8 @@ enum Response {
     Never,
 }
 
-/// Wraps the memory backend so tests can control alarms and renewals.
+/// Lets tests control alarms and renewals.
 struct Alarming {
-    store: Arc<dyn LockBackend>,
-    clock: Option<Arc<dyn Clock>>,
     pauses: bool,
     alarm: Notify,
     response: Mutex<Response>,
@@ -41,10 +38,7 @@ struct Alarming {
 
 impl Alarming {
     fn new(pauses: bool) -> Arc<Self> {
-        let Backend { locks, clock, .. } = MemoryStore::new().connect("a");
         Arc::new(Self {
-            store: locks.expect("backend should have locks"),
-            clock,
             pauses,
             alarm: Notify::new(),
             response: Mutex::new(Response::Normal),
@@ -61,62 +55,71 @@ impl Alarming {
         self.renewals.lock().unwrap().len()
     }
 
+    fn or_dead_holder(&self, key: &Key, holder: Option<Holder>) -> Option<Holder> {
+        let dead = self.dead_holder.lock().unwrap().clone();
+        holder.or(dead.filter(|_| key.as_str().starts_with("test/semaphore/")))
+    }
+
     async fn node(self: &Arc<Self>) -> Node {
+        let Backend { locks, clock, .. } = MemoryStore::new().connect("a");
         let backend = Backend {
-            locks: Some(self.clone()),
-            clock: self.clock.clone(),
+            locks,
+            clock,
             ..Backend::default()
         };
+        let backend = intercept_with(backend, self.clone());
         let node = Node::builder("test").member("a").backend(backend);
         node.start().await.expect("node should start")
     }
 }
 
 #[async_trait]
-impl LockBackend for Alarming {
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        self.store.acquire(claim).await
-    }
-
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
+impl Interceptor for Alarming {
+    fn before(&self, call: Call<'_>) -> Action {
+        let Call::Renew(_) = call else {
+            return Action::Forward;
+        };
         self.renewals.lock().unwrap().push(Instant::now());
-        let response = *self.response.lock().unwrap();
-        match response {
-            Response::Normal => self.store.renew(claim, token).await,
-            Response::Unavailable => Err(LockError::unavailable("renew", &claim.key, "down")),
-            Response::Indeterminate => Err(LockError::indeterminate("renew", &claim.key, "cut")),
-            Response::Never => pending().await,
+        match *self.response.lock().unwrap() {
+            Response::Normal => Action::Forward,
+            Response::Unavailable => Action::unavailable("down"),
+            Response::Indeterminate => Action::indeterminate("cut"),
+            Response::Never => Action::Hang,
         }
     }
 
-    async fn release(
+    async fn holder(
         &self,
-        claim: &Claim,
-        token: FencingToken,
-        next: Option<&MemberId>,
-    ) -> Result<Release, LockError> {
-        self.store.release(claim, token, next).await
+        store: &dyn LockBackend,
+        key: &Key,
+    ) -> Result<Option<Holder>, LockError> {
+        Ok(self.or_dead_holder(key, store.holder(key).await?))
     }
 
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        let holder = self.store.holder(key).await?;
-        let dead = self.dead_holder.lock().unwrap().clone();
-        Ok(holder.or(dead.filter(|_| key.as_str().starts_with("test/semaphore/"))))
+    async fn holders_of(
+        &self,
+        store: &dyn LockBackend,
+        keys: &[Key],
+    ) -> Result<Option<Vec<Option<Holder>>>, LockError> {
+        let holders = store.holders_of(keys).await?;
+        let or_dead = |(key, holder)| self.or_dead_holder(key, holder);
+        Ok(holders.map(|holders| keys.iter().zip(holders).map(or_dead).collect()))
     }
 
-    async fn alarm(&self, _: &Claim, _: FencingToken) -> Result<(), LockError> {
+    async fn alarm(
+        &self,
+        _: &dyn LockBackend,
+        _: &Claim,
+        _: FencingToken,
+    ) -> Result<(), LockError> {
         self.alarm.notified().await;
         Ok(())
     }
 
-    fn capabilities(&self) -> LockCapabilities {
-        let mut capabilities = LockCapabilities::new();
+    fn lock_capabilities(&self, store: &dyn LockBackend) -> LockCapabilities {
+        let mut capabilities = store.capabilities();
         capabilities.pauses = self.pauses;
         capabilities
-    }
-
-    fn store(&self) -> StoreId {
-        self.store.store()
     }
 }
 

@@ -1,15 +1,13 @@
 //! Tests vote-based elections with misbehaving buses, unusual names, many campaigns on one node,
 //! and dropped futures.
 
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::{lead, pass, within};
-use coordinator_core::{
-    Backend, BadFrame, BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic,
-    async_trait,
-};
+use coordinator_core::{Backend, BadFrame, Feed, FeedEvent, async_trait};
+use coordinator_intercept::{Action, Call, Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{Election, ElectionConfig, Leadership, Node, Quorum};
 use rand::rngs::StdRng;
@@ -19,7 +17,6 @@ const VOTERS: [&str; 3] = ["a", "b", "c"];
 
 /// A fault to inject into the bus.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
 enum Fault {
     None,
     SubscribePanics,
@@ -43,65 +40,34 @@ const ALL: [Fault; 8] = [
     Fault::FeedEnds,
 ];
 
-/// Wraps the memory bus to inject a switchable fault.
+/// Injects a switchable fault into the bus.
 struct Faulty {
-    inner: Arc<dyn ClusterBus>,
-    script: Arc<AtomicU8>,
+    fault: Mutex<Fault>,
     /// The number of junk frames that are delivered immediately, before all others.
-    flood: Arc<AtomicU32>,
+    flood: AtomicU32,
 }
 
-struct FaultyFeed {
-    inner: Box<dyn Feed>,
-    script: Arc<AtomicU8>,
-    flood: Arc<AtomicU32>,
-}
-
-fn is(script: &AtomicU8, fault: Fault) -> bool {
-    script.load(Ordering::Relaxed) == fault as u8
-}
-
-#[async_trait]
-impl ClusterBus for Faulty {
-    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
-        assert!(!is(&self.script, Fault::PublishPanics), "a bug in the bus");
-        if is(&self.script, Fault::PublishHangs) {
-            return std::future::pending().await;
-        }
-        if is(&self.script, Fault::PublishFails) {
-            return Err(BusError::unavailable("publish", Topic::new("*"), "away"));
-        }
-        self.inner.publish(batch).await
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.inner.capabilities()
-    }
-
-    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        assert!(
-            !is(&self.script, Fault::SubscribePanics),
-            "a bug in the bus"
-        );
-        if is(&self.script, Fault::SubscribeHangs) {
-            return std::future::pending().await;
-        }
-        if is(&self.script, Fault::SubscribeFails) {
-            return Err(BusError::unavailable("subscribe", Topic::new("*"), "away"));
-        }
-        let inner = self.inner.subscribe(topics, start).await?;
-        let (script, flood) = (self.script.clone(), self.flood.clone());
-        Ok(Box::new(FaultyFeed {
-            inner,
-            script,
-            flood,
-        }))
+impl Faulty {
+    fn fault(&self) -> Fault {
+        *self.fault.lock().expect("mutex poisoned")
     }
 }
 
 #[async_trait]
-impl Feed for FaultyFeed {
-    async fn next(&mut self) -> Option<FeedEvent> {
+impl Interceptor for Faulty {
+    fn before(&self, call: Call<'_>) -> Action {
+        match (call, self.fault()) {
+            (Call::Publish(_), Fault::PublishPanics)
+            | (Call::Subscribe(_), Fault::SubscribePanics) => panic!("a bug in the bus"),
+            (Call::Publish(_), Fault::PublishHangs)
+            | (Call::Subscribe(_), Fault::SubscribeHangs) => Action::Hang,
+            (Call::Publish(_), Fault::PublishFails)
+            | (Call::Subscribe(_), Fault::SubscribeFails) => Action::unavailable("away"),
+            _ => Action::Forward,
+        }
+    }
+
+    async fn next_event(&self, feed: &mut dyn Feed) -> Option<FeedEvent> {
         let drop = |left: u32| left.checked_sub(1);
         if self
             .flood
@@ -110,47 +76,37 @@ impl Feed for FaultyFeed {
         {
             return Some(FeedEvent::Malformed(BadFrame::new("rubbish")));
         }
-        let event = self.inner.next().await;
-        assert!(!is(&self.script, Fault::FeedPanics), "a bug in the bus");
-        event.filter(|_| !is(&self.script, Fault::FeedEnds))
+        let event = feed.next().await;
+        assert_ne!(self.fault(), Fault::FeedPanics, "a bug in the bus");
+        event.filter(|_| self.fault() != Fault::FeedEnds)
     }
 }
 
 struct Voter {
     node: Node,
-    script: Arc<AtomicU8>,
-    flood: Arc<AtomicU32>,
+    bus: Arc<Faulty>,
 }
 
 impl Voter {
     async fn start(store: &MemoryStore, name: &str, fault: Fault) -> Self {
-        let script = Arc::new(AtomicU8::new(fault as u8));
-        let flood = Arc::new(AtomicU32::new(0));
-        let backend = store.connect(name);
-        let bus: Arc<dyn ClusterBus> = Arc::new(Faulty {
-            inner: backend.bus.clone().expect("the memory backend has a bus"),
-            script: script.clone(),
-            flood: flood.clone(),
+        let bus = Arc::new(Faulty {
+            fault: Mutex::new(fault),
+            flood: AtomicU32::new(0),
         });
         let backend = Backend {
-            bus: Some(bus),
             locks: None,
             members: None,
             assignments: None,
             checkpoints: None,
-            ..backend
+            ..intercept_with(store.connect(name), bus.clone())
         };
         let builder = Node::builder("test").member(name).backend(backend);
         let node = builder.start().await.expect("node should start");
-        Self {
-            node,
-            script,
-            flood,
-        }
+        Self { node, bus }
     }
 
     fn set_fault(&self, fault: Fault) {
-        self.script.store(fault as u8, Ordering::Relaxed);
+        *self.bus.fault.lock().expect("mutex poisoned") = fault;
     }
 
     fn election(&self) -> Election {
@@ -232,7 +188,7 @@ async fn a_flood_of_garbage_does_not_delay_requests() {
     let at = VOTERS
         .iter()
         .position(|name| leadership.term().leader == (*name).into());
-    let flood = &voters[at.expect("leader should be a voter")].flood;
+    let flood = &voters[at.expect("leader should be a voter")].bus.flood;
     flood.store(1_000_000, Ordering::Relaxed);
     // Advance time to wake the receiving task.
     pass(1.0).await;

@@ -35,7 +35,8 @@ enum Reply {
 
 type Script = Box<dyn FnMut(&[Frame]) -> Reply + Send>;
 
-/// A broker whose response to each publish is scripted.
+/// A broker whose response to each publish is scripted. It is a bus of its own, because these tests
+/// decide which frames each feed receives.
 #[derive(Clone)]
 struct Broker(Arc<Mutex<BrokerState>>);
 

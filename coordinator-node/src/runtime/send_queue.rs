@@ -109,7 +109,8 @@ mod tests {
 
     const CAPACITY: usize = 1_024;
 
-    /// Accepts a batch only when the test allows it.
+    /// Accepts a batch only when the test allows it. A send queue only publishes, so this needs no
+    /// store behind it.
     struct SlowBus {
         permits: Semaphore,
         taken: Mutex<Vec<Bytes>>,

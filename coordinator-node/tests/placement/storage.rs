@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use coordinator_intercept::{Action, Call, Interceptor, intercept_with};
 use coordinator_node::core::{
-    AssignmentError, AssignmentStore, NUMBER_LIMIT, PlannerFence, StoreId, StoredDocument, Swap,
-    Swapped, async_trait,
+    AssignmentError, AssignmentStore, NUMBER_LIMIT, StoredDocument, Swap, async_trait,
 };
 use coordinator_node::{Change, FencingToken, Group, Keyspace, PinTarget};
 use futures_util::future::try_join_all;
@@ -17,15 +17,23 @@ use crate::support::{node, pass};
 const GROUP: &str = "coordinator:controls";
 
 /// A store without change hints, whose controls are slow to read and can be unavailable.
+#[derive(Default)]
 struct SlowControls {
-    inner: Arc<dyn AssignmentStore>,
     is_down: AtomicBool,
 }
 
 #[async_trait]
-impl AssignmentStore for SlowControls {
-    async fn load(
+impl Interceptor for SlowControls {
+    fn before(&self, call: Call<'_>) -> Action {
+        match call {
+            Call::AssignmentChanged(_) => Action::Hang,
+            _ => Action::Forward,
+        }
+    }
+
+    async fn load_assignment(
         &self,
+        store: &dyn AssignmentStore,
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, AssignmentError> {
@@ -35,34 +43,13 @@ impl AssignmentStore for SlowControls {
                 return Err(AssignmentError::unavailable("load", keyspace, "down"));
             }
         }
-        self.inner.load(group, keyspace).await
-    }
-
-    async fn lead(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        token: FencingToken,
-    ) -> Result<PlannerFence, AssignmentError> {
-        self.inner.lead(group, keyspace, token).await
-    }
-
-    async fn swap(&self, swap: &Swap) -> Result<Swapped, AssignmentError> {
-        self.inner.swap(swap).await
-    }
-
-    fn store(&self) -> StoreId {
-        self.inner.store()
+        store.load(group, keyspace).await
     }
 }
 
 async fn join_slowly(fleet: &mut Fleet, name: &str) -> Arc<SlowControls> {
-    let mut backend = fleet.store.connect(name);
-    let slow = Arc::new(SlowControls {
-        inner: backend.assignments.unwrap(),
-        is_down: false.into(),
-    });
-    backend.assignments = Some(slow.clone());
+    let slow = Arc::<SlowControls>::default();
+    let backend = intercept_with(fleet.store.connect(name), slow.clone());
     fleet.join(name, |it| it.backend(backend)).await;
     slow
 }

@@ -10,6 +10,7 @@ use coordinator_node::Node;
 
 use super::fleet::{BOTH_MODES, Fleet, MIDNIGHT, succeed};
 
+/// Omits the optional methods on purpose, to test their fallbacks.
 struct Minimal(Arc<dyn CheckpointStore>);
 
 #[async_trait]

@@ -5,15 +5,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use coordinator_core::{
-    Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockCapabilities, LockError,
-    MemberId, Release, Renewal, StoreId, async_trait,
-};
+use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{Lock, Node};
 use futures_util::future::try_join_all;
-
-struct Counted(Arc<dyn LockBackend>, Arc<Counts>);
 
 #[derive(Default)]
 struct Counts {
@@ -28,53 +23,19 @@ impl Counts {
     }
 }
 
-#[async_trait]
-impl LockBackend for Counted {
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        self.1.acquires.fetch_add(1, Relaxed);
-        self.0.acquire(claim).await
-    }
-
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        self.0.renew(claim, token).await
-    }
-
-    async fn release(
-        &self,
-        claim: &Claim,
-        token: FencingToken,
-        next: Option<&MemberId>,
-    ) -> Result<Release, LockError> {
-        self.0.release(claim, token, next).await
-    }
-
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        self.1.reads.fetch_add(1, Relaxed);
-        self.0.holder(key).await
-    }
-
-    async fn holders_of(&self, keys: &[Key]) -> Result<Option<Vec<Option<Holder>>>, LockError> {
-        self.1.reads.fetch_add(1, Relaxed);
-        self.0.holders_of(keys).await
-    }
-
-    async fn vacate(&self, keys: &[Key]) -> Result<Vec<bool>, LockError> {
-        self.1.reads.fetch_add(1, Relaxed);
-        self.0.vacate(keys).await
-    }
-
-    fn capabilities(&self) -> LockCapabilities {
-        self.0.capabilities()
-    }
-
-    fn store(&self) -> StoreId {
-        self.0.store()
-    }
-}
-
 async fn counted(store: &MemoryStore, name: &str, counts: &Arc<Counts>) -> Node {
-    let mut backend = store.connect(name);
-    backend.locks = Some(Arc::new(Counted(backend.locks.unwrap(), counts.clone())));
+    let counts = counts.clone();
+    let backend = intercept(store.connect(name), move |call| {
+        let count = match call {
+            Call::Acquire(_) => &counts.acquires,
+            Call::Holder(_) | Call::HoldersOf(_) | Call::Holders(_) | Call::Vacate(_) => {
+                &counts.reads
+            }
+            _ => return Action::Forward,
+        };
+        count.fetch_add(1, Relaxed);
+        Action::Forward
+    });
     let node = Node::builder("test").member(name).backend(backend);
     let node = node.start().await.unwrap();
     store.link(name).delay(Duration::from_millis(5));

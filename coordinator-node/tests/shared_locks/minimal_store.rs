@@ -17,6 +17,7 @@ use futures_util::future::try_join_all;
 use super::{granted, leases, waiting};
 use crate::support::{pass, within};
 
+/// Omits the optional methods on purpose, to test their fallbacks.
 struct Minimal(Arc<dyn LockBackend>, Arc<Probe>);
 
 /// Counts and breaks a node's requests.

@@ -1,19 +1,14 @@
 //! A backend that rejects or quarantines chosen requests until it is repaired.
 
-use std::collections::BTreeMap;
-use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use coordinator_core::__private::NextChange;
 use coordinator_core::{
-    Acquisition, AssignmentError, AssignmentStore, Backend, BusError, Checkpoint, CheckpointError,
-    CheckpointStore, Claim, ClaimId, ClusterBus, Epoch, Eviction, Feed, FeedEvent, FencingToken,
-    Frame, Group, Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace,
-    Leave, Load, LockBackend, LockCapabilities, LockError, MemberId, MembershipError,
-    MembershipStore, MemoryId, PlannerFence, QuarantineCause, QuarantineStatus, Release, Renewal,
-    Save, ShardId, Snapshot, Start, StoreId, StoreStatus, StoreTime, StoredCheckpoint,
-    StoredDocument, Swap, Swapped, Topic, async_trait,
+    Backend, CheckpointStore, Claim, ClaimId, Feed, FeedEvent, LockBackend, LockError,
+    QuarantineCause, QuarantineStatus, StoreStatus, async_trait,
 };
+use coordinator_intercept::{Action, Call, Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::Node;
 
@@ -24,7 +19,7 @@ const QUARANTINE: Duration = Duration::from_secs(30);
 pub(crate) struct Fault {
     /// Why requests are rejected.
     pub(crate) rejection: Option<String>,
-    /// If set, only these operations are rejected.
+    /// If set, only these operations are rejected. See [`operation`] for their names.
     pub(crate) only: Option<&'static [&'static str]>,
     pub(crate) is_quarantined: bool,
     /// Whether this claim has been released, so that it is never granted again.
@@ -68,10 +63,10 @@ impl FaultyStore {
     /// Connects with faults in the leases and checkpoints only.
     pub(crate) fn connect_for_schedules(&self, name: &str) -> Backend {
         let inner = self.store.connect(name);
-        let faulty = Arc::new(Faulty(inner.clone(), self.clone()));
+        let faulty = intercept_with(inner.clone(), Arc::new(self.clone()));
         Backend {
-            locks: Some(faulty.clone()),
-            checkpoints: Some(faulty),
+            locks: faulty.locks,
+            checkpoints: faulty.checkpoints,
             ..inner
         }
     }
@@ -81,276 +76,93 @@ impl FaultyStore {
     }
 
     pub(crate) async fn node(&self, name: &str) -> Node {
-        let inner = self.store.connect(name);
-        let faulty = Arc::new(Faulty(inner.clone(), self.clone()));
-        let backend = Backend {
-            locks: Some(faulty.clone()),
-            members: Some(faulty.clone()),
-            assignments: Some(faulty.clone()),
-            checkpoints: Some(faulty.clone()),
-            bus: Some(faulty),
-            ..inner
-        };
+        let backend = intercept_with(self.store.connect(name), Arc::new(self.clone()));
         let builder = Node::builder("test").member(name).backend(backend);
         builder.keep_history().start().await.unwrap()
     }
 }
 
-/// Sends no hints about members, like a store whose listener is still reconnecting.
-struct Faulty(Backend, FaultyStore);
-
-/// Returns the injected error, or else the backend's part.
-macro_rules! check {
-    ($self:ident.$part:ident, $error:ident, $operation:literal, $subject:expr) => {{
-        let mut fault = $self.1.fault();
+#[async_trait]
+impl Interceptor for FaultyStore {
+    fn before(&self, call: Call<'_>) -> Action {
+        let mut fault = self.fault();
+        if let Call::Acquire(claim) = call {
+            fault.last_claim = Some(claim.clone());
+            if fault.released == Some(claim.id) {
+                return Action::rejected("released");
+            }
+        }
         if let Some(why) = fault.rejection.clone()
-            && fault.only.is_none_or(|only| only.contains(&$operation))
+            && let Some(operation) = operation(call)
+            && fault.only.is_none_or(|only| only.contains(&operation))
         {
             fault.rejected_requests += 1;
-            return Err($error::rejected($operation, $subject.clone(), why));
+            return Action::rejected(why);
         }
-        if fault.is_quarantined && ["acquire", "join", "swap"].contains(&$operation) {
-            return Err($error::quarantined(
-                $operation,
-                $subject.clone(),
-                QUARANTINE,
-            ));
+        match call {
+            Call::Acquire(_) | Call::Vacate(_) | Call::Join(_) | Call::Swap(_)
+                if fault.is_quarantined =>
+            {
+                Action::quarantined(QUARANTINE)
+            }
+            Call::WaitTurn(_) if fault.is_quarantined => Action::Hang,
+            // Send no hints about members, like a store whose listener is still reconnecting.
+            Call::MembersChanged(_) => Action::Hang,
+            _ => Action::Forward,
         }
-        $self.0.$part.clone().unwrap()
-    }};
-}
-
-#[async_trait]
-impl LockBackend for Faulty {
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        self.1.fault().last_claim = Some(claim.clone());
-        if self.1.fault().released == Some(claim.id) {
-            return Err(LockError::rejected("acquire", &claim.key, "released"));
-        }
-        let locks = check!(self.locks, LockError, "acquire", claim.key);
-        locks.acquire(claim).await
     }
 
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        Ok(self.renew_with_identity(claim, token).await?.0)
-    }
-
-    async fn renew_with_identity(
-        &self,
-        claim: &Claim,
-        token: FencingToken,
-    ) -> Result<(Renewal, Option<MemoryId>), LockError> {
-        let locks = check!(self.locks, LockError, "renew", claim.key);
-        locks.renew_with_identity(claim, token).await
-    }
-
-    async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), LockError> {
-        self.0.locks.as_ref().unwrap().alarm(claim, token).await
-    }
-
-    async fn release(
-        &self,
-        claim: &Claim,
-        token: FencingToken,
-        next: Option<&MemberId>,
-    ) -> Result<Release, LockError> {
-        let locks = check!(self.locks, LockError, "release", claim.key);
-        locks.release(claim, token, next).await
-    }
-
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        let locks = check!(self.locks, LockError, "read", key);
-        locks.holder(key).await
-    }
-
-    async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
-        let locks = check!(self.locks, LockError, "wait for", claim.key);
-        if self.1.fault().is_quarantined {
-            return pending().await;
-        }
-        locks.wait_turn(claim).await
-    }
-
-    async fn store_status(&self) -> Result<StoreStatus, LockError> {
-        let mut status = self.0.locks.as_ref().unwrap().store_status().await?;
-        if self.1.fault().is_quarantined {
+    async fn store_status(&self, store: &dyn LockBackend) -> Result<StoreStatus, LockError> {
+        let mut status = store.store_status().await?;
+        if self.fault().is_quarantined {
             let cause = QuarantineCause::ServerChanged;
             status.quarantine = Some(QuarantineStatus::new(cause, QUARANTINE));
         }
         Ok(status)
     }
 
-    fn capabilities(&self) -> LockCapabilities {
-        self.0.locks.as_ref().unwrap().capabilities()
+    fn lock_ttl_limit(&self, store: &dyn LockBackend) -> Duration {
+        self.fault().ttl_limit.unwrap_or(store.ttl_limit())
     }
 
-    fn ttl_limit(&self) -> Duration {
-        let limit = self.1.fault().ttl_limit;
-        limit.unwrap_or(self.0.locks.as_ref().unwrap().ttl_limit())
+    /// The memory store lets schedules skip polls until it changes, but it can't see these faults.
+    /// Real stores are always polled.
+    fn next_change(&self, _: &dyn CheckpointStore) -> Option<NextChange> {
+        None
     }
 
-    fn store(&self) -> StoreId {
-        self.0.locks.as_ref().unwrap().store()
-    }
-}
-
-#[async_trait]
-impl MembershipStore for Faulty {
-    async fn join(&self, join: &Join) -> Result<Joined, MembershipError> {
-        let members = check!(self.members, MembershipError, "join", join.group);
-        members.join(join).await
-    }
-
-    async fn heartbeat(&self, beat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
-        let members = check!(self.members, MembershipError, "update", beat.group);
-        members.heartbeat(beat).await
-    }
-
-    async fn leave(
-        &self,
-        group: &Group,
-        id: &MemberId,
-        incarnation: Incarnation,
-    ) -> Result<Leave, MembershipError> {
-        let members = check!(self.members, MembershipError, "leave", group);
-        members.leave(group, id, incarnation).await
-    }
-
-    async fn evict(
-        &self,
-        group: &Group,
-        id: &MemberId,
-        incarnation: Incarnation,
-    ) -> Result<Eviction, MembershipError> {
-        let members = check!(self.members, MembershipError, "evict", group);
-        members.evict(group, id, incarnation).await
-    }
-
-    async fn snapshot(&self, group: &Group) -> Result<Snapshot, MembershipError> {
-        let members = check!(self.members, MembershipError, "read", group);
-        members.snapshot(group).await
-    }
-
-    fn store(&self) -> StoreId {
-        LockBackend::store(self)
-    }
-}
-
-#[async_trait]
-impl AssignmentStore for Faulty {
-    async fn load(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-    ) -> Result<Option<StoredDocument>, AssignmentError> {
-        let assignments = check!(self.assignments, AssignmentError, "load", keyspace);
-        assignments.load(group, keyspace).await
-    }
-
-    async fn lead(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        token: FencingToken,
-    ) -> Result<PlannerFence, AssignmentError> {
-        let assignments = check!(self.assignments, AssignmentError, "lead", keyspace);
-        assignments.lead(group, keyspace, token).await
-    }
-
-    async fn swap(&self, swap: &Swap) -> Result<Swapped, AssignmentError> {
-        let assignments = check!(self.assignments, AssignmentError, "swap", swap.keyspace);
-        assignments.swap(swap).await
-    }
-
-    async fn changed(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        known: Option<Epoch>,
-    ) -> Result<(), AssignmentError> {
-        let assignments = check!(self.assignments, AssignmentError, "watch", keyspace);
-        assignments.changed(group, keyspace, known).await
-    }
-
-    fn store(&self) -> StoreId {
-        LockBackend::store(self)
-    }
-}
-
-#[async_trait]
-impl CheckpointStore for Faulty {
-    async fn load(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        shard: ShardId,
-        token: FencingToken,
-    ) -> Result<Load, CheckpointError> {
-        let checkpoints = check!(self.checkpoints, CheckpointError, "load", keyspace);
-        checkpoints.load(group, keyspace, shard, token).await
-    }
-
-    async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, CheckpointError> {
-        let checkpoints = check!(
-            self.checkpoints,
-            CheckpointError,
-            "save",
-            checkpoint.keyspace
-        );
-        checkpoints.save(checkpoint).await
-    }
-
-    async fn list(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-    ) -> Result<BTreeMap<ShardId, StoredCheckpoint>, CheckpointError> {
-        let checkpoints = check!(self.checkpoints, CheckpointError, "list", keyspace);
-        checkpoints.list(group, keyspace).await
-    }
-
-    async fn replace(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        shard: ShardId,
-        new: &StoredCheckpoint,
-    ) -> Result<bool, CheckpointError> {
-        let checkpoints = check!(self.checkpoints, CheckpointError, "replace", keyspace);
-        checkpoints.replace(group, keyspace, shard, new).await
-    }
-
-    async fn store_time(&self, group: &Group) -> Result<Option<StoreTime>, CheckpointError> {
-        let keyspace = Keyspace::from("checkpoints");
-        let checkpoints = check!(self.checkpoints, CheckpointError, "store_time", keyspace);
-        checkpoints.store_time(group).await
-    }
-
-    fn store(&self) -> StoreId {
-        LockBackend::store(self)
-    }
-}
-
-#[async_trait]
-impl ClusterBus for Faulty {
-    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
-        self.0.bus.as_ref().unwrap().publish(batch).await
-    }
-
-    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        let bus = check!(self.bus, BusError, "subscribe to", topics[0]);
-        let feed = bus.subscribe(topics, start).await?;
-        Ok(Box::new(FaultyFeed(feed)))
-    }
-}
-
-/// Closes on a disconnect, so that the node has to subscribe again.
-struct FaultyFeed(Box<dyn Feed>);
-
-#[async_trait]
-impl Feed for FaultyFeed {
-    async fn next(&mut self) -> Option<FeedEvent> {
-        let event = self.0.next().await;
+    /// Closes the feed on a disconnect, so that the node has to subscribe again.
+    async fn next_event(&self, feed: &mut dyn Feed) -> Option<FeedEvent> {
+        let event = feed.next().await;
         event.filter(|event| !matches!(event, FeedEvent::Disconnected))
     }
+}
+
+/// Returns the name that selects a call in [`Fault::only`], or `None` if it is never rejected.
+fn operation(call: Call<'_>) -> Option<&'static str> {
+    Some(match call {
+        Call::Acquire(_) | Call::Vacate(_) => "acquire",
+        Call::Renew(_) => "renew",
+        Call::Release(_) => "release",
+        Call::Holder(_) | Call::HoldersOf(_) | Call::Snapshot(_) => "read",
+        Call::WaitTurn(_) => "wait for",
+        Call::LockChanged(_) | Call::AnyLockChanged(_) | Call::AssignmentChanged(_) => "watch",
+        Call::ChangeStore => "change",
+        Call::Join(_) => "join",
+        Call::Heartbeat(_) => "update",
+        Call::Leave(_) => "leave",
+        Call::Evict(_) => "evict",
+        Call::LoadAssignment(_) | Call::LoadCheckpoint(_) => "load",
+        Call::Lead(_) => "lead",
+        Call::Swap(_) => "swap",
+        Call::Save(_) => "save",
+        Call::Holders(_) | Call::Keyspaces(_) | Call::List(_) | Call::Peek(_) => "list",
+        Call::Replace(_) => "replace",
+        Call::Delete(_) => "delete",
+        Call::StoreTime(_) => "store_time",
+        Call::Subscribe(_) => "subscribe to",
+        Call::Alarm(_) | Call::StoreStatus | Call::MembersChanged(_) | Call::Publish(_) => {
+            return None;
+        }
+    })
 }

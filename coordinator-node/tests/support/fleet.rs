@@ -23,7 +23,8 @@ pub(crate) struct Plan {
     pub(crate) epoch: Option<Epoch>,
 }
 
-/// A lock backend that never grants a lease, so no member becomes the planner.
+/// A lock backend that never grants a lease, so no member becomes the planner. It has no store
+/// behind it, so there is nothing to intercept.
 struct NeverGrants;
 
 #[async_trait]
