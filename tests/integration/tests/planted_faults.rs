@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use coordinator_conformance::{Check, Fixture, Outcome};
 use coordinator_core::{
-    Acquisition, Backend, BusError, Claim, ClusterBus, Feed, FeedEvent, FencingToken, Frame,
-    Holder, Key, LockBackend, LockError, MemberId, Release, Renewal, Start, StoreId, Topic,
-    async_trait,
+    Acquisition, Backend, Claim, Feed, FeedEvent, FencingToken, LockBackend, LockError, async_trait,
 };
 use coordinator_harness::Redis;
+use coordinator_intercept::{Interceptor, intercept_with};
 use coordinator_servers::Binaries;
 use tokio::time::timeout;
 
@@ -101,72 +100,38 @@ fn has_servers() -> bool {
     Binaries::find().is_ok() && Redis::version().is_some()
 }
 
-fn with_locks_that_fail_open(mut backend: Backend) -> Backend {
-    backend.locks = backend.locks.map(|locks| Arc::new(FailsOpen(locks)) as _);
-    backend
+fn with_locks_that_fail_open(backend: Backend) -> Backend {
+    intercept_with(backend, Arc::new(FailsOpen))
 }
 
-/// A faulty backend that grants the lease locally if the store does not respond.
-struct FailsOpen(Arc<dyn LockBackend>);
+/// Grants the lease locally if the store does not respond.
+struct FailsOpen;
 
 #[async_trait]
-impl LockBackend for FailsOpen {
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        match timeout(Duration::from_secs(1), self.0.acquire(claim)).await {
+impl Interceptor for FailsOpen {
+    async fn acquire(
+        &self,
+        store: &dyn LockBackend,
+        claim: &Claim,
+    ) -> Result<Acquisition, LockError> {
+        match timeout(Duration::from_secs(1), store.acquire(claim)).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(_)) | Err(_) => Ok(Acquisition::Granted(FencingToken::new(1))),
         }
     }
-
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        self.0.renew(claim, token).await
-    }
-
-    async fn release(
-        &self,
-        claim: &Claim,
-        token: FencingToken,
-        next: Option<&MemberId>,
-    ) -> Result<Release, LockError> {
-        self.0.release(claim, token, next).await
-    }
-
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        self.0.holder(key).await
-    }
-
-    fn store(&self) -> StoreId {
-        self.0.store()
-    }
 }
 
-fn with_closing_feeds(mut backend: Backend) -> Backend {
-    backend.bus = backend.bus.map(|bus| Arc::new(ClosesFeeds(bus)) as _);
-    backend
+fn with_closing_feeds(backend: Backend) -> Backend {
+    intercept_with(backend, Arc::new(ClosesFeeds))
 }
 
 /// Ends a feed when its connection is lost, instead of reconnecting.
-struct ClosesFeeds(Arc<dyn ClusterBus>);
+struct ClosesFeeds;
 
 #[async_trait]
-impl ClusterBus for ClosesFeeds {
-    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
-        self.0.publish(batch).await
-    }
-
-    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        Ok(Box::new(ClosingFeed(
-            self.0.subscribe(topics, start).await?,
-        )))
-    }
-}
-
-struct ClosingFeed(Box<dyn Feed>);
-
-#[async_trait]
-impl Feed for ClosingFeed {
-    async fn next(&mut self) -> Option<FeedEvent> {
-        let event = self.0.next().await;
+impl Interceptor for ClosesFeeds {
+    async fn next_event(&self, feed: &mut dyn Feed) -> Option<FeedEvent> {
+        let event = feed.next().await;
         event.filter(|event| *event != FeedEvent::Disconnected)
     }
 }

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use coordinator_core::{Capabilities, ClusterBus, Feed, FeedEvent, Frame, FrameKind, async_trait};
+use coordinator_core::{Feed, FeedEvent, FrameKind, async_trait};
+use coordinator_intercept::{Interceptor, intercept_with};
 use coordinator_node::{
-    Bus, BusError, Incoming, Node, OwnedShard, ShardConfig, ShardEvent, ShardedTopic, Start, Topic,
+    Bus, Incoming, Node, OwnedShard, ShardConfig, ShardEvent, ShardedTopic, Start, Topic,
 };
 use futures_util::future::try_join_all;
 
@@ -22,11 +23,9 @@ const TOPIC: Topic<String> = Topic::new("counted");
 /// Compares `Bus::sharded` with one subscription per shard. `url` must select a durable bus.
 pub(crate) async fn measure(effort: Effort, url: String) -> Result<Vec<Figure>> {
     let mut backend = coordinator_node::connect(&url).await?;
-    let counter = Arc::new(Counting {
-        inner: backend.bus.take().context("the backend has no bus")?,
-        reads: Arc::default(),
-    });
-    backend.bus = Some(counter.clone());
+    let counter = Arc::<Counting>::default();
+    backend.bus = intercept_with(backend.clone(), counter.clone()).bus;
+    ensure!(backend.bus.is_some(), "the backend has no bus");
     let node = Node::builder("bench").backend(backend).start().await?;
     let bus = node.bus();
     try_join_all(keys().map(|key| bus.publish(&TOPIC, &key))).await?;
@@ -102,13 +101,13 @@ async fn read_shared(
     Ok(())
 }
 
-/// A bus or feed that counts the events of [`TOPIC`] that the backend delivers.
-struct Counting<T> {
-    inner: T,
-    reads: Arc<AtomicUsize>,
+/// Counts the events of [`TOPIC`] that the backend delivers.
+#[derive(Default)]
+struct Counting {
+    reads: AtomicUsize,
 }
 
-impl<T> Counting<T> {
+impl Counting {
     /// Runs the readers concurrently, and returns the number of reads and the time in seconds.
     async fn cost_of(
         &self,
@@ -122,27 +121,9 @@ impl<T> Counting<T> {
 }
 
 #[async_trait]
-impl ClusterBus for Counting<Arc<dyn ClusterBus>> {
-    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
-        self.inner.publish(batch).await
-    }
-
-    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        Ok(Box::new(Counting {
-            inner: self.inner.subscribe(topics, start).await?,
-            reads: self.reads.clone(),
-        }))
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.inner.capabilities()
-    }
-}
-
-#[async_trait]
-impl Feed for Counting<Box<dyn Feed>> {
-    async fn next(&mut self) -> Option<FeedEvent> {
-        let event = self.inner.next().await?;
+impl Interceptor for Counting {
+    async fn next_event(&self, feed: &mut dyn Feed) -> Option<FeedEvent> {
+        let event = feed.next().await?;
         if let FeedEvent::Frame { frame, .. } = &event
             && frame.kind == FrameKind::Message
             && frame.topic.name().ends_with(TOPIC.name())

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_intercept::{Interceptor, intercept_with};
+use coordinator_node::core::__private::first_change;
 use coordinator_node::core::{
-    Acquisition, Backend, Claim, FencingToken, Guarantees, Holder, Key, LockBackend,
-    LockCapabilities, LockError, MemberId, MemoryId, Release, Renewal, StoreId, async_trait,
+    Backend, Claim, Holder, Key, LockBackend, LockCapabilities, LockError, async_trait,
 };
 use tokio::time::sleep;
 
@@ -21,63 +22,36 @@ pub(super) struct Features {
 
 pub(super) fn reduce(mut backend: Backend, features: Features) -> Backend {
     if !(features.queues && features.batches) {
-        backend.locks = (backend.locks).map(|locks| Arc::new(Reduced(locks, features)) as _);
+        backend.locks = intercept_with(backend.clone(), Arc::new(features)).locks;
     }
     backend
 }
 
-struct Reduced(Arc<dyn LockBackend>, Features);
-
 #[async_trait]
-impl LockBackend for Reduced {
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        self.0.acquire(claim).await
-    }
-
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        self.0.renew(claim, token).await
-    }
-
-    async fn renew_with_identity(
+impl Interceptor for Features {
+    async fn holders_of(
         &self,
-        claim: &Claim,
-        token: FencingToken,
-    ) -> Result<(Renewal, Option<MemoryId>), LockError> {
-        self.0.renew_with_identity(claim, token).await
-    }
-
-    async fn release(
-        &self,
-        claim: &Claim,
-        token: FencingToken,
-        next: Option<&MemberId>,
-    ) -> Result<Release, LockError> {
-        self.0.release(claim, token, next).await
-    }
-
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        self.0.holder(key).await
-    }
-
-    async fn holders_of(&self, keys: &[Key]) -> Result<Option<Vec<Option<Holder>>>, LockError> {
-        if !self.1.batches {
+        store: &dyn LockBackend,
+        keys: &[Key],
+    ) -> Result<Option<Vec<Option<Holder>>>, LockError> {
+        if !self.batches {
             return Ok(None);
         }
-        self.0.holders_of(keys).await
+        store.holders_of(keys).await
     }
 
-    async fn vacate(&self, keys: &[Key]) -> Result<Vec<bool>, LockError> {
-        if !self.1.batches {
+    async fn vacate(&self, store: &dyn LockBackend, keys: &[Key]) -> Result<Vec<bool>, LockError> {
+        if !self.batches {
             return Ok(vec![false; keys.len()]);
         }
-        self.0.vacate(keys).await
+        store.vacate(keys).await
     }
 
-    async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
-        if self.1.queues {
-            return self.0.wait_turn(claim).await;
+    async fn wait_turn(&self, store: &dyn LockBackend, claim: &Claim) -> Result<(), LockError> {
+        if self.queues {
+            return store.wait_turn(claim).await;
         }
-        self.changed(&claim.key).await?;
+        self.lock_changed(store, &claim.key).await?;
         // One member is farther from the store, so it loses every race.
         if claim.owner.as_str().starts_with("m1") {
             sleep(HINT_DELAY * 50).await;
@@ -85,34 +59,32 @@ impl LockBackend for Reduced {
         Ok(())
     }
 
-    async fn changed(&self, key: &Key) -> Result<(), LockError> {
-        if self.1.queues {
-            return self.0.changed(key).await;
+    async fn lock_changed(&self, store: &dyn LockBackend, key: &Key) -> Result<(), LockError> {
+        if self.queues {
+            return store.changed(key).await;
         }
-        if self.0.holder(key).await?.is_some() {
-            self.0.changed(key).await?;
+        if store.holder(key).await?.is_some() {
+            store.changed(key).await?;
         }
         // The process that released the lease gets a head start, as it does on a real network.
         sleep(HINT_DELAY).await;
         Ok(())
     }
 
-    fn capabilities(&self) -> LockCapabilities {
-        if self.1.queues {
-            return self.0.capabilities();
+    /// Watches each key separately, as a backend without this method does.
+    async fn any_lock_changed(
+        &self,
+        store: &dyn LockBackend,
+        keys: &[Key],
+    ) -> Result<usize, LockError> {
+        let changes = keys.iter().map(|key| self.lock_changed(store, key));
+        first_change(changes.collect()).await
+    }
+
+    fn lock_capabilities(&self, store: &dyn LockBackend) -> LockCapabilities {
+        if self.queues {
+            return store.capabilities();
         }
         LockCapabilities::new().wakes()
-    }
-
-    fn store(&self) -> StoreId {
-        self.0.store()
-    }
-
-    fn guarantees(&self) -> Guarantees {
-        self.0.guarantees()
-    }
-
-    fn ttl_limit(&self) -> Duration {
-        self.0.ttl_limit()
     }
 }

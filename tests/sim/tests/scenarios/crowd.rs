@@ -5,12 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
-use coordinator_node::core::{
-    Acquisition, Backend, Claim, Guarantees, Holder, LockBackend, LockCapabilities, LockError,
-    Release, Renewal, StoreId, async_trait,
-};
-use coordinator_node::{ElectionConfig, FencingToken, Key, Leadership, MemberId, Node};
+use coordinator_node::{ElectionConfig, Leadership, Node};
 use tokio::time::sleep;
 
 /// Counts the requests to the store.
@@ -20,76 +17,18 @@ struct Counters {
     terms: AtomicU64,
 }
 
-/// A backend wrapper that counts lease requests.
-struct Counted {
-    inner: Arc<dyn LockBackend>,
-    counters: Arc<Counters>,
-}
-
-impl Counted {
-    fn count(&self) -> &dyn LockBackend {
-        self.counters.requests.fetch_add(1, Ordering::Relaxed);
-        &*self.inner
-    }
-}
-
-#[async_trait]
-impl LockBackend for Counted {
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        self.count().acquire(claim).await
-    }
-
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        self.count().renew(claim, token).await
-    }
-
-    async fn release(
-        &self,
-        claim: &Claim,
-        token: FencingToken,
-        next: Option<&MemberId>,
-    ) -> Result<Release, LockError> {
-        self.count().release(claim, token, next).await
-    }
-
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        self.count().holder(key).await
-    }
-
-    async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
-        self.count().wait_turn(claim).await
-    }
-
-    async fn changed(&self, key: &Key) -> Result<(), LockError> {
-        self.count().changed(key).await
-    }
-
-    fn capabilities(&self) -> LockCapabilities {
-        self.inner.capabilities()
-    }
-
-    fn store(&self) -> StoreId {
-        self.inner.store()
-    }
-
-    fn guarantees(&self) -> Guarantees {
-        self.inner.guarantees()
-    }
-}
-
 /// Runs a member that campaigns until the future is dropped.
 async fn campaign(store: MemoryStore, name: String, counters: Arc<Counters>) {
-    let backend = store.connect(name.as_str());
-    let counted = |inner| -> Arc<dyn LockBackend> {
-        Arc::new(Counted {
-            inner,
-            counters: counters.clone(),
-        })
-    };
-    let backend = Backend {
-        locks: backend.locks.map(counted),
-        ..backend
-    };
+    let mut backend = store.connect(name.as_str());
+    let counting = counters.clone();
+    let counted = intercept(backend.clone(), move |call| {
+        // Waiting for an alarm sends nothing to the store.
+        if !matches!(call, Call::Alarm(_)) {
+            counting.requests.fetch_add(1, Ordering::Relaxed);
+        }
+        Action::Forward
+    });
+    backend.locks = counted.locks;
     let builder = Node::builder("g").backend(backend).member(name.as_str());
     let node = builder.start().await.unwrap();
     let work = |term: Leadership| {

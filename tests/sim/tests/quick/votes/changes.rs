@@ -131,7 +131,7 @@ mod extended {
             let all = names(3 + 2 * usize::try_from(seed % 3).expect("the value is below 3"));
             let old = Plan::fixed(&all);
             let new = Plan {
-                wrap: Some(Arc::new(|_, bus| Arc::new(Later(bus)))),
+                wrap: Some(Arc::new(|_| Arc::new(Later))),
                 ..old.clone()
             };
             for name in &all {

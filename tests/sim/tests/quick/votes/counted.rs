@@ -1,10 +1,11 @@
-//! Bus wrappers that count messages or imitate a future release.
+//! Interceptors that count messages or imitate a future release.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use coordinator_intercept::{Action, Call, Interceptor};
+use coordinator_node::BusError;
 use coordinator_node::core::{ClusterBus, Feed, FeedEvent, Frame, async_trait};
-use coordinator_node::{BusError, Start, Topic};
 
 /// Election message counts.
 #[derive(Default)]
@@ -24,7 +25,6 @@ impl Count {
 
 /// Counts election messages.
 pub(crate) struct Counted {
-    pub(crate) inner: Arc<dyn ClusterBus>,
     pub(crate) name: String,
     pub(crate) count: Arc<Count>,
 }
@@ -34,33 +34,18 @@ fn is_vote(frame: &Frame) -> bool {
     name.contains("/votes/") || name.contains("/ballots/")
 }
 
-struct CountedFeed {
-    inner: Box<dyn Feed>,
-    name: String,
-    count: Arc<Count>,
-}
-
 #[async_trait]
-impl ClusterBus for Counted {
-    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
-        let votes = batch.iter().filter(|frame| is_vote(frame)).count();
-        self.count.sent.fetch_add(votes as u64, Ordering::Relaxed);
-        self.inner.publish(batch).await
+impl Interceptor for Counted {
+    fn before(&self, call: Call<'_>) -> Action {
+        if let Call::Publish(batch) = call {
+            let votes = batch.iter().filter(|frame| is_vote(frame)).count();
+            self.count.sent.fetch_add(votes as u64, Ordering::Relaxed);
+        }
+        Action::Forward
     }
 
-    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        Ok(Box::new(CountedFeed {
-            inner: self.inner.subscribe(topics, start).await?,
-            name: self.name.clone(),
-            count: self.count.clone(),
-        }))
-    }
-}
-
-#[async_trait]
-impl Feed for CountedFeed {
-    async fn next(&mut self) -> Option<FeedEvent> {
-        let event = self.inner.next().await;
+    async fn next_event(&self, feed: &mut dyn Feed) -> Option<FeedEvent> {
+        let event = feed.next().await;
         if let Some(FeedEvent::Frame { frame, .. }) = &event
             && is_vote(frame)
             && frame.origin.as_str() != self.name
@@ -72,11 +57,11 @@ impl Feed for CountedFeed {
 }
 
 /// Encodes votes as a future release might, with a higher version and unknown trailing fields.
-pub(crate) struct Later(pub(crate) Arc<dyn ClusterBus>);
+pub(crate) struct Later;
 
 #[async_trait]
-impl ClusterBus for Later {
-    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
+impl Interceptor for Later {
+    async fn publish(&self, bus: &dyn ClusterBus, batch: &[Frame]) -> Result<(), BusError> {
         let later = |frame: &Frame| {
             let mut frame = frame.clone();
             if is_vote(&frame) {
@@ -88,10 +73,6 @@ impl ClusterBus for Later {
             frame
         };
         let batch: Vec<_> = batch.iter().map(later).collect();
-        self.0.publish(&batch).await
-    }
-
-    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        self.0.subscribe(topics, start).await
+        bus.publish(&batch).await
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use coordinator_intercept::{Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
-use coordinator_node::core::ClusterBus;
 use coordinator_node::{
     Backend, ElectionConfig, FencingToken, Leadership, LeaseView, Node, Quorum, WorkResult,
 };
@@ -51,8 +51,8 @@ impl Observer {
     }
 }
 
-/// Wraps the store's bus for one member.
-pub(crate) type Wrap = Arc<dyn Fn(&str, Arc<dyn ClusterBus>) -> Arc<dyn ClusterBus> + Send + Sync>;
+/// Returns the interceptor for a member's backend.
+pub(crate) type Wrap = Arc<dyn Fn(&str) -> Arc<dyn Interceptor> + Send + Sync>;
 
 /// Member startup settings.
 #[derive(Clone)]
@@ -89,7 +89,7 @@ impl Plan {
             backend.locks = None;
         }
         if let Some(wrap) = &self.wrap {
-            backend.bus = backend.bus.map(|bus| wrap(name, bus));
+            backend = intercept_with(backend, wrap(name));
         }
         backend
     }

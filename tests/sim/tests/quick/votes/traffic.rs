@@ -12,9 +12,8 @@ fn counted(seed: u64, voters: usize) -> (Fleet, Arc<Count>) {
     let (names, count) = (names(voters), Arc::<Count>::default());
     let (mut fleet, mut plan) = (Fleet::new(seed), Plan::fixed(&names));
     let counting = count.clone();
-    plan.wrap = Some(Arc::new(move |name, inner| {
+    plan.wrap = Some(Arc::new(move |name| {
         Arc::new(Counted {
-            inner,
             name: name.to_owned(),
             count: counting.clone(),
         })
