@@ -27,6 +27,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
+          # The compatibility checks read past releases from git.
+          fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: cargo xtask ${{ matrix.command }}

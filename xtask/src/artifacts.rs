@@ -41,12 +41,7 @@ impl Artifact {
 
 /// Runs a cargo command, and returns the executables of the given kind (`example`, `bench` or
 /// `bin`).
-pub(crate) fn build(kind: &str, arguments: &[&str]) -> Result<Vec<Artifact>, Error> {
-    build_with(kind, &mut process::cargo(arguments))
-}
-
-/// Like [`build`], but takes a preconfigured command.
-pub(crate) fn build_with(kind: &str, command: &mut Command) -> Result<Vec<Artifact>, Error> {
+pub(crate) fn build(kind: &str, command: &mut Command) -> Result<Vec<Artifact>, Error> {
     collect(command, |message| artifact(kind, message))
 }
 

@@ -13,9 +13,6 @@ use crate::report::Steps;
 /// The checks that don't download the advisory database.
 const OFFLINE_CHECKS: [&str; 2] = ["licenses", "sources"];
 
-/// The workspaces whose code is released.
-const MANIFESTS: [&str; 2] = ["Cargo.toml", "bindings/Cargo.toml"];
-
 pub(crate) fn run(checks: &[String]) -> Result<(), Error> {
     let checks: Vec<&str> = checks.iter().map(String::as_str).collect();
     deny(if checks.is_empty() {
@@ -35,14 +32,10 @@ pub(crate) fn offline(steps: &mut Steps) {
 }
 
 fn deny(checks: &[&str]) -> Result<(), Error> {
-    let program = provide("cargo-deny", "0.19")?;
-    let outcomes = MANIFESTS.map(|manifest| {
-        let mut deny = Command::new(&program);
-        deny.current_dir(process::root());
-        deny.args(["--locked", "--workspace", "--manifest-path", manifest]);
-        process::run(deny.args(["check", "--config", "deny.toml"]).args(checks))
-    });
-    outcomes.into_iter().collect()
+    let mut deny = Command::new(provide("cargo-deny", "0.19")?);
+    deny.current_dir(process::root());
+    deny.args(["--locked", "--workspace", "check", "--config", "deny.toml"]);
+    process::run(deny.args(checks))
 }
 
 fn provide(program: &str, version: &str) -> Result<PathBuf, Error> {

@@ -96,7 +96,7 @@ fn build(selection: &[&str]) -> Result<Vec<Artifact>, Error> {
         "--package=coordinator-bench",
         "--package=coordinator-integration",
     ]);
-    artifacts::build_with("bench", build.args(selection))
+    artifacts::build("bench", build.args(selection))
 }
 
 /// Builds the command on its own, so that it doesn't get the benchmarks' features.

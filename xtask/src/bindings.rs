@@ -1,7 +1,7 @@
 //! `cargo xtask bindings`: builds, tests and lints the Python and Node packages.
 //!
-//! The bindings are a separate workspace with their own target directory, so the other commands
-//! need neither Python nor Node.
+//! The packages enable fewer features than the workspace's tests, so they have their own target
+//! directory. CI packages the libraries of the [shared build](crate::shared_build) instead.
 
 mod bench;
 mod build;
@@ -12,7 +12,7 @@ mod tools;
 
 pub(crate) use self::bench::run as bench;
 use self::build::Profile;
-pub(crate) use self::lint::{clippy, scripts as lint_scripts};
+pub(crate) use self::lint::scripts as lint_scripts;
 pub(crate) use self::suites::{build_for_ci, test_for_ci, test_other_pythons};
 use crate::error::Error;
 
@@ -36,8 +36,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
 
 fn release() -> Result<(), Error> {
     let profile = Profile::Release;
-    profile.build_wheel()?;
-    profile.build_tarball()?;
+    profile.build_packages()?;
     println!("\nInstall the packages in your project with:\n");
     println!("  pip install '{}'", profile.wheel()?.display());
     println!("  npm install '{}'", profile.tarball()?.display());

@@ -1,7 +1,7 @@
 //! `cargo xtask ci`: runs every check that must pass before a change lands.
 //!
-//! On two cores, the run is limited by CPU time. It therefore compiles each configuration once, and
-//! leaves load tests, soaks and repeated modes to [`full`]. Many tests spend their time waiting for
+//! On two cores, the run is limited by CPU time. It therefore uses one [`shared_build`], and
+//! leaves load tests, soaks and other builds to [`full`]. Many tests spend their time waiting for
 //! leases to expire, so the CPU-bound checks run alongside them at the lowest priority.
 
 mod demo;
@@ -10,15 +10,16 @@ mod lints;
 mod versions;
 
 use std::env;
-use std::path::PathBuf;
 use std::process::Command;
 
 use crate::background::{self, Background};
 use crate::error::Error;
-use crate::process::{self, cargo};
 use crate::provision::languages;
 use crate::report::Steps;
-use crate::{bindings, docs, examples, hosts, released, script_lints, sql, test};
+use crate::{
+    bindings, docs, examples, features, hosts, process, released, script_lints, shared_build, sql,
+    test,
+};
 
 /// The number of fresh seeds to simulate. Using a count instead of a time limit gives slow and fast
 /// machines the same coverage.
@@ -29,15 +30,14 @@ const CLOCKLESS_SEEDS: &str = "200";
 const BACKGROUND: &str = "--background";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
-    // With one setting for every step, no build replaces the programs that another step is running.
-    let mut variables = vec![("CARGO_INCREMENTAL", "0")];
+    let mut variables = vec![("CARGO_INCREMENTAL", "0"), (shared_build::VARIABLE, "1")];
     if arguments.first().is_some_and(|it| it == "--full") {
         // A part must fail if its server is missing, instead of being skipped.
         variables.push(("CI", "true"));
     }
-    variables.retain(|(name, _)| env::var_os(name).is_none());
+    variables.retain(|(name, _)| env::var_os(name).is_none_or(|it| it.is_empty()));
     if !variables.is_empty() {
-        let mut again = Command::new(xtask()?);
+        let mut again = Command::new(process::xtask());
         return process::run_silently(again.arg("ci").args(arguments).envs(variables));
     }
     match arguments {
@@ -56,7 +56,13 @@ fn required_checks() -> Result<(), Error> {
     let mut totals = test::Totals::default();
     static_checks(&mut steps);
     if steps.all_passed() {
-        build_and_test(&mut steps, &mut totals);
+        steps.step("build with Clippy", shared_build::build);
+    }
+    if steps.all_passed() {
+        steps.step("public API", || docs::api(&[]));
+    }
+    if steps.all_passed() {
+        run_programs(&mut steps, &mut totals);
     }
     let outcome = steps.finish();
     println!("{}", totals.in_libtest_format());
@@ -67,12 +73,13 @@ fn lints_only() -> Result<(), Error> {
     let mut steps = Steps::default();
     static_checks(&mut steps);
     if steps.all_passed() {
+        steps.step("clippy", lints::clippy);
         checks_outside_the_workspace(&mut steps);
     }
     steps.finish()
 }
 
-/// Runs the checks that need no test binary. Those that take seconds must pass before the rest start.
+/// Runs the checks that compile nothing.
 fn static_checks(steps: &mut Steps) {
     steps.step("format", lints::format);
     steps.step("generated SQL", || sql::run(&["--check".to_owned()]));
@@ -82,48 +89,35 @@ fn static_checks(steps: &mut Steps) {
     steps.step("bindings' scripts", || {
         languages::if_available(bindings::lint_scripts)
     });
-    if !steps.all_passed() {
-        return;
-    }
-    steps.step("clippy", lints::clippy);
-    steps.step("bindings' clippy", || {
-        languages::if_available(bindings::clippy)
-    });
-    steps.step("public API", || docs::api(&[]));
 }
 
 /// These have their own build directories, so they can run alongside tests that invoke cargo.
 fn checks_outside_the_workspace(steps: &mut Steps) {
+    steps.step("dependency lines", || features::run(&[]));
     steps.step("clippy on other crates", lints::clippy_on_other_crates);
     steps.step("host applications", || hosts::run(&[]));
 }
 
-fn build_and_test(steps: &mut Steps, totals: &mut test::Totals) {
-    // This is the only step that builds the demo without the `servers` feature.
-    steps.step("demo", || {
-        process::run(&mut cargo(["run", "-p", "coordinator-demo"]))
-    });
-    steps.step("quick tests", || test::run_as_command(&[], totals));
-    // Cargo locks a profile's directory while it builds, so build everything before the background
-    // checks start.
-    steps.step("build slow tests", test::build_slow_tier);
+fn run_programs(steps: &mut Steps, totals: &mut test::Totals) {
     let mut built = Vec::new();
-    steps.step("build examples", || {
+    steps.step("list the examples", || {
         examples::build(&[]).map(|examples| built = examples)
     });
     steps.step("list the libraries", released::list_libraries);
-    let bindings = start("build-bindings", 15);
+    steps.step("demo", || process::run(&mut demo::program()));
+    steps.step("quick tests", || test::run_as_command(&[], totals));
+    let bindings = start("package-bindings", 15);
     let checks = start("checks", 19);
+    let outside = start("outside", 19);
     steps.step("slow tests", || test::run_as_command(&["--slow"], totals));
     steps.step("examples", || examples::run_each(&built));
-    steps.step("build bindings", || bindings?.finish());
+    steps.step("package bindings", || bindings?.finish());
     // Both suites mostly wait for leases to expire.
     let node = start("node-tests", 0);
-    let outside = start("outside", 19);
     steps.step("Python tests", || test_package("python"));
     steps.step("Node tests", || node?.finish());
     steps.step("background checks", || checks?.finish());
-    steps.step("hosts and other crates", || outside?.finish());
+    steps.step("outside the workspace", || outside?.finish());
     // The released programs are frozen with 500 ms timeouts, so they need an idle machine.
     steps.step("released programs", released::run_linked);
     steps.step("every test in one tier", test::check_required_coverage);
@@ -131,17 +125,13 @@ fn build_and_test(steps: &mut Steps, totals: &mut test::Totals) {
 
 /// Runs a [background job](background_job) in another process, at the given niceness.
 fn start(job: &'static str, niceness: u8) -> Result<Background, Error> {
-    let mut command = background::with_niceness(niceness, xtask()?);
+    let mut command = background::with_niceness(niceness, process::xtask());
     Background::start(job, command.args(["ci", BACKGROUND, job]))
-}
-
-fn xtask() -> Result<PathBuf, Error> {
-    env::current_exe().map_err(Error::io("find the xtask executable"))
 }
 
 fn background_job(job: &str) -> Result<(), Error> {
     match job {
-        "build-bindings" => languages::if_available(bindings::build_for_ci),
+        "package-bindings" => languages::if_available(bindings::build_for_ci),
         "checks" => background_checks(),
         "outside" => {
             let mut steps = Steps::default();

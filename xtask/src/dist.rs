@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use self::notices::Notices;
 use self::options::{Action, Options};
 use self::output::{Artifact, Output};
+pub(crate) use self::publish::crates::{KUBERNETES_API, rehearse as rehearse_crates};
 pub(crate) use self::publish::run as publish;
 use crate::error::Error;
 

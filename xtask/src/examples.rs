@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::artifacts::{self, Artifact};
 use crate::error::Error;
-use crate::process;
 use crate::provision::{Servers, Store};
+use crate::{process, shared_build};
 
 /// The timeout per example. Examples run in virtual time or take a few seconds.
 pub(crate) const LIMIT: Duration = Duration::from_mins(1);
@@ -27,8 +27,8 @@ pub(crate) fn run(names: &[String]) -> Result<(), Error> {
 
 /// Builds all examples and returns the named ones. With no names, returns all except the demo.
 pub(crate) fn build(names: &[String]) -> Result<Vec<Artifact>, Error> {
-    let arguments = ["build", "--workspace", "--all-features", "--examples"];
-    chosen(artifacts::build("example", &arguments)?, names)
+    let mut build = shared_build::cargo("build");
+    chosen(artifacts::build("example", build.arg("--examples"))?, names)
 }
 
 /// Runs each example to completion, starting stores as needed.

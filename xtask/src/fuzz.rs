@@ -1,8 +1,8 @@
 //! `cargo xtask fuzz`: runs libFuzzer on the parsers, using stable Rust.
 
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
-use std::{env, fs};
 
 use crate::error::Error;
 use crate::process::{self, cargo};
@@ -10,7 +10,6 @@ use crate::process::{self, cargo};
 /// An environment variable that is set when cargo invokes xtask as a rustc wrapper.
 pub(crate) const AS_RUSTC: &str = "XTASK_AS_RUSTC";
 
-pub(crate) const DIRECTORY: &str = "tests/fuzz";
 pub(crate) const MANIFEST: [&str; 2] = ["--manifest-path", "tests/fuzz/Cargo.toml"];
 
 const TARGETS: [&str; 5] = ["urls", "crontabs", "frames", "records", "bridge"];
@@ -31,17 +30,18 @@ const LIMITS: [&str; 3] = ["-max_len=8192", "-timeout=10", "-rss_limit_mb=2048"]
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let (targets, seconds) = parse(arguments)?;
-    process::run(&mut cargo_for_fuzzing("build")?)?;
+    process::run(&mut cargo_for_fuzzing("build"))?;
     targets.iter().try_for_each(|target| fuzz(target, seconds))
 }
 
 /// Creates a cargo command for the fuzzer's crate, which only compiles with `--cfg fuzzing`.
-pub(crate) fn cargo_for_fuzzing(subcommand: &str) -> Result<Command, Error> {
-    let ours = env::current_exe().map_err(Error::io("find the xtask executable"))?;
+pub(crate) fn cargo_for_fuzzing(subcommand: &str) -> Command {
     let mut command = cargo([subcommand, "--locked"]);
     command.args(MANIFEST).arg("--target-dir").arg(output());
-    command.env("RUSTC_WRAPPER", ours).env(AS_RUSTC, "1");
-    Ok(command)
+    command
+        .env("RUSTC_WRAPPER", process::xtask())
+        .env(AS_RUSTC, "1");
+    command
 }
 
 /// Runs the compiler, which is the first argument, and adds the flags that fuzzing needs.

@@ -19,8 +19,10 @@ mod dist;
 mod docs;
 mod error;
 mod examples;
+mod features;
 mod fuzz;
 mod hosts;
+mod manifest;
 mod models;
 mod mutants;
 mod packages;
@@ -31,6 +33,7 @@ mod release_check;
 mod released;
 mod report;
 mod script_lints;
+mod shared_build;
 mod sim;
 mod site;
 mod soak;
@@ -50,16 +53,15 @@ Usage: cargo xtask <command> [arguments]
   test                   Run the quick tier: unit tests, virtual-time tests, the README's programs,
                          a short simulation, and the conformance suite on SQLite, Postgres and Redis.
                          Starts temporary servers, installing them if allowed (see TESTING.md)
-  test --slow [PROGRAM..]
-                         Run the other tests that CI requires, including those for MySQL and
-                         Kubernetes. PROGRAM is a test binary's name or a package's directory
-  test --extended [PROGRAM..]
+  test --slow [NAME..]   Run the other tests that CI requires, including those for MySQL and
+                         Kubernetes. NAME is a test binary, a module or a package's directory
+  test --extended [NAME..]
                          Run the load tests, large virtual fleets and repeated modes
   test --all             Run all three tiers and check that each test ran exactly once
   test ARGS              Run `cargo test ARGS` with servers and timeouts, ignoring tiers:
                            cargo xtask test -p coordinator-node
                            cargo xtask test resign
-                           cargo xtask test --test postgres -- --test-threads 1
+                           cargo xtask test --test backends postgres:: -- --test-threads 1
                          Add --skips to any of these to list every skipped test
   servers                Start the test servers and print their environment variables. Press Ctrl-C
                          or close stdin to stop them
@@ -101,7 +103,7 @@ Usage: cargo xtask <command> [arguments]
                            --check-git       Install and run the last commit from a git URL instead
   publish TAG [github|crates|pypi|npm]..
                          Check that target/dist/release is complete and matches TAG, and publish it
-                           --dry-run         Print the commands instead of running them
+                           --dry-run         Have cargo verify the crates, and print the other commands
   audit [CHECK..]        Run cargo-deny's checks (default: licenses sources), such as `advisories`
   soak [--backend postgres|redis|sqlite] [--minutes N] [--seed S] [--trace]
                          Run node processes under random faults, then check for overlapping holders,
@@ -146,6 +148,10 @@ Usage: cargo xtask <command> [arguments]
   released               Type-check the released programs against the workspace, and run a few
   packages               Outside the checkout, build the README's programs against a git dependency,
                          and build and run all released programs against the packaged crates
+  features               Outside the workspace, type-check each dependency line in the manual, and the
+                         default features with no store and with each local one
+                           --checkout PATH   Check another checkout, such as a past release. Give it first
+                           --each [CRATE..]  Instead, check each feature of the published crates alone
   hosts                  Add Coordinator to small applications that use the newest published crates,
                          and check that it resolves and doesn't change their dependencies' behavior
                            --checkout PATH   Check another checkout, such as a past release. Give it first
@@ -153,10 +159,12 @@ Usage: cargo xtask <command> [arguments]
   ci                     Run every check required to land a change: lints, the API check, the demo, the
                          quick and slow tiers, examples, fresh simulation seeds, the bindings and the
                          released programs. Stops early if a lint fails
-                           --lints           Run only the lints and the API and host checks
+                           --lints           Run only the lints and the dependency and host checks
   ci --full [PART..]     Run all of these parts, or only the named ones:
                            required          Everything that `ci` runs
                            extended          The load tests and repeated modes
+                           newcomer          The README's commands and quick start, in their own builds
+                           features          The `features --each` command
                            soak              A one-minute soak each on Postgres and Redis
                            fleet             Rust, Python, Node and `exec` in one fleet, under kills
                            apps              The packages in real web servers, ORMs and test runners
@@ -164,6 +172,7 @@ Usage: cargo xtask <command> [arguments]
                            demo              The demo with more seeds, and on each server
                            simulation        The large models and 14,000 seeds, in release mode
                            packages          The `packages` command
+                           publish           `cargo publish --dry-run`, as in a release
                            hosts             The `hosts --run` command
                            beside            The `beside` command
                            platforms         The `platforms` command
@@ -229,6 +238,7 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
         "docs" => docs::build(),
         "citations" => docs::citations(&arguments),
         "api" => docs::api(&arguments),
+        "features" => features::run(&arguments),
         "hosts" => hosts::run(&arguments),
         "packages" => packages::run(),
         "released" => released::check(),

@@ -28,27 +28,14 @@ pub(crate) const CRATES: [&str; 10] = [
     "coordinator-conformance",
 ];
 
-/// The oldest version that `k8s-openapi` supports. All other builds use the newest.
-const OLDEST_KUBERNETES_API: &str = "1.32";
-
 /// Text that the README's first program prints once it becomes leader.
-const LEADS: &str = "running due jobs";
+pub(crate) const LEADS: &str = "running due jobs";
 
 pub(crate) fn run() -> Result<(), Error> {
     let outside = Folder::new(None).map_err(|error| Error::Unexpected(error.to_string()))?;
     let repository = snapshot()?;
     readme_from_git(outside.path(), &repository)?;
     released_from_packages(outside.path(), &repository)
-}
-
-/// Packages the crates and has cargo compile each one in isolation.
-pub(crate) fn verify() -> Result<(), Error> {
-    // Use a fresh target directory because cargo assumes that a given version never changes.
-    let fresh = Folder::new(None).map_err(|error| Error::Unexpected(error.to_string()))?;
-    let mut package = package();
-    // `coordinator-kubernetes` leaves the choice of API version to the application.
-    package.env("K8S_OPENAPI_ENABLED_VERSION", OLDEST_KUBERNETES_API);
-    process::run(package.arg("--target-dir").arg(fresh.path()))
 }
 
 /// Returns the libraries and the command.
@@ -189,7 +176,7 @@ fn build(project: &Path, arguments: &[String]) -> Result<Vec<Artifact>, Error> {
         .current_dir(project)
         .args(arguments)
         .env("CARGO_TARGET_DIR", process::target_dir());
-    artifacts::build_with("bin", build.env("CARGO_INCREMENTAL", "0"))
+    artifacts::build("bin", build.env("CARGO_INCREMENTAL", "0"))
 }
 
 /// Returns the fenced code blocks in `text` that are tagged with `language`.

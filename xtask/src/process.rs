@@ -106,6 +106,11 @@ pub(crate) fn built(profile: &str, name: &str) -> Command {
     Command::new(target_dir().join(profile).join(file))
 }
 
+/// Returns the path of this program. [`env::current_exe`] is stale once a build has replaced it.
+pub(crate) fn xtask() -> PathBuf {
+    built("debug", "xtask").get_program().into()
+}
+
 /// Runs a program that reports its own errors, adding nothing to its output.
 pub(crate) fn run_silently(program: &mut Command) -> Result<(), Error> {
     let status = program.status();

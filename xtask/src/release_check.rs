@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::report::Steps;
-use crate::{mutants, packages, platforms, sim, soak};
+use crate::{mutants, platforms, sim, soak};
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     if let Some(argument) = arguments.first() {
@@ -17,7 +17,6 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     steps.step("demo (release build)", || {
         process::run(&mut cargo(["run", "--release", "--example", "demo"]))
     });
-    steps.step("packages in isolation", packages::verify);
     steps.step("other platforms", || platforms::run(&[]));
     steps.step("simulation", || sim::run(&["--minutes", "60"]));
     steps.step("clockless simulation", || {

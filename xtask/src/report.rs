@@ -76,11 +76,21 @@ impl Steps {
 
 /// Returns the CPU time of the child processes that have been waited for. Only Linux reports it.
 pub(crate) fn children_cpu_time() -> Option<Duration> {
-    let status = fs::read_to_string("/proc/self/stat").ok()?;
-    // `cutime` and `cstime` are in hundredths of a second. The program's name may contain spaces.
-    let fields = status.rsplit_once(')')?.1.split_whitespace();
-    let ticks = fields.skip(13).take(2).map(|it| it.parse::<u64>().ok());
-    Some(Duration::from_millis(10 * ticks.sum::<Option<u64>>()?))
+    cpu_times("self").map(|[_, children]| children)
+}
+
+/// Returns the CPU time of a process and of the children that it has waited for, on Linux.
+pub(crate) fn total_cpu_time(process: u32) -> Option<Duration> {
+    cpu_times(&process.to_string()).map(|[own, children]| own + children)
+}
+
+fn cpu_times(process: &str) -> Option<[Duration; 2]> {
+    let status = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    // The program's name may contain spaces.
+    let mut fields = status.rsplit_once(')')?.1.split_whitespace().skip(11);
+    // `utime`, `stime`, `cutime` and `cstime` are in hundredths of a second.
+    let mut next = || Some(Duration::from_millis(10) * fields.next()?.parse().ok()?);
+    Some([next()? + next()?, next()? + next()?])
 }
 
 pub(crate) fn seconds(duration: Duration) -> String {

@@ -1,6 +1,6 @@
 //! `cargo xtask test`: runs the test tiers, or the tests selected by cargo arguments.
 //!
-//! The runner prints each program's build time, run time and test count. A program's output is
+//! The runner prints each program's build time, run time, CPU time and test count. Its output is
 //! shown only if the program fails. Failures and skips are summarized at the end.
 //!
 //! Real-time tests run alongside CPU-bound ones, and load tests run last, one at a time. In CI,
@@ -15,6 +15,7 @@ mod coverage;
 #[cfg(test)]
 mod dependency_tests;
 mod lanes;
+mod packages;
 mod plan;
 mod tally;
 pub(crate) mod tiers;
@@ -31,14 +32,12 @@ use self::tally::{FAILURES, Tally};
 use self::tiers::Tier;
 use self::watch::Limits;
 use crate::error::Error;
-use crate::process;
 use crate::provision::Servers;
+use crate::{process, shared_build};
 
 /// The minimum thread count for real-time tests, which mostly wait for leases to expire.
 const THREADS: usize = 12;
 const THREADS_VARIABLE: &str = "RUST_TEST_THREADS";
-
-const CARGO_TEST: [&str; 2] = ["test", "--no-fail-fast"];
 
 /// Makes the harness print the output of passing tests, which is where they report skips.
 const SHOW_OUTPUT: &str = "--show-output";
@@ -53,8 +52,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let mut tally = Tally::default();
     let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => run_tier(Tier::Quick, &[], &mut tally),
-        ["--slow", ref programs @ ..] => run_tier(Tier::Slow, programs, &mut tally),
-        ["--extended", ref programs @ ..] => run_tier(Tier::Extended, programs, &mut tally),
+        ["--slow", ref names @ ..] => run_tier(Tier::Slow, names, &mut tally),
+        ["--extended", ref names @ ..] => run_tier(Tier::Extended, names, &mut tally),
         ["--all"] => run_every_tier(&mut tally),
         _ => run_selected(&arguments, &mut tally),
     };
@@ -79,34 +78,28 @@ pub(crate) fn run_as_command(arguments: &[&str], totals: &mut Totals) -> Result<
         .map_err(|error| Error::Unexpected(format!("{error}\n{}", failures.join("\n"))))
 }
 
-pub(crate) fn build_slow_tier() -> Result<(), Error> {
-    build::programs(Tier::Slow).map(drop)
-}
-
 /// Checks that the quick and slow tiers ran every test that isn't in the extended tier.
 pub(crate) fn check_required_coverage() -> Result<(), Error> {
-    // The extended tier's programs include those of both other tiers.
-    coverage::check(
-        &build::programs(Tier::Extended)?,
-        &[Tier::Quick, Tier::Slow],
-    )
+    check_coverage(&[Tier::Quick, Tier::Slow])
 }
 
-/// Checks the last run of the extended tier, and that no test needs a feature that its tier's build
-/// leaves out.
+/// Checks that the last run of the extended tier ran all of its tests.
 pub(crate) fn check_extended_coverage() -> Result<(), Error> {
-    let built = build::programs(Tier::Extended)?;
-    coverage::check(&built, &[Tier::Extended])?;
-    coverage::check_contains(&built, &build::with_all_features()?)
+    check_coverage(&[Tier::Extended])
+}
+
+fn check_coverage(tiers: &[Tier]) -> Result<(), Error> {
+    // The extended tier's build has every test.
+    coverage::check(&build::programs(Tier::Extended)?, tiers)
 }
 
 fn run_every_tier(tally: &mut Tally) -> Result<(), Error> {
     let outcomes = Tier::ALL.map(|tier| run_tier(tier, &[], tally));
     outcomes.into_iter().collect::<Result<(), _>>()?;
-    coverage::check(&build::with_all_features()?, &Tier::ALL)
+    check_coverage(&Tier::ALL)
 }
 
-/// Runs a tier. If `only` isn't empty, runs only the test binaries with these names, or in these
+/// Runs a tier. If `only` isn't empty, runs only the tests in these binaries, modules or package
 /// directories.
 fn run_tier(tier: Tier, only: &[&str], tally: &mut Tally) -> Result<(), Error> {
     let limits = Limits::from_env()?;
@@ -116,21 +109,18 @@ fn run_tier(tier: Tier, only: &[&str], tally: &mut Tally) -> Result<(), Error> {
         Tier::Slow | Tier::Extended => Servers::for_full_tier()?,
     };
     let started = Instant::now();
-    let mut programs = build::programs(tier)?;
+    let programs = build::programs(tier)?;
     let built_in = started.elapsed();
-    if let Some(unknown) = only
-        .iter()
-        .find(|name| programs.iter().all(|it| !plan::is_named(it, name)))
-    {
-        return Err(Error::Usage(format!(
-            "unknown test program `{unknown}`; to pass arguments to cargo, omit `--{tier}`"
-        )));
-    }
-    programs.retain(|program| only.is_empty() || only.iter().any(|it| plan::is_named(program, it)));
-    let mut jobs = plan::jobs(tier, &programs, limits)?;
-    if only.is_empty() && tier != Tier::Extended {
+    let mut jobs = plan::jobs(tier, &programs, only, limits)?;
+    let has_doctests = match tier {
+        Tier::Quick => true,
+        // The quick tier's own build leaves some out.
+        Tier::Slow => only.is_empty() && !shared_build::is_selected(),
+        Tier::Extended => false,
+    };
+    if has_doctests {
         // Start doctests first so that they don't run alone at the end.
-        jobs.insert(0, plan::doctests(tier, limits));
+        jobs.insert(0, plan::doctests(tier, limits)?);
     }
     let (ran, outcome) = lanes::run(jobs, &servers, tally);
     println!(
@@ -155,7 +145,7 @@ fn run_selected(arguments: &[String], tally: &mut Tally) -> Result<(), Error> {
         )));
     }
     let servers = Servers::for_tests(arguments)?;
-    let mut command = process::cargo(CARGO_TEST);
+    let mut command = process::cargo(["test", "--no-fail-fast"]);
     command.arg("--all-features");
     if !arguments
         .iter()
@@ -177,12 +167,12 @@ fn run_selected(arguments: &[String], tally: &mut Tally) -> Result<(), Error> {
     }
     servers.set_env(&mut command);
     set_threads(&mut command, cores().max(THREADS));
-    let status = watch::run(&mut command, Limits::from_env()?.for_cargo(), |line| {
+    let exit = watch::run(&mut command, Limits::from_env()?.for_cargo(), |line| {
         if tally.read(line) || !filtered {
             println!("{line}");
         }
     })?;
-    process::succeeded(&command, status)
+    process::succeeded(&command, exit.status)
 }
 
 /// Sets the number of test threads, unless the user already set it.

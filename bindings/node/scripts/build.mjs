@@ -13,7 +13,8 @@ if (process.platform === 'linux' && !process.report.getReport().header.glibcVers
 }
 
 const flags = [`--profile=${debug ? 'dev' : 'release'}`, '--message-format=json-render-diagnostics']
-const cargo = spawnSync('cargo', ['build', '--locked', '-p', 'coordinator-napi', ...flags], {
+const program = process.env.CARGO ?? 'cargo'
+const cargo = spawnSync(program, ['build', '--locked', '-p', 'coordinator-napi', ...flags], {
   stdio: ['ignore', 'pipe', 'inherit'],
   encoding: 'utf8',
   maxBuffer: Infinity,

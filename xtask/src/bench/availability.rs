@@ -4,6 +4,7 @@ use coordinator_servers::KUBERNETES_BIN;
 
 use crate::error::Error;
 use crate::provision::kubernetes;
+use crate::shared_build;
 use crate::{beside, process};
 
 pub(super) fn run(arguments: &[String]) -> Result<(), Error> {
@@ -11,7 +12,7 @@ pub(super) fn run(arguments: &[String]) -> Result<(), Error> {
     let has_binary = arguments.iter().any(|it| it.starts_with("--binary"));
     // The benchmark itself only waits, so it isn't optimized. Selecting an example enables the same
     // features as in the slow tests, whose dependencies are then reused.
-    let mut build = process::cargo(["build", "--workspace", "--all-features"]);
+    let mut build = shared_build::cargo("build");
     build.args(["--example=leader", "--bin=availability"]);
     process::run(build.args((is_debug && !has_binary).then_some("--bin=coordinator")))?;
 

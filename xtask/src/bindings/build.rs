@@ -2,21 +2,28 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use super::tools::{self, Venv, cargo, npm, source};
 use crate::error::Error;
-use crate::process;
+use crate::{process, shared_build};
 
 #[derive(Clone, Copy)]
 pub(super) enum Profile {
     Debug,
+    /// Debug packages with the libraries that the shared build has already compiled.
+    Shared,
     Release,
 }
 
 impl Profile {
-    pub(super) fn build_all(self) -> Result<(), Error> {
+    pub(super) fn build_packages(self) -> Result<(), Error> {
         self.build_wheel()?;
-        self.build_tarball()?;
+        self.build_tarball()
+    }
+
+    pub(super) fn build_all(self) -> Result<(), Error> {
+        self.build_packages()?;
         // Selecting the bridge gives the dependencies the same features as in the packages.
         let mut build = cargo(&["build", "--locked"]);
         build.args(["-p", "coordinator-member", "-p", "coordinator-bridge"]);
@@ -31,17 +38,17 @@ impl Profile {
         maturin
             .args(["build", "--locked", "--out"])
             .arg(self.dist());
-        process::run(maturin.args(self.cargo_flag()))
+        self.run_build(maturin.args(self.cargo_flag()))
     }
 
     pub(super) fn build_tarball(self) -> Result<(), Error> {
         self.remove_packages("tgz")?;
         tools::install_node_tools()?;
         let script = match self {
-            Self::Debug => "build:debug",
+            Self::Debug | Self::Shared => "build:debug",
             Self::Release => "build",
         };
-        process::run(&mut npm(&source("node"), &["run", script]))?;
+        self.run_build(&mut npm(&source("node"), &["run", script]))?;
         let mut pack = npm(&source("node"), &["pack", "--quiet", "--ignore-scripts"]);
         process::run(pack.arg("--pack-destination").arg(self.dist()))
     }
@@ -57,8 +64,21 @@ impl Profile {
     pub(super) fn member(self) -> PathBuf {
         tools::target_dir().join(match self {
             Self::Debug => "debug/coordinator-member",
+            Self::Shared => "../debug/coordinator-member",
             Self::Release => "release/coordinator-member",
         })
+    }
+
+    /// Runs a packaging tool that invokes cargo.
+    fn run_build(self, tool: &mut Command) -> Result<(), Error> {
+        if matches!(self, Self::Shared) {
+            tool.env(
+                "CARGO",
+                process::root().join("xtask/src/bindings/prebuilt-cargo.sh"),
+            );
+            tool.env("XTASK_BUILD_MESSAGES", shared_build::messages());
+        }
+        process::run(tool)
     }
 
     fn cargo_flag(self) -> Option<&'static str> {
@@ -67,7 +87,7 @@ impl Profile {
 
     fn dist(self) -> PathBuf {
         tools::target_dir().join(match self {
-            Self::Debug => "debug-dist",
+            Self::Debug | Self::Shared => "debug-dist",
             Self::Release => "dist",
         })
     }

@@ -8,18 +8,27 @@ use crate::{process, script_lints};
 /// The typed modules of the mixed-fleet tests and the benchmarks. mypy follows their imports.
 const HARNESSES: [&str; 2] = ["tests/scenario.py", "bench/run.py"];
 
+const CRATES: [&str; 4] = [
+    "--package=coordinator-bridge",
+    "--package=coordinator-member",
+    "--package=coordinator-napi",
+    "--package=coordinator-python",
+];
+
 pub(crate) fn run() -> Result<(), Error> {
     let mut steps = Steps::default();
-    steps.step("rustfmt, ruff, mypy, eslint and tsc", scripts);
+    steps.step("rustfmt", || {
+        process::run(cargo(&["fmt", "--check"]).args(CRATES))
+    });
+    steps.step("ruff, mypy, eslint and tsc", scripts);
     steps.step("clippy", clippy);
     steps.step("eslint on other scripts", script_lints::eslint);
     steps.finish()
 }
 
-/// Runs every check that doesn't compile Rust, and returns the first failure.
+/// Runs the Python and Node checks, and returns the first failure.
 pub(crate) fn scripts() -> Result<(), Error> {
-    let formatted = process::run(&mut cargo(&["fmt", "--check"]));
-    formatted.and(ruff()).and(mypy()).and(node_package())
+    ruff().and(mypy()).and(node_package())
 }
 
 fn node_package() -> Result<(), Error> {
@@ -27,9 +36,9 @@ fn node_package() -> Result<(), Error> {
     process::run(&mut npm(&source("node"), &["run", "lint"]))
 }
 
-pub(crate) fn clippy() -> Result<(), Error> {
-    let mut clippy = cargo(&["clippy", "--locked", "--workspace", "--all-targets"]);
-    process::run(clippy.args(["--", "-D", "warnings"]))
+fn clippy() -> Result<(), Error> {
+    let mut clippy = cargo(&["clippy", "--locked"]);
+    process::run(clippy.args(CRATES).args(["--", "-D", "warnings"]))
 }
 
 fn ruff() -> Result<(), Error> {

@@ -39,7 +39,7 @@ pub(super) fn run(names: &[String]) -> Result<(), Error> {
     match suites[..] {
         [Suite::Python] => Profile::Debug.build_wheel()?,
         [Suite::Node] => Profile::Debug.build_tarball()?,
-        [Suite::Apps] => build_for_ci()?,
+        [Suite::Apps] => Profile::Debug.build_packages()?,
         _ => Profile::Debug.build_all()?,
     }
     if env::var_os(CLI).is_none() && suites != [Suite::Apps] {
@@ -59,11 +59,10 @@ pub(crate) fn test_other_pythons() -> Result<(), Error> {
 }
 
 pub(crate) fn build_for_ci() -> Result<(), Error> {
-    Profile::Debug.build_wheel()?;
-    Profile::Debug.build_tarball()
+    Profile::Shared.build_packages()
 }
 
-/// Tests one package from [`build_for_ci`], using the CLI that the slow tier built.
+/// Tests one package from [`build_for_ci`], using the CLI of the shared build.
 pub(crate) fn test_for_ci(name: &str) -> Result<(), Error> {
     test(&select(&[name.to_owned()])?, DEFAULT_PYTHON.as_ref())
 }

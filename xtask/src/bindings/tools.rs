@@ -1,4 +1,4 @@
-//! Runs cargo, Python and npm for the bindings workspace.
+//! Runs cargo, Python and npm for the bindings.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

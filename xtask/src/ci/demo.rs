@@ -30,7 +30,7 @@ pub(super) fn everywhere(steps: &mut Steps) {
     });
 }
 
-fn program() -> Command {
+pub(super) fn program() -> Command {
     let mut demo = process::built("debug", "examples/demo");
     demo.current_dir(process::root()).stdin(Stdio::null());
     demo

@@ -10,13 +10,18 @@ use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::provision::{mysql, rust};
 use crate::report::Steps;
-use crate::{audit, beside, bindings, docs, hosts, models, packages, platforms, sim, site, test};
+use crate::{
+    audit, beside, bindings, dist, docs, features, hosts, models, packages, platforms,
+    shared_build, sim, site, test,
+};
 
 type Part = (&'static str, fn(&mut Steps));
 
-const PARTS: [Part; 18] = [
+const PARTS: [Part; 21] = [
     ("required", required),
     ("extended", extended),
+    ("newcomer", as_a_newcomer),
+    ("features", each_feature),
     ("soak", soak),
     ("fleet", mixed_fleet),
     ("apps", in_real_applications),
@@ -24,6 +29,7 @@ const PARTS: [Part; 18] = [
     ("demo", demo::everywhere),
     ("simulation", simulation),
     ("packages", packaged),
+    ("publish", rehearse_publishing),
     ("hosts", in_host_applications),
     ("beside", beside_a_release),
     ("platforms", on_other_platforms),
@@ -39,7 +45,7 @@ const PARTS: [Part; 18] = [
 /// `release-check` covers them all.
 const ONE_MINUTE: [&str; 5] = ["--minutes", "1", "--seed", "1", "--backend"];
 
-/// The test programs that start a MySQL server.
+/// The test suites that start a MySQL server.
 const USES_MYSQL: [&str; 5] = [
     "coordinator-mysql",
     "features",
@@ -82,10 +88,27 @@ fn extended(steps: &mut Steps) {
     steps.step("every test in one tier", test::check_extended_coverage);
 }
 
+/// Runs the README's commands with the smaller builds that they use outside CI.
+fn as_a_newcomer(steps: &mut Steps) {
+    steps.step("the demo's own build", || {
+        process::run(&mut cargo(["run", "-p", "coordinator-demo"]))
+    });
+    steps.step("the quick tier's own build", || {
+        process::run(cargo(["xtask", "test"]).env_remove(shared_build::VARIABLE))
+    });
+    steps.step("an empty project", features::start_a_project);
+}
+
+fn each_feature(steps: &mut Steps) {
+    steps.step("each feature alone", || {
+        features::run(&["--each".to_owned()])
+    });
+}
+
 fn soak(steps: &mut Steps) {
     // Including an example makes cargo select the same features as for the tests.
     steps.step("build soak", || {
-        let mut build = cargo(["build", "--workspace", "--all-features"]);
+        let mut build = shared_build::cargo("build");
         process::run(build.args(["--bin=soak", "--bin=test-node", "--example=leader"]))
     });
     let soak = |store| {
@@ -131,6 +154,10 @@ fn packaged(steps: &mut Steps) {
     steps.step("packages", packages::run);
 }
 
+fn rehearse_publishing(steps: &mut Steps) {
+    steps.step("rehearse publishing the crates", dist::rehearse_crates);
+}
+
 fn in_host_applications(steps: &mut Steps) {
     steps.step("run host applications", || {
         hosts::run(&["--run".to_owned()])
@@ -172,17 +199,14 @@ fn on_mysql(steps: &mut Steps) {
 fn on_oldest_rust(steps: &mut Steps) {
     steps.step("oldest supported Rust", || {
         let toolchain = rust::provide_oldest()?;
-        let check = |manifest: &str| {
-            let mut cargo = Command::new(toolchain.join("cargo"));
-            cargo.current_dir(process::root());
-            process::remove_package_variables(&mut cargo);
-            cargo.env("RUSTC", toolchain.join("rustc"));
-            cargo.env("CARGO_TARGET_DIR", process::target_dir().join("msrv"));
-            cargo.args(["check", "--locked", "--workspace", "--all-targets"]);
-            process::run(cargo.args(["--all-features", "--manifest-path", manifest]))
-        };
         process::run(Command::new(toolchain.join("rustc")).arg("--version"))?;
-        check("Cargo.toml").and(check("bindings/Cargo.toml"))
+        let mut cargo = Command::new(toolchain.join("cargo"));
+        cargo.current_dir(process::root());
+        process::remove_package_variables(&mut cargo);
+        cargo.env("RUSTC", toolchain.join("rustc"));
+        cargo.env("CARGO_TARGET_DIR", process::target_dir().join("msrv"));
+        cargo.args(["check", "--locked", "--workspace", "--all-targets"]);
+        process::run(cargo.arg("--all-features"))
     });
 }
 

@@ -8,8 +8,14 @@ use crate::fuzz;
 use crate::process::{self, cargo};
 
 /// The benchmarks' third-party clients, which are outside the workspace.
-const PEERS_DIRECTORY: &str = "tests/peers";
 const PEERS: [&str; 2] = ["--manifest-path", "tests/peers/Cargo.toml"];
+
+/// Git pathspecs for the code that only these crates compile.
+const PEERS_SOURCES: [&str; 2] = [
+    "tests/peers",
+    "tests/bench/benches/stores/peers/protocol.rs",
+];
+const FUZZER_SOURCES: [&str; 3] = ["tests/fuzz", "*/properties.rs", "*/properties/*"];
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
 
@@ -19,22 +25,25 @@ pub(super) fn format() -> Result<(), Error> {
     process::run(cargo(["fmt", "--check"]).args(PEERS))
 }
 
+/// Lints the workspace without generating code, which is faster than the shared build.
 pub(super) fn clippy() -> Result<(), Error> {
     let mut workspace = cargo(["clippy", "--workspace", "--all-targets", "--all-features"]);
-    process::run(workspace.arg("--keep-going").args(DENY_WARNINGS))?;
-    // `--all-features` hides a missing `cfg`, which would break every application without the feature.
-    let mut node = cargo(["clippy", "-p", "coordinator-node", "--no-default-features"]);
-    process::run(node.args(DENY_WARNINGS))
+    process::run(workspace.arg("--keep-going").args(DENY_WARNINGS))
 }
 
 pub(super) fn clippy_on_other_crates() -> Result<(), Error> {
-    unless_released(PEERS_DIRECTORY, clippy_on_peers)?;
-    unless_released(fuzz::DIRECTORY, clippy_on_fuzzer)
+    for manifest in [PEERS, fuzz::MANIFEST] {
+        // Their lock files also list the workspace's crates, so other changes can make them stale.
+        process::run(cargo(["update", "--quiet", "--workspace", "--locked"]).args(manifest))?;
+    }
+    unless_released(&PEERS_SOURCES, clippy_on_peers)?;
+    unless_released(&FUZZER_SOURCES, clippy_on_fuzzer)
 }
 
 /// Lints a crate that rarely changes, and whose dependencies take over a minute of CPU time to check.
-fn unless_released(directory: &str, lint: fn() -> Result<(), Error>) -> Result<(), Error> {
-    if is_released(directory) {
+fn unless_released(sources: &[&str], lint: fn() -> Result<(), Error>) -> Result<(), Error> {
+    if is_released(sources) {
+        let directory = sources[0];
         println!("{directory} is unchanged since a release; `ci --full lints` checks it");
         return Ok(());
     }
@@ -54,17 +63,20 @@ pub(super) fn clippy_on_peers() -> Result<(), Error> {
 }
 
 pub(super) fn clippy_on_fuzzer() -> Result<(), Error> {
-    process::run(fuzz::cargo_for_fuzzing("clippy")?.args(DENY_WARNINGS))
+    process::run(fuzz::cargo_for_fuzzing("clippy").args(DENY_WARNINGS))
 }
 
-/// Returns whether git confirms that `directory` is the same as in a recorded release.
-fn is_released(directory: &str) -> bool {
+/// Returns whether git confirms that `sources` are the same as in a recorded release. Lock files
+/// don't count, because every new version changes them.
+fn is_released(sources: &[&str]) -> bool {
     let releases = fs::read_dir(process::root().join("tests/released"));
     let mut releases = releases.into_iter().flatten().flatten();
     releases.any(|release| {
         let mut git = Command::new("git");
         git.current_dir(process::root()).args(["diff", "--quiet"]);
-        git.arg(release.file_name()).args(["--", directory]);
+        git.arg(release.file_name())
+            .args(["--", ":!*Cargo.lock"])
+            .args(sources);
         release.path().is_dir() && git.output().is_ok_and(|it| it.status.success())
     })
 }

@@ -7,21 +7,18 @@ use crate::process::{self, cargo};
 use crate::provision::versions::Versions;
 use crate::report::Steps;
 
-/// The test programs in the slow tier whose outcome depends on a server's version.
-const PROGRAMS: [&str; 9] = [
+/// The tests in the slow tier whose outcome depends on a server's version.
+const SUITES: [&str; 6] = [
+    "backends",
     "coordinator-mysql",
     "features",
     "mysql_faults",
-    "postgres",
     "postgres_faults",
-    "redis",
     "redis_faults",
-    "redis_topologies",
-    "rules",
 ];
 
 pub(super) fn run(steps: &mut Steps) {
-    let slow = [&["--slow"], &PROGRAMS[..]].concat();
+    let slow = [&["--slow"], &SUITES[..]].concat();
     steps.step("quick tests on the oldest servers", || {
         test(Versions::OLDEST, &[])
     });

@@ -21,7 +21,6 @@ pub(super) fn command(platform: &Platform, profile: Profile) -> Result<PathBuf, 
 /// Builds the Node addon, and returns its path.
 pub(super) fn addon(platform: &Platform, profile: Profile) -> Result<PathBuf, Error> {
     let mut cargo = Toolchain::provide(platform.target)?.cargo("build")?;
-    cargo.current_dir(process::root().join("bindings"));
     cargo.args(["--locked", "--package=coordinator-napi"]);
     process::run(for_library(&mut cargo, platform).args(profile.flag()))?;
     let name = match platform.os() {

@@ -1,7 +1,7 @@
 //! `cargo xtask publish`: uploads a complete release. Each tool reads its credentials from the
 //! environment.
 
-mod crates;
+pub(super) mod crates;
 
 use std::collections::BTreeSet;
 use std::env;
@@ -21,6 +21,7 @@ const TWINE: &str = "twine==6.2.0";
 
 type Destination = (&'static str, fn(&Release, bool) -> Result<(), Error>);
 
+/// The crates are first, so that nothing is published unless they compile.
 const DESTINATIONS: [Destination; 4] = [
     ("crates", |_, is_dry_run| crates::publish(is_dry_run)),
     ("pypi", pypi),

@@ -36,7 +36,7 @@ fn build_and_run(outside: &Outside, host: &str, servers: &TlsServers) -> Result<
     let mut build = outside.cargo(host, &["build", "--keep-going"]);
     build.arg("--config=profile.dev.debug=false");
     build.env("CARGO_TARGET_DIR", process::target_dir().join("hosts"));
-    for program in artifacts::build_with("bin", build.env("CARGO_INCREMENTAL", "0"))? {
+    for program in artifacts::build("bin", build.env("CARGO_INCREMENTAL", "0"))? {
         let mut command = Command::new(program.executable);
         command.current_dir(outside.path(host));
         command.envs(servers.variables());

@@ -176,7 +176,7 @@ pub(crate) fn build(tree: &Path) -> Result<PathBuf, Error> {
     let mut command = process::cargo(arguments);
     command.current_dir(tree);
     command.env("CARGO_TARGET_DIR", process::target_dir());
-    let built = artifacts::build_with("bin", &mut command)?;
+    let built = artifacts::build("bin", &mut command)?;
     let names: BTreeSet<_> = built.iter().map(|program| program.name.as_str()).collect();
     let [program] = &built[..] else {
         let error = format!("expected one executable, but cargo built {names:?}");

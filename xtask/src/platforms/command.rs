@@ -9,7 +9,7 @@ use crate::{artifacts, packages, process};
 pub(super) fn run(platform: &Platform) -> Result<(), Error> {
     let mut build = platform.cargo("build")?;
     build.args(["--locked", "--package=coordinator-cli", "--all-features"]);
-    let built = artifacts::build_with("bin", &mut build)?;
+    let built = artifacts::build("bin", &mut build)?;
     let missing = || Error::Unexpected("cargo didn't build the command".to_owned());
     let executable = &built.first().ok_or_else(missing)?.executable;
 

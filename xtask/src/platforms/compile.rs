@@ -22,7 +22,7 @@ pub(super) fn tools(platform: &Platform) -> Result<(), Error> {
 }
 
 pub(super) fn bindings(platform: &Platform) -> Result<(), Error> {
-    let mut check = platform.cargo_in(&process::root().join("bindings"), "check")?;
+    let mut check = platform.cargo("check")?;
     check.args(["--package=coordinator-python", "--package=coordinator-napi"]);
     process::run(check.arg("--locked"))
 }

@@ -11,7 +11,7 @@ use crate::provision::emulators::{self, MINGW};
 use crate::{bindings, process};
 
 pub(super) fn run(windows: &Platform) -> Result<(), Error> {
-    let mut build = windows.cargo_in(&source("bindings"), "build")?;
+    let mut build = windows.cargo("build")?;
     build.args(["--package=coordinator-python", "--package=coordinator-napi"]);
     process::run(build.arg("--locked").env("LIBNODE_PATH", empty_libnode()?))?;
     python(windows).and(node(windows))

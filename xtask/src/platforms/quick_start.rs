@@ -23,7 +23,7 @@ pub(super) fn run(platform: &Platform) -> Result<(), Error> {
 
     let mut build = platform.cargo_in(&project, "build")?;
     build.args(["--bin", PROGRAM, "--config=profile.dev.debug=false"]);
-    let built = artifacts::build_with("bin", &mut build)?;
+    let built = artifacts::build("bin", &mut build)?;
     let missing = || Error::Unexpected("the README has no program".to_owned());
     let program = &built.first().ok_or_else(missing)?.executable;
     takeover::check(platform, "rust", || platform.command(program))

@@ -22,10 +22,10 @@ const PROCESS_CHECKS: &str = "two_processes_";
 pub(super) fn test(platform: &Platform) -> Result<(), Error> {
     let mut build = platform.cargo("test")?;
     build.args(["--locked", "--no-run", "--package=coordinator-sqlite"]);
-    build.args(["--lib", "--test=conformance"]);
+    build.args(["--lib", "--test=quick"]);
     build.args((!platform.is_windows()).then_some("--test=files"));
     let programs = artifacts::build_tests(&mut build)?;
-    if !programs.iter().any(|it| it.name == "conformance") {
+    if !programs.iter().any(|it| it.name == "quick") {
         return Err(Error::Unexpected("cargo built no conformance suite".into()));
     }
     let mut outcome = Ok(());
@@ -48,7 +48,7 @@ pub(super) fn test(platform: &Platform) -> Result<(), Error> {
 fn runs_of(program: &str) -> &'static [&'static [&'static str]] {
     match program {
         "files" => &[&FILE_LOCK_TESTS],
-        "conformance" => &[&[THREADS, "--skip", PROCESS_CHECKS], &[PROCESS_CHECKS]],
+        "quick" => &[&[THREADS, "--skip", PROCESS_CHECKS], &[PROCESS_CHECKS]],
         _ => &[&[THREADS]],
     }
 }

@@ -11,14 +11,14 @@ use std::{env, fs};
 
 use crate::artifacts::{self, Artifact};
 use crate::error::Error;
-use crate::process;
+use crate::{process, shared_build};
 
 /// The name and source of the library that each release's examples share.
 const SUPPORT: (&str, &str) = ("coordinator_examples", "examples/src/lib.rs");
 
 /// Builds the workspace's libraries and saves their paths, so that [`all`] needn't run cargo.
 pub(crate) fn list_libraries() -> Result<(), Error> {
-    let mut build = process::cargo(["build", "--workspace", "--all-features"]);
+    let mut build = shared_build::cargo("build");
     let libraries = artifacts::build_libraries(build.args(["--lib", "--bins", "--examples"]))?;
     let lines = libraries
         .iter()

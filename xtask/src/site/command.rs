@@ -7,6 +7,7 @@ use std::process::Command;
 use super::markdown::{code_block, escape};
 use crate::error::Error;
 use crate::process;
+use crate::shared_build;
 
 /// Names a binary to document, instead of building one.
 const CLI: &str = "COORDINATOR_TEST_CLI";
@@ -40,7 +41,7 @@ pub(super) fn reference() -> Result<String, Error> {
 
 fn build() -> Result<OsString, Error> {
     // Including an example makes cargo select the same features as for the tests.
-    let mut build = process::cargo(["build", "--workspace", "--all-features"]);
+    let mut build = shared_build::cargo("build");
     process::run(build.args(["--bin=coordinator", "--example=leader"]))?;
     Ok(process::built("debug", "coordinator").get_program().into())
 }

@@ -3,7 +3,7 @@
 //! Each tier records the tests for which the harness reported a result. The check compares these
 //! records with the tests that the binaries contain.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
@@ -64,30 +64,6 @@ pub(super) fn check(programs: &[Artifact], tiers: &[Tier]) -> Result<(), Error> 
         println!("{others} more are in other tiers");
     }
     Ok(())
-}
-
-/// Checks that the `built` programs contain every test in `all`.
-pub(super) fn check_contains(built: &[Artifact], all: &[Artifact]) -> Result<(), Error> {
-    let ids = |programs: &[Artifact]| {
-        let mut ids = BTreeSet::new();
-        for program in programs {
-            let name = plan::name_of(program);
-            ids.extend(
-                plan::classified(program)?
-                    .iter()
-                    .map(|(test, ..)| id(&name, test)),
-            );
-        }
-        Ok::<_, Error>(ids)
-    };
-    let missing = &ids(all)? - &ids(built)?;
-    if missing.is_empty() {
-        return Ok(());
-    }
-    Err(Error::Unexpected(format!(
-        "no tier compiles these tests, because they need MySQL or Kubernetes but are in one of the \
-         quick tier's binaries; move them to another binary: {missing:#?}"
-    )))
 }
 
 fn violations(existing: &[String], ran: &[String]) -> Vec<String> {

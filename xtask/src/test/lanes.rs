@@ -13,11 +13,12 @@ use std::time::{Duration, Instant};
 use super::plan::Job;
 use super::tally::Tally;
 use super::tiers::Lane;
-use super::watch::{self, Event};
+use super::watch::{self, Event, Exit};
 use super::{THREADS, cores, coverage, set_threads};
 use crate::error::Error;
 use crate::process;
 use crate::provision::Servers;
+use crate::report::seconds;
 
 /// A lane starts its next job when the running jobs have at most this many tests left.
 const TAIL: usize = 4;
@@ -32,6 +33,7 @@ enum Report {
 struct Finished {
     job: Job,
     run_time: Duration,
+    cpu_time: Option<Duration>,
     stdout: Vec<String>,
     stderr: String,
     /// The tests that passed or failed.
@@ -49,7 +51,7 @@ pub(super) fn run(
         servers.set_env(&mut job.command);
         set_threads(&mut job.command, threads(job.lane));
     }
-    println!("\n  build     run  tests  program");
+    println!("\n  build     run     CPU  tests  program");
     let (mut ran, mut failed) = (Vec::new(), Vec::new());
     let (reports, received) = mpsc::channel();
     thread::scope(|scope| {
@@ -134,7 +136,7 @@ fn run_job(mut job: Job, reports: &Sender<Report>, set_left: impl Fn(usize)) {
     let report = |report| reports.send(report).unwrap_or_default();
     let started = Instant::now();
     let (mut stdout, mut ran) = (Vec::new(), Vec::new());
-    let (status, stderr) = capture_stderr(|stderr| {
+    let (exit, stderr) = capture_stderr(|stderr| {
         watch::run(job.command.stderr(stderr), job.limits, |line| {
             let event = Event::parse(line);
             if let Some(Event::Finished { test, result }) = event
@@ -151,7 +153,8 @@ fn run_job(mut job: Job, reports: &Sender<Report>, set_left: impl Fn(usize)) {
             stdout.push(line.to_owned());
         })
     });
-    let outcome = status.and_then(|status| {
+    let cpu_time = exit.as_ref().ok().and_then(|exit| exit.cpu_time);
+    let outcome = exit.and_then(|Exit { status, .. }| {
         match job.tests.iter().flatten().find(|test| !ran.contains(test)) {
             _ if !status.success() => Err(Error::Unexpected(format!("failed ({status})"))),
             Some(test) => Err(Error::Unexpected(format!(
@@ -163,6 +166,7 @@ fn run_job(mut job: Job, reports: &Sender<Report>, set_left: impl Fn(usize)) {
     report(Report::Finished(Box::new(Finished {
         job,
         run_time: started.elapsed(),
+        cpu_time,
         stdout,
         stderr,
         ran,
@@ -187,15 +191,20 @@ fn capture_stderr<T>(run: impl FnOnce(File) -> Result<T, Error>) -> (Result<T, E
 impl Finished {
     /// Prints the job's row, and its output if it failed.
     fn print(&self, tally: &mut Tally) {
-        let seconds = |time: Duration| format!("{:.1} s", time.as_secs_f64());
-        let build = self.job.build_time.map_or_else(|| "-".to_owned(), seconds);
-        let (run, count) = (seconds(self.run_time), self.ran.len());
+        let times = [self.job.build_time, Some(self.run_time), self.cpu_time];
+        let [build, run, cpu] = times.map(|time| time.map_or_else(|| "-".to_owned(), seconds));
+        let count = self.ran.len();
         let note = match (&self.outcome, self.job.lane, self.ran.first()) {
             (Err(_), ..) => "  FAILED".to_owned(),
             (Ok(()), Lane::Load, Some(test)) => format!(" ({test})"),
+            (Ok(()), Lane::Exclusive, _) => " (exclusive)".to_owned(),
+            (Ok(()), Lane::HeavyServer, _) => " (heavy)".to_owned(),
             _ => String::new(),
         };
-        println!("{build:>7} {run:>7} {count:>6}  {}{note}", self.job.program);
+        println!(
+            "{build:>7} {run:>7} {cpu:>7} {count:>6}  {}{note}",
+            self.job.program
+        );
         for line in &self.stdout {
             if tally.read(line) && self.outcome.is_err() && !line.ends_with("... ok") {
                 println!("{line}");

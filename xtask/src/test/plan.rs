@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::SHOW_OUTPUT;
 use super::build::cargo_test;
+use super::packages::Package;
 use super::tiers::{self, Lane, Program, Tier};
 use super::watch::Limits;
 use crate::artifacts::Artifact;
@@ -25,12 +26,21 @@ pub(super) struct Job {
     pub(super) build_time: Option<Duration>,
 }
 
-pub(super) fn jobs(tier: Tier, programs: &[Artifact], limits: Limits) -> Result<Vec<Job>, Error> {
-    let mut jobs = Vec::new();
+/// Groups a tier's tests into jobs. If `only` isn't empty, selects the tests that have one of these
+/// [names](has_name).
+pub(super) fn jobs(
+    tier: Tier,
+    programs: &[Artifact],
+    only: &[&str],
+    limits: Limits,
+) -> Result<Vec<Job>, Error> {
+    let (mut jobs, mut unknown) = (Vec::new(), only.to_vec());
     for artifact in programs {
         let mut lanes = BTreeMap::<Lane, Vec<String>>::new();
         for (test, its_tier, lane) in classified(artifact)? {
-            if its_tier == tier {
+            let matches = |name: &&str| has_name(artifact, &test, name);
+            unknown.retain(|name| !matches(name));
+            if its_tier == tier && (only.is_empty() || only.iter().any(matches)) {
                 lanes.entry(lane).or_default().push(test);
             }
         }
@@ -48,7 +58,13 @@ pub(super) fn jobs(tier: Tier, programs: &[Artifact], limits: Limits) -> Result<
             }
         }
     }
-    Ok(jobs)
+    match unknown.first() {
+        None => Ok(jobs),
+        Some(name) => Err(Error::Usage(format!(
+            "no test binary, module or package directory is named `{name}`; to pass arguments to \
+             cargo, omit `--{tier}`"
+        ))),
+    }
 }
 
 /// Returns a unique name for a program, made of its package directory and target name.
@@ -61,15 +77,15 @@ pub(super) fn name_of(artifact: &Artifact) -> String {
     format!("{}: {name}", package_of(artifact))
 }
 
-/// Returns whether `name` is the program's name or its package's directory.
-pub(super) fn is_named(artifact: &Artifact, name: &str) -> bool {
-    artifact.name == name || package_of(artifact) == name
+/// Returns whether `name` is a segment of the test's path, or its package's directory.
+fn has_name(artifact: &Artifact, test: &str, name: &str) -> bool {
+    package_of(artifact) == name || tiers::segments(&artifact.name, test).any(|it| it == name)
 }
 
 /// Lists a program's tests with their tiers and lanes.
 pub(super) fn classified(artifact: &Artifact) -> Result<Vec<(String, Tier, Lane)>, Error> {
     let program = Program {
-        package: &package_of(artifact),
+        package: &Package::read(&artifact.package)?,
         name: &artifact.name,
         is_library: artifact.is_library,
     };
@@ -118,23 +134,18 @@ fn job(
     }
 }
 
-pub(super) fn doctests(tier: Tier, limits: Limits) -> Job {
-    let mut command = cargo_test(tier);
+/// Runs every doctest in the tier's build.
+pub(super) fn doctests(tier: Tier, limits: Limits) -> Result<Job, Error> {
+    let mut command = cargo_test(tier)?;
     command.args(["--doc", "--", SHOW_OUTPUT]);
-    if tier == Tier::Slow {
-        // Doctest names start with the file path.
-        let libraries = tiers::SLOW_LIBRARIES.iter();
-        command.args(libraries.map(|(directory, _)| format!("{directory}/src/")));
-        command.args(tiers::SLOW_PAGES);
-    }
-    Job {
+    Ok(Job {
         program: "doctests".to_owned(),
         lane: Lane::Compute,
         command,
         limits: limits.for_cargo(),
         tests: None,
         build_time: None,
-    }
+    })
 }
 
 /// Sets the working directory and `CARGO_MANIFEST_DIR` as cargo would.

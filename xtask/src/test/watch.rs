@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use super::tally::without_colors;
 use crate::error::Error;
-use crate::process;
+use crate::{process, report};
 
 /// The environment variable that overrides the timeout, in seconds.
 const TIMEOUT_VARIABLE: &str = "COORDINATOR_TEST_TIMEOUT";
@@ -101,12 +101,19 @@ impl<'a> Event<'a> {
     }
 }
 
+#[derive(Debug)]
+pub(super) struct Exit {
+    pub(super) status: ExitStatus,
+    /// Includes the child processes that the program waited for, but not the shared servers.
+    pub(super) cpu_time: Option<Duration>,
+}
+
 /// Runs a test binary or `cargo test`, and passes each line of its standard output to `each`.
 pub(super) fn run(
     command: &mut Command,
     limits: Limits,
     mut each: impl FnMut(&str),
-) -> Result<ExitStatus, Error> {
+) -> Result<Exit, Error> {
     let program = process::name(command);
     let child = command.stdout(Stdio::piped()).spawn();
     let mut child = child.map_err(Error::io(format!("start `{program}`")))?;
@@ -134,9 +141,11 @@ pub(super) fn run(
             return Err(Error::Unexpected(error));
         }
     }
-    child
-        .wait()
-        .map_err(Error::io(format!("wait for `{program}`")))
+    // The program closes its output as it exits, and its times are available until it is reaped.
+    let cpu_time = report::total_cpu_time(child.id());
+    let status = child.wait();
+    let status = status.map_err(Error::io(format!("wait for `{program}`")))?;
+    Ok(Exit { status, cpu_time })
 }
 
 struct Deadlines {
@@ -276,6 +285,16 @@ mod tests {
     fn descendants_include_grandchildren_and_nothing_else() {
         let table = "  1 0\n 10 1\n 11 10\n 12 11\n 13 1\n";
         assert_eq!(descendants(table, 10), [11, 12]);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_cpu_time_includes_child_processes() {
+        // The kernel ends the child after one second of CPU time.
+        let mut command = Command::new("sh");
+        command.args(["-c", "(ulimit -t 1; while :; do :; done); :"]);
+        let exit = run(command.stderr(Stdio::null()), Limits::default(), |_| {}).unwrap();
+        assert!(exit.cpu_time > Some(Duration::from_millis(500)), "{exit:?}");
     }
 
     #[cfg(unix)]

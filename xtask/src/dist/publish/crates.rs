@@ -1,8 +1,11 @@
 //! Publishes the crates, continuing from wherever an earlier attempt stopped.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use std::{env, thread};
+
+use coordinator_servers::Folder;
 
 use crate::dist::output::VERSION;
 use crate::error::Error;
@@ -12,13 +15,21 @@ use crate::process::{self, cargo};
 /// After a burst of five, crates.io accepts one new crate every ten minutes. Cargo doesn't wait.
 const RATE_LIMIT_DELAY: Duration = Duration::from_mins(10);
 
+/// `coordinator-kubernetes` leaves the choice of API version to the application, but cargo compiles it
+/// alone before uploading it. This is the oldest version that `k8s-openapi` supports.
+pub(crate) const KUBERNETES_API: (&str, &str) = ("K8S_OPENAPI_ENABLED_VERSION", "1.32");
+
 pub(super) fn publish(is_dry_run: bool) -> Result<(), Error> {
     if is_dry_run {
-        let all: Vec<_> = packages::published().collect();
-        println!("would run: {}", process::line(&upload_command(&all)));
-        return Ok(());
+        return rehearse();
     }
     publish_missing(is_published, upload)
+}
+
+/// Runs the command that publishes the crates, which compiles each one, but stops before uploading.
+pub(crate) fn rehearse() -> Result<(), Error> {
+    let (all, target): (Vec<_>, _) = (packages::published().collect(), Folder::new(None)?);
+    process::run(upload_command(&all, target.path()).args(["--dry-run", "--allow-dirty"]))
 }
 
 /// `upload` returns `false` if it was rate limited.
@@ -50,7 +61,8 @@ fn is_published(name: &str) -> bool {
 }
 
 fn upload(names: &[&'static str]) -> Result<bool, Error> {
-    let mut command = upload_command(names);
+    let target = Folder::new(None)?;
+    let mut command = upload_command(names, target.path());
     process::announce(&command);
     let output = command.output().map_err(Error::io("start cargo"))?;
     let log = String::from_utf8_lossy(&output.stderr);
@@ -63,8 +75,12 @@ fn upload(names: &[&'static str]) -> Result<bool, Error> {
     process::succeeded(&command, output.status).map(|()| true)
 }
 
-fn upload_command(names: &[&str]) -> Command {
-    let mut publish = cargo(["publish", "--locked"]);
+/// `target` must be a new directory, because cargo assumes that a given version never changes.
+fn upload_command(names: &[&str], target: &Path) -> Command {
+    let mut publish = cargo(["publish", "--locked", "--registry=crates-io"]);
+    publish
+        .env("CARGO_TARGET_DIR", target)
+        .envs([KUBERNETES_API]);
     publish.args(names.iter().map(|name| format!("--package={name}")));
     publish
 }
