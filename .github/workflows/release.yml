@@ -18,6 +18,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
+          # The compatibility checks read past releases from git.
+          fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: cargo xtask audit licenses sources advisories
@@ -26,19 +28,68 @@ jobs:
   dist:
     uses: ./.github/workflows/dist.yml
 
-  # Each destination has a job of its own, so that a failed one can be rerun alone.
-  publish:
-    needs: [checks, dist]
-    strategy:
-      fail-fast: false
-      matrix:
-        destination: [crates, pypi, npm, github]
+  # Nothing is published unless all files are present and cargo can verify every crate.
+  rehearsal:
+    needs: dist
     runs-on: ubuntu-24.04
-    # The first release waits an hour for the rate limit on new crates.
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - uses: actions/download-artifact@v5
+        with:
+          path: target/dist/release
+          merge-multiple: true
+      - run: cargo xtask publish "$GITHUB_REF_NAME" --dry-run
+
+  # Each destination has its own job, so that it gets only its own permissions and can be rerun alone.
+  # The first release waits an hour for the rate limit on new crates.
+  crates:
+    needs: [checks, rehearsal]
+    runs-on: ubuntu-24.04
     timeout-minutes: 180
     environment: release
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - uses: actions/download-artifact@v5
+        with:
+          path: target/dist/release
+          merge-multiple: true
+      - run: cargo xtask publish "$GITHUB_REF_NAME" crates
+        env:
+          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
+
+  pypi:
+    needs: [checks, rehearsal]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    environment: release
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - uses: actions/download-artifact@v5
+        with:
+          path: target/dist/release
+          merge-multiple: true
+      - run: cargo xtask publish "$GITHUB_REF_NAME" pypi
+        env:
+          TWINE_PASSWORD: ${{ secrets.PYPI_TOKEN }}
+
+  npm:
+    needs: [checks, rehearsal]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    environment: release
     permissions:
-      contents: write
+      contents: read
+      # For trusted publishing.
       id-token: write
     steps:
       - uses: actions/checkout@v5
@@ -54,9 +105,26 @@ jobs:
         with:
           path: target/dist/release
           merge-multiple: true
-      - run: cargo xtask publish "$GITHUB_REF_NAME" ${{ matrix.destination }}
+      - run: cargo xtask publish "$GITHUB_REF_NAME" npm
         env:
-          CARGO_REGISTRY_TOKEN: ${{ matrix.destination == 'crates' && secrets.CARGO_REGISTRY_TOKEN || '' }}
-          TWINE_PASSWORD: ${{ matrix.destination == 'pypi' && secrets.PYPI_TOKEN || '' }}
-          NPM_TOKEN: ${{ matrix.destination == 'npm' && secrets.NPM_TOKEN || '' }}
-          GH_TOKEN: ${{ matrix.destination == 'github' && github.token || '' }}
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+
+  github:
+    needs: [checks, rehearsal]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    environment: release
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - uses: actions/download-artifact@v5
+        with:
+          path: target/dist/release
+          merge-multiple: true
+      - run: cargo xtask publish "$GITHUB_REF_NAME" github
+        env:
+          GH_TOKEN: ${{ github.token }}
