@@ -1,6 +1,7 @@
 //! `cargo xtask packages`: builds programs outside the checkout against the packaged crates and a
 //! git dependency, as users would.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +13,7 @@ use crate::error::Error;
 use crate::examples::LIMIT;
 use crate::process::{self, cargo};
 use crate::provision::{Servers, Store};
-use crate::released;
+use crate::released::{self, Release, sources};
 
 /// The published library crates.
 pub(crate) const CRATES: [&str; 10] = [
@@ -35,7 +36,7 @@ pub(crate) fn run() -> Result<(), Error> {
     let outside = Folder::new(None).map_err(|error| Error::Unexpected(error.to_string()))?;
     let repository = snapshot()?;
     readme_from_git(outside.path(), &repository)?;
-    released_from_packages(outside.path(), &repository)
+    released_from_packages(outside.path())
 }
 
 /// Returns the libraries and the command.
@@ -103,7 +104,7 @@ pub(crate) fn write_readme_project(project: &Path, git: &str) -> Result<(), Erro
 fn readme_from_git(outside: &Path, repository: &Path) -> Result<(), Error> {
     let project = outside.join("readme");
     write_readme_project(&project, &format!("\"file://{}\"", repository.display()))?;
-    let built = build(&project, &[])?;
+    let built = artifacts::build("bin", &mut cargo_in(&project, "build"))?;
     let first = built.iter().find(|program| program.name == "readme_0");
     let first = first.ok_or_else(|| Error::Unexpected("the README has no program".to_owned()))?;
     let Some(servers) = Servers::if_available(Store::Postgres)? else {
@@ -119,19 +120,66 @@ fn readme_from_git(outside: &Path, repository: &Path) -> Result<(), Error> {
 }
 
 /// Builds and runs every release's programs against the packaged crates.
-fn released_from_packages(outside: &Path, repository: &Path) -> Result<(), Error> {
+fn released_from_packages(outside: &Path) -> Result<(), Error> {
+    if !sources::has_history("the released programs")? {
+        return Ok(());
+    }
     // The build below compiles the released packages, and is much cheaper than verifying each one.
     process::run(package().arg("--no-verify"))?;
-    let patches: Result<Vec<_>, _> = CRATES.iter().map(|name| unpack(name, outside)).collect();
-    let mut git = Command::new("git");
-    git.current_dir(outside)
-        .env("GIT_DIR", repository)
-        .env("GIT_WORK_TREE", ".");
-    process::run(git.args(["restore", "--source=HEAD", "tests/released"]))?;
-    let project = outside.join("tests/released");
+    let patches = CRATES.iter().map(|name| unpack(name, outside));
+    let patches = patches.collect::<Result<Vec<_>, _>>()?;
+    let project = outside.join(sources::RELEASES);
+    sources::restore_rust(&project)?;
     copy_lock_file(&project)?;
-    let programs = build(&project, &patches?)?;
-    released::run(&programs, outside)
+    let releases = Release::all(&project)?;
+    check_separately(&releases, &patches)?;
+    released::run(&build_together(&project, &releases, &patches)?, outside)
+}
+
+/// Type-checks each program with only the crates and features that it needs. In a shared build, one
+/// program's features would hide that the libraries don't compile with another's.
+fn check_separately(releases: &[Release], patches: &[String]) -> Result<(), Error> {
+    let mut failed = Vec::new();
+    for release in releases {
+        for (features, programs) in release.programs_by_features() {
+            let mut check = cargo_in(&release.directory, "check");
+            check.args(patches).arg(enable(features));
+            for program in &programs {
+                let kind = if program.is_library { "example" } else { "bin" };
+                check.arg(format!("--{kind}={}", program.name));
+            }
+            if process::run(&mut check).is_err() {
+                failed.extend(programs.iter().map(|it| it.name));
+            }
+        }
+    }
+    if failed.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Unexpected(format!(
+        "these released programs don't compile with only their own features: {}",
+        failed.join(", ")
+    )))
+}
+
+/// Links all programs in one build, because generating code for each set of features would be slow.
+fn build_together(
+    project: &Path,
+    releases: &[Release],
+    patches: &[String],
+) -> Result<Vec<Artifact>, Error> {
+    let (mut build, mut features) = (cargo_in(project, "build"), BTreeSet::new());
+    let programs = releases.iter().flat_map(Release::programs);
+    for program in programs.filter(|it| !it.is_library) {
+        // With `--bins`, cargo would silently skip a program that lacks a feature.
+        build.arg(format!("--bin={}", program.name));
+        features.extend(program.features);
+    }
+    artifacts::build("bin", build.args(patches).arg(enable(features)))
+}
+
+fn enable(features: BTreeSet<&str>) -> String {
+    format!("--features={}", Vec::from_iter(features).join(","))
 }
 
 /// Unpacks a package, and returns the argument that makes cargo use it.
@@ -164,19 +212,13 @@ fn copy_lock_file(project: &Path) -> Result<(), Error> {
     copied.map(drop).map_err(Error::io("copy Cargo.lock"))
 }
 
-/// Builds a crate in the workspace's target directory, to reuse compiled dependencies.
-fn build(project: &Path, arguments: &[String]) -> Result<Vec<Artifact>, Error> {
-    let mut build = cargo([
-        "build",
-        "--bins",
-        "--examples",
-        "--config=profile.dev.debug=false",
-    ]);
-    build
-        .current_dir(project)
-        .args(arguments)
-        .env("CARGO_TARGET_DIR", process::target_dir());
-    artifacts::build("bin", build.env("CARGO_INCREMENTAL", "0"))
+/// Creates a cargo command for another project. It uses the workspace's target directory, to reuse
+/// compiled dependencies.
+fn cargo_in(project: &Path, command: &str) -> Command {
+    let mut cargo = cargo([command, "--config=profile.dev.debug=false"]);
+    cargo.current_dir(project).env("CARGO_INCREMENTAL", "0");
+    cargo.env("CARGO_TARGET_DIR", process::target_dir());
+    cargo
 }
 
 /// Returns the fenced code blocks in `text` that are tagged with `language`.

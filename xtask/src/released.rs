@@ -1,15 +1,18 @@
-//! Runs the programs in `tests/released`, which are named `released_<release>_<program>`.
+//! Runs the programs of past releases, which are named `released_<release>_<program>`.
 //!
-//! Each release has a typical user's `Cargo.toml`. `cargo xtask released` type-checks the programs
-//! against the workspace and runs a few. `cargo xtask packages` copies the directory out of the
-//! checkout, builds it against the output of `cargo package`, and runs them all. All releases share
-//! that build, so cargo unifies their features.
+//! Each release has a `Cargo.toml` in `tests/released`, and its programs are read from git.
+//! `cargo xtask released` type-checks them against the workspace and runs a few.
+//! `cargo xtask packages` works outside the checkout, against the output of `cargo package`. It
+//! type-checks each program with only the features that it needs, and then runs them all.
 //!
 //! The programs use real Postgres and Redis servers where needed. Most must
 //! exit successfully, and [`Run::of`] lists the exceptions. The demos run in memory. The
 //! manifests' `example` entries are only compiled.
 
 mod compile;
+mod coverage;
+mod manifest;
+pub(crate) mod sources;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -20,6 +23,7 @@ use std::{env, panic, thread};
 use coordinator_servers::{Binaries, Folder, Postgres, Template};
 
 pub(crate) use self::compile::{all as compile, list_libraries};
+pub(crate) use self::manifest::Release;
 use crate::artifacts::Artifact;
 use crate::error::Error;
 use crate::examples::LIMIT;
@@ -31,6 +35,9 @@ const COMMITS: &str = "tests/released/855debd/examples/data/commits.csv";
 
 /// `cargo xtask released`.
 pub(crate) fn check() -> Result<(), Error> {
+    if !sources::has_history("the released programs")? {
+        return Ok(());
+    }
     list_libraries()?;
     compile()?;
     run_linked()
@@ -38,10 +45,14 @@ pub(crate) fn check() -> Result<(), Error> {
 
 /// Runs the programs that [`compile()`] linked.
 pub(crate) fn run_linked() -> Result<(), Error> {
+    if !sources::has_history("running the released programs")? {
+        return Ok(());
+    }
     run(&compile::linked()?, Folder::new(None)?.path())
 }
 
-/// Runs the programs in the directory `outside`. The demos need a copy of `tests/released` there.
+/// Runs the programs in the directory `outside`. The demos need their sources in its
+/// `tests/released`.
 pub(crate) fn run(programs: &[Artifact], outside: &Path) -> Result<(), Error> {
     if programs.is_empty() {
         return Err(Error::Unexpected("no released program was built".into()));

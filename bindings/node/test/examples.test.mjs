@@ -1,8 +1,15 @@
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { test as nodeTest } from 'node:test'
 
-import { exampleVersions, readmePrograms, readmeVersions } from './compatibility/recordings.mjs'
+import {
+  exampleVersions,
+  hasPrograms,
+  readmePrograms,
+  readmeVersions,
+  recordings,
+} from './compatibility/recordings.mjs'
 import { ROOT, test, until } from './support/harness.mjs'
 import { POSTGRES, postgresClient, usePostgres, useSqlite } from './support/stores.mjs'
 
@@ -22,6 +29,13 @@ function testEach(versions, name, ...rest) {
 
 const [JOB, SHARDS, FENCE] = ['job', 'shards', 'fence'].map(readmeVersions)
 const EXPRESS = exampleVersions('express-cluster.mjs')
+
+if (!recordings().every(hasPrograms)) {
+  const reason =
+    'released programs are read from git; run `git fetch --unshallow` if this clone is shallow, ' +
+    'and then `cargo xtask bindings test`'
+  nodeTest('the released programs', { skip: !process.env.CI && reason }, () => assert.fail(reason))
+}
 
 test('the README programs are short', () => {
   const { job, shards } = readmePrograms()

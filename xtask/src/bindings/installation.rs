@@ -1,7 +1,6 @@
 //! Installs the packages outside the checkout, so that tests can only use the packaged files.
 
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use coordinator_servers::Folder;
 
@@ -9,12 +8,10 @@ use super::build::Profile;
 use super::tools::{DEFAULT_PYTHON, Venv, npm, source};
 use crate::error::Error;
 use crate::process;
+use crate::released::sources::{self, RELEASES, copy};
 
 /// The variable that holds the path of the Rust member.
 pub(super) const MEMBER: &str = "COORDINATOR_TEST_MEMBER";
-
-/// The recordings of past releases, relative to the repository's root.
-const RELEASES: &str = "tests/released";
 
 /// A temporary directory with the same layout as the repository.
 pub(super) struct Installation {
@@ -54,20 +51,23 @@ impl Installation {
         self.copy(directory, &[""])
     }
 
-    /// Copies the `python` or `node` recording of every release that has one.
+    /// Copies the `python` or `node` recording of every release that has one, and adds that release's
+    /// README and examples from git.
     pub(super) fn copy_recordings(&self, package: &str) -> Result<(), Error> {
-        let to = self.folder.path().join(RELEASES);
-        let copied = fs::read_dir(process::root().join(RELEASES)).and_then(|releases| {
-            for release in releases {
-                let release = release?;
-                let recording = release.path().join(package);
-                if recording.is_dir() {
-                    copy(&recording, &to.join(release.file_name()).join(package))?;
-                }
+        let has_history = sources::has_history(&format!("the released {package} programs"))?;
+        for release in sources::releases()? {
+            let path = format!("{RELEASES}/{release}/{package}");
+            let (from, to) = (process::root().join(&path), self.folder.path().join(&path));
+            if !from.is_dir() {
+                continue;
             }
-            Ok(())
-        });
-        copied.map_err(Error::io(format!("copy {RELEASES}/*/{package}")))
+            copy(&from, &to).map_err(Error::io(format!("copy {path}")))?;
+            if has_history {
+                let tree = format!("{release}:bindings/{package}");
+                sources::extract(&tree, &["README.md", "examples"], &to)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn install_wheel(&self) -> Result<Venv, Error> {
@@ -81,18 +81,4 @@ impl Installation {
         let mut install = npm(project, &["install", "--prefix=.", "--ignore-scripts"]);
         process::run(install.arg(self.profile.tarball()?))
     }
-}
-
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    if from.ends_with("node_modules") || from.ends_with("__pycache__") {
-        return Ok(());
-    }
-    if !from.is_dir() {
-        to.parent().map_or(Ok(()), fs::create_dir_all)?;
-        return fs::copy(from, to).map(drop);
-    }
-    fs::read_dir(from)?.try_for_each(|entry| {
-        let name = entry?.file_name();
-        copy(&from.join(&name), &to.join(&name))
-    })
 }

@@ -9,12 +9,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
+use super::manifest::{Program, Release};
+use super::{coverage, sources};
 use crate::artifacts::{self, Artifact};
 use crate::error::Error;
 use crate::{process, shared_build};
 
-/// The name and source of the library that each release's examples share.
-const SUPPORT: (&str, &str) = ("coordinator_examples", "examples/src/lib.rs");
+/// The library that a release's examples share. It is a separate package, so that the programs that
+/// don't use it don't get its stores.
+const SUPPORT: &str = "coordinator-examples";
 
 /// Builds the workspace's libraries and saves their paths, so that [`all`] needn't run cargo.
 pub(crate) fn list_libraries() -> Result<(), Error> {
@@ -33,23 +36,20 @@ fn library_list() -> PathBuf {
 
 /// Type-checks every program, and links those that [`linked`] returns.
 pub(crate) fn all() -> Result<(), Error> {
-    let list = fs::read_to_string(library_list());
-    let list = list.map_err(Error::io("read the list of libraries"))?;
-    let libraries = list.lines().filter_map(|it| it.split_once('=')).collect();
+    if !sources::has_history("the released programs")? {
+        return Ok(());
+    }
+    sources::restore_rust(&workspace())?;
+    let releases = Release::all(&workspace())?;
+    coverage::check(&releases)?;
+    let compiler = Compiler::new()?;
     let (mut count, mut failed) = (0, Vec::new());
-    for release in Release::all()? {
-        let created = fs::create_dir_all(&release.output);
-        created.map_err(Error::io(format!("create {}", release.output.display())))?;
-        let mut support = release.rustc(SUPPORT, &libraries)?;
-        process::run_silently(support.arg("--crate-type=lib"))?;
-        let support = release.output.join(format!("lib{}.rlib", SUPPORT.0));
+    for release in &releases {
         for program in release.programs() {
-            let mut rustc = release.rustc((program.name, program.source), &libraries)?;
-            rustc.arg(format!("--extern={}={}", SUPPORT.0, support.display()));
-            rustc.args(program.is_library.then_some("--crate-type=lib"));
-            rustc.args((!program.is_linked()).then_some("--emit=metadata"));
+            let mut rustc = compiler.command(release, &program)?;
+            rustc.args((!is_linked(&program)).then_some("--emit=metadata"));
             if process::run_silently(&mut rustc).is_err() {
-                failed.push(program.name.to_owned());
+                failed.push(program.name);
             }
             count += 1;
         }
@@ -67,11 +67,11 @@ pub(crate) fn all() -> Result<(), Error> {
 /// Returns the executables that [`all`] builds.
 pub(super) fn linked() -> Result<Vec<Artifact>, Error> {
     let mut linked = Vec::new();
-    for release in Release::all()? {
-        let programs = release.programs().filter(Program::is_linked);
+    for release in Release::all(&workspace())? {
+        let programs = release.programs().filter(is_linked);
         linked.extend(programs.map(|program| Artifact {
             name: program.name.to_owned(),
-            executable: release.output.join(program.name),
+            executable: output(&release).join(program.name),
             package: release.directory.clone(),
             is_library: false,
         }));
@@ -79,127 +79,81 @@ pub(super) fn linked() -> Result<Vec<Artifact>, Error> {
     Ok(linked)
 }
 
-struct Release {
-    directory: PathBuf,
-    manifest: String,
-    output: PathBuf,
+/// Selects the README's programs, and one program for each server.
+fn is_linked(program: &Program<'_>) -> bool {
+    let on_a_server = ["_postgres_leader", "_redis_jobs"].map(|it| program.name.ends_with(it));
+    !program.is_library && (program.name.contains("_readme_") || on_a_server.contains(&true))
 }
 
-#[derive(Debug, PartialEq, Eq)]
-struct Program<'a> {
-    name: &'a str,
-    source: &'a str,
-    is_library: bool,
+fn workspace() -> PathBuf {
+    process::target_dir().join("released")
 }
 
-impl Program<'_> {
-    /// Selects the README's programs, and one program for each server.
-    fn is_linked(&self) -> bool {
-        let on_a_server = ["_postgres_leader", "_redis_jobs"].map(|it| self.name.ends_with(it));
-        !self.is_library && (self.name.contains("_readme_") || on_a_server.contains(&true))
-    }
+fn output(package: &Release) -> PathBuf {
+    package.directory.join("out")
 }
 
-impl Release {
-    fn all() -> Result<Vec<Self>, Error> {
-        let entries = fs::read_dir(process::root().join("tests/released"));
-        let entries = entries.map_err(Error::io("list tests/released"))?.flatten();
-        let releases = entries.filter(|it| it.path().is_dir()).map(|entry| {
-            let path = entry.path().join("Cargo.toml");
-            let manifest = fs::read_to_string(&path);
-            Ok(Self {
-                manifest: manifest.map_err(Error::io(format!("read {}", path.display())))?,
-                directory: entry.path(),
-                output: process::target_dir()
-                    .join("released")
-                    .join(entry.file_name()),
-            })
-        });
-        releases.collect()
-    }
+struct Compiler {
+    /// The path of each of the workspace's libraries, by crate name.
+    libraries: BTreeMap<String, PathBuf>,
+}
 
-    /// Parses the inline tables in the manifest's `bin` and `example` arrays.
-    fn programs(&self) -> impl Iterator<Item = Program<'_>> {
-        self.manifest.split("{ name").skip(1).filter_map(|text| {
-            let mut strings = quoted(text.split_once('}')?.0);
-            Some(Program {
-                name: strings.next()?,
-                source: strings.next()?,
-                is_library: strings.next().is_some(),
-            })
+impl Compiler {
+    fn new() -> Result<Self, Error> {
+        let list = fs::read_to_string(library_list());
+        let list = list.map_err(Error::io("read the list of libraries"))?;
+        let libraries = list.lines().filter_map(|it| it.split_once('='));
+        let libraries = libraries.map(|(name, path)| (name.to_owned(), path.into()));
+        Ok(Self {
+            libraries: libraries.collect(),
         })
     }
 
-    fn dependencies(&self) -> impl Iterator<Item = String> {
-        let tables = self
-            .manifest
-            .split("\n[")
-            .filter_map(|it| it.split_once("]\n"));
-        let tables = tables.filter(|(name, _)| name.ends_with("dependencies"));
-        let lines = tables.flat_map(|(_, table)| table.lines());
-        let lines = lines.filter(|line| !line.starts_with('#'));
-        lines.filter_map(|line| Some(line.split_once(" = ")?.0.replace('-', "_")))
-    }
-
-    fn default_features(&self) -> impl Iterator<Item = &str> {
-        let lines = self.manifest.lines();
-        lines
-            .filter(|it| it.starts_with("default = "))
-            .flat_map(quoted)
-    }
-
-    fn rustc(
-        &self,
-        (name, source): (&str, &str),
-        libraries: &BTreeMap<&str, &str>,
-    ) -> Result<Command, Error> {
+    /// Returns the command that compiles a program with only the crates that it lists.
+    fn command(&self, package: &Release, program: &Program<'_>) -> Result<Command, Error> {
         let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
-        rustc.env("CARGO_MANIFEST_DIR", &self.directory);
-        rustc.arg(self.directory.join(source));
-        rustc.args(["--edition=2024", "--cap-lints=allow", "--crate-name", name]);
-        rustc.arg("--out-dir").arg(&self.output);
+        rustc.env("CARGO_MANIFEST_DIR", &package.directory);
+        rustc.arg(package.directory.join(program.source));
+        rustc.args(["--edition=2024", "--cap-lints=allow"]);
+        rustc.args(["--crate-name", program.name]);
+        rustc.args(program.is_library.then_some("--crate-type=lib"));
+        rustc.arg("--out-dir").arg(output(package));
         rustc.arg(search_path(&process::target_dir().join("debug/deps")));
-        rustc.args(
-            self.default_features()
-                .map(|it| format!("--cfg=feature=\"{it}\"")),
-        );
-        for dependency in self.dependencies() {
-            let library = libraries.get(&*dependency).ok_or_else(|| {
-                Error::Unexpected(format!(
-                    "{} needs `{dependency}`, so add it to a package in the workspace",
-                    self.directory.display()
-                ))
-            })?;
-            rustc.arg(format!("--extern={dependency}={library}"));
+        let features = program.features.iter();
+        rustc.args(features.map(|it| format!("--cfg=feature=\"{it}\"")));
+        for dependency in package.dependencies(&program.features) {
+            let name = dependency.replace('-', "_");
+            let library = match package.path_of(dependency) {
+                Some(directory) => self.support(directory)?,
+                None => self.libraries.get(&name).cloned().ok_or_else(|| {
+                    Error::Unexpected(format!(
+                        "{} needs `{dependency}`, so add it to a package in the workspace",
+                        program.name
+                    ))
+                })?,
+            };
+            rustc.arg(format!("--extern={name}={}", library.display()));
         }
         Ok(rustc)
+    }
+
+    /// Builds a [`SUPPORT`] library unless another program has needed it, and returns its path.
+    fn support(&self, directory: PathBuf) -> Result<PathBuf, Error> {
+        let (package, name) = (Release::read(directory)?, SUPPORT.replace('-', "_"));
+        let library = output(&package).join(format!("lib{name}.rlib"));
+        if !library.exists() {
+            let program = Program {
+                name: &name,
+                source: "../examples/src/lib.rs",
+                is_library: true,
+                features: Vec::new(),
+            };
+            process::run_silently(&mut self.command(&package, &program)?)?;
+        }
+        Ok(library)
     }
 }
 
 fn search_path(directory: &Path) -> String {
     format!("-Ldependency={}", directory.display())
-}
-
-fn quoted(line: &str) -> impl Iterator<Item = &str> {
-    line.split('"').skip(1).step_by(2)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_program_in_a_manifest_is_found() {
-        for release in Release::all().unwrap() {
-            let declared = release.manifest.matches("\"released_").count();
-            assert_eq!(release.programs().count(), declared);
-            assert!(release.programs().any(|it| it.is_linked()));
-            assert!(
-                release
-                    .programs()
-                    .all(|it| release.directory.join(it.source).exists())
-            );
-            assert!(release.dependencies().any(|it| it == "coordinator_node"));
-        }
-    }
 }

@@ -1,13 +1,13 @@
-// Records the built or installed package's declarations, and the programs in this checkout.
+// Records the built or installed package's declarations.
 //
 // Usage: node test/compatibility/record.mjs NAME [--releases DIRECTORY]
-import { cpSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join, posix, relative } from 'node:path'
 import { parseArgs } from 'node:util'
 
 import { compile, resolveTypes } from './compiler.mjs'
-import { PACKAGE, PROJECT, readmePrograms, RELEASES } from './recordings.mjs'
+import { PACKAGE, PROJECT, RELEASES } from './recordings.mjs'
 
 const { positionals, values } = parseArgs({
   allowPositionals: true,
@@ -30,15 +30,9 @@ const files = compile(roots)
   .getSourceFiles()
   .map(file => relative(base, file.fileName))
   .filter(file => !file.startsWith('..'))
-const programs = readmePrograms()
 
-mkdirSync(join(destination, 'readme'), { recursive: true })
 for (const file of files) cpSync(join(base, file), join(destination, 'api', file))
 writeFileSync(join(destination, 'api/entries.json'), `${JSON.stringify(entries, null, 2)}\n`)
-for (const [name, source] of Object.entries(programs)) {
-  writeFileSync(join(destination, `readme/${name}.mjs`), source)
-}
-cpSync(join(PROJECT, 'examples'), join(destination, 'examples'), { recursive: true })
 console.log(`recorded ${destination}`)
 
 /**

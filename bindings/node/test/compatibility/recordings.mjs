@@ -3,7 +3,9 @@
 // - `api`: the release's declaration files, and `entries.json`, which lists its entry points.
 // - `call-forms.mts` (optional): calls that depend on type inference, and every option. It must
 //   compile and run both as ESM and as CommonJS.
-// - `readme` and `examples`: the release's programs, which run in the same tests as today's.
+//
+// `cargo xtask bindings test` adds the release's `README.md` and `examples` from git. Their programs
+// run in the same tests as today's.
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -12,7 +14,7 @@ export const PACKAGE = 'coordinator-fleet'
 export const PROJECT = fileURLToPath(new URL('../..', import.meta.url))
 export const RELEASES = join(PROJECT, '../../tests/released')
 
-/** The names of the README's code blocks, in order. */
+/** The names of the README's code blocks, in order. They are the same in every release. */
 const README_PROGRAMS = ['job', 'shards', 'fence']
 
 /** Returns the directory of each recorded release. */
@@ -27,9 +29,12 @@ export function recordings() {
 /** @param {string} recording */
 export const releaseOf = recording => basename(dirname(recording))
 
-/** Returns the current README's programs by name. */
-export function readmePrograms() {
-  const readme = readFileSync(join(PROJECT, 'README.md'), 'utf8')
+/** Returns whether a directory has its version's README and examples. */
+export const hasPrograms = (/** @type {string} */ it) => existsSync(join(it, 'README.md'))
+
+/** Returns the programs in the current or a released README, by name. */
+export function readmePrograms(directory = PROJECT) {
+  const readme = readFileSync(join(directory, 'README.md'), 'utf8')
   const blocks = [...readme.matchAll(/```js\n(.*?)```/gs)]
   if (blocks.length !== README_PROGRAMS.length) {
     throw new Error("README_PROGRAMS must name each of the README's code blocks")
@@ -43,7 +48,7 @@ export function readmePrograms() {
  * @param {string} name
  */
 export function readmeVersions(name) {
-  return versions(readmePrograms()[name], `readme/${name}.mjs`)
+  return versions(name, directory => readmePrograms(directory)[name])
 }
 
 /**
@@ -52,23 +57,24 @@ export function readmeVersions(name) {
  * @param {string} file
  */
 export function exampleVersions(file) {
-  return versions(readIfExists(join(PROJECT, 'examples', file)), `examples/${file}`)
+  return versions(file, directory => readIfExists(join(directory, 'examples', file)))
 }
 
 /**
  * Identical versions are returned once, with a label such as `current, 39d64bfd`.
  *
- * @param {string | undefined} current
- * @param {string} path
+ * @param {string} name
+ * @param {(directory: string) => string | undefined} read
  */
-function versions(current, path) {
+function versions(name, read) {
+  const current = read(PROJECT)
   /** @type {Map<string, string[]>} */
   const labels = new Map(current ? [[current, ['current']]] : [])
-  for (const recording of recordings()) {
-    const source = readIfExists(join(recording, path))
+  for (const recording of recordings().filter(hasPrograms)) {
+    const source = read(recording)
     if (source) labels.set(source, [...(labels.get(source) ?? []), releaseOf(recording)])
   }
-  if (labels.size === 0) throw new Error(`no version of ${path} exists`)
+  if (labels.size === 0) throw new Error(`no version of ${name} exists`)
   return [...labels].map(([source, same]) => ({ label: same.join(', '), source }))
 }
 

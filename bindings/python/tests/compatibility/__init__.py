@@ -6,7 +6,9 @@ A recording, `tests/released/NAME/python`, contains:
   arguments filled in, so the recording doesn't depend on private modules or base classes.
 - `call_forms.py` (optional): calls that depend on type inference, and values that only exist at run
   time. It must pass `mypy --strict` and run successfully.
-- `readme` and `examples`: the release's programs, which run in the same tests as today's.
+
+`cargo xtask bindings test` adds the release's `README.md` and `examples` from git. Their programs
+run in the same tests as today's.
 
 The check doesn't notice a changed constant, or a value that is removed from a `Literal` unless that
 is an attribute's type. It allows a named tuple to gain a field with a default, even though that

@@ -3,6 +3,7 @@
 Identical versions run only once, under an ID that lists them all, such as `current+39d64bfd`.
 """
 
+import os
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -10,25 +11,29 @@ import pytest
 
 from .recordings import PROJECT, readme_programs, recordings
 
+_NO_PROGRAMS = (
+    "released programs are read from git; run `git fetch --unshallow` if this clone is shallow, "
+    "and then `cargo xtask bindings test`"
+)
+
 
 def readme_versions(name: str) -> pytest.MarkDecorator:
     """Run a test with each version of a README program's text in `source`."""
-    current = readme_programs()
-    sources = {"current": current[name]} if name in current else {}
-    for release, file in _released(f"readme/{name}.py").items():
-        sources[release] = file.read_text()
+    sources = {version: readme_programs(path)[name] for version, path in _projects().items()}
     return _parametrize("source", [(version, text, text) for version, text in sources.items()])
 
 
 def example_versions() -> pytest.MarkDecorator:
     """Run a test with each version of the examples' directory in `examples`."""
-    directories = {"current": PROJECT / "examples", **_released("examples")}
+    directories = {version: path / "examples" for version, path in _projects().items()}
     versions = [(version, _contents(path), path) for version, path in directories.items()]
     return _parametrize("examples", versions)
 
 
-def _released(path: str) -> dict[str, Path]:
-    return {it.parent.name: it / path for it in recordings() if (it / path).exists()}
+def _projects() -> dict[str, Path]:
+    """Return the directory that has each version's README and examples."""
+    released = {it.parent.name: it for it in recordings() if (it / "README.md").exists()}
+    return {"current": PROJECT, **released}
 
 
 def _contents(directory: Path) -> object:
@@ -41,5 +46,9 @@ def _parametrize(name: str, versions: Iterable[tuple[str, object, object]]) -> p
     for label, contents, value in versions:
         labels.setdefault(contents, []).append(label)
         values.setdefault(contents, value)
-    ids = ["+".join(same) for same in labels.values()]
-    return pytest.mark.parametrize(name, list(values.values()), ids=ids)
+    cases = [pytest.param(values[key], id="+".join(same)) for key, same in labels.items()]
+    if len(_projects()) <= len(recordings()):
+        if os.environ.get("CI"):
+            raise FileNotFoundError(_NO_PROGRAMS)
+        cases.append(pytest.param(None, id="released", marks=pytest.mark.skip(_NO_PROGRAMS)))
+    return pytest.mark.parametrize(name, cases)

@@ -1,10 +1,9 @@
-"""Records the installed package's API, and the programs in this checkout."""
+"""Records the installed package's API."""
 
 import ast
 import inspect
 import os
 import pkgutil
-import shutil
 import sys
 from abc import ABC
 from collections.abc import Iterator
@@ -20,7 +19,7 @@ from mypy.typeops import type_object_type
 from mypy.typevars import fill_typevars
 
 from .annotations import Annotations
-from .recordings import PACKAGE, PROJECT, Item, readme_programs
+from .recordings import PACKAGE, Item
 from .runtime import signature
 
 # Programs don't call these on an instance. The constructor is recorded under the class's name.
@@ -35,14 +34,8 @@ _EXIT_PARAMETERS = (
 def record(destination: Path) -> None:
     """Write a recording to a new directory."""
     api = "".join(f"{item}\n" for item in _Api().items())
-    programs = readme_programs()
     destination.mkdir(parents=True)
     (destination / "api.txt").write_text(api)
-    (destination / "readme").mkdir()
-    for name, source in programs.items():
-        (destination / f"readme/{name}.py").write_text(source)
-    ignore = shutil.ignore_patterns("__pycache__")
-    shutil.copytree(PROJECT / "examples", destination / "examples", ignore=ignore)
 
 
 class _Api:

@@ -8,7 +8,7 @@ PACKAGE = "coordinator_fleet"
 PROJECT = Path(__file__).resolve().parents[2]
 RELEASES = PROJECT.parents[1] / "tests/released"
 
-# The names of the README's code blocks, in order.
+# The names of the README's code blocks, in order. They are the same in every release.
 README_PROGRAMS = ["job", "shards", "fence"]
 
 
@@ -60,7 +60,7 @@ def read_api(recording: Path) -> list[Item]:
     return items
 
 
-def readme_programs() -> dict[str, str]:
-    """Return the current README's programs by name."""
-    blocks = re.findall(r"```python\n(.*?)```", (PROJECT / "README.md").read_text(), re.S)
+def readme_programs(directory: Path = PROJECT) -> dict[str, str]:
+    """Return the programs in the current or a released README, by name."""
+    blocks = re.findall(r"```python\n(.*?)```", (directory / "README.md").read_text(), re.S)
     return dict(zip(README_PROGRAMS, blocks, strict=True))
