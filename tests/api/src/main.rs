@@ -114,6 +114,19 @@ mod tests {
     }
 
     #[test]
+    fn a_break_of_an_item_that_0_1_3_added_is_reported() {
+        let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released");
+        let mut current = Api::read(&releases.join("0ddda720/api")).unwrap();
+        let removed = "coordinator_node::ScheduleControl::cancel";
+        current.items.retain(|it| api::own_path(it) != removed);
+
+        let error = check(&releases, &current).unwrap_err().to_string();
+        assert!(error.contains("tests/released/0ddda720/"), "{error}");
+        assert!(error.contains(removed), "{error}");
+        assert!(!error.contains("39d64bfd"), "{error}");
+    }
+
+    #[test]
     fn an_ambiguous_impl_must_be_accepted_for_the_newest_release_only() {
         let releases = tempfile::tempdir().unwrap();
         let releases = releases.path();
