@@ -1,10 +1,12 @@
 //! Writes a recording of a store. `record.sh` builds this program in a checkout of a release.
 //!
-//! `record STORE DIRECTORY` starts a server, runs the two commands below, and dumps the data.
+//! `record STORE DIRECTORY` starts a server, runs the three commands below, and dumps the data.
 //!
-//! `record nodes URL` runs nodes and exits without shutting them down. `record rest URL` writes the
-//! remaining data, waits until those nodes have expired, and prints the manifest.
+//! `record create URL` creates the store. `record nodes URL` runs nodes and exits without shutting
+//! them down. `record rest URL` writes the remaining data, waits until those nodes have expired, and
+//! prints the manifest.
 
+mod depot;
 mod inventory;
 mod plant;
 mod stores;
@@ -40,6 +42,7 @@ fn main() -> Result {
     };
     let runtime = Runtime::new()?;
     match command.as_str() {
+        "create" => runtime.block_on(depot::create_store(argument))?,
         "nodes" => runtime.block_on(run_nodes(argument))?,
         "rest" => println!("{:#}", runtime.block_on(write_rest(argument))?),
         store => return stores::record(store, argument.as_ref()),
@@ -50,6 +53,7 @@ fn main() -> Result {
 
 async fn run_nodes(url: &str) -> Result {
     let backend = connect(url).await?;
+    depot::run_nodes(&backend).await?;
     plant::run_nodes(&backend).await?;
     let ann = start(&backend, "ann").await?;
     ann.lock("import").acquire().await?.release().await?;
@@ -92,11 +96,15 @@ async fn start(backend: &Backend, name: &str) -> Result<Node> {
 
 /// Waits for an inventory line that contains all of `texts`.
 async fn until(backend: &Backend, texts: &[&str]) -> Result {
+    until_listed(async || inventory(backend).await, texts).await
+}
+
+async fn until_listed(list: impl AsyncFn() -> Result<Vec<String>>, texts: &[&str]) -> Result {
     let matches = |line: &String| texts.iter().all(|text| line.contains(text));
     let deadline = Instant::now() + TIMEOUT;
     loop {
         // The inventory fails while a keyspace has a planner but no assignment yet.
-        let lines = inventory(backend).await;
+        let lines = list().await;
         if lines.iter().flatten().any(matches) {
             return Ok(());
         }
@@ -110,11 +118,21 @@ async fn until(backend: &Backend, texts: &[&str]) -> Result {
 /// Returns the inventory once a new process reads the same one. On Kubernetes, a new process
 /// considers expired holders alive until cleanup has marked their Leases as free.
 async fn settled_inventory(backend: &Backend, url: &str) -> Result<Vec<String>> {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        sleep(2 * NODE_TTL).await;
-        let lines = inventory(backend).await?;
-        if lines == inventory(&connect(url).await?).await? {
+        // A live node sends a heartbeat every 10 s. None may fall between the last read and the exit.
+        sleep(5 * NODE_TTL / 2).await;
+        let known = inventory(backend).await?;
+        let lines = inventory(&connect(url).await?).await?;
+        // This process caches the members, so it doesn't see every heartbeat.
+        let differs = |line: &&String| !known.contains(line) && !line.contains(": beat ");
+        let different: Vec<_> = lines.iter().filter(differs).collect();
+        if different.is_empty() && lines.len() == known.len() {
             return Ok(lines);
+        }
+        eprintln!("waiting, because a new process reads {different:#?}");
+        if Instant::now() > deadline {
+            return Err("the inventory doesn't settle".into());
         }
     }
 }
@@ -138,6 +156,7 @@ async fn write_rest(url: &str) -> Result<Value> {
     checkpoints(&backend).await?;
     let cursor = messages(&backend).await?;
     let plant = plant::write_rest(&backend, floor + 6_000).await?;
+    depot::promise(&backend, url).await?;
     let inventory = settled_inventory(&backend, url).await?;
     let schedule = ScheduleState::read(&backend, &SHOP.into(), "report").await?;
     let last_run = schedule.and_then(|state| state.last).ok_or("no run")?;
@@ -147,6 +166,7 @@ async fn write_rest(url: &str) -> Result<Value> {
         "cursor": cursor,
         "last_due_millis": last_run.due.as_millisecond(),
         "plant": plant,
+        "depot": inventory::depot_from_outside(&backend).await?,
         "inventory": inventory,
         "recorded_at_micros": u64::try_from(UNIX_EPOCH.elapsed()?.as_micros())?,
     }))

@@ -37,6 +37,7 @@ pub(crate) fn record(store: &str, out: &Path) -> Result {
         let separator = if url.contains('?') { '&' } else { '?' };
         let url = format!("{url}{separator}max_ttl_seconds={}", LONG_TTL.as_secs());
         let program = std::env::current_exe()?;
+        output(Command::new(&program).args(["create", &url]))?;
         output(Command::new(&program).args(["nodes", &url]))?;
         let manifest = output(Command::new(&program).args(["rest", &url]))?;
         Ok(fs::write(

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::inventory::{FLEET, SHOP, history, inventory};
+use crate::inventory::{FLEET, SHOP, depot_from_outside, history, inventory};
 use crate::recording::{MAX_TTL, Manifest, Server};
 
 /// The timeout for detecting hangs.
@@ -25,6 +25,18 @@ pub(crate) async fn everything_is_read_back(backend: &Backend, manifest: &Manife
     let found = inventory(backend)
         .await
         .expect("the data should be readable");
+    is_the_same(&found, &manifest.inventory);
+}
+
+/// Like [`everything_is_read_back`], for the store's settings and the group `depot`.
+pub(crate) async fn the_depot_is_read_back(backend: &Backend, manifest: &Manifest) {
+    if let Some(recorded) = &manifest.depot {
+        let found = depot_from_outside(backend).await;
+        is_the_same(&found.expect("the data should be readable"), recorded);
+    }
+}
+
+fn is_the_same(found: &[String], recorded: &[String]) {
     let only_in = |these: &[String], those: &[String]| -> Vec<String> {
         these
             .iter()
@@ -33,10 +45,10 @@ pub(crate) async fn everything_is_read_back(backend: &Backend, manifest: &Manife
             .collect()
     };
     assert!(
-        found == manifest.inventory,
+        found == recorded,
         "the inventory differs; missing: {:#?}, unexpected: {:#?}",
-        only_in(&manifest.inventory, &found),
-        only_in(&found, &manifest.inventory)
+        only_in(recorded, found),
+        only_in(found, recorded)
     );
 }
 

@@ -1,4 +1,4 @@
-//! Lists everything in a recording, through the public API.
+//! Lists everything in a recording, through the public API where it has one.
 //!
 //! The recorder in `tests/data/record` compiles this file against the release, and stores the
 //! result in the manifest. The lines must therefore keep their format.
@@ -6,9 +6,10 @@
 use std::time::UNIX_EPOCH;
 
 use coordinator_core::{
-    Backend, BoxError, Document, EndReason, Group, Key, Layout, MemberId, MemberState, Slot,
+    Backend, BoxError, Document, EndReason, Group, Key, Layout, MemberId, MemberState, Slot, Work,
 };
-use coordinator_node::{Node, Operator, RunEntry, ScheduleState};
+use coordinator_node::__private::{crontabs, failure_reports};
+use coordinator_node::{Node, Operator, RunEntry, ScheduleState, ScheduleStatus};
 
 type Lines = Result<Vec<String>, BoxError>;
 
@@ -18,6 +19,8 @@ pub(crate) const SHOP: &str = "shop";
 pub(crate) const FLEET: &str = "fleet";
 /// The group with an item set, controls, more schedules and shared locks. It is empty in 0.1.1.
 pub(crate) const PLANT: &str = "plant";
+/// The group with failure reports and crontab jobs. It is empty before 0.1.3.
+pub(crate) const DEPOT: &str = "depot";
 /// Every item that has been in the item set `tenants`.
 pub(crate) const TENANTS: [&str; 5] = ["acme", "globex", "hooli", "initech/eu", "Müller & Co"];
 
@@ -46,6 +49,96 @@ async fn plant(backend: &Backend) -> Lines {
     lines.extend(schedule_reports(&operator).await?);
     let history = history(backend, PLANT).await?;
     lines.extend(history.iter().map(|line| format!("{PLANT} {line}")));
+    Ok(lines)
+}
+
+/// Returns [`depot`], using a new node.
+pub(crate) async fn depot_from_outside(backend: &Backend) -> Lines {
+    let builder = || Node::builder(DEPOT).backend(backend.clone());
+    let node = builder().member("reader").start().await?;
+    let lines = depot(&node, &builder().operator().await?).await;
+    node.shutdown().await?;
+    lines
+}
+
+/// Lists the store's settings and the group `depot`. Releases before 0.1.3 have neither.
+pub(crate) async fn depot(node: &Node, operator: &Operator) -> Lines {
+    let locks = operator.backend().locks.as_ref().ok_or("no locks")?;
+    let status = locks.store_status().await?;
+    let mut lines = vec![
+        format!("store: max_ttl {:?}", status.max_ttl),
+        format!("store: lossless {}", status.lossless),
+    ];
+    lines.extend(failures(operator).await?);
+    lines.extend(origins(node).await?);
+    lines.extend(job_reports(operator).await?);
+    let moves = operator.history().await?.into_iter();
+    let moves = moves.filter(|entry| !entry.items.is_empty());
+    lines.extend(moves.map(|it| format!("move {} of {}: {:?}", it.token, it.name, it.items)));
+    Ok(lines)
+}
+
+async fn failures(operator: &Operator) -> Lines {
+    let reports = failure_reports(operator).await?.into_iter();
+    let lines = reports.map(|it| {
+        let work = it.work.iter().map(|(work, count)| match work {
+            Work::Shard(shard) => format!("shard {shard} {count} times"),
+            Work::Item(item) => format!("item `{item}` {count} times"),
+        });
+        format!(
+            "failure of {} on {} {} at {}: {} in all [{}], error [{}]",
+            it.keyspace,
+            it.member,
+            it.instance,
+            it.at,
+            it.total,
+            list(work),
+            it.error
+        )
+    });
+    Ok(lines.collect())
+}
+
+async fn origins(node: &Node) -> Lines {
+    let (_, origins) = crontabs(node).read().await?;
+    let lines = origins.into_iter().map(|(name, it)| {
+        format!(
+            "origin of {name}: `{}` on line {} of {}, versions [{}], command [{}], \
+             starts after [{}], retired [{}], successor [{}], certain {}, fallback {}, removed {}",
+            it.times,
+            it.line,
+            it.path,
+            list(it.versions),
+            list(it.command),
+            list(it.starts_after),
+            list(it.retired),
+            list(
+                it.successor
+                    .map(|(name, version)| format!("{name} in {version}"))
+            ),
+            it.is_certain,
+            it.is_fallback,
+            it.is_removed
+        )
+    });
+    Ok(lines.collect())
+}
+
+async fn job_reports(operator: &Operator) -> Lines {
+    let mut lines = Vec::new();
+    for report in operator.schedules().await? {
+        let name = &report.state.name;
+        lines.push(format!(
+            "schedule {name}: retired {}, description [{}]",
+            report.status == ScheduleStatus::Retired,
+            list(report.description)
+        ));
+        lines.extend(report.runs.iter().map(|entry| run(name, entry)));
+        lines.extend(report.last_failure.map(|entry| {
+            let (run, output) = (run(name, &entry), list(entry.output));
+            format!("last failure: {run}, output [{output}]")
+        }));
+    }
     Ok(lines)
 }
 

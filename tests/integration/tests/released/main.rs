@@ -1,6 +1,21 @@
 //! Checks that this build can open the data written by each release. `tests/data/README.md`
 //! explains how to add a recording.
 //!
+//! # 0.1.3 (`0ddda720`)
+//!
+//! All five stores hold the data listed for 0.1.2, and also the store's settings and the group
+//! `depot`:
+//!
+//! | part | contents |
+//! |---|---|
+//! | settings | `max_ttl` was raised from 1 minute. Postgres, MySQL and Redis have the lossless promise. |
+//! | failure reports | A failing item and two failing shards on `lea`, and a differing list of items on `max` |
+//! | history | The names of the items that moved |
+//! | schedule `invoices` | It has a description, and its latest run was canceled. Its last failure has output, and is no longer in the history. |
+//! | schedule origins | The retired job `old-sync`, its successor, and two more that set the remaining fields |
+//!
+//! No store is quarantined, so the recordings don't cover the stored cause of a quarantine.
+//!
 //! # 0.1.2 (`39d64bfd`)
 //!
 //! All five stores hold the data listed for 0.1.1, except that Kubernetes has no messages. They are
@@ -76,63 +91,11 @@
     reason = "test helpers panic on failure"
 )]
 
-mod bcb5606;
 mod checks;
+mod heavy;
 mod inventory;
 mod items;
-#[cfg(feature = "kubernetes")]
-mod kubernetes;
-#[cfg(feature = "mysql")]
-mod mysql;
-mod postgres;
 mod recording;
-mod redis;
 mod scenarios;
 mod schedule;
 mod shared_locks;
-mod sqlite;
-
-/// Runs every scenario on one recording.
-macro_rules! recording {
-    ($module:ident, $release:literal, $store:ty) => {
-        mod $module {
-            use crate::scenarios;
-
-            #[tokio::test]
-            async fn opens_in_place() {
-                scenarios::opens_in_place::<$store>($release).await;
-            }
-
-            #[tokio::test]
-            async fn opens_as_a_backup() {
-                scenarios::opens_as_a_backup::<$store>($release).await;
-            }
-
-            #[tokio::test]
-            async fn damaged_text_fails_the_checks() {
-                scenarios::damaged_text_fails_the_checks::<$store>($release).await;
-            }
-
-            #[tokio::test]
-            async fn damaged_numbers_fail_the_checks() {
-                scenarios::damaged_numbers_fail_the_checks::<$store>($release).await;
-            }
-        }
-    };
-}
-
-#[cfg(feature = "kubernetes")]
-recording!(
-    kubernetes_39d64bfd,
-    "39d64bfd",
-    crate::kubernetes::Kubernetes
-);
-#[cfg(feature = "mysql")]
-recording!(mysql_39d64bfd, "39d64bfd", crate::mysql::MySql);
-recording!(postgres_39d64bfd, "39d64bfd", crate::postgres::Postgres);
-recording!(redis_39d64bfd, "39d64bfd", crate::redis::Redis);
-recording!(sqlite_39d64bfd, "39d64bfd", crate::sqlite::Sqlite);
-
-recording!(postgres_855debd, "855debd", crate::postgres::Postgres);
-recording!(redis_855debd, "855debd", crate::redis::Redis);
-recording!(sqlite_855debd, "855debd", crate::sqlite::Sqlite);

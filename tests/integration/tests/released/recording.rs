@@ -26,6 +26,9 @@ pub(crate) trait Store: Sized {
     /// Whether schedules can read the time from the store.
     const HAS_CLOCK: bool = true;
 
+    /// The text in the data that records the lossless promise, and a replacement that erases it.
+    const PROMISE: Option<(&str, &str)> = None;
+
     /// Loads the data as if it had just been written. Returns `None` if there is no server.
     async fn load(recording: &Recording, server: Server) -> Option<Self>;
 
@@ -56,6 +59,8 @@ pub(crate) struct Manifest {
     pub(crate) last_due_millis: u64,
     /// `None` if the release predates the group `plant`.
     pub(crate) plant: Option<Plant>,
+    /// The inventory of the store's settings and the group `depot`, if the release has those.
+    pub(crate) depot: Option<Vec<String>>,
     pub(crate) recorded_at_micros: u64,
 }
 

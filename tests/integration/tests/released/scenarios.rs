@@ -2,7 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 
-use coordinator_core::Backend;
+use coordinator_core::{Backend, StoreChange};
 use futures_util::FutureExt;
 
 use crate::items::the_items_resume_under_their_controls;
@@ -21,6 +21,27 @@ const PLANT_TEXTS: &[&str] = &[
     "disk is full",
     "(reader)",
 ];
+/// Text in the errors of an item, a shard and a list, in a description, and in a run's output.
+const DEPOT_TEXTS: &[&str] = &[
+    "feed is malformed",
+    "meter is offline",
+    "list differs",
+    "last month",
+    "such customer",
+];
+/// Fields of an origin, each with a new name and the inventory's text if the field isn't read.
+const ORIGIN_FIELDS: [(&str, &str, &str); 2] = [
+    (
+        "starts_after",
+        "begins_after",
+        "command [sync.sh-ffe900b3], starts after []",
+    ),
+    (
+        "is_certain",
+        "is_assured",
+        "certain false, fallback false, removed true",
+    ),
+];
 
 /// Tests an upgrade, in which this build replaces all processes on the same store.
 pub(crate) async fn opens_in_place<S: Store>(release: &str) {
@@ -30,6 +51,7 @@ pub(crate) async fn opens_in_place<S: Store>(release: &str) {
     };
     let (backend, manifest) = (store.connect().await, &recording.manifest);
     checks::everything_is_read_back(&backend, manifest).await;
+    checks::the_depot_is_read_back(&backend, manifest).await;
     checks::the_holder_keeps_its_lease(&backend, manifest).await;
     checks::the_live_member_stays(&backend, manifest).await;
     work_continues(&store, &backend, manifest, Server::Same).await;
@@ -41,9 +63,16 @@ pub(crate) async fn opens_as_a_backup<S: Store>(release: &str) {
     let Some(store) = S::load(&recording, Server::Other).await else {
         return;
     };
+    if S::PROMISE.is_some() && recording.manifest.depot.is_some() {
+        // The documentation requires this, because a lossless store only has a short quarantine.
+        let locks = store.connect().await.locks.expect("locks");
+        let reported = locks.change_store(StoreChange::Restored).await;
+        reported.expect("failed to report the restore");
+    }
     store.skip_quarantine().await;
     let (backend, manifest) = (store.connect().await, &recording.manifest);
     checks::everything_is_read_back(&backend, manifest).await;
+    checks::the_depot_is_read_back(&backend, manifest).await;
     work_continues(&store, &backend, manifest, Server::Other).await;
 }
 
@@ -91,6 +120,7 @@ pub(crate) async fn damaged_text_fails_the_checks<S: Store>(release: &str) {
         recording.damage(text, &reversed);
         reasons.push(reversed);
     }
+    let depot_reasons = damage_the_depot::<S>(&mut recording);
     recording.damage("second event", "xxxxxx event");
     recording.damage("(limit 3)", "(limit 4)");
     let Some(store) = S::load(&recording, Server::Same).await else {
@@ -99,6 +129,10 @@ pub(crate) async fn damaged_text_fails_the_checks<S: Store>(release: &str) {
     let backend = &store.connect().await;
     let check = checks::everything_is_read_back(backend, &recording.manifest);
     fails(&reasons, check).await;
+    if recording.manifest.depot.is_some() {
+        let check = checks::the_depot_is_read_back(backend, &recording.manifest);
+        fails(&depot_reasons, check).await;
+    }
     if let Some(cursor) = store.cursor() {
         let check = checks::a_reader_resumes(backend, cursor, Server::Same);
         fails(&["xxxxxx event"], check).await;
@@ -110,6 +144,25 @@ pub(crate) async fn damaged_text_fails_the_checks<S: Store>(release: &str) {
         let check = the_items_resume_under_their_controls(backend);
         fails(&["the wrong position"], check).await;
     }
+}
+
+/// Damages each kind of data that 0.1.3 added, and returns what the check must report.
+fn damage_the_depot<S: Store>(recording: &mut Recording) -> Vec<String> {
+    let mut reasons = Vec::new();
+    if recording.manifest.depot.is_none() {
+        return reasons;
+    }
+    for text in DEPOT_TEXTS {
+        let reversed: String = text.chars().rev().collect();
+        recording.damage(text, &reversed);
+        reasons.push(reversed);
+    }
+    let promise = S::PROMISE.map(|(text, erased)| (text, erased, "store: lossless false"));
+    for (text, replacement, reason) in ORIGIN_FIELDS.into_iter().chain(promise) {
+        recording.damage(text, replacement);
+        reasons.push(reason.to_owned());
+    }
+    reasons
 }
 
 /// Lowers each recorded number and changes two times, and asserts that the check for each one fails.

@@ -15,6 +15,9 @@ use crate::inventory::SHOP;
 use crate::recording::{MAX_TTL, Recording, Server, Store};
 use crate::scenarios::{a_damaged_copy_is_misread, fails};
 
+/// The releases that support MySQL.
+const RELEASES: [&str; 2] = ["39d64bfd", "0ddda720"];
+
 /// Reads the uptime between two readings of the clock.
 const UPTIME: &str =
     "SELECT UNIX_TIMESTAMP(); SHOW GLOBAL STATUS LIKE 'Uptime'; SELECT UNIX_TIMESTAMP()";
@@ -60,6 +63,7 @@ impl MySql {
 
 impl Store for MySql {
     const NAME: &str = "mysql";
+    const PROMISE: Option<(&str, &str)> = Some(("lossless", "reliable"));
 
     async fn load(recording: &Recording, server: Server) -> Option<Self> {
         let store = Self::empty().await?;
@@ -133,9 +137,8 @@ async fn run(session: &mut MySqlConnection, sql: &str) {
 
 /// A subscriber starts after the last row, so this appends the recorded rows again, as if a process
 /// of that release were still publishing.
-#[tokio::test]
-async fn a_subscriber_decodes_the_messages_of_39d64bfd() {
-    let recording = Recording::open::<MySql>("39d64bfd");
+async fn a_subscriber_decodes_the_messages_of(release: &str) {
+    let recording = Recording::open::<MySql>(release);
     let Some(store) = MySql::load(&recording, Server::Same).await else {
         return;
     };
@@ -154,6 +157,13 @@ async fn a_subscriber_decodes_the_messages_of_39d64bfd() {
             Some(Incoming::Message(message)) => assert_eq!(message.payload, expected),
             other => panic!("expected `{expected}`, but got {other:?}"),
         }
+    }
+}
+
+#[tokio::test]
+async fn a_subscriber_decodes_the_messages_of_every_release() {
+    for release in RELEASES {
+        a_subscriber_decodes_the_messages_of(release).await;
     }
 }
 
@@ -176,10 +186,11 @@ async fn has_the_columns_of_a_new_store(store: &MySql) {
 }
 
 #[tokio::test]
-async fn the_tables_of_39d64bfd_have_every_column() {
-    let recording = Recording::open::<MySql>("39d64bfd");
-    if let Some(store) = MySql::load(&recording, Server::Same).await {
-        has_the_columns_of_a_new_store(&store).await;
+async fn the_tables_of_every_release_have_every_column() {
+    for recording in RELEASES.map(Recording::open::<MySql>) {
+        if let Some(store) = MySql::load(&recording, Server::Same).await {
+            has_the_columns_of_a_new_store(&store).await;
+        }
     }
 }
 

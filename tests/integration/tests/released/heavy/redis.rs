@@ -18,6 +18,7 @@ pub(crate) struct Redis {
 
 impl Store for Redis {
     const NAME: &str = "redis";
+    const PROMISE: Option<(&str, &str)> = Some(("lossless", "reliable"));
 
     async fn load(recording: &Recording, server: Server) -> Option<Self> {
         let space = fresh_space()?;

@@ -108,6 +108,8 @@ pub(crate) struct Postgres {
 
 impl Store for Postgres {
     const NAME: &str = "postgres";
+    const PROMISE: Option<(&str, &str)> =
+        Some(("INSERT INTO coordinator.lossless_promise (", "-- ("));
 
     async fn load(recording: &Recording, server: Server) -> Option<Self> {
         let sql = recording.edit(&recording.read("postgres.sql"));

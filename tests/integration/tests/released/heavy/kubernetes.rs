@@ -147,10 +147,11 @@ async fn writes_the_recorded_metadata(mut store: Kubernetes, recording: &Recordi
 }
 
 #[tokio::test]
-async fn a_new_lease_has_the_metadata_of_39d64bfd() {
-    let recording = Recording::open::<Kubernetes>("39d64bfd");
-    if let Some(store) = Kubernetes::empty() {
-        writes_the_recorded_metadata(store, &recording).await;
+async fn a_new_lease_has_the_metadata_of_every_release() {
+    for recording in ["39d64bfd", "0ddda720"].map(Recording::open::<Kubernetes>) {
+        if let Some(store) = Kubernetes::empty() {
+            writes_the_recorded_metadata(store, &recording).await;
+        }
     }
 }
 

@@ -1,0 +1,68 @@
+//! The tests, and the stores that they load. Their servers use enough CPU to make other tests miss
+//! their TTLs, so the test runner gives a module with this name its own lane.
+
+mod bcb5606;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
+#[cfg(feature = "mysql")]
+mod mysql;
+mod postgres;
+mod redis;
+mod sqlite;
+
+/// Runs every scenario on one recording.
+macro_rules! recording {
+    ($module:ident, $release:literal, $store:ty) => {
+        mod $module {
+            use crate::scenarios;
+
+            #[tokio::test]
+            async fn opens_in_place() {
+                scenarios::opens_in_place::<$store>($release).await;
+            }
+
+            #[tokio::test]
+            async fn opens_as_a_backup() {
+                scenarios::opens_as_a_backup::<$store>($release).await;
+            }
+
+            #[tokio::test]
+            async fn damaged_text_fails_the_checks() {
+                scenarios::damaged_text_fails_the_checks::<$store>($release).await;
+            }
+
+            #[tokio::test]
+            async fn damaged_numbers_fail_the_checks() {
+                scenarios::damaged_numbers_fail_the_checks::<$store>($release).await;
+            }
+        }
+    };
+}
+
+#[cfg(feature = "kubernetes")]
+recording!(
+    kubernetes_0ddda720,
+    "0ddda720",
+    super::kubernetes::Kubernetes
+);
+#[cfg(feature = "mysql")]
+recording!(mysql_0ddda720, "0ddda720", super::mysql::MySql);
+recording!(postgres_0ddda720, "0ddda720", super::postgres::Postgres);
+recording!(redis_0ddda720, "0ddda720", super::redis::Redis);
+recording!(sqlite_0ddda720, "0ddda720", super::sqlite::Sqlite);
+
+#[cfg(feature = "kubernetes")]
+recording!(
+    kubernetes_39d64bfd,
+    "39d64bfd",
+    super::kubernetes::Kubernetes
+);
+#[cfg(feature = "mysql")]
+recording!(mysql_39d64bfd, "39d64bfd", super::mysql::MySql);
+recording!(postgres_39d64bfd, "39d64bfd", super::postgres::Postgres);
+recording!(redis_39d64bfd, "39d64bfd", super::redis::Redis);
+recording!(sqlite_39d64bfd, "39d64bfd", super::sqlite::Sqlite);
+
+recording!(postgres_855debd, "855debd", super::postgres::Postgres);
+recording!(redis_855debd, "855debd", super::redis::Redis);
+recording!(sqlite_855debd, "855debd", super::sqlite::Sqlite);
