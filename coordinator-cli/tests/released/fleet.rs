@@ -32,6 +32,8 @@ const DEADLINE: Duration = Duration::from_secs(90);
 pub(crate) struct Fleet {
     binary: PathBuf,
     home: TempDir,
+    /// The query of the store's URL.
+    query: &'static str,
 }
 
 impl Fleet {
@@ -39,6 +41,7 @@ impl Fleet {
         Self {
             binary: binary().into(),
             home: TempDir::new_in(coordinator_servers::memory_dir()).unwrap(),
+            query: "",
         }
     }
 
@@ -51,12 +54,16 @@ impl Fleet {
         fleet
     }
 
+    pub(crate) fn with_query(self, query: &'static str) -> Self {
+        Self { query, ..self }
+    }
+
     pub(crate) fn home(&self) -> &Path {
         self.home.path()
     }
 
     pub(crate) fn url(&self) -> String {
-        format!("sqlite:{}/fleet.db", self.home().display())
+        format!("sqlite:{}/fleet.db{}", self.home().display(), self.query)
     }
 
     /// Prepares a command. Spaces separate the arguments in `line`, except inside single quotes.

@@ -13,13 +13,14 @@ use crate::fleet::{Fleet, GROUP, IDLE, RARELY, lines_until, with_timeout};
 use crate::serve::{LOADED, Server};
 
 /// Enum-like fields whose exact values scripts depend on.
-const ENUMS: [&str; 6] = [
+const ENUMS: [&str; 7] = [
     ".state",
     ".outcome",
     ".kind",
     ".status",
     ".last_outcome",
     ".recent[]",
+    ".quarantine.cause",
 ];
 
 pub(crate) async fn observe(fleet: &Fleet) -> Facts {

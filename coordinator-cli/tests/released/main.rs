@@ -14,7 +14,9 @@
 //! | `environment.txt` | Variables that the CLI reads or passes to programs | A SQLite fleet |
 //! | `json.txt` | JSON paths, types and enum values | A SQLite fleet |
 //! | `serve.txt` | Routes, status codes, content types, metrics and labels | A SQLite fleet |
-//! | `checkpoints.txt`, `controls.txt`, `items.txt`, `schedules.txt` | The exit codes, JSON, routes and metrics of one feature | A SQLite fleet |
+//! | `checkpoints.txt`, `controls.txt`, `failures.txt`, `items.txt`, `schedules.txt` | The exit codes, JSON, routes and metrics of one feature | A SQLite fleet |
+//! | `*store.txt` | The store's settings and quarantine | A SQLite fleet, and Redis for the lossless promise |
+//! | `jobs.txt` | Probes, alerts, stored output, cancellation, retired jobs and the hashes in a job's origin | `cron` on SQLite |
 //! | `crontab.txt` | Crontab syntax, default job names and what a job receives | `cron --check`, and a SQLite fleet |
 //! | `*-urls.txt` | URL schemes, parameters and sources of credentials | Connecting to SQLite, Postgres and Redis, or to a stub for MySQL, Kubernetes, TLS, Unix sockets, Sentinel and Cluster |
 //! | `library-metrics.txt` | The names, types and labels of a node's metrics | The linked library, regardless of `COORDINATOR_TEST_CLI` |
@@ -22,22 +24,27 @@
 //! The recordings don't cover table layouts, messages, the values of the library's metric labels,
 //! proxy variables or `doctor`'s checks for stores other than SQLite. Nor do they cover output that
 //! takes an outage, data loss, a long wait or an older member: `unconfirmed`, `overdue`, `unknown`,
-//! and the contents of the `*error` and `*ignored_by` fields of controls and the group's state.
+//! failures of kind `list`, quarantine causes other than `empty` and `restored`, and the contents of
+//! the `*error` and `*ignored_by` fields of controls and the group's state.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers may panic")]
 
 #[path = "../support/command.rs"]
 mod command;
 mod crontab;
+mod dialects;
 mod environment;
 mod exit_codes;
 mod facts;
+mod failures;
 mod fleet;
+mod jobs;
 mod json;
 mod library_metrics;
 mod placement;
 mod schedules;
 mod serve;
+mod store;
 mod stub;
 mod transcript;
 mod urls;
@@ -98,6 +105,28 @@ async fn schedule_commands_are_kept() {
 }
 
 #[tokio::test]
+async fn store_commands_are_kept() {
+    facts::check("store", &store::observe(Fleet::new()).await);
+}
+
+#[tokio::test]
+async fn the_lossless_commands_are_kept() {
+    if let Some(observed) = store::on_redis(&Fleet::new()).await {
+        facts::check("redis-store", &observed);
+    }
+}
+
+#[tokio::test]
+async fn failure_reports_are_kept() {
+    facts::check("failures", &failures::observe(&Fleet::new()).await);
+}
+
+#[tokio::test]
+async fn probes_alerts_and_job_controls_are_kept() {
+    facts::check("jobs", &jobs::observe(&Fleet::new()).await);
+}
+
+#[tokio::test]
 async fn the_crontab_format_is_kept() {
     facts::check("crontab", &crontab::observe(&Fleet::new()).await);
 }
@@ -141,13 +170,32 @@ async fn kubernetes_urls_are_kept() {
 #[tokio::test]
 async fn a_renamed_flag_and_a_changed_default_are_detected() {
     let fleet = Fleet::wrapped(
-        r#""$REAL" "$@" | sed 's/--strict/--pedantic/; s/default: 40/default: 50/'"#,
+        r#""$REAL" "$@" | sed 's/--strict/--pedantic/; s/default: 40/default: 50/; s/--watch/--poll/'"#,
     );
     assert_eq!(
         facts::missing("usage", &usage::observe(&fleet).await),
         [
+            "coordinator cron --watch: takes no value",
             "coordinator doctor --strict: takes no value",
             "coordinator history --limit: default 40"
+        ]
+    );
+}
+
+#[tokio::test]
+async fn a_renamed_field_and_a_changed_exit_code_of_0_1_3_are_detected() {
+    let fleet = Fleet::wrapped(
+        r#"case "$*" in
+            "store --json") "$REAL" "$@" | sed s/seconds_left/remaining/ ;;
+            "store max-ttl 1h") exit 1 ;;
+            *) exec "$REAL" "$@" ;;
+        esac"#,
+    );
+    assert_eq!(
+        facts::missing("store", &store::observe(fleet).await),
+        [
+            "coordinator store max-ttl 1h: 0",
+            "store $.quarantine.seconds_left: integer"
         ]
     );
 }

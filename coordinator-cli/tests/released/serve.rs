@@ -1,6 +1,6 @@
 //! Checks the routes and metrics exposed by `serve`.
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::Child;
 
@@ -50,7 +50,7 @@ fn sample(line: &str) -> Vec<String> {
 
 pub(crate) struct Server {
     address: String,
-    _process: Child,
+    _process: Option<Child>,
 }
 
 pub(crate) struct Response {
@@ -61,13 +61,19 @@ pub(crate) struct Response {
 impl Server {
     pub(crate) async fn start(fleet: &Fleet) -> Self {
         let mut process = fleet.command("serve --listen 0").spawn().unwrap();
-        let line = lines_until(process.stdout.as_mut(), "http://")
-            .await
-            .pop()
-            .unwrap();
+        let address = Self::announced(process.stdout.as_mut()).await.address;
+        Self {
+            address,
+            _process: Some(process),
+        }
+    }
+
+    /// Waits for a process that the caller owns to print its address.
+    pub(crate) async fn announced(pipe: Option<impl AsyncRead + Unpin>) -> Self {
+        let line = lines_until(pipe, "http://").await.pop().unwrap();
         Self {
             address: line.split('/').nth(2).unwrap().to_owned(),
-            _process: process,
+            _process: None,
         }
     }
 

@@ -8,7 +8,7 @@ use coordinator_servers::{Binaries, Postgres, Redis, RedisProgram, Template};
 
 use crate::facts::{Facts, holding};
 use crate::fleet::{Fleet, with_timeout};
-use crate::stub;
+use crate::{dialects, stub};
 
 /// Every store must reject this name. Otherwise, accepting a parameter would prove nothing.
 pub(crate) const UNKNOWN: &str = "no_such_parameter";
@@ -27,7 +27,8 @@ const POSTGRES: &str = "
     keepalives_interval=9 keepalives_count=9 keepalives_retries=9 tcp_user_timeout=9
     load_balance_hosts=disable sslcompression=0 sslsni=1 krbsrvname=postgres gsslib=gssapi
     gssencmode=disable statement-cache-capacity=9 retention=24h cleanup=true cleanup=false
-    quarantine_new_schema=true quarantine_new_schema=false";
+    quarantine_new_schema=true quarantine_new_schema=false max_ttl=30s connect_timeout=30s
+    evict_writers=true evict_writers=false sslidentity=missing";
 
 /// These need a server with TLS.
 const POSTGRES_TLS: &str = "
@@ -42,7 +43,9 @@ const REDIS: &str = "
     retention_seconds=3600 log_entries=1000 sharded=true sharded=false listen_bytes=16777216
     db=1 protocol=resp3 user=nobody pass=wrong sentinel_user=app sentinel_password=secret
     ca=missing cert=missing key=missing retention=72h cleanup=true cleanup=false
-    password_file=password sentinel_password_file=password tls_verify=full";
+    password_file=password sentinel_password_file=password tls_verify=full max_ttl=30s
+    connect_timeout=30 connect_timeout=30s migrate=true migrate=false ssl_certfile=missing
+    ssl_keyfile=missing sslcert=missing sslkey=missing";
 
 const REDIS_FORMS: &str = "
     redis://ADDRESS/1 redis://ADDRESS,ADDRESS rediss://ADDRESS redis+tls://ADDRESS valkeys://ADDRESS
@@ -54,7 +57,8 @@ const REDIS_FORMS: &str = "
     valkey-cluster://ADDRESS";
 
 const SQLITE: &str = "
-    max_ttl_seconds=30 takeover=evidence takeover=wait-out fast_death=true fast_death=false";
+    max_ttl_seconds=30 takeover=evidence takeover=wait-out fast_death=true fast_death=false
+    max_ttl=30s trust_empty_store=true trust_empty_store=false migrate=true cleanup=true mode=rwc";
 
 #[cfg(feature = "mysql")]
 const MYSQL: &str = "
@@ -87,6 +91,11 @@ pub(crate) async fn sqlite(fleet: &Fleet) -> Facts {
             .await,
     );
     facts.extend(probe.form("sqlite:///PATH", &absolute).await);
+    for form in ["sqlite3:", "sqlite+aiosqlite:///", "sqlite+pysqlite:///"] {
+        let url = format!("{form}relative.db");
+        facts.extend(probe.form(&format!("{form}FILE"), &url).await);
+    }
+    facts.extend(dialects::sqlite(fleet).await);
     facts
 }
 
@@ -128,6 +137,7 @@ pub(crate) async fn postgres(fleet: &Fleet) -> Option<Facts> {
     facts.extend(stub::parameters(fleet, "postgres://app@ADDRESS/app?", POSTGRES_TLS).await);
     let forms = "postgres://app@ADDRESS,ADDRESS/app postgres://app@/app?host=DIRECTORY";
     facts.extend(stub::forms(fleet, forms).await);
+    facts.extend(dialects::postgres(fleet).await);
     Some(facts)
 }
 
@@ -168,6 +178,7 @@ pub(crate) async fn redis(fleet: &Fleet) -> Option<Facts> {
     fs::write(fleet.home().join("password"), server.password()).unwrap();
     let mut facts = probe.parameters(&url, REDIS).await;
     facts.extend(stub::forms(fleet, REDIS_FORMS).await);
+    facts.extend(dialects::redis(fleet).await);
     facts.extend(probe.form("redis://", &url).await);
     facts.extend(
         probe
@@ -182,6 +193,7 @@ pub(crate) async fn mysql(fleet: &Fleet) -> Facts {
     let mut facts = stub::parameters(fleet, "mysql://app@ADDRESS/app?", MYSQL).await;
     let forms = "mysql://app:secret@ADDRESS/app mariadb://app@ADDRESS/app";
     facts.extend(stub::forms(fleet, forms).await);
+    facts.extend(dialects::mysql(fleet).await);
     facts
 }
 

@@ -1,0 +1,79 @@
+//! JSON output and metrics for failing items and shards, and the checkpoints of removed items.
+
+use std::fs;
+use std::time::Duration;
+
+use coordinator_node::{Node, ShardConfig};
+
+use crate::facts::Facts;
+use crate::fleet::{Fleet, GROUP, IDLE, lines_until, poll};
+use crate::serve::Server;
+use crate::transcript::Transcript;
+
+pub(crate) async fn observe(fleet: &Fleet) -> Facts {
+    let mut transcript = Transcript::new(fleet);
+    let _failing = fleet.exec(
+        "--items feeds --items-command 'echo broken' --member a",
+        "exit 3",
+    );
+    let node = Node::builder(GROUP).url(fleet.url()).member("library");
+    let node = node.ttl(Duration::from_secs(30)).start().await.unwrap();
+    let meters = node.sharding(ShardConfig::new("meters", 1));
+    let meters = tokio::spawn(meters.run(async |_| Err("offline".into())));
+    // `exec --shards` exits with its program, so the shard leaves the member that reported it. The
+    // report has a short timeout, so a busy machine may need several attempts.
+    let fail = async || {
+        let line = "exec --ttl 30s --shards orders --count 1 --member b -- false";
+        fleet.run(line).await;
+        fleet.stdout("status --json").await
+    };
+    poll("status", &[r#""kind":"moved""#], fail).await;
+    removed_items(fleet, &mut transcript).await;
+
+    let error = [r#""error":"#];
+    transcript.json_with("items", "feeds", &error).await;
+    transcript.json_with("shards", "meters", &error).await;
+    transcript.overview(&["failures", "keyspaces"]).await;
+    // History is written in the background.
+    transcript.json_with("history", "feeds", &["broken"]).await;
+    let server = Server::start(fleet).await;
+    server.state().await;
+    let metrics = server.metrics().await.into_iter();
+    transcript.extend(metrics.filter(|it| it.contains("_failing") || it.contains("_failures")));
+    node.shutdown().await.unwrap();
+    meters.await.unwrap().unwrap();
+
+    // The states of the shards and items are still changing.
+    let mut facts = transcript.finish();
+    facts.retain(|it| !it.contains("$.keyspaces") || it.contains(".error"));
+    facts
+}
+
+async fn removed_items(fleet: &Fleet, transcript: &mut Transcript<'_>) {
+    let list = |text| fs::write(fleet.home().join("list"), text).unwrap();
+    list("acme");
+    let script = format!(r#""$CLI" checkpoint save "$COORDINATOR_ITEM" 7; {IDLE}"#);
+    let options = "--items tenants --items-file list --refresh-every 1s --member c";
+    let mut owner = fleet.exec(options, &script);
+    lines_until(owner.stdout.as_mut(), "started").await;
+    transcript
+        .run(&[
+            "checkpoint delete",
+            "checkpoint delete tenants/acme",
+            "checkpoint delete orders/0",
+        ])
+        .await;
+    list("initech");
+    let is_removed = async || {
+        let items = fleet.stdout("items tenants --json").await;
+        format!("removed: {}", !items.contains("acme"))
+    };
+    poll("items", &["removed: true"], is_removed).await;
+    // The first call returns the position, and the second finds none.
+    for _ in 0..2 {
+        transcript.json("checkpoint delete", "tenants/acme").await;
+    }
+    transcript
+        .run(&["checkpoint delete tenants/acme tenants/no-such-item"])
+        .await;
+}
