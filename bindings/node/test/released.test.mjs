@@ -45,6 +45,13 @@ const BREAKS = {
     /InvalidError: is no longer an instance of `CoordinatorError`/,
   ],
 }
+/** These only affect what 0.1.3 added. */
+const BREAKS_SINCE_0_1_3 = {
+  'removed helper': [/\bloseLease\b/g, 'dropLease', /loseLease: was removed/],
+  'removed decorator': [/\bOnItem\b/g, 'OnEach', /OnItem: was removed/],
+  'renamed option': [/\bkeepRuns\b/g, 'maxRuns', /ScheduleOptions\.keepRuns: was removed/],
+  'field that is only declared': [/\bnextRun: (?!Date)/g, 'next: ', /ScheduleReport\.nextRun: is /],
+}
 /** Only the call forms depend on this: the type of `load()` without a type argument. */
 const CHANGED_DEFAULT_TYPE = [/ load<T = unknown>/g, ' load<T = string>']
 
@@ -91,10 +98,12 @@ test('planted breaks are reported, and compatible changes are accepted', SLOW, a
   const all = [...recordings(), join(releases, 'next/node')]
 
   // Checking the breaks one at a time would be slow.
-  const broken = editedPackage(t, [...Object.values(BREAKS), CHANGED_DEFAULT_TYPE])
+  const breaks = [BREAKS, BREAKS_SINCE_0_1_3].flatMap(Object.values)
+  const broken = editedPackage(t, [...breaks, CHANGED_DEFAULT_TYPE])
   const report = (await check(broken, all)).join('\n')
   for (const release of all.map(releaseOf)) {
-    for (const [name, [, , expected]] of Object.entries(BREAKS)) {
+    const newer = release === '39d64bfd' ? {} : BREAKS_SINCE_0_1_3
+    for (const [name, [, , expected]] of [BREAKS, newer].flatMap(Object.entries)) {
       const line = new RegExp(`^${release}: ${expected.source}`, 'm')
       assert.match(report, line, `${name} wasn't reported for ${release}:\n${report}`)
     }

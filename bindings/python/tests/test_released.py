@@ -39,6 +39,12 @@ BREAKS = {
     "removed base class": (r"(class Timeout\(\w+), TimeoutError", r"\1", "Timeout: .*TimeoutError"),
     "attribute that is only declared": (r"self\.text = text", "self.text: str", r"\.text: was rem"),
 }
+# These only affect what 0.1.3 added.
+BREAKS_SINCE_0_1_3 = {
+    "removed helper": (r"def lose_lease\(", "def _lose_lease(", r"Sandbox\.lose_lease: was remov"),
+    "renamed option": (r"\bkeep_runs\b", "max_runs", r"Node\.schedule: .*keep_runs"),
+    "renamed field": (r"\bnext_run:", "upcoming:", r"ScheduleReport\.next_run: was removed"),
+}
 # Only the call forms depend on this.
 INVARIANT_LOCK = (r", covariant=True", "")
 
@@ -102,7 +108,8 @@ def check_edited(tool, next_release, tmp_path_factory):
 @pytest.fixture(scope="module")
 def report(check_edited):
     """The report on a package with all the breaks. Checking them one at a time would be slow."""
-    result = check_edited([*(edit[:2] for edit in BREAKS.values()), INVARIANT_LOCK])
+    breaks = [*BREAKS.values(), *BREAKS_SINCE_0_1_3.values()]
+    result = check_edited([*(edit[:2] for edit in breaks), INVARIANT_LOCK])
     assert result.returncode == 1
     return result.stdout
 
@@ -128,6 +135,14 @@ def test_a_planted_break_is_reported(report, next_release, name):
     for recording in [*recordings(), next_release]:
         expected = rf"^{recording.parent.name}: coordinator_fleet\.\S*{BREAKS[name][2]}"
         assert re.search(expected, report, re.M), report
+
+
+@pytest.mark.parametrize("name", BREAKS_SINCE_0_1_3)
+def test_a_planted_break_of_a_newer_item_is_reported(report, name):
+    expected = rf"^(\w+): coordinator_fleet\.\S*{BREAKS_SINCE_0_1_3[name][2]}"
+    releases = re.findall(expected, report, re.M)
+    assert "0ddda720" in releases, report
+    assert "39d64bfd" not in releases, report
 
 
 def test_a_planted_break_of_a_call_form_is_reported(report):

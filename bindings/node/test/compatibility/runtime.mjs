@@ -21,7 +21,7 @@ export async function loadPackage(project) {
   writeFileSync(loader, 'export default specifier => import(specifier)\n')
   const require = createRequire(loader)
   const { default: load } = await import(pathToFileURL(loader).href)
-  const values = await samples(require(PACKAGE))
+  const values = await samples({ ...require(PACKAGE), ...require(`${PACKAGE}/nestjs`) })
 
   /** @type {(api: Api, specifiers: string[]) => Promise<Problem[]>} */
   return async (api, specifiers) => {

@@ -4,12 +4,13 @@ import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 /** @import * as Package from 'coordinator-fleet' */
+/** @import * as Nest from 'coordinator-fleet/nestjs' */
 
 const DEADLINE = 45_000
 // The node would warn that the work returns immediately.
 const OPTIONS = { group: 'samples', logger: { error: console.error, warn() {} } }
 
-/** @type {Record<string, (node: Package.Node) => unknown>} */
+/** @type {Record<string, (node: Package.Node, api: typeof Package & typeof Nest) => unknown>} */
 const SAMPLES = {
   Node: node => node,
   Health: node => node.health(),
@@ -17,17 +18,35 @@ const SAMPLES = {
   Lock: node => node.lock('lock', held => held),
   LeaseLostError: async node => (await node.lock('lost', held => held)).signal.reason,
   Permit: node => node.semaphore('permit', 1, permit => permit),
+  MultiLock: node => node.locks(['one', 'two'], held => held),
+  Leadership: node => node.leadership('leadership'),
   Service: node => node.election('service', () => {}),
   Lease: node => new Promise(resolve => node.election('lease', resolve)),
   ScheduledRun: node => new Promise(resolve => node.schedule('@every 1s', { name: 'a' }, resolve)),
   CheckpointedLease: node => new Promise(resolve => node.shards('base', { count: 1 }, resolve)),
   Shard: node => new Promise(resolve => node.shards('shard', { count: 1 }, resolve)),
+  DenseShard: node => new Promise(resolve => node.denseShards('dense', resolve)),
   Item: node => new Promise(resolve => node.items('item', ['a'], resolve)),
+  CoordinatorModule: (_, api) => new api.CoordinatorModule(),
+  ConfiguredModule: (_, api) => api.CoordinatorModule.forRoot({ url: 'memory:', group: 'nest' }),
   Stream: node => node.subscribe('stream'),
   Term(node) {
     node.election('term', term => term.waitForDrain())
     return first(node.watchLeader('term'), term => term)
   },
+  async LogRecord(_, api) {
+    let record
+    const onLog = (/** @type {Package.LogRecord} */ it) => (record = it)
+    const node = await api.connect(`memory:${randomUUID()}`, { group: 'log', debug: true, onLog })
+    await node.close()
+    return record
+  },
+  async Owner(node) {
+    await new Promise(resolve => node.election('owner', term => (resolve(0), term.waitForDrain())))
+    return node.leaderOf('owner')
+  },
+  ScheduleReport: node => reportAfterRun(node, 'report'),
+  RunRecord: async node => (await reportAfterRun(node, 'record')).runs[0],
   async Message(node) {
     const messages = await node.subscribe('message')
     await node.publish('message', '')
@@ -43,17 +62,28 @@ const SAMPLES = {
 /**
  * Returns the outcome of getting each sample, by the name of its type.
  *
- * @param {typeof Package} api
+ * @param {typeof Package & typeof Nest} api The exports of both entry points.
  */
 export async function samples(api) {
   // A failure must not hide the other checks' reports, which usually explain it.
   const connecting = (async () => api.connect(`memory:${randomUUID()}`, OPTIONS))()
   const deadline = sleep(DEADLINE, 0, { ref: false }).then(() => Promise.reject('timed out'))
   const results = await Promise.allSettled(
-    Object.values(SAMPLES).map(get => Promise.race([connecting.then(get), deadline])),
+    Object.values(SAMPLES).map(get =>
+      Promise.race([connecting.then(node => get(node, api)), deadline]),
+    ),
   )
   await Promise.allSettled([connecting.then(node => node.close())])
   return new Map(Object.keys(SAMPLES).map((name, i) => [name, results[i]]))
+}
+
+/**
+ * @param {Package.Node} node
+ * @param {string} name
+ */
+async function reportAfterRun(node, name) {
+  await new Promise(resolve => node.schedule('@every 1s', { name }, resolve))
+  return node.scheduleReport(name)
 }
 
 /**
