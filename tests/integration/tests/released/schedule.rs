@@ -1,13 +1,10 @@
 //! Continues the recorded schedules from the time when they were recorded.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use coordinator_core::{
-    Backend, Checkpoint, CheckpointError, CheckpointStore, FencingToken, Group, Keyspace, Load,
-    Save, ShardId, StoreId, StoreTime, StoredCheckpoint, async_trait,
-};
+use coordinator_core::{Backend, CheckpointError, CheckpointStore, Group, StoreTime, async_trait};
+use coordinator_intercept::{Interceptor, intercept_with};
 use coordinator_node::{Node, RunOutcome, Schedule, ScheduleControl, ScheduleReport};
 use tokio::sync::mpsc;
 
@@ -108,68 +105,33 @@ async fn run_once(backend: &Backend, group: &str, schedule: impl Fn(&Node) -> Sc
 }
 
 fn rewind<S: Store>(backend: &Backend, start_millis: u64) -> Backend {
-    let mut backend = backend.clone();
-    backend.checkpoints = Some(Arc::new(Rewound {
-        store: backend.checkpoints.expect("checkpoints"),
+    let clock = Rewound {
         has_clock: S::HAS_CLOCK,
         start_millis,
         first_read: OnceLock::new(),
-    }));
-    backend
+    };
+    intercept_with(backend.clone(), Arc::new(clock))
 }
 
 /// A store whose clock starts at `start_millis` when it is first read.
 struct Rewound {
-    store: Arc<dyn CheckpointStore>,
     has_clock: bool,
     start_millis: u64,
     first_read: OnceLock<Instant>,
 }
 
 #[async_trait]
-impl CheckpointStore for Rewound {
-    async fn store_time(&self, group: &Group) -> Result<Option<StoreTime>, CheckpointError> {
+impl Interceptor for Rewound {
+    async fn store_time(
+        &self,
+        store: &dyn CheckpointStore,
+        group: &Group,
+    ) -> Result<Option<StoreTime>, CheckpointError> {
         // The real clock must also be readable with the recorded data.
-        let time = self.store.store_time(group).await?;
+        let time = store.store_time(group).await?;
         assert_eq!(time.is_some(), self.has_clock);
         let elapsed = self.first_read.get_or_init(Instant::now).elapsed();
         let elapsed = u64::try_from(elapsed.as_millis()).expect("a short duration");
         Ok(Some(StoreTime::new(self.start_millis + elapsed)))
-    }
-
-    async fn load(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        shard: ShardId,
-        token: FencingToken,
-    ) -> Result<Load, CheckpointError> {
-        self.store.load(group, keyspace, shard, token).await
-    }
-
-    async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, CheckpointError> {
-        self.store.save(checkpoint).await
-    }
-
-    async fn list(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-    ) -> Result<BTreeMap<ShardId, StoredCheckpoint>, CheckpointError> {
-        self.store.list(group, keyspace).await
-    }
-
-    async fn replace(
-        &self,
-        group: &Group,
-        keyspace: &Keyspace,
-        shard: ShardId,
-        new: &StoredCheckpoint,
-    ) -> Result<bool, CheckpointError> {
-        self.store.replace(group, keyspace, shard, new).await
-    }
-
-    fn store(&self) -> StoreId {
-        self.store.store()
     }
 }
