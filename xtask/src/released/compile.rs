@@ -113,6 +113,7 @@ impl Compiler {
     fn command(&self, package: &Release, program: &Program<'_>) -> Result<Command, Error> {
         let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
         rustc.env("CARGO_MANIFEST_DIR", &package.directory);
+        rustc.env("CARGO_PKG_VERSION", "0.1.0");
         rustc.arg(package.directory.join(program.source));
         rustc.args(["--edition=2024", "--cap-lints=allow"]);
         rustc.args(["--crate-name", program.name]);

@@ -56,7 +56,7 @@ pub async fn postgres_transaction(term: &Leadership, pool: &sqlx::PgPool) -> any
 pub async fn mysql_transaction(term: &Leadership, pool: &sqlx::MySqlPool) -> anyhow::Result<()> {
     use mysql::Fence;
 
-    mysql::FenceStatement::save(&term.lease()?, "7".into());
+    mysql::FenceStatement::save(term.lease()?, "7".into());
     term.fenced_transaction(&mut *pool.acquire().await?, async |tx| {
         sqlx::query("delete from jobs").execute(&mut **tx).await?;
         Ok(())
