@@ -115,12 +115,22 @@ mod tests {
 
     #[test]
     fn a_break_of_an_item_that_0_1_3_added_is_reported() {
-        let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released");
-        let mut current = Api::read(&releases.join("0ddda720/api")).unwrap();
+        let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released");
+        let releases = tempfile::tempdir().unwrap();
+        fs::write(releases.path().join("renamed.txt"), "").unwrap();
+        // Comparing whole releases takes several seconds.
+        let [_, mut current] = ["39d64bfd", "0ddda720"].map(|name| {
+            let mut api = Api::read(&recorded.join(name).join("api")).unwrap();
+            api.items.retain(|it| it.contains("::ScheduleControl::"));
+            api.required.clear();
+            api.record(releases.path(), name).unwrap();
+            api
+        });
+        check(releases.path(), &current).unwrap();
+
         let removed = "coordinator_node::ScheduleControl::cancel";
         current.items.retain(|it| api::own_path(it) != removed);
-
-        let error = check(&releases, &current).unwrap_err().to_string();
+        let error = check(releases.path(), &current).unwrap_err().to_string();
         assert!(error.contains("tests/released/0ddda720/"), "{error}");
         assert!(error.contains(removed), "{error}");
         assert!(!error.contains("39d64bfd"), "{error}");
