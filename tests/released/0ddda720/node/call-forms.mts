@@ -1,6 +1,6 @@
 // Calls that 0.1.3 added. Most of them depend on type inference, and together they pass every new
 // option.
-import { deepEqual, equal, ok, throws } from 'node:assert/strict'
+import { deepEqual, equal, ok, rejects } from 'node:assert/strict'
 
 import { connect, LeaseLostError } from 'coordinator-fleet'
 import type { DenseShard, Lease, MultiLock, Node, Owner, RunRecord } from 'coordinator-fleet'
@@ -69,9 +69,11 @@ async function helpers() {
   await using node = await testNode({ member: 'one' })
   node.schedule('@yearly', { name: 's' }, run => run.due.getUTCFullYear())
   equal(await runSchedule(node, 's', { due: new Date('2030-06-01') }), 2030)
-  const held = await node.lock('a')
-  loseLease(node, 'a')
-  throws(() => held.check(), LeaseLostError)
+  const lost = node.lock('a', held => {
+    loseLease(node, 'a')
+    held.check()
+  })
+  await rejects(lost, LeaseLostError)
 }
 
 async function main() {

@@ -49,7 +49,8 @@ async def services(node: Node) -> None:
 
     @node.shards("k", count=1)
     async def work(shard: Shard) -> None:
-        started.put_nowait(shard.service)
+        assert_type(shard.service, str | None)
+        started.put_nowait("k")
         await shard.wait_for_drain()
 
     @node.schedule(
