@@ -109,8 +109,8 @@ Usage: cargo xtask <command> [arguments]
                          Run node processes under random faults, then check for overlapping holders,
                          lost messages and leaks. Defaults to 30 minutes on Postgres
                            --beside PROGRAM  Run half of the nodes on another version
-  beside [REVISION]      Build a past release's command (default: 0.1.2), and check that its semaphores
-                         and read-write locks exclude this version's on every store
+  beside [REVISION]      Build a past release's command (default: 0.1.3 and 0.1.2), and check that its
+                         semaphores and read-write locks exclude this version's on every store
   sim [ARGS]             Simulate fleets under faults, checking invariants at every step. Defaults to
                          2,000 fresh seeds. Prints commands that replay the run and any violation:
                            cargo xtask sim --seeds 200000 --first 5000 --jobs 4
@@ -147,7 +147,8 @@ Usage: cargo xtask <command> [arguments]
                            --release NAME    Record them as release NAME
   released               Type-check the released programs against the workspace, and run a few
   packages               Outside the checkout, build the README's programs against a git dependency,
-                         and build and run all released programs against the packaged crates
+                         check each released program with only the features that it needs, and run
+                         them all against the packaged crates
   features               Outside the workspace, type-check each dependency line in the manual, and the
                          default features with no store and with each local one
                            --checkout PATH   Check another checkout, such as a past release. Give it first
