@@ -12,7 +12,7 @@ mod tools;
 
 pub(crate) use self::bench::run as bench;
 use self::build::Profile;
-pub(crate) use self::lint::scripts as lint_scripts;
+pub(crate) use self::lint::{clippy, scripts as lint_scripts};
 pub(crate) use self::suites::{build_for_ci, test_for_ci, test_other_pythons};
 use crate::error::Error;
 

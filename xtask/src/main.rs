@@ -165,7 +165,7 @@ Usage: cargo xtask <command> [arguments]
                            required          Everything that `ci` runs
                            extended          The load tests and repeated modes
                            newcomer          The README's commands and quick start, in their own builds
-                           features          The `features --each` command
+                           features          `features --each`, and Clippy on the bindings' own features
                            soak              A one-minute soak each on Postgres and Redis
                            fleet             Rust, Python, Node and `exec` in one fleet, under kills
                            apps              The packages in real web servers, ORMs and test runners
@@ -191,6 +191,7 @@ Usage: cargo xtask <command> [arguments]
 ";
 
 fn main() -> ExitCode {
+    process::xtask();
     match run(env::args().skip(1).collect()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
+use std::sync::{OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -106,9 +106,12 @@ pub(crate) fn built(profile: &str, name: &str) -> Command {
     Command::new(target_dir().join(profile).join(file))
 }
 
-/// Returns the path of this program. [`env::current_exe`] is stale once a build has replaced it.
-pub(crate) fn xtask() -> PathBuf {
-    built("debug", "xtask").get_program().into()
+/// Returns the path of this program. [`env::current_exe`] is stale once a build has replaced the file,
+/// so `main` calls this first.
+pub(crate) fn xtask() -> &'static Path {
+    static PATH: OnceLock<PathBuf> = OnceLock::new();
+    let usual = |_| built("debug", "xtask").get_program().into();
+    PATH.get_or_init(|| env::current_exe().unwrap_or_else(usual))
 }
 
 /// Runs a program that reports its own errors, adding nothing to its output.

@@ -63,8 +63,7 @@ impl Profile {
 
     pub(super) fn member(self) -> PathBuf {
         tools::target_dir().join(match self {
-            Self::Debug => "debug/coordinator-member",
-            Self::Shared => "../debug/coordinator-member",
+            Self::Debug | Self::Shared => "debug/coordinator-member",
             Self::Release => "release/coordinator-member",
         })
     }

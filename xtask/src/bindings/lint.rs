@@ -36,7 +36,8 @@ fn node_package() -> Result<(), Error> {
     process::run(&mut npm(&source("node"), &["run", "lint"]))
 }
 
-fn clippy() -> Result<(), Error> {
+/// Unlike the shared build, this enables only the features that the packages ship with.
+pub(crate) fn clippy() -> Result<(), Error> {
     let mut clippy = cargo(&["clippy", "--locked"]);
     process::run(clippy.args(CRATES).args(["--", "-D", "warnings"]))
 }

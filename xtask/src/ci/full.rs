@@ -103,6 +103,7 @@ fn each_feature(steps: &mut Steps) {
     steps.step("each feature alone", || {
         features::run(&["--each".to_owned()])
     });
+    steps.step("the bindings' own features", bindings::clippy);
 }
 
 fn soak(steps: &mut Steps) {

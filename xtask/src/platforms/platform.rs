@@ -119,9 +119,10 @@ fn other_workspaces() -> PathBuf {
     directory().join("windows-other")
 }
 
-/// Returns the path of a library that [`Platform::cargo_in`] has built for Windows.
+/// Returns the path of a library that [`Platform::cargo`] has built for Windows.
 pub(super) fn windows_library(name: &str) -> PathBuf {
-    other_workspaces().join(WINDOWS).join("debug").join(name)
+    let build = directory().join("windows").join(WINDOWS);
+    build.join("debug").join(name)
 }
 
 /// Returns an empty directory, which is kept afterward to help with debugging.

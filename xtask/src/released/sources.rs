@@ -16,7 +16,9 @@ pub(crate) const RELEASES: &str = "tests/released";
 pub(crate) fn releases() -> Result<Vec<String>, Error> {
     let entries = fs::read_dir(process::root().join(RELEASES));
     let entries = entries.map_err(Error::io(format!("list {RELEASES}")))?;
-    let directories = entries.flatten().filter(|it| it.path().is_dir());
+    let directories = entries
+        .flatten()
+        .filter(|it| it.path().join("Cargo.toml").exists());
     let mut names: Vec<_> = directories
         .map(|it| it.file_name().to_string_lossy().into_owned())
         .collect();
