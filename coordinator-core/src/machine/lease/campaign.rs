@@ -46,7 +46,7 @@ impl Intent {
 ///    +---- denied -----+
 /// ```
 ///
-/// This resets to `Nothing` when the term starts or an unconfirmed grant expires.
+/// A request can be delayed for any time, so `Indeterminate` lasts until the term starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unresolved {
     Nothing,
@@ -54,8 +54,8 @@ pub(super) enum Unresolved {
     Latest {
         sent_at: Moment,
     },
-    /// An acquire request got no response. It may still reach the store, even after a later request
-    /// is denied.
+    /// An acquire request got no response, or its grant was never confirmed. The store may have a
+    /// grant for it at any later time, even after another request is denied.
     Indeterminate {
         sent_at: Moment,
     },
@@ -85,7 +85,7 @@ impl Unresolved {
     }
 
     /// Records that the latest acquire has an unknown outcome.
-    fn indeterminate(&mut self) {
+    pub(super) fn indeterminate(&mut self) {
         if let Self::Latest { sent_at } = *self {
             *self = Self::Indeterminate { sent_at };
         }

@@ -166,8 +166,10 @@ impl LeaseMachine {
         if let Phase::Leading(_) = self.phase {
             return self.lose(LostCause::Superseded);
         }
-        // The grant expired before we could confirm it, so resume the campaign.
-        self.unresolved = Unresolved::Nothing;
+        // The grant expired before we could confirm it, so resume the campaign. The claim can still
+        // hold the lease again without a new request: a delayed acquire may arrive, or the store's
+        // clock may step back. The next grant must therefore be confirmed too (T1).
+        self.unresolved.indeterminate();
         match self.config.patience {
             Patience::Once => self.finish(Outcome::NoAnswer(ErrorKind::Unavailable)),
             Patience::Wait => self.phase = Phase::Waiting { retry_at: now },

@@ -269,6 +269,31 @@ fn a_grant_that_cannot_be_confirmed_is_left_to_expire() {
     }
 }
 
+/// T1: the second grant may be old, because a delayed acquire created it or the store's clock
+/// stepped back. Repeating the claim didn't extend it.
+#[test]
+fn a_grant_that_follows_an_unconfirmed_one_is_renewed_before_use() {
+    for is_first_acquire_delayed in [true, false] {
+        let mut lease = campaign(config(Patience::Wait));
+        let mut request = request_of(&lease.step(at(0.0), Event::Tick));
+        if is_first_acquire_delayed {
+            let kind = ErrorKind::Indeterminate;
+            let _ = lease.step(at(3.0), Event::Failed { request, kind });
+            request = request_of(&lease.step(at(7.0), Event::Tick));
+        }
+        let token = TOKEN;
+        let request = request_of(&lease.step(at(8.0), Event::Granted { request, token }));
+        assert_eq!(lease.step(at(19.0), Event::Gone { request }), []);
+
+        let request = request_of(&lease.step(at(25.0), Event::Tick));
+        let actions = lease.step(at(25.0), Event::Granted { request, token });
+        assert!(matches!(actions[..], [Action::Renew { .. }]), "{actions:?}");
+        let (request, until) = (request_of(&actions), at(34.0));
+        let actions = lease.step(at(25.5), Event::Renewed { request });
+        assert_eq!(actions, [Action::Elected { token, until }]);
+    }
+}
+
 /// T3, I6.
 #[test]
 fn an_untrusted_grant_starts_no_term_during_quarantine() {

@@ -72,6 +72,19 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
     },
     Mutant {
+        name: "late-acquire-forgotten",
+        world: "leases",
+        rules: &["T1"],
+        description: "When an unconfirmed grant expires, the campaign forgets that an earlier acquire can \
+         still arrive.",
+        caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
+        edits: &[statement(
+            TERM,
+            "self.unresolved.indeterminate();",
+            "self.unresolved = Unresolved::Nothing;",
+        )],
+    },
+    Mutant {
         name: "late-answer-revives",
         world: "leases",
         rules: &["T2"],
