@@ -3,6 +3,7 @@
 mod cost;
 mod minimal_store;
 mod multi;
+mod quarantine;
 mod read_write;
 mod semaphore;
 

@@ -160,6 +160,7 @@ impl PermitRequest<'_> {
             biased;
             entered = self.gate.enter(request, Patience::Wait) => entered?,
             permit = Box::pin(self.overtake_lower_limits()), if limits_may_differ => return permit,
+            permit = Box::pin(self.bypass_quarantined_gate()) => return permit,
         };
         let Some(gate) = entered else {
             return Ok(None);
@@ -207,6 +208,23 @@ impl PermitRequest<'_> {
                 return Ok(Some(permit));
             }
             self.request.sleep(&mut backoff).await;
+        }
+    }
+
+    /// Waits for a slot that its holder hands off during a quarantine (I9). Nobody can hand off a gate
+    /// that was free, and the limit doesn't depend on the gate (Q1, Q3).
+    async fn bypass_quarantined_gate(&self) -> CampaignResult {
+        let (request, mut backoff) = (&self.request, poll_backoff());
+        loop {
+            request.context.quarantine.in_effect().await;
+            request.sleep(&mut backoff).await;
+            // The queue reports any failure, and we must not lose our place in it.
+            if let Ok((None, holders)) = self.read().await
+                && let Ok(Some(permit)) =
+                    request.first_free(&self.slots, &holders, Role::Slot).await
+            {
+                return Ok(Some(permit));
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use std::slice;
 
 use coordinator_backend_kit::__private::Blocked;
 use coordinator_core::machine::lease::Patience;
-use coordinator_core::{Holder, Key};
+use coordinator_core::{Holder, Key, LockError};
 use futures_util::future::try_join_all;
 use rand::RngExt;
 
@@ -17,8 +17,9 @@ type Holders = Vec<Option<Holder>>;
 impl Request<'_> {
     /// Tries the keys that had no holder until one is granted, starting with the first.
     ///
-    /// A former holder's open transaction only blocks its own key (F3), so the search continues. It
-    /// ends at the second failure that has no such explanation, which suggests an outage.
+    /// A former holder's open transaction only blocks its own key (F3), and a quarantine may have ended
+    /// for any one key (I9), so the search continues. It ends at the second failure that has no such
+    /// explanation, which suggests an outage.
     pub(super) async fn first_free(
         &self,
         keys: &[Key],
@@ -36,7 +37,8 @@ impl Request<'_> {
             match self.campaign(key, role, Patience::Once).await {
                 Ok(None) => self.avoid_rivals(keys, &mut free).await?,
                 Err(error @ AcquireError::Unavailable { .. }) => {
-                    let is_explained = is_stuck || Blocked::find(&error).is_some();
+                    let is_explained =
+                        is_stuck || is_quarantined(&error) || Blocked::find(&error).is_some();
                     if !is_explained && std::mem::replace(&mut has_unexplained_failure, true) {
                         return Err(error);
                     }
@@ -134,6 +136,13 @@ impl Request<'_> {
         self.release(Vec::from_iter(held)).await;
         Ok(())
     }
+}
+
+fn is_quarantined(error: &AcquireError) -> bool {
+    let AcquireError::Unavailable { source, .. } = error else {
+        return false;
+    };
+    matches!(source.downcast_ref(), Some(LockError::Quarantined { .. }))
 }
 
 /// Returns the keys whose holders are unconfirmed.

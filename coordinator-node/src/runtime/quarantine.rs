@@ -1,10 +1,11 @@
-//! Tracks the store's quarantine for the health report.
+//! Tracks the store's quarantine, for the health report and for waiters that it holds up.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{Clock, ErrorKind, LockBackend, Moment};
+use tokio::sync::Notify;
 
 use crate::runtime::backend_call::call_within;
 use crate::runtime::portable::sleep;
@@ -15,6 +16,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Quarantine {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
+    recorded: Notify,
 }
 
 #[derive(Default)]
@@ -29,8 +31,11 @@ struct State {
 
 impl Quarantine {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        let state = Mutex::default();
-        Self { clock, state }
+        Self {
+            clock,
+            state: Mutex::default(),
+            recorded: Notify::new(),
+        }
     }
 
     /// Records that the store is quarantined (I2). Returns `true` if the caller must start
@@ -39,6 +44,7 @@ impl Quarantine {
         let mut state = self.state.lock();
         state.until = self.clock.now() + ends_within;
         state.has_granted = false;
+        self.recorded.notify_waiters();
         !std::mem::replace(&mut state.is_followed, true)
     }
 
@@ -50,6 +56,17 @@ impl Quarantine {
         let state = self.state.lock();
         let left = state.until.since(self.clock.now());
         (!state.has_granted && !left.is_zero()).then_some(left)
+    }
+
+    /// Waits until the store is known to be quarantined.
+    pub(crate) async fn in_effect(&self) {
+        loop {
+            let recorded = self.recorded.notified();
+            if self.time_left().is_some() {
+                return;
+            }
+            recorded.await;
+        }
     }
 
     /// Polls the store until the quarantine is over, because it can end early (I10).
