@@ -3,8 +3,9 @@
 //!
 //! Initially only the first member is running, so it gets all shards. The others may start at any
 //! time, and draining may take any time up to its deadline. The fault budget covers crashes,
-//! sleeping through deadlines, partitions from the store, lost replies, swaps that arrive after
-//! their planner timed out, unnoticed planner replacement, and data loss in the store.
+//! sleeping through deadlines, partitions from the store, lost replies, unnoticed planner
+//! replacement, and data loss in the store. It also covers writes that arrive at any time after they
+//! timed out: joins, heartbeats, and the planner's fences, swaps and evictions.
 //!
 //! Within a time unit, events happen in a fixed order: shard runners read the document, canceled
 //! work stops, and planners receive their replies. Only faults, which can occur at any point,
@@ -19,19 +20,21 @@
 //! ignores cancellation.
 
 mod digest;
+mod late;
 mod node;
 mod requests;
 mod store;
 
 use std::collections::BTreeSet;
 
-use coordinator_core::machine::planner::{PlannerAction, PlannerEvent};
+use coordinator_core::machine::planner::PlannerEvent;
 use coordinator_core::{FencingToken, Keyspace, Slot};
 
 use super::clock::moment;
 use super::explore::Model;
 use super::outline::Outlined;
-use node::{Node, Process, RELATIVE, Run, StoreRequest};
+use late::Late;
+use node::{Node, Process, RELATIVE, Run};
 use store::Store;
 
 const MEMBERS: usize = 3;
@@ -44,10 +47,6 @@ const WINDOW: u32 = TTL - 1;
 const BEAT: u32 = 1;
 /// The drain timeout, in units.
 const DRAIN: u32 = 2;
-/// The longest time a late request stays in the network, in units.
-const LINGER: u32 = TTL;
-/// The maximum time that all members can be disconnected from the store, in units.
-const MAX_OUTAGE: u8 = 3;
 
 fn keyspace() -> Keyspace {
     Keyspace::from("orders")
@@ -64,8 +63,10 @@ pub struct Faults {
     pub cuts: u8,
     /// The number of lost replies to planner requests, heartbeats and shard runner reads.
     pub losses: u8,
-    /// The number of swaps that reach the store long after timing out.
+    /// The number of planner writes that can reach the store at any time after timing out.
     pub delays: u8,
+    /// The number of joins and heartbeats that can do the same.
+    pub member_delays: u8,
     /// The number of times a planner is replaced without being notified.
     pub replacements: u8,
     /// The number of times the store loses its data.
@@ -80,6 +81,7 @@ impl Faults {
         cuts: 0,
         losses: 0,
         delays: 0,
+        member_delays: 0,
         replacements: 0,
         data_losses: 0,
     };
@@ -108,9 +110,15 @@ impl Faults {
         self
     }
 
-    /// Sets the maximum number of delayed swaps.
+    /// Sets the maximum number of delayed planner writes.
     pub const fn delays(mut self, delays: u8) -> Self {
         self.delays = delays;
+        self
+    }
+
+    /// Sets the maximum number of delayed joins and heartbeats.
+    pub const fn member_delays(mut self, member_delays: u8) -> Self {
+        self.member_delays = member_delays;
         self
     }
 
@@ -149,13 +157,6 @@ pub struct Handoff {
     pub defect: Option<Defect>,
 }
 
-/// A swap that has timed out but is still in flight.
-#[derive(Debug, Clone)]
-struct Late {
-    pending: StoreRequest,
-    since: u32,
-}
-
 /// The complete state at one instant.
 #[derive(Debug, Clone)]
 pub struct State {
@@ -167,8 +168,6 @@ pub struct State {
     /// The holder of the planner lease. `token` is that lease's newest token.
     leader: Option<usize>,
     token: u64,
-    /// How long all members have been disconnected from the store, in units.
-    outage: u8,
 }
 
 /// A step of the model.
@@ -181,9 +180,13 @@ pub enum Action {
     Serve { node: usize, pending: usize },
     /// A planner's request is handled, and the reply is lost.
     LoseReply { node: usize, pending: usize },
-    /// A swap times out while it is still in flight.
+    /// A planner's write times out while it is still in flight.
     Delay { node: usize, pending: usize },
-    /// A delayed swap reaches the store.
+    /// A member sends an extra heartbeat, which times out while it is still in flight.
+    DelayHeartbeat { node: usize },
+    /// One of a member's earlier joins turns out to be still in flight.
+    DelayJoin { node: usize },
+    /// A delayed request reaches the store.
     Arrive { late: usize },
     /// A shard runner reads the document.
     Read { node: usize },
@@ -230,7 +233,6 @@ impl Model for Handoff {
             faults: self.faults,
             leader: None,
             token: 0,
-            outage: 0,
         };
         let settled = state.settle();
         debug_assert_eq!(settled, Ok(()), "the first member should be able to join");
@@ -241,10 +243,7 @@ impl Model for Handoff {
         let mut actions = state.prompt();
         let quiet = actions.is_empty();
         if quiet {
-            let must_return = state.outage >= MAX_OUTAGE && state.is_outage();
-            if !must_return {
-                actions.push(Action::Time);
-            }
+            actions.push(Action::Time);
             state.idle(&mut actions);
         }
         for node in &state.nodes {
@@ -270,6 +269,9 @@ impl Model for Handoff {
     }
 
     fn is_good(&self, state: &State) -> bool {
+        if state.is_outage() {
+            return true;
+        }
         let Some(document) = &state.store.machine().document else {
             return false;
         };
@@ -356,7 +358,7 @@ impl State {
         if self.faults.losses > 0 && !it.cut {
             actions.push(Action::LoseReply { node, pending });
         }
-        if self.faults.delays > 0 && matches!(*oldest.action, PlannerAction::Swap(_)) {
+        if self.faults.delays > 0 && Late::of(oldest).is_some() {
             actions.push(Action::Delay { node, pending });
         }
     }
@@ -377,6 +379,10 @@ impl State {
             }
             if self.faults.losses > 0 && !it.loses_reply && !it.cut && !process.asleep {
                 actions.push(Action::LoseHeartbeatReply { node });
+            }
+            if self.faults.member_delays > 0 && it.is_connected() {
+                actions.push(Action::DelayHeartbeat { node });
+                actions.push(Action::DelayJoin { node });
             }
         }
     }
@@ -414,13 +420,15 @@ impl State {
                 self.faults.delays -= 1;
                 self.delay(node, pending);
             }
-            Action::Arrive { late } => {
-                let pending = self.late.remove(late).pending;
-                if let PlannerAction::Swap(swap) = &*pending.action {
-                    // The planner is no longer waiting for the reply.
-                    return self.swap(swap, &pending.snapshot).map(drop);
-                }
+            Action::DelayHeartbeat { node } => {
+                self.faults.member_delays -= 1;
+                self.delay_heartbeat(node);
             }
+            Action::DelayJoin { node } => {
+                self.faults.member_delays -= 1;
+                self.late.push(Late::Join(node));
+            }
+            Action::Arrive { late } => return self.arrive(late),
             Action::Read { node } => return self.nodes[node].read(now, self.store.machine()),
             Action::Misread { node } => {
                 self.faults.losses -= 1;
@@ -472,14 +480,8 @@ impl State {
     }
 
     fn pass(&mut self) {
-        self.outage = if self.is_outage() {
-            MAX_OUTAGE.min(self.outage + 1)
-        } else {
-            0
-        };
         self.now += 1;
         let now = self.now;
-        self.late.retain(|late| now < late.since + LINGER);
         if self.store.machine().has_obsolete_records(moment(now)) {
             self.store
                 .change(|store| store.remove_obsolete_records(moment(now)));
@@ -520,6 +522,7 @@ impl State {
                 self.leader = self.leader.filter(|leader| *leader != node);
             }
         }
+        self.drop_superseded_heartbeats();
         Ok(())
     }
 

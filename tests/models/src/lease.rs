@@ -2,7 +2,7 @@
 //! its data.
 //!
 //! The fault budget covers crashes and restarts, sleeping through deadlines, requests and replies
-//! that are lost or delayed by up to 1.5 TTLs, data loss in the store, and resignations.
+//! that are lost or delayed for any time, data loss in the store, and resignations.
 //!
 //! Safety: trust windows never overlap (ONE-LEADER), the store rejects all other members during a
 //! trust window (T1), tokens strictly increase (TOKENS-RISE), and a lease is never released while
@@ -30,8 +30,6 @@ use store::{NEVER, Store};
 const TTL: u32 = 6;
 /// The time between the end of the trust window and the lease's expiry, in units.
 const MARGIN: u32 = 1;
-/// The longest time a message stays in the network, in units.
-const LINGER: u32 = TTL + TTL / 2;
 /// The drain timeout of a leader that resigns, in units.
 const DRAIN: u32 = 2;
 
@@ -110,6 +108,9 @@ pub enum Defect {
     TrustFromReply,
     /// The reply to a renewal is credited to the request that repeated it (T7).
     TrustFromRepeat,
+    /// When an unconfirmed grant expires, the campaign starts over with the same claim, and forgets
+    /// that an earlier acquire can still arrive (T1).
+    ForgetsLateAcquire,
     /// The store grants leases immediately after losing its data (I2).
     NoQuarantine,
     /// The token counter resets when the store loses its data (K1).
@@ -484,11 +485,11 @@ impl State {
         let mut write = |value: &dyn Debug| Outline::of(&value, RELATIVE).write(viewpoint, out);
         write(&(held, released));
         for call in &node.calls {
-            // The requests of finished attempts are indistinguishable.
-            let current = call.attempt == node.attempt && node.process.is_some();
-            let request = current.then(|| newest - call.request);
-            let age = self.now - call.since;
-            let reported = (back(call.attempt), request, age, call.deadline);
+            // Once nobody waits for its reply, a request's number and age no longer matter. This
+            // keeps the state space finite, however late the request arrives.
+            let is_awaited = call.attempt == node.attempt && call.deadline.is_some();
+            let request = is_awaited.then(|| newest - call.request);
+            let reported = (back(call.attempt), request, call.deadline);
             write(&(reported, call.operation, &call.stage));
         }
         if let Some(process) = &node.process {

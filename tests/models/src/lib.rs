@@ -31,9 +31,12 @@
 //!
 //! **Liveness.** A state is *good* if there is a leader, or if all shards are running. The other
 //! states must contain no cycles or dead ends, so every run returns to a good state, even if a
-//! notified waiter never claims its turn (P2). The only assumptions are that due events happen
-//! before time advances, and that a member returns within three units when too few remain to elect
-//! a leader.
+//! notified waiter never claims its turn (P2). No progress is required while the store is down, or
+//! while too few members remain to elect a leader.
+//!
+//! **Timing.** A delayed request can arrive at any time, and pauses and outages can last for any
+//! time. The models only assume that clocks run at the same rate (A-RATE, A-STEP), and that a running
+//! process handles due events before time advances (A-SCHED).
 //!
 //! Each model is also run with injected bugs, to verify that the expected property check detects
 //! them.

@@ -17,9 +17,9 @@ use coordinator_models::scopes::{Scope, all};
 fn main() -> ExitCode {
     let wanted = std::env::args().nth(1).unwrap_or_default();
     let mut scopes = all();
-    scopes.retain(|scope| scope.model.contains(&wanted));
+    scopes.retain(|scope| format!("{scope:?}").contains(&wanted));
     if scopes.is_empty() {
-        eprintln!("models: no model name contains `{wanted}`");
+        eprintln!("models: no model name or fault budget contains `{wanted}`");
         return ExitCode::from(2);
     }
     scopes.reverse();

@@ -51,6 +51,8 @@ pub(super) struct Viewpoint<'a> {
 pub(super) enum Scale<'a> {
     /// Normalize to the offset from the given number.
     Behind(u64),
+    /// Like `Behind`, but all numbers that are at least `horizon` behind `newest` are equal.
+    Recent { newest: u64, horizon: u64 },
     /// Normalize to the rank in `all`, counting from the highest. Numbers of at least `open` use
     /// their offset from `open` instead. Use this for numbers that are only compared with each
     /// other, and whose future values are at least `open`.
@@ -61,6 +63,9 @@ impl Scale<'_> {
     pub(super) fn write(self, number: u64, out: &mut Vec<u8>) {
         match self {
             Self::Behind(base) => out.extend(base.wrapping_sub(number).to_le_bytes()),
+            Self::Recent { newest, horizon } => {
+                Self::Behind(newest.min(number + horizon)).write(number, out);
+            }
             Self::Rank { open, .. } if number >= open => {
                 out.push(b'>');
                 out.extend((number - open).to_le_bytes());

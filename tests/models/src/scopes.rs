@@ -230,6 +230,8 @@ pub fn all() -> Vec<Scope> {
         Scope::handoff(handoff.crashes(1)),
         Scope::handoff(handoff.data_losses(1).losses(1)),
         Scope::handoff(handoff.replacements(1).delays(1)),
+        Scope::handoff(handoff.crashes(1).member_delays(1)),
+        Scope::handoff(handoff.data_losses(1).delays(1)),
         Scope::vote(vote.crashes(1).losses(1).cuts(1)),
         Scope::vote(vote.crashes(1).sleeps(1)),
         Scope::vote(vote.crashes(1).delays(1)),
@@ -242,6 +244,7 @@ pub fn all() -> Vec<Scope> {
         Scope::lease(lease.crashes(1).losses(1).data_losses(1)),
         Scope::lease(lease.crashes(1).losses(1).resigns(1)),
         Scope::lease(lease.losses(2).delays(1)),
+        Scope::lease(lease.sleeps(1).delays(2)),
     ]);
     all
 }

@@ -37,15 +37,13 @@ type Token = u8;
 const TTL: u8 = 3;
 /// How long a released lease is reserved for the notified waiter, in units.
 const TURN: u8 = 1;
-/// The longest time the server is down, in units.
-const DOWN: u8 = 1;
 
 /// The complete state at one instant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct State {
     store: Store,
-    /// How long the server has been down, in units.
-    down: Option<u8>,
+    /// Whether the server is down.
+    down: bool,
     processes: Vec<Process>,
     abandoned: Vec<Abandoned>,
     faults: Faults,
@@ -80,7 +78,7 @@ impl Model for Takeover {
     fn start(&self) -> State {
         let mut state = State {
             store: Store::new(self.processes),
-            down: None,
+            down: false,
             processes: vec![Process::new(); self.processes],
             abandoned: Vec::new(),
             faults: self.faults,
@@ -119,7 +117,9 @@ impl Model for Takeover {
 
     fn is_good(&self, state: &State) -> bool {
         let is_able = |process: &Process| process.runs() && process.cut.is_none();
-        !state.processes.iter().any(is_able) || state.processes.iter().any(Process::acts)
+        state.down
+            || !state.processes.iter().any(is_able)
+            || state.processes.iter().any(Process::acts)
     }
 
     fn passes(&self, action: &Action) -> u16 {
@@ -154,7 +154,7 @@ impl State {
                 return Err("STEADY: a holder paused although the server is healthy".to_owned());
             }
             let is_slow = is_slow || process.has_silent_session();
-            if !process.runs() || process.cut.is_some() || self.down.is_some() || is_slow {
+            if !process.runs() || process.cut.is_some() || self.down || is_slow {
                 continue;
             }
             match process.phase {

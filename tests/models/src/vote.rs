@@ -27,10 +27,9 @@ const WINDOW: u32 = 4;
 const MARGIN: u32 = 1;
 /// How long a leader waits after a confirmation before requesting the next one, in units.
 const RENEW: u32 = 2;
-/// The longest time a message stays in the network, in units.
-const LINGER: u32 = WINDOW + 2;
-/// The maximum time without a connected quorum, in units.
-const MAX_OUTAGE: u8 = 3;
+/// A paused voter's queue holds the messages of this many units, and drops older ones. A delayed
+/// message isn't in the queue, and can arrive at any time.
+const BACKLOG: u32 = WINDOW + 2;
 /// The size of a clock jump, in units.
 const JUMP: u32 = WINDOW;
 
@@ -150,8 +149,6 @@ pub struct State {
     faults: Faults,
     /// The highest term trusted so far, with its member and that member's start count.
     led: (u64, usize, u32),
-    /// How long there has been no connected quorum, in units.
-    outage: u8,
     /// The failed link, identified by the one member it doesn't connect.
     cut: Option<usize>,
 }
@@ -205,16 +202,13 @@ impl Model for Election {
             packets: Vec::new(),
             faults: self.faults,
             led: (0, 0, 0),
-            outage: 0,
             cut: None,
         }
     }
 
     fn actions(&self, state: &State) -> Vec<Action> {
         let mut actions = Vec::new();
-        let returns = self.defect != Some(Defect::NoReturn);
-        let must_return = returns && state.outage >= MAX_OUTAGE && state.is_outage();
-        if state.turn().is_none() && !must_return {
+        if state.turn().is_none() {
             actions.push(Action::Time);
         }
         state.deliveries(&mut actions);
@@ -237,7 +231,9 @@ impl Model for Election {
         let round = state.turn().map_or(0, |(round, _)| round + 1);
         self.apply(state, action, &mut sent)?;
         if *action == Action::Time {
-            state.packets.retain(|it| state.now < it.since + LINGER);
+            state
+                .packets
+                .retain(|it| it.slow || state.now < it.since + BACKLOG);
             for node in &mut state.nodes {
                 node.settle(state.now, self.defect, &mut sent)?;
             }
@@ -256,7 +252,8 @@ impl Model for Election {
 
     fn is_good(&self, state: &State) -> bool {
         let mut awake = state.nodes.iter().filter_map(Node::awake);
-        awake.any(|process| process.trusts(state.now).is_some())
+        let is_excused = state.is_outage() && self.defect != Some(Defect::NoReturn);
+        is_excused || awake.any(|process| process.trusts(state.now).is_some())
     }
 
     fn passes(&self, action: &Action) -> u16 {
@@ -316,14 +313,7 @@ impl Election {
     fn apply(&self, state: &mut State, action: &Action, sent: &mut Sent) -> Result<(), String> {
         let (now, defect) = (state.now, self.defect);
         match *action {
-            Action::Time => {
-                state.now += 1;
-                state.outage = if state.is_outage() {
-                    MAX_OUTAGE.min(state.outage + 1)
-                } else {
-                    0
-                };
-            }
+            Action::Time => state.now += 1,
             Action::Deliver { packet } => {
                 let packet = state.packets.remove(packet);
                 return state.deliver(&packet, defect, sent);

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::late::Late;
 use super::node::{Node, RELATIVE, Read};
 use super::{State, TTL};
 use crate::clock::{UNIT, moment};
@@ -22,7 +23,8 @@ impl State {
             outlines.extend([process.runner.outline(), process.planner.outline()]);
             outlines.extend(process.in_flight.iter().map(|pending| &*pending.outline));
         }
-        outlines.extend(self.late.iter().map(|late| &*late.pending.outline));
+        let late: Vec<_> = self.late.iter().map(Late::outline).collect();
+        outlines.extend(&late);
         let numbers: Vec<Vec<u64>> = (0..RANKED)
             .map(|class| {
                 let numbers = outlines.iter().flat_map(|outline| outline.numbers(class));
@@ -51,9 +53,8 @@ impl State {
                 self.write_outline(&scales, &pending.outline, &mut out);
             }
         }
-        for late in &self.late {
-            self.write_outline(&scales, &late.pending.outline, &mut out);
-            out.extend((self.now - late.since).to_le_bytes());
+        for late in &late {
+            self.write_outline(&scales, late, &mut out);
         }
         xxh3_128(&out)
     }
@@ -71,7 +72,7 @@ impl State {
     /// Returns the relevant state that isn't stored in the state machines.
     fn facts(&self) -> impl Debug {
         let nodes: Vec<_> = self.nodes.iter().map(|node| self.facts_of(node)).collect();
-        (self.faults, self.leader, self.outage, nodes)
+        (self.faults, self.leader, nodes)
     }
 
     fn facts_of(&self, node: &Node) -> impl Debug {

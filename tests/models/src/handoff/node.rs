@@ -121,6 +121,8 @@ pub(super) struct Node {
     pub(super) read_fails: bool,
     /// The time since the member last contacted the store.
     pub(super) away: u32,
+    /// The number of its heartbeats that have reached the store on time.
+    pub(super) beats: u64,
 }
 
 pub(super) fn name(at: usize) -> MemberId {
@@ -226,6 +228,7 @@ impl Node {
             loses_reply: false,
             read_fails: false,
             away: 0,
+            beats: 0,
         }
     }
 
@@ -325,6 +328,7 @@ impl Node {
         let report = process.runner.machine().current_report().clone();
         let beat = |store: &mut Store| store.heartbeat(moment(now), &membership, &report);
         let alive = store.change(beat);
+        self.beats += 1;
         if lost {
             return Ok(false);
         }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use coordinator_core::machine::planner::{PlannedSwap, PlannerAction, PlannerEvent};
 use coordinator_core::{Document, ErrorKind, Evidence, Snapshot, Swapped};
 
+use super::late::Late;
 use super::node::StoreRequest;
-use super::{Late, State, keyspace};
+use super::{State, keyspace};
 use crate::clock::moment;
 
 impl State {
@@ -40,7 +41,7 @@ impl State {
         Ok(())
     }
 
-    fn handle(
+    pub(super) fn handle(
         &mut self,
         action: &PlannerAction,
         snapshot: &Snapshot,
@@ -99,16 +100,12 @@ impl State {
     }
 
     pub(super) fn delay(&mut self, node: usize, pending: usize) {
-        let now = self.now;
         let Some(process) = &mut self.nodes[node].process else {
             return;
         };
         let pending = process.in_flight.remove(pending);
         let event = failed(&pending.action, ErrorKind::Indeterminate);
-        self.late.push(Late {
-            pending,
-            since: now,
-        });
+        self.late.extend(Late::of(&pending));
         if let Some(event) = event {
             self.plan(node, event);
         }

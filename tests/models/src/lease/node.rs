@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::store::StoreRequest;
-use super::{Defect, LINGER, MARGIN, TTL};
+use super::{Defect, MARGIN, TTL};
 use crate::clock::{duration, moment};
 use crate::outline::{Fork, Outlined};
 
@@ -34,8 +34,6 @@ pub(super) struct Call {
     pub(super) stage: Stage,
     /// When the request times out, or `None` if the driver is no longer waiting for it.
     pub(super) deadline: Option<Moment>,
-    /// When the request was sent.
-    pub(super) since: u32,
 }
 
 /// Each fork gets a fresh generator, so every machine gets the same random numbers. Their effect is
@@ -155,8 +153,6 @@ impl Node {
         defect: Option<Defect>,
         elected: &mut Elected,
     ) -> Result<(), String> {
-        self.calls
-            .retain(|call| call.stage == Stage::Prompt || now < call.since + LINGER);
         while let Some(event) = self.due(moment(now)) {
             self.feed(now, event, defect, elected)?;
         }
@@ -170,13 +166,13 @@ impl Node {
             call.deadline = None;
             let (request, kind) = (call.request, ErrorKind::Indeterminate);
             self.calls
-                .retain(|call| call.deadline.is_some() || call.stage != Stage::Lost);
+                .retain(|call| call.deadline.is_some() || call.stage == Stage::Slow);
             return Some(Event::Failed { request, kind });
         }
         deadline.is_some_and(|at| now >= at).then_some(Event::Tick)
     }
 
-    /// Delivers a reply, if the process that sent the request still exists.
+    /// Delivers a reply, if the driver is still waiting for it.
     pub(super) fn deliver_reply(
         &mut self,
         now: u32,
@@ -188,18 +184,25 @@ impl Node {
         let Some(call) = self.calls.get(at).cloned() else {
             return Ok(());
         };
-        if self.process.as_ref().is_some_and(|process| process.asleep) {
+        if call.deadline.is_some() && self.awake().is_none() {
             self.calls[at].stage = Stage::Back(event);
             return Ok(());
         }
         self.calls.remove(at);
-        if self.process.is_none() || call.attempt != self.attempt {
+        if call.deadline.is_none() || call.attempt != self.attempt {
             return Ok(());
         }
         let event = match (event, &self.process) {
             (Event::Renewed { .. }, Some(process)) if defect == Some(Defect::TrustFromRepeat) => {
                 let request = process.last_request;
                 Event::Renewed { request }
+            }
+            (Event::Gone { .. }, Some(process))
+                if defect == Some(Defect::ForgetsLateAcquire) && !process.works =>
+            {
+                self.crash();
+                self.process = Some(Process::new(moment(now)));
+                Event::Tick
             }
             (event, _) => event,
         };
@@ -245,7 +248,7 @@ impl Node {
                 request,
                 floor,
                 deadline,
-            } => self.send(now, request, StoreRequest::Acquire { floor }, deadline),
+            } => self.send(request, StoreRequest::Acquire { floor }, deadline),
             Action::Renew {
                 request,
                 token,
@@ -254,7 +257,7 @@ impl Node {
                 // A renewal is repeated just before it times out (T7), which would be the same time
                 // unit. Delay the timeout, so that both requests can be answered.
                 let deadline = deadline + duration(u32::from(process.term.is_some()));
-                self.send(now, request, StoreRequest::Renew { token }, deadline);
+                self.send(request, StoreRequest::Renew { token }, deadline);
             }
             Action::Release {
                 request,
@@ -268,7 +271,7 @@ impl Node {
                             .to_owned(),
                     );
                 }
-                self.send(now, request, StoreRequest::Release { token }, deadline);
+                self.send(request, StoreRequest::Release { token }, deadline);
             }
             Action::Elected { token, until: end } => {
                 process.term = Some((token, until(end)));
@@ -291,7 +294,7 @@ impl Node {
         Ok(())
     }
 
-    fn send(&mut self, now: u32, request: u64, operation: StoreRequest, deadline: Moment) {
+    fn send(&mut self, request: u64, operation: StoreRequest, deadline: Moment) {
         if let Some(process) = &mut self.process {
             process.last_request = request;
         }
@@ -301,7 +304,6 @@ impl Node {
             operation,
             stage: Stage::Prompt,
             deadline: Some(deadline),
-            since: now,
         });
     }
 }

@@ -157,6 +157,7 @@ fn ends(now: u32, defect: Option<Defect>) -> u32 {
         Some(
             Defect::TrustFromReply
             | Defect::TrustFromRepeat
+            | Defect::ForgetsLateAcquire
             | Defect::NoQuarantine
             | Defect::TokensReset,
         )

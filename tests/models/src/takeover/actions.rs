@@ -3,7 +3,7 @@
 use super::process::{Request, RunState, Session};
 use super::scope::{Closes, Defect, Takeover};
 use super::store::{Statement, Transaction};
-use super::{DOWN, State, TTL};
+use super::{State, TTL};
 
 /// A step of the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,7 +110,7 @@ impl State {
             }
             actions.extend(events.into_iter().map(|event| Action::Of(process, event)));
         }
-        if self.down.is_some() {
+        if self.down {
             actions.push(Action::Start);
             return actions;
         }
@@ -149,9 +149,7 @@ impl State {
                 || (it.run_state == RunState::Exited && !it.acts())
         };
         let is_overdue = |it: &Transaction| it.token != 0 && Some(it.age) >= model.writes;
-        (0..self.processes.len()).any(is_due)
-            || self.down.is_some_and(|units| units >= DOWN)
-            || self.store.transactions.iter().any(is_overdue)
+        (0..self.processes.len()).any(is_due) || self.store.transactions.iter().any(is_overdue)
     }
 
     fn of_request(&self, model: &Takeover, process: usize, events: &mut Vec<Event>) {
@@ -180,7 +178,7 @@ impl State {
         if request.reply.is_some() {
             events.push(Event::Reply);
         }
-        if request.slow && self.down.is_none() {
+        if request.slow && !self.down {
             events.push(Event::Abandon);
         }
         if arrives && !request.slow && self.faults.delays > 0 {
@@ -219,12 +217,12 @@ impl State {
     /// Returns whether a new connection can show the client that this session is silent (T8).
     fn can_replace(&self, process: usize, which: Which) -> bool {
         let it = &self.processes[process];
-        it.is_silent(which) && it.runs() && it.cut.is_none() && self.down.is_none()
+        it.is_silent(which) && it.runs() && it.cut.is_none() && !self.down
     }
 
     fn of_silence(&self, model: &Takeover, process: usize, events: &mut Vec<Event>) {
         let it = &self.processes[process];
-        if self.faults.silences > 0 && it.silence.is_none() && self.down.is_none() {
+        if self.faults.silences > 0 && it.silence.is_none() && !self.down {
             events.push(Event::Silence);
         }
         if self.can_replace(process, Which::Listener) {
@@ -300,7 +298,7 @@ impl State {
     /// Returns whether a watcher can acquire the recorded liveness lock.
     fn can_mark_dead(&self, model: &Takeover, process: usize) -> bool {
         let row = self.store.processes[process].filter(|row| !row.dead && !row.void);
-        let Some(row) = row.filter(|_| self.down.is_none()) else {
+        let Some(row) = row.filter(|_| !self.down) else {
             return false;
         };
         if row.lock.is_none() {

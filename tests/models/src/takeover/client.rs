@@ -23,7 +23,7 @@ impl State {
 
     fn connect(&mut self, model: &Takeover, process: usize) {
         let it = &mut self.processes[process];
-        if self.down.is_some() {
+        if self.down {
             if let Some(term) = it
                 .term()
                 .filter(|_| model.has(Defect::ResumesOnAnyFailedConnect))
@@ -144,6 +144,6 @@ impl State {
             || abandoned.any(|session| session.lock == it.proof)
             // The backend pauses here as well (P17). The model does not, in order to show why I1 is
             // needed.
-            || self.down.is_some()
+            || self.down
     }
 }

@@ -13,7 +13,6 @@ impl State {
                 self.check_before_time(model)?;
                 self.store.pass(model);
                 self.processes.iter_mut().for_each(Process::pass);
-                self.down = self.down.map(|units| units + 1);
             }
             Action::Of(process, event) => self.apply_to(model, process, event),
             Action::ServeAbandoned(at) => {
@@ -31,13 +30,13 @@ impl State {
                     &mut faults.restarts
                 };
                 *left -= 1;
-                self.down = Some(0);
+                self.down = true;
                 self.store.restart(model, crash);
                 for process in 0..self.processes.len() {
                     self.end_sessions(model, process, true);
                 }
             }
-            Action::Start => self.down = None,
+            Action::Start => self.down = false,
             Action::Begin {
                 transaction,
                 process,

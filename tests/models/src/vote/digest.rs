@@ -8,6 +8,9 @@ use super::{Defect, Faults, State, WINDOW};
 use crate::clock::{UNIT, moment};
 use crate::outline::{Scale, Viewpoint};
 
+/// More heartbeats than a leader remembers. It treats the replies to all older ones alike.
+const HEARTBEAT_HORIZON: u64 = 2 * WINDOW as u64;
+
 impl State {
     pub(super) fn digest(&self, defect: Option<Defect>) -> u128 {
         let processes = || self.nodes.iter().filter_map(|node| node.process.as_ref());
@@ -21,15 +24,15 @@ impl State {
         terms.dedup();
         let open = wall(self.now, defect);
         let rank = Scale::Rank { all: &terms, open };
-        let scales_for = |seq: u64| {
-            let seq = Scale::Behind(seq);
+        let scales_for = |newest: u64| {
+            let horizon = HEARTBEAT_HORIZON;
+            let seq = Scale::Recent { newest, horizon };
             [rank, rank, rank, seq, seq, seq]
         };
         let mut out = Vec::with_capacity(1024);
         rank.write(self.led.0, &mut out);
         out.extend(self.led.1.to_le_bytes());
         out.extend(self.led.2.to_le_bytes());
-        out.push(self.outage);
         for node in &self.nodes {
             self.outline(node, &scales_for, &mut out);
         }
@@ -90,7 +93,9 @@ impl State {
         let mut out = vec![u8::from(packet.slow)];
         out.extend(packet.to.to_le_bytes());
         out.extend(packet.round.to_le_bytes());
-        out.extend((self.now - packet.since).to_le_bytes());
+        if !packet.slow {
+            out.extend((self.now - packet.since).to_le_bytes());
+        }
         packet
             .outline
             .write(self.viewpoint(&scales_for(seq)), &mut out);
