@@ -219,6 +219,10 @@ impl Chaos {
                 fleet.misbehavior(host).transfer.notify_one();
                 true
             }
+            Class::LateRequests => {
+                fleet.late_requests.begin(host);
+                true
+            }
             Class::LateWrite => self.write_late(fleet, degree),
             Class::BusSplit
             | Class::StoreOutage
@@ -289,6 +293,7 @@ impl Chaos {
             Class::Leave if !self.is_on(class, host) => fleet.want(host, true),
             Class::Pause if !self.is_on(class, host) => fleet.thaw(host),
             Class::ClockRate if !self.is_on(class, host) => fleet.link(host).clock_rate(1.0),
+            Class::LateRequests if !self.is_on(class, host) => fleet.late_requests.end(host),
             Class::MemberWall => fleet.link(host).wall_step(-self.wall_offset(fault.degree)),
             Class::BusSplit if !self.is_on(class, host) => fleet.store.heal_partitions(),
             Class::StoreOutage if !self.is_on(class, host) => fleet.store.start(),

@@ -86,11 +86,13 @@ pub enum Class {
     Transfer,
     /// A write from a former owner arrives late.
     LateWrite,
+    /// Some of a member's writes time out, and reach the store at any later point of the fault phase.
+    LateRequests,
 }
 
 impl Class {
     /// All classes.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::Crash,
         Self::RestartSameId,
         Self::RestartNewId,
@@ -128,6 +130,7 @@ impl Class {
         Self::FailingWork,
         Self::Transfer,
         Self::LateWrite,
+        Self::LateRequests,
     ];
 
     /// Returns the display name.
@@ -170,6 +173,7 @@ impl Class {
             Self::FailingWork => "failing work",
             Self::Transfer => "transfer",
             Self::LateWrite => "late write",
+            Self::LateRequests => "late requests",
         }
     }
 
@@ -211,7 +215,7 @@ impl Class {
             Self::FailOver => 0.02..0.6,
             Self::MassJoin | Self::MassLeave => 1.0..4.0,
             Self::ClockRate => 2.0..10.0,
-            Self::WedgedWork | Self::CancelledCall => 0.5..4.0,
+            Self::WedgedWork | Self::CancelledCall | Self::LateRequests => 0.5..4.0,
             _ => 0.1..2.5,
         }
     }

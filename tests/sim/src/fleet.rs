@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::bounds::SUPERVISOR;
 use super::controls::{RACK, rack};
+use super::late_requests::LateRequests;
 use super::observation::Observation;
 use super::observer::Observer;
 use super::state::Process;
@@ -81,6 +82,7 @@ pub struct Fleet {
     pub store: MemoryStore,
     /// The observer of the run.
     pub observer: Observer,
+    pub(crate) late_requests: Arc<LateRequests>,
     world: Arc<dyn World>,
     hosts: Vec<Host>,
     seed: u64,
@@ -97,6 +99,7 @@ impl std::fmt::Debug for Fleet {
 impl Fleet {
     /// Creates the fleet without starting any process.
     pub fn new(seed: u64, world: Arc<dyn World>, store: MemoryStore, observer: Observer) -> Self {
+        let late_requests = LateRequests::new(seed, &world.timing(), &store);
         let host = |(at, plan): (usize, HostPlan)| Host {
             wanted: !plan.reserve,
             plan,
@@ -116,6 +119,7 @@ impl Fleet {
         Self {
             store,
             observer,
+            late_requests,
             world,
             hosts,
             seed,
@@ -207,9 +211,8 @@ impl Fleet {
         };
         let fixed = host.fixed.take().unwrap_or(host.plan.fixed);
         let stop = Arc::new(Notify::new());
-        let backend = self
-            .world
-            .backend(at, self.store.connect(host.name.as_str()));
+        let backend = self.store.connect(host.name.as_str());
+        let backend = self.world.backend(at, self.late_requests.wrap(at, backend));
         let link = self.store.link(host.name.as_str());
         let timing = self.world.timing();
         let mut builder = Node::builder(host.plan.group.clone())

@@ -62,6 +62,7 @@ pub mod faults;
 pub mod figures;
 pub mod fleet;
 pub mod invariants;
+mod late_requests;
 pub mod many;
 pub mod observation;
 pub mod observer;

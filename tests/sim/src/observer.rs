@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::figures::Figures;
 use super::invariants::Invariant;
+use super::late_requests;
 use super::observation::{Observation, Swap};
 use super::state::{
     Access, HeldName, Hold, HoldId, HoldKind, Phase, Process, Request, RequestId, WorldState,
@@ -188,7 +189,14 @@ impl Observer {
 
     /// Records a store event.
     pub fn observe_store(&self, observed: &Observed<'_>) {
-        self.lock().observe_store(observed);
+        let mut inner = self.lock();
+        inner.state.is_late_request = late_requests::is_delivering();
+        if inner.state.is_late_request {
+            let now = inner.began.elapsed();
+            inner.trace.write(now, "a late request arrives");
+        }
+        inner.observe_store(observed);
+        inner.state.is_late_request = false;
     }
 
     /// Returns whether an invariant was violated.
@@ -280,6 +288,7 @@ impl Inner {
             process,
             token,
             began: self.began.elapsed(),
+            initial_trust: view.trust_left(),
             lost: None,
             draining: None,
             stopped: None,

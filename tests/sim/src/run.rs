@@ -209,7 +209,11 @@ impl Stage {
     }
 
     async fn play(&mut self) {
+        let late_requests = self.fleet.late_requests.clone();
+        let deliveries = late_requests.deliver_until(self.began + self.fault_phase);
+        let deliveries = tokio::spawn(deliveries);
         self.inject_faults().await;
+        deliveries.abort();
         self.chaos.heal(&mut self.fleet);
         self.fleet.observer.observe(Observation::Heals);
         // The effects of the last data loss can take up to one TTL to appear.

@@ -86,6 +86,8 @@ pub struct Hold {
     pub token: u64,
     /// When its work began.
     pub began: Duration,
+    /// How much of its trust window was left at that time.
+    pub initial_trust: Duration,
     /// Why the lease was lost, as of the last sample.
     pub lost: Option<LostCause>,
     /// When its work was asked to drain.
@@ -228,6 +230,8 @@ pub struct WorldState {
     pub removal_pending: bool,
     /// The processes that are in the middle of an operator action.
     pub operating: BTreeSet<Process>,
+    /// Whether the current event is the effect of a request whose sender gave up on it.
+    pub is_late_request: bool,
 }
 
 impl WorldState {
@@ -251,6 +255,7 @@ impl WorldState {
             restart_pending: false,
             removal_pending: false,
             operating: BTreeSet::new(),
+            is_late_request: false,
         }
     }
 

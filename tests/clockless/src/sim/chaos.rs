@@ -141,7 +141,11 @@ impl<'a> Chaos<'a> {
                         "identity",
                     ],
                 );
-                let fate = Fate::Delayed(pick(random, &[delay, duration]));
+                // The longest delay outlasts a quarantine and the cleanup of free records (Y3).
+                let very_late = up_to(random, Duration::from_mins(5));
+                let delay = pick(random, &[delay, duration, duration, very_late]);
+                self.calm_at = self.calm_at.max(Instant::now() + delay);
+                let fate = Fate::Delayed(delay);
                 connection.configure(|it| it.next_swap = Some((prefix, fate)));
             }
             Fault::SlowWatch => {

@@ -81,6 +81,7 @@ impl Stage {
             process: m(host),
             token,
             began: self.state.now,
+            initial_trust: Duration::ZERO,
             lost: None,
             draining: None,
             stopped: None,

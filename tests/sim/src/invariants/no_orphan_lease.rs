@@ -18,6 +18,9 @@ use crate::state::{Hold, HoldKind, WorldState};
 /// [`Timing::released_within`](crate::bounds::Timing::released_within) ago. If it never had a
 /// guard, the grant must be no older than
 /// [`Timing::unconfirmed_within`](crate::bounds::Timing::unconfirmed_within).
+///
+/// A renewal that the network held back says nothing about what its sender does now. It may keep
+/// an unconfirmed grant alive, so it counts as a new grant.
 #[derive(Debug, Default)]
 pub struct NoOrphanLease {
     /// The token and time of the latest grant for each key.
@@ -72,6 +75,10 @@ impl Invariant for NoOrphanLease {
                 self.granted.insert(key.clone(), (token.get(), state.now));
                 Ok(())
             }
+            Observation::Store(Event::Renewed { key, token, .. }) if state.is_late_request => {
+                self.granted.insert(key.clone(), (token.get(), state.now));
+                Ok(())
+            }
             Observation::Store(Event::Renewed {
                 key, owner, token, ..
             }) if is_guarded(key) => self.renewed(state, key, owner, token.get()),
@@ -112,6 +119,17 @@ mod tests {
         stage.at(10).ok(renewed(0, 5));
         stage.at(34).ok(renewed(0, 5));
         stage.at(40).bad(renewed(0, 5));
+    }
+
+    #[test]
+    fn a_late_renewal_restarts_the_bound() {
+        let mut stage = Stage::new(NoOrphanLease::default());
+        stage.ok(granted(0, 5));
+        stage.state.is_late_request = true;
+        stage.at(40).ok(renewed(0, 5));
+        stage.state.is_late_request = false;
+        stage.at(74).ok(renewed(0, 5));
+        stage.at(80).bad(renewed(0, 5));
     }
 
     #[test]

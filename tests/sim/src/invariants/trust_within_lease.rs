@@ -13,7 +13,8 @@ use crate::state::{Hold, HoldKind, WorldState};
 /// Covers T1, T2, T3, T4, T5, S3, I6; E5, E12, H5, M4. Checked whenever work starts and at every
 /// sample: every trusted guard must have an unexpired lease, based on the store's last grant or
 /// renewal under the guard's token. For a shard, that lease is the owner's membership as of its
-/// last heartbeat. Later data loss in the store does not affect the check.
+/// last heartbeat. Later data loss in the store does not affect the check. When work starts, the
+/// lease must also cover its whole trust window, because every later renewal could fail.
 #[derive(Debug, Default)]
 pub struct TrustWithinLease {
     /// The expiry and the TTL of each grant.
@@ -38,6 +39,20 @@ impl TrustWithinLease {
             }
             HoldKind::Vote => Some(Duration::MAX),
         }
+    }
+
+    fn check_window(&self, state: &WorldState, hold: &Hold) -> Verdict {
+        let left = self
+            .end_of(state, hold)
+            .unwrap_or_default()
+            .saturating_sub(state.wall());
+        ensure(hold.initial_trust <= left, || {
+            let (process, what, token, trust) =
+                (hold.process, &hold.what, hold.token, hold.initial_trust);
+            format!(
+                "{process} trusts {what} #{token} for {trust:?}, but its lease ends in {left:?}"
+            )
+        })
     }
 
     fn check(&self, state: &WorldState) -> Verdict {
@@ -99,7 +114,11 @@ impl Invariant for TrustWithinLease {
                 }
                 Ok(())
             }
-            Observation::Begins(_) | Observation::Sample => self.check(state),
+            Observation::Begins(id) => {
+                self.check(state)?;
+                self.check_window(state, &state.holds[*id])
+            }
+            Observation::Sample => self.check(state),
             _ => Ok(()),
         }
     }
@@ -121,6 +140,16 @@ mod tests {
         stage.at(19).bad(Observation::Sample);
         stage.ok(lost(hold));
         stage.ok(Observation::Sample);
+    }
+
+    #[test]
+    fn a_window_that_would_outlast_its_lease_is_a_violation() {
+        let mut stage = Stage::new(TrustWithinLease::default());
+        stage.ok(granted(0, 1));
+        let hold = stage.leader(0, 1);
+        stage.state.holds[hold].initial_trust = Duration::from_secs(9);
+        stage.ok(Observation::Begins(hold));
+        stage.at(2).bad(Observation::Begins(hold));
     }
 
     #[test]

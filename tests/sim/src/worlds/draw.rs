@@ -71,7 +71,7 @@ impl Draw {
 }
 
 /// Faults that apply to any fleet.
-pub(super) const ANY: [(Class, u32); 27] = [
+pub(super) const ANY: [(Class, u32); 28] = [
     (Class::Crash, 6),
     (Class::RestartSameId, 4),
     (Class::RestartNewId, 3),
@@ -85,6 +85,7 @@ pub(super) const ANY: [(Class, u32); 27] = [
     (Class::Partition, 4),
     (Class::HalfOpen, 3),
     (Class::ReplyLost, 3),
+    (Class::LateRequests, 10),
     (Class::StoreOutage, 2),
     (Class::StoreSilent, 2),
     (Class::StoreRestart, 2),

@@ -99,6 +99,7 @@ fn fits(class: Class, live: bool) -> bool {
         | Class::StoreDataLoss
         | Class::FailOver
         | Class::ReplyLost
+        | Class::LateRequests
         | Class::WallForward
         | Class::WallBack => live,
         _ => true,
