@@ -24,6 +24,7 @@ use crate::guarantees::{self, Settings};
 use crate::identity::IdentityCheck;
 use crate::names::{Names, Tag};
 use crate::notifier::Notifier;
+use crate::partition_risk::RiskLog;
 use crate::pubsub_mode;
 use crate::read_only;
 use crate::reply::Value;
@@ -66,6 +67,7 @@ pub(crate) struct Connections {
     /// The namespace's pub/sub mode (U18).
     pub(crate) pubsub_mode: Sender<PubSubMode>,
     server_state: Mutex<ServerState>,
+    risk_log: Mutex<RiskLog>,
     /// Tags that this process has already added to the janitor's index.
     indexed_tags: Mutex<BTreeSet<Tag>>,
     pub(crate) active_tags: ActiveTags,
@@ -170,6 +172,7 @@ impl Connections {
                     refusal: None,
                     is_settled,
                 }),
+                risk_log: Mutex::default(),
                 indexed_tags: Mutex::default(),
                 active_tags: ActiveTags::default(),
                 uses_assignments: AtomicBool::new(false),
@@ -180,6 +183,15 @@ impl Connections {
     /// Returns the cached server settings.
     pub(crate) fn settings(&self) -> Arc<Settings> {
         self.server_state.lock().settings.clone()
+    }
+
+    /// Records the TTL of a lease or membership that this process is about to request.
+    pub(crate) fn note_ttl(&self, ttl: Duration) {
+        self.client.note_ttl(ttl);
+        let mut risk_log = self.risk_log.lock();
+        if risk_log.note_ttl(ttl) {
+            risk_log.check(&self.settings());
+        }
     }
 
     /// Fails if the server's eviction policy can evict leases and hasn't been explicitly accepted.
@@ -223,6 +235,7 @@ impl Connections {
             pubsub_mode::announce_settled(&self.pubsub_mode);
         }
         guarantees::log_changes(&before, &self.guarantees());
+        self.risk_log.lock().check(&self.settings());
         match (&old.refusal, &refusal) {
             (None, Some(why)) => tracing::error!(
                 why = &**why,

@@ -14,7 +14,7 @@ use crate::reply::Value;
 use crate::store_error::unusable;
 
 /// Margin for replica lag, which Redis measures in whole seconds and checks once per second.
-const LAG_GRANULARITY: Duration = Duration::from_secs(2);
+pub(crate) const LAG_GRANULARITY: Duration = Duration::from_secs(2);
 /// Assumed `min-replicas-max-lag` when it is in effect but `CONFIG GET` is denied. This is six
 /// times the Redis default.
 const UNREADABLE_LAG: Duration = Duration::from_secs(60);
@@ -29,6 +29,10 @@ const NO_SPUBLISH: &str = "without_spublish";
 const MODES: [&str; 2] = ["redis_mode", "server_mode"];
 /// The pseudo-setting that stores each server's [`Settings::lag`].
 const LAG: &str = "lag_in_milliseconds";
+/// The pseudo-setting that stores each server's [`Settings::write_window`].
+const WRITE_WINDOW: &str = "write_window_in_milliseconds";
+/// The write window of a primary that never stops accepting writes.
+pub(crate) const UNLIMITED: Duration = Duration::from_millis(u64::MAX);
 /// Separates the values of a setting that differs between servers.
 const SEPARATOR: &str = ", ";
 
@@ -73,6 +77,23 @@ impl Settings {
     /// Returns how long a partitioned primary may keep accepting writes (I2).
     pub(crate) fn lag(&self) -> Duration {
         Duration::from_millis(self.number(LAG).unwrap_or_default())
+    }
+
+    /// Returns how long a primary accepts writes after it is cut off from its replicas (I8). Unlike
+    /// [`Self::lag`], this is `None` if there are no replicas or the limit can't be read.
+    pub(crate) fn write_window(&self) -> Option<Duration> {
+        self.number(WRITE_WINDOW).map(Duration::from_millis)
+    }
+
+    fn own_write_window(&self) -> Option<Duration> {
+        self.number("connected_slaves").filter(|count| *count > 0)?;
+        // Redis ignores `min-replicas-to-write` if the maximum lag is 0.
+        let is_limited = !self.replica_lag().is_zero() && self.number("min-replicas-max-lag")? > 0;
+        let limits = [
+            is_limited.then(|| self.replica_lag()),
+            self.is_cluster().then(|| self.cluster_lag() * 3 / 2),
+        ];
+        Some(limits.into_iter().flatten().fold(UNLIMITED, Duration::min))
     }
 
     /// Returns `cluster-node-timeout`, after which a node in a minority partition stops accepting
@@ -199,6 +220,10 @@ impl Settings {
         self.drop_ignored_min_replicas();
         let lag = self.replica_lag().max(self.cluster_lag());
         self.0.insert(LAG.to_owned(), lag.as_millis().to_string());
+        if let Some(window) = self.own_write_window() {
+            self.0
+                .insert(WRITE_WINDOW.to_owned(), window.as_millis().to_string());
+        }
         for name in ["appendonly", "appendfsync"] {
             self.0
                 .entry(name.to_owned())
@@ -418,6 +443,21 @@ mod tests {
         assert_eq!(unreadable, UNREADABLE_LAG);
         let text = "redis_version:7.0.0\nmin-replicas-to-write:1\nmin-replicas-max-lag:10";
         assert_eq!(settings(text).lag(), Duration::from_secs(12));
+    }
+
+    /// I8.
+    #[test]
+    fn a_cluster_has_the_write_window_of_its_slowest_primary() {
+        let primary = |more| {
+            settings(&format!(
+                "redis_version:7.0.0\nredis_mode:cluster\nconnected_slaves:1\n{more}"
+            ))
+        };
+        let limited = primary("min-replicas-to-write:1\nmin-replicas-max-lag:4");
+        assert_eq!(limited.write_window(), Some(Duration::from_secs(6)));
+        let both = limited.merge(primary("min-replicas-to-write:0"));
+        assert_eq!(both.write_window(), Some(Duration::from_millis(22_500)));
+        assert_eq!(primary("min_slaves_good_slaves:1").write_window(), None);
     }
 
     /// I8: an ignored setting doesn't add to the lag.

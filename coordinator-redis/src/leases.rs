@@ -162,7 +162,7 @@ impl Requests {
 impl LeaseRequests for Requests {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         self.connections.check_may_grant()?;
-        self.connections.client.note_ttl(claim.ttl);
+        self.connections.note_ttl(claim.ttl);
         if let Some(holder) = self.holder_ahead_of(claim).await? {
             return Ok(Acquisition::HeldBy(holder));
         }

@@ -220,6 +220,7 @@ mod members;
 mod names;
 mod netstring;
 mod notifier;
+mod partition_risk;
 mod probe;
 #[cfg(any(test, fuzzing))]
 pub mod properties;
@@ -255,7 +256,15 @@ pub use probe::Probe;
 /// Internals for the `coordinator` command. They can change in any release.
 #[doc(hidden)]
 pub mod __private {
-    use crate::RedisConfig;
+    use coordinator_core::trust::DEFAULT_TTL;
+
+    pub use crate::partition_risk::PartitionRisk;
+    use crate::{Probe, RedisConfig};
+
+    /// Returns the risk that a partition poses to leases with the default TTL, if any.
+    pub fn partition_risk(probe: &Probe) -> Option<PartitionRisk> {
+        PartitionRisk::of(&probe.settings, DEFAULT_TTL)
+    }
 
     /// Marks a process that does no work, so its `max_ttl` is never recorded and never extends a
     /// quarantine.

@@ -101,7 +101,7 @@ impl Requests {
 
 impl MemberRequests for Requests {
     async fn join(&self, join: &Join) -> Result<Joined, StoreError> {
-        self.connections.client.note_ttl(join.ttl);
+        self.connections.note_ttl(join.ttl);
         let since = self.connections.known_members.since(&join.group);
         let mut args = vec![
             self.tag(&join.group).channel(),

@@ -29,7 +29,7 @@ pub struct Probe {
     config: RedisConfig,
     names: Names,
     client: StoreClient,
-    settings: Settings,
+    pub(crate) settings: Settings,
 }
 
 impl Probe {

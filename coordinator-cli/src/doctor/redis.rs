@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use coordinator_core::{Group, Guarantee, with_causes};
+use coordinator_node::redis::__private::partition_risk;
 use coordinator_node::redis::{ConnectError, Probe, RedisConfig};
 use futures_util::future::join_all;
 
@@ -12,9 +13,6 @@ use super::hosts::{self, Role};
 use super::report::Report;
 
 const CONNECTIONS_PER_PROCESS: u64 = 5;
-/// The highest `min-replicas-max-lag` that suits the default TTL. A primary takes up to 2 s longer
-/// to stop, and a lease can expire two thirds of its TTL after the partition begins.
-const MAX_SAFE_LAG: u64 = 4;
 
 pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
     let config = &RedisConfig::from_url(url)?;
@@ -118,21 +116,7 @@ async fn server(report: &mut Report, probe: &Probe) -> Result<()> {
         ),
     };
     report.ok("version", version);
-    if has_replicas(probe) && !probe.stops_when_cut_off() {
-        report
-            .warning(
-                "primary",
-                "yes, but it keeps accepting writes when disconnected from its replicas",
-            )
-            .means("After a failover, two processes could hold the same lease.")
-            .fix(format!(
-                "set `min-replicas-to-write 1` and `min-replicas-max-lag {MAX_SAFE_LAG}` (requires \
-                 Redis 6.2.7 or later)"
-            ));
-    } else {
-        report.ok("primary", "yes");
-        replica_lag(report, probe);
-    }
+    primary(report, probe);
     if let Some(found) = eviction {
         report
             .problem("settings", found)
@@ -143,19 +127,39 @@ async fn server(report: &mut Report, probe: &Probe) -> Result<()> {
 }
 
 /// Reports a deposed primary that would accept writes for long enough to grant an expired lease (I8).
-fn replica_lag(report: &mut Report, probe: &Probe) {
-    let lag = probe.setting("min-replicas-max-lag");
-    let lag = lag.and_then(|lag| lag.parse::<u64>().ok());
-    if let Some(lag) = lag.filter(|lag| *lag > MAX_SAFE_LAG && has_replicas(probe)) {
-        report
-            .note("replica lag", format!("min-replicas-max-lag = {lag}"))
-            .means(format!(
-                "If a network partition causes a failover, two processes could hold a lease whose \
-                 TTL is {}s or less.",
-                lag.saturating_add(2).saturating_mul(3) / 2
-            ))
-            .fix(format!("set `min-replicas-max-lag {MAX_SAFE_LAG}`"));
-    }
+fn primary(report: &mut Report, probe: &Probe) {
+    let Some(risk) = partition_risk(probe) else {
+        report.ok("primary", "yes");
+        if has_replicas(probe) && probe.setting("min-replicas-max-lag").is_none() {
+            report
+                .warning("replica lag", "cannot read min-replicas-max-lag")
+                .means("With its default value, two processes could hold the same lease after a failover.")
+                .fix("allow `CONFIG GET`, or check that the setting is 4 or less");
+        }
+        return;
+    };
+    let (check, found) = match risk.window {
+        None => (
+            "primary",
+            "yes, but it keeps accepting writes when disconnected from its replicas".into(),
+        ),
+        Some(window) => {
+            report.ok("primary", "yes");
+            (
+                "replica lag",
+                format!(
+                    "a primary that is disconnected from its replicas accepts writes for {window:?}"
+                ),
+            )
+        }
+    };
+    report
+        .warning(check, found)
+        .means(format!(
+            "If a network partition causes a failover, {}.",
+            risk.consequence
+        ))
+        .fix(risk.remedy);
 }
 
 fn has_replicas(probe: &Probe) -> bool {

@@ -3,6 +3,7 @@
 use coordinator_servers::{Redis, RedisProgram, in_a_cluster};
 
 use crate::doctor::fixture::{assert_output, doctor, found, run, seen_member};
+use crate::lab::Lab;
 
 fn server() -> Option<Redis> {
     Some(Redis::start(&found("redis-bin", RedisProgram::find())?, &[]).unwrap())
@@ -83,7 +84,36 @@ fn min_replicas_to_write_must_be_set_and_satisfied() {
     ask(&primary, "CONFIG SET min-replicas-to-write 2");
     doctor(&primary.url(), 1)
         .has("problem", "writes", "replicas")
-        .has("note", "replica lag", "TTL is 18s or less");
+        .has("warning", "replica lag", "TTL is 18s or less");
+}
+
+/// I8.
+#[test]
+fn a_primary_that_can_outlast_a_lease_is_logged_once() {
+    let Some(primary) = server() else { return };
+    let (lab, url) = (Lab::new(), primary.url() + "?trust_empty_store=true");
+    // The exit code doesn't matter. Redis rejects writes whenever the replica lags.
+    let warnings = |ttl, part| {
+        let mut process = lab.exec(
+            &format!("-q --backend {url} --ttl {ttl} --lock a --lock b --try"),
+            "true",
+        );
+        process.end();
+        assert!(process.seen.contains(part), "{}", process.seen);
+        process.seen.matches("two processes could hold").count()
+    };
+    assert_eq!(warnings(10, ""), 0);
+    let _replica = Redis::replica_of(&primary, primary.port(), &[]).unwrap();
+    assert_eq!(warnings(30, "the same lease"), 1);
+    ask(&primary, "CONFIG SET min-replicas-to-write 1");
+    assert_eq!(warnings(10, "min-replicas-max-lag 4"), 1);
+    assert_eq!(warnings(19, ""), 0);
+    ask(&primary, "CONFIG SET min-replicas-max-lag 4");
+    assert_eq!(warnings(10, ""), 0);
+    assert_eq!(warnings(9, "min-replicas-max-lag 3"), 1);
+    assert_eq!(warnings(4, "use a TTL above 4.5s"), 1);
+    ask(&primary, "CONFIG SET min-replicas-max-lag 0");
+    doctor(&url, 0).has("warning", "primary", "keeps accepting writes");
 }
 
 /// I10.
