@@ -105,8 +105,8 @@ pub async fn failure_reports(operator: &Operator) -> Result<Vec<FailureReport>, 
     }
 }
 
-/// Calls `notify` after each attempt on this member that doesn't succeed, unless an operator canceled
-/// it. The second argument says whether it will be retried.
+/// Calls `notify` whenever this member records an attempt that didn't succeed or gives up a run, unless
+/// an operator canceled it. The second argument says whether the run will be retried.
 #[cfg(feature = "schedule")]
 pub fn on_failure(
     mut schedule: crate::Schedule,

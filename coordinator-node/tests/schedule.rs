@@ -1,5 +1,6 @@
 //! Tests for cron schedules.
 
+mod alerts;
 mod clocks;
 mod data_loss;
 mod early;

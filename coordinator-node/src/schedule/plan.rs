@@ -2,6 +2,7 @@
 //! can run the same code to find out whether a leader would have anything to do.
 
 mod recovery;
+mod retries;
 
 use std::iter::successors;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(super) use self::recovery::ABANDONED;
+use self::retries::SUPERSEDED;
 use super::calendar::Calendar;
 use super::outcome::Outcome;
 use super::poller::View;
@@ -26,6 +28,7 @@ const MAX_COUNTED: usize = 1_000;
 const MAX_DECLINES: usize = 16;
 
 const PAUSED: &str = "the schedule was paused";
+const RESET: &str = "the schedule was reset";
 
 /// A validated schedule, as configured on this member.
 pub(super) struct Definition {
@@ -105,6 +108,8 @@ pub(super) struct Plan<'a> {
     pub(super) busy_until: Option<Timestamp>,
     /// Held back until [`Self::log_warnings`], because a standby discards its changes.
     warnings: Vec<String>,
+    /// Held back until [`Self::take_failures`], for the same reason.
+    failures: Vec<Entry>,
 }
 
 impl<'a> Plan<'a> {
@@ -114,6 +119,7 @@ impl<'a> Plan<'a> {
             record,
             busy_until: None,
             warnings: Vec::new(),
+            failures: Vec::new(),
         }
     }
 
@@ -131,9 +137,17 @@ impl<'a> Plan<'a> {
         let ledger = &self.record.ledger;
         let manual = ledger.requested_run().map(|at| Attempt::first(at, true));
         let due = (self.record.next).filter(|due| self.definition.start_time(*due) <= now);
-        manual
-            .or_else(|| due.map(|due| Attempt::first(due, false)))
-            .or_else(|| ledger.retry.clone().filter(|it| it.not_before <= now))
+        let first = manual.or_else(|| due.map(|due| Attempt::first(due, false)));
+        if first.is_some() {
+            self.drop_retry(SUPERSEDED);
+        }
+        first.or_else(|| {
+            self.record
+                .ledger
+                .retry
+                .clone()
+                .filter(|it| it.not_before <= now)
+        })
     }
 
     /// Returns when [`Self::advance`] should be called next.
@@ -143,7 +157,7 @@ impl<'a> Plan<'a> {
         run.into_iter().chain(retry).min()
     }
 
-    /// Records the start of an attempt, which replaces any pending retry.
+    /// Records the start of the attempt that [`Self::advance`] returned.
     pub(super) fn start(&mut self, attempt: &Attempt, token: u64, now: Timestamp) {
         match (attempt.number, attempt.manual) {
             (1, true) => self.record.ledger.manual_run = Some(attempt.due),
@@ -187,52 +201,26 @@ impl<'a> Plan<'a> {
             ledger.last_success = ended;
         }
         ledger.last_outcome = Some(ending.outcome);
+        if ending.outcome == Outcome::Succeeded || ending.is_canceled {
+            return;
+        }
 
+        let entry = entry.clone();
         attempt.number = attempt.number.saturating_add(1);
         if ending.declined && attempt.declined_by.len() < MAX_DECLINES {
             attempt.not_before = last.began;
             attempt.declined_by.push(self.definition.instance.clone());
             ledger.retry = Some(attempt);
-        } else if !ending.is_canceled {
+        } else {
             let ended = ended.unwrap_or(last.began);
             self.plan_retry(attempt, ending.outcome, ended);
         }
+        self.report(entry);
     }
 
     pub(super) fn log_warnings(&mut self) {
         for warning in self.warnings.drain(..) {
             warn!("schedule `{}` {warning}", self.definition.name);
-        }
-    }
-
-    fn review_retry(&mut self, now: Timestamp) {
-        let definition = self.definition;
-        let is_declined = |retry: &mut Attempt| retry.declined_by.contains(&definition.instance);
-        if let Some(attempt) = self.record.ledger.retry.take_if(is_declined) {
-            // No other member took the run, so it counts as a failure.
-            self.plan_retry(attempt, Outcome::Failed, now);
-        }
-        let is_late = |retry: &mut Attempt| !retry.manual && definition.is_too_late(retry.due, now);
-        if let Some(Attempt { due, .. }) = self.record.ledger.retry.take_if(is_late) {
-            self.warnings
-                .push(format!("is too late to retry the run due at {due}"));
-        }
-    }
-
-    fn plan_retry(&mut self, mut next: Attempt, outcome: Outcome, ended: Timestamp) {
-        let settings = &self.definition.settings;
-        let delay = match outcome {
-            Outcome::Failed | Outcome::TimedOut => settings.backoff(next.retries_used),
-            Outcome::Interrupted => {
-                (next.retries_used < settings.interrupted_retries()).then_some(Duration::ZERO)
-            }
-            Outcome::Running | Outcome::Succeeded | Outcome::Skipped | Outcome::Unknown => None,
-        };
-        if let Some(delay) = delay {
-            next.retries_used += 1;
-            next.not_before = later(ended, delay);
-            next.declined_by.clear();
-            self.record.ledger.retry = Some(next);
         }
     }
 
@@ -242,15 +230,17 @@ impl<'a> Plan<'a> {
         self.record.ledger.requests = new;
         if new.is_paused() {
             self.skip(view.now, PAUSED);
-            self.record.ledger.retry.take_if(|retry| !retry.manual);
+            if (self.record.ledger.retry.as_ref()).is_some_and(|retry| !retry.manual) {
+                self.drop_retry(PAUSED);
+            }
         } else if let Some(resumed) = new.resumed_since(&old) {
             self.skip(resumed.min(view.now), PAUSED);
         }
         if let Some(reset) = new.reset.filter(|_| new.reset > old.reset) {
-            self.skip(reset.min(view.now), "the schedule was reset");
+            self.skip(reset.min(view.now), RESET);
+            self.drop_retry(RESET);
             self.move_to(self.record.after.min(view.now));
             let ledger = &mut self.record.ledger;
-            ledger.retry = None;
             ledger.spent.clear();
             ledger.longest_skip = None;
             ledger.last_success.take_if(|at| *at > view.now);
@@ -281,7 +271,12 @@ impl<'a> Plan<'a> {
                 "it already ran early because of a wrong clock or outdated tzdata",
             );
         } else if self.definition.is_too_late(due, now) {
-            self.skip(due, &format!("more than {limit:?} overdue; {reason}"));
+            let reason = format!("more than {limit:?} overdue; {reason}");
+            self.skip(due, &reason);
+            self.report(Entry {
+                detail: Some(reason),
+                ..Entry::new(due, Outcome::Skipped)
+            });
             self.record.ledger.last_outcome = Some(Outcome::Skipped);
         }
     }

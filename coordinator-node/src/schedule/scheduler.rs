@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
     BoxError, CheckpointError, CheckpointStore, ErrorKind, Keyspace, Member, Position,
@@ -18,7 +19,7 @@ use super::catalog::{Origin, Table};
 use super::known::Known;
 use super::plan::{Definition, Plan, earlier};
 use super::poller::{Subscription, View, request_timeout};
-use super::record::{Record, SHARD};
+use super::record::{Attempt, Record, SHARD};
 use super::starts::StartPermit;
 use crate::election::Election;
 use crate::members::Members;
@@ -148,6 +149,31 @@ impl Scheduler {
         self.node.context.backend.members.is_some() && self.peers().is_empty()
     }
 
+    /// Returns whether it is certain that no other member could take a run that this one declines.
+    pub(super) fn have_all_peers_declined<'f>(
+        &'f self,
+        attempt: &'f Attempt,
+    ) -> Precompiled<'f, bool> {
+        Precompiled::new(async move {
+            let context = &self.node.context;
+            let is_candidate =
+                |it: &&Member| !attempt.declined_by.contains(&it.instance.to_string());
+            let Some(store) = &context.backend.members else {
+                return false;
+            };
+            if self.peers().iter().any(|peer| is_candidate(&peer)) {
+                return false;
+            }
+            // The cached list may lack a member that has just joined.
+            let read = call_within(request_timeout(context), store.snapshot(&context.group));
+            let Ok(Ok(snapshot)) = read.await else {
+                return false;
+            };
+            let candidates = snapshot.live().filter(is_candidate);
+            candidates.map(|it| it.instance).eq([context.instance])
+        })
+    }
+
     /// Returns a view that was read after this call.
     pub(super) async fn fresh_view(&self) -> View {
         self.views.fresh(&self.node.context, &*self.store).await
@@ -220,7 +246,7 @@ impl Scheduler {
     }
 }
 
-/// Receives each attempt on this member that doesn't succeed, and whether it will be retried.
+/// Receives each failure that this member records, and whether its run will be retried (J8).
 #[derive(Clone)]
 pub(crate) struct FailureHook(pub(crate) Arc<OnFailure>);
 

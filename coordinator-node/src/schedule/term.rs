@@ -80,7 +80,7 @@ impl<'a> Term<'a> {
         while !*scheduler.is_replaced.lock() {
             plan.busy_until = scheduler.busy_until(&view);
             let attempt = plan.advance(&view);
-            plan.log_warnings();
+            self.report(&mut plan);
             if let Some(attempt) = &attempt {
                 self.run(&mut plan, attempt, view.now, &work).await?;
             }
@@ -185,12 +185,15 @@ impl<'a> Term<'a> {
         info!("{label} started");
         self.running = Some(Running { label, began });
         let times = (attempt, now, plan.record.next);
-        let (ending, fitness) = tokio::select! {
+        let (mut ending, fitness) = tokio::select! {
             biased;
             ended = attempt::run(self.scheduler, self.lease, times, work) => ended,
             never = release_permit(&mut self.tenure) => match never {},
         };
         self.fitness = Some(fitness);
+        if ending.declined && self.scheduler.have_all_peers_declined(attempt).await {
+            ending.declined = false;
+        }
         self.finish(plan, &ending);
         Ok(())
     }
@@ -212,15 +215,6 @@ impl<'a> Term<'a> {
             failures.restarted(&name);
             return info!("{label} succeeded in {took:?}");
         };
-        if let (Some(notify), Some(entry)) =
-            (&self.scheduler.on_failure, plan.record.ledger.runs.last())
-            && !ending.is_canceled
-        {
-            notify.0(
-                &RunEntry::new(entry.clone()),
-                plan.record.ledger.retry.is_some(),
-            );
-        }
         // Other members take the later runs, so this one may never see the failure clear.
         let moves_on =
             self.scheduler.definition.settings.spread || self.fitness != Some(Fitness::Fit);
@@ -244,6 +238,18 @@ impl<'a> Term<'a> {
             warn!("{label} {detail}{then}");
         } else {
             warn!("{label} failed after {took:?}: {detail}{then}");
+        }
+        self.report(plan);
+    }
+
+    /// Reports the plan's decisions before they are saved, so that a failed save can repeat an alert
+    /// but not lose it (J8).
+    fn report(&self, plan: &mut Plan<'_>) {
+        plan.log_warnings();
+        for (entry, will_retry) in plan.take_failures() {
+            if let Some(notify) = &self.scheduler.on_failure {
+                notify.0(&RunEntry::new(entry), will_retry);
+            }
         }
     }
 

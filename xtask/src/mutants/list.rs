@@ -115,6 +115,10 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
         "the simulated store's clock only steps by seconds; the node's tests move it by a month",
     ),
     (
+        "J8",
+        "the simulation has no failure hook; the node's schedule tests cover each way to give up a run",
+    ),
+    (
         "J5",
         "simulated members share one expression; the node's tests change it and mix expressions",
     ),

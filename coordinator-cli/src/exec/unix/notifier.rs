@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use coordinator_node::RunEntry;
-use tokio::sync::{Semaphore, watch};
-use tokio::time::timeout;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::children::Child;
 use super::item_source::wait_for_success;
 use super::launcher;
+use super::processes::group_exists;
 
 const TIME_LIMIT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// An outage can fail every job at once.
 const MAX_CONCURRENT: usize = 8;
 const MAX_PENDING: usize = 1_000;
@@ -46,7 +48,10 @@ impl Notifier {
         let mut command = launcher::command(&["/bin/sh", "-c", script].map(Into::into), None);
         command.stdin(Stdio::null()).envs([
             ("COORDINATOR_SCHEDULE", schedule.to_owned()),
-            ("COORDINATOR_DUE", run.due.to_string()),
+            (
+                "COORDINATOR_DUE",
+                run.through.unwrap_or(run.due).to_string(),
+            ),
             ("COORDINATOR_ATTEMPT", run.attempt.to_string()),
             ("COORDINATOR_MEMBER", member.unwrap_or_default()),
             ("COORDINATOR_OUTCOME", run.outcome.to_string()),
@@ -57,8 +62,8 @@ impl Notifier {
         let (turns, pending) = (self.turns.clone(), self.pending.subscribe());
         let schedule = schedule.to_owned();
         tokio::spawn(async move {
-            let _held = (pending, turns.acquire().await);
-            if let Err(error) = run_command(&mut command).await {
+            let (_pending, turn) = (pending, turns.acquire().await.ok());
+            if let Err(error) = run_command(&mut command, turn).await {
                 warn!(schedule, "the --on-failure command failed: {error:#}");
             }
         });
@@ -66,13 +71,36 @@ impl Notifier {
 
     /// Waits for the pending commands before the process exits.
     pub(super) async fn finish(&self) {
-        timeout(TIME_LIMIT, self.pending.closed()).await.ok();
+        if timeout(TIME_LIMIT, self.pending.closed()).await.is_err() {
+            let unfinished = self.pending.receiver_count();
+            warn!(
+                unfinished,
+                "stopped waiting for --on-failure after a minute; alerts may be lost"
+            );
+        }
     }
 }
 
-async fn run_command(command: &mut std::process::Command) -> Result<()> {
+async fn run_command(
+    command: &mut std::process::Command,
+    turn: Option<SemaphorePermit<'_>>,
+) -> Result<()> {
     let mut child = Child::spawn(command)?;
-    let result = timeout(TIME_LIMIT, wait_for_success(&mut child)).await;
+    let finished = async {
+        let result = wait_for_success(&mut child).await;
+        // Mailers often deliver in the background. That needn't hold up other alerts.
+        drop(turn);
+        while child.has_exited() && group_exists(child.pid()) {
+            sleep(POLL_INTERVAL).await;
+        }
+        result
+    };
+    let result = timeout(TIME_LIMIT, finished).await;
+    let reason = if child.has_exited() {
+        "its background processes didn't finish within a minute, and were killed"
+    } else {
+        "it didn't finish within a minute"
+    };
     child.finish().await;
-    result.ok().context("it didn't finish within a minute")?
+    result.ok().context(reason)?
 }

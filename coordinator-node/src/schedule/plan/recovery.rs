@@ -147,6 +147,11 @@ impl<'a> Plan<'a> {
             unknown.push(entry);
         }
         for entry in unknown {
+            self.drop_retry(DATA_LOSS);
+            self.report(Entry {
+                detail: Some(DATA_LOSS.into()),
+                ..entry.clone()
+            });
             self.record.ledger.retry = self.retry_after_data_loss(&entry, view.now);
             self.record.ledger.last_outcome = Some(Outcome::Unknown);
             self.add_unstarted(entry, DATA_LOSS);
