@@ -11,7 +11,11 @@ mod crontab;
 #[cfg(unix)]
 mod departure;
 #[cfg(unix)]
+mod description;
+#[cfg(unix)]
 mod detachment;
+#[cfg(unix)]
+mod dropped_retry;
 #[cfg(unix)]
 mod job;
 #[cfg(unix)]
@@ -56,6 +60,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
     let is_blank = runner::is_blank(&jobs, &text);
     let changes = changes::Changes::new(options.watch.then_some(&options.file), text);
     let work = async |supervisor: &Supervisor| {
+        let supervisor = &supervisor.with_alerts(&options.defaults);
         runner::run(supervisor, options, (jobs, is_blank), changes).await?;
         Ok(None)
     };

@@ -1,5 +1,8 @@
 //! Single-line logging to stderr.
 
+mod format;
+mod json;
+
 use std::ffi::OsString;
 use std::fmt::{self, Write as _};
 use std::io::{Write as _, stderr};
@@ -10,10 +13,19 @@ use std::time::{Duration, Instant};
 
 use coordinator_core::without_passwords;
 use tracing::field::Field;
-use tracing::{Event, Subscriber};
+use tracing::span::{Attributes, Id};
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
+use tracing_subscriber::registry::{LookupSpan, Scope};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer};
+
+use self::format::Format;
+pub(crate) use self::format::LogOptions;
+#[cfg(unix)]
+pub(crate) use self::format::format_variable;
+use self::json::Fields;
+pub(crate) use self::json::escaped_json;
 
 /// Errors truncate long values to at most this many characters.
 const MAX_QUOTED_CHARS: usize = 64;
@@ -46,13 +58,35 @@ pub(crate) fn flush() {
     }
 }
 
-/// Writes a redacted, escaped message to stderr.
+/// Returns a span that adds a schedule's name to JSON messages, even with `--quiet`.
+#[cfg(unix)]
+pub(crate) fn schedule_span(schedule: &str) -> tracing::Span {
+    tracing::error_span!("job", schedule)
+}
+
+/// Prints a warning with [`print_at`].
 pub(crate) fn print_line(text: &str) {
-    let line = format!(
+    print_at(Level::WARN, text);
+}
+
+/// Writes a redacted, escaped message to stderr, regardless of the log filter.
+pub(crate) fn print_at(level: Level, text: &str) {
+    let line = match Format::current() {
+        Format::Text => text_line(text),
+        Format::Json => {
+            let mut fields = Fields::default();
+            fields.insert("message", text);
+            fields.into_line(level, "coordinator")
+        }
+    };
+    stderr().write_all(line.as_bytes()).ok();
+}
+
+fn text_line(text: &str) -> String {
+    format!(
         "coordinator: {}\n",
         abridged(escaped(&without_secrets(text)))
-    );
-    stderr().write_all(line.as_bytes()).ok();
+    )
 }
 
 /// Redacts passwords from any command-line arguments quoted in `text`, in case a URL was passed
@@ -122,8 +156,8 @@ impl Lines {
             waited: Mutex::new((Instant::now(), Duration::ZERO)),
         };
         std::thread::spawn(move || {
-            for (text, _written) in lines {
-                print_line(&text);
+            for (line, _written) in lines {
+                stderr().write_all(line.as_bytes()).ok();
                 UNWRITTEN_LINES.fetch_sub(1, Ordering::SeqCst);
             }
         });
@@ -132,10 +166,10 @@ impl Lines {
 
     /// Queues a line and waits briefly, so that the line normally appears before the program prints
     /// anything else.
-    fn write(&self, text: String) {
+    fn write(&self, line: String) {
         let is_stuck = UNWRITTEN_LINES.fetch_add(1, Ordering::SeqCst) > 0;
         let (written, wait) = channel();
-        if self.queue.try_send((text, written)).is_err() {
+        if self.queue.try_send((line, written)).is_err() {
             UNWRITTEN_LINES.fetch_sub(1, Ordering::SeqCst);
         } else if !is_stuck {
             let mut waited = self.waited.lock().unwrap_or_else(PoisonError::into_inner);
@@ -150,18 +184,44 @@ impl Lines {
     }
 }
 
-impl<S: Subscriber> Layer<S> for Lines {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let (mut text, mut fields) = (String::new(), Vec::new());
-        event.record(
-            &mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
-                "message" => text = format!("{value:?}"),
-                name => fields.push(format!("{name}: {value:?}")),
-            },
-        );
-        if !fields.is_empty() {
-            write!(text, " ({})", fields.join(", ")).ok();
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
+    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
+        if let (Format::Json, Some(span)) = (Format::current(), context.span(id)) {
+            let mut fields = Fields::default();
+            attributes.record(&mut fields);
+            span.extensions_mut().insert(fields);
         }
-        self.write(text);
     }
+
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
+        if Format::current() == Format::Text {
+            return self.write(text_line(&text_of(event)));
+        }
+        let (mut fields, metadata) = (Fields::default(), event.metadata());
+        for span in context
+            .event_scope(event)
+            .into_iter()
+            .flat_map(Scope::from_root)
+        {
+            if let Some(inherited) = span.extensions().get() {
+                fields.inherit(inherited);
+            }
+        }
+        event.record(&mut fields);
+        self.write(fields.into_line(*metadata.level(), metadata.target()));
+    }
+}
+
+fn text_of(event: &Event<'_>) -> String {
+    let (mut text, mut fields) = (String::new(), Vec::new());
+    event.record(
+        &mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
+            "message" => text = format!("{value:?}"),
+            name => fields.push(format!("{name}: {value:?}")),
+        },
+    );
+    if !fields.is_empty() {
+        write!(text, " ({})", fields.join(", ")).ok();
+    }
+    text
 }

@@ -9,6 +9,7 @@ mod exec;
 mod failure;
 #[cfg(any(feature = "kubernetes", feature = "mysql"))]
 mod grant_probe;
+mod http;
 mod inspect;
 mod killed;
 mod log;
@@ -47,6 +48,8 @@ Set COORDINATOR_LOG=debug for verbose logs, or NO_COLOR=1 to disable colors.";
 struct Arguments {
     #[command(flatten)]
     target: Target,
+    #[command(flatten)]
+    logging: log::LogOptions,
     #[command(subcommand)]
     command: Command,
 }
@@ -69,13 +72,15 @@ fn main() -> ExitCode {
     let outcome = exec::run_as_helper().unwrap_or_else(|| run(shell::parse()));
     log::flush();
     outcome.unwrap_or_else(|error| {
-        log::print_line(&failure::message(&error));
+        log::print_at(tracing::Level::ERROR, &failure::message(&error));
         Failure::code_of(&error)
     })
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn run(Arguments { target, command }: Arguments) -> anyhow::Result<ExitCode> {
+async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+    arguments.logging.apply();
+    let (target, command) = (arguments.target, arguments.command);
     log::start(match &command {
         Command::Exec(options) => options.log_filter(),
         Command::Cron(options) => options.log_filter(),

@@ -17,7 +17,7 @@ use super::command::label_of;
 use super::departure::{Departure, Progress, version_of};
 use super::job::Job;
 use super::lineage::{Origins, Predecessor, Version};
-use super::pauses;
+use super::{dropped_retry, pauses};
 use crate::exec::Supervisor;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -100,7 +100,10 @@ impl Rollout {
             if has_claimed {
                 return self.take_over(job, &predecessor, report.as_deref()).await;
             }
-            match self.claim(job, &predecessor).await? {
+            match self
+                .claim(job, &predecessor, &Progress::Gone(report))
+                .await?
+            {
                 Some(winner) => predecessor = winner,
                 None => has_claimed = true,
             }
@@ -206,7 +209,12 @@ impl Rollout {
 
     /// Records `job` as the successor. Returns the winner if a job in yet another version of the file
     /// was first.
-    async fn claim(&self, job: &Job, predecessor: &Predecessor) -> Result<Option<Predecessor>> {
+    async fn claim(
+        &self,
+        job: &Job,
+        predecessor: &Predecessor,
+        progress: &Progress,
+    ) -> Result<Option<Predecessor>> {
         let _turn = self.turn.lock().await;
         // Store this first, so that a member that sees the claim knows that it can take the job back.
         let known = &self.survey().await?.origins;
@@ -234,7 +242,9 @@ impl Rollout {
             }
             winner
         });
-        Ok(claim.await?)
+        let winner = claim.await?;
+        dropped_retry::report(&self.supervisor, progress, now).await;
+        Ok(winner)
     }
 
     /// Continues where the predecessor ended, and returns the last due time that belongs to it.
@@ -345,7 +355,7 @@ impl Rollout {
             let (mut gone, mut is_ending) = (Vec::new(), false);
             for mut departure in std::mem::take(&mut left) {
                 match departure.check(&self.supervisor).await? {
-                    Progress::Gone(_) => gone.push(departure.name),
+                    progress @ Progress::Gone(_) => gone.push((departure.name, progress)),
                     Progress::HeldBy(_) if self.loaded_at.elapsed() > MAX_ROLLOUT => {}
                     Progress::HeldBy(_) => left.push(departure),
                     Progress::Ending => {
@@ -362,17 +372,18 @@ impl Rollout {
         Ok(())
     }
 
-    async fn retire(&self, names: &[String]) -> Result<()> {
+    async fn retire(&self, gone: &[(String, Progress)]) -> Result<()> {
         let now = self.store.now().await?;
         let edit = self.store.edit(|origins| {
-            for name in names {
+            for (name, _) in gone {
                 if let Some(origin) = origins.get_mut(name) {
                     origin.retired.get_or_insert(now);
                 }
             }
         });
         edit.await?;
-        for name in names {
+        for (name, progress) in gone {
+            dropped_retry::report(&self.supervisor, progress, now).await;
             info!(
                 "job `{name}` has left every member's crontab; to delete its history, run \
                  `coordinator schedule remove {name}`"

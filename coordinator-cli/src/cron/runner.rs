@@ -56,7 +56,6 @@ pub(super) async fn run(
             biased;
             () = node.draining() => break,
             () = supervisor.retirement() => {
-                info!("starting no more runs, and exiting once the current ones have finished");
                 runner.stops.keys().for_each(|name| runner.stop(name));
                 break;
             }

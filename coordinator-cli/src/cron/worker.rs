@@ -10,11 +10,13 @@ use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::warn;
+use tracing::{Instrument as _, warn};
 
+use super::description::task_of;
 use super::job::Job;
 use super::rollout::Rollout;
 use crate::exec::Supervisor;
+use crate::log::schedule_span;
 
 /// The delay before restarting a schedule that the store rejected.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -47,6 +49,7 @@ impl Worker {
                 Ok(time) => match self
                     .schedule(time)
                     .run(|run| self.execute(run).boxed())
+                    .instrument(schedule_span(name))
                     .await
                 {
                     Ok(()) => return Ok(()),
@@ -83,7 +86,9 @@ impl Worker {
 
     fn schedule(&self, starts_after: Option<Timestamp>) -> Schedule {
         let job = &self.job;
-        let schedule = (self.supervisor).schedule(&job.name, job.expression(), &job.settings);
+        let mut settings = job.settings.clone();
+        settings.description = settings.description.or_else(|| task_of(&job.command));
+        let schedule = (self.supervisor).schedule(&job.name, job.expression(), &settings);
         let schedule = crontab_job(schedule, starts_after);
         schedule.spread().stop_when(stopped(self.stop.clone()))
     }

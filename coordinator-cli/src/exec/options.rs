@@ -59,7 +59,8 @@ Exits with the program's exit code (128+N if killed by signal N), or:
 /// twice to kill it immediately.
 ///
 /// SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are forwarded to the program. If it isn't running,
-/// SIGQUIT stops `coordinator` and the others are ignored.
+/// SIGQUIT stops `coordinator` and the others are ignored. To stop --every without interrupting a
+/// run, see --finish-on.
 ///
 /// Durations look like 500ms, 30s, 5m, 2h or 7d. A bare number means seconds.
 #[derive(clap::Args)]
@@ -234,7 +235,7 @@ fn modes_except(allowed: &[&str]) -> impl Iterator<Item = &'static str> {
 }
 
 fn restrict_to_modes(flag: Arg) -> Arg {
-    if flag.get_help_heading() == Some(ScheduleOptions::HEADING) {
+    if flag.get_help_heading() == Some(ScheduleOptions::HEADING) || flag.get_id() == "finish_on" {
         flag.conflicts_with_all(modes_except(&["every"]))
     } else if flag.get_id() == "metadata" {
         flag.conflicts_with_all(LOCK_MODES)

@@ -31,6 +31,12 @@ pub(crate) struct MemberOptions {
     /// How long to wait after SIGTERM before sending SIGKILL [default: the drain timeout]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(super) kill_after: Option<Duration>,
+    /// On this signal, start no more scheduled runs, and exit once the current ones have finished
+    ///
+    /// The signal isn't forwarded to the program, and --drain-timeout doesn't apply. `cron` always
+    /// treats SIGUSR1 this way.
+    #[arg(long, value_name = "SIGNAL", ignore_case = true)]
+    pub(super) finish_on: Option<FinishOn>,
     /// This process's name, which must be unique in the group [default: HOST-PID, or
     /// HOST-RANDOM-PID in a container]
     #[arg(long, value_name = "NAME")]
@@ -41,6 +47,14 @@ pub(crate) struct MemberOptions {
     /// Print only warnings and errors
     #[arg(long, short)]
     pub(super) quiet: bool,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub(super) enum FinishOn {
+    #[value(alias = "sigusr1")]
+    Usr1,
+    #[value(alias = "sigusr2")]
+    Usr2,
 }
 
 impl MemberOptions {
@@ -89,7 +103,7 @@ pub(crate) struct ScheduleOptions {
     pub(crate) timeout: Option<Duration>,
     /// Retry a run that fails or times out up to this many times
     ///
-    /// A pending retry is dropped when the next run is due.
+    /// A retry is dropped if the next run would start first.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) retries: u32,
     /// The delay before the first retry, which doubles each time [default: 10s]
@@ -113,11 +127,11 @@ pub(crate) struct ScheduleOptions {
     /// How many runs to keep in the history (1 to 250) [default: 50]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=250))]
     pub(crate) keep_runs: Option<u8>,
-    /// A shell command to run after each attempt that fails, times out or is interrupted
+    /// A shell command to run after each attempt that doesn't succeed, and when a run is given up
     ///
     /// It gets COORDINATOR_SCHEDULE, COORDINATOR_DUE, COORDINATOR_ATTEMPT, COORDINATOR_MEMBER,
     /// COORDINATOR_OUTCOME, COORDINATOR_DETAIL, COORDINATOR_WILL_RETRY (true or false) and, with
-    /// --keep-output, COORDINATOR_OUTPUT. It is killed after a minute.
+    /// --keep-output, COORDINATOR_OUTPUT. It and its background processes are killed after a minute.
     #[arg(long, value_name = "COMMAND")]
     pub(crate) on_failure: Option<String>,
     /// Start each line of a job's output with its name in brackets

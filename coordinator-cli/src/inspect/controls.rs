@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::failures;
 use super::fleet::{Fleet, State};
-use super::output::{listed, note};
+use super::output::{listed, note, warn};
 use super::work::WorkId;
 
 #[derive(Clone, Default, PartialEq, Serialize)]
@@ -114,7 +114,7 @@ pub(super) async fn marked_fleet(operator: &Operator) -> Result<Fleet> {
         note(&format!("cannot tell which work is failing: {error:#}"));
     }
     if let Some(warning) = report.warning() {
-        note(&warning);
+        warn(&warning);
     }
     Ok(fleet)
 }

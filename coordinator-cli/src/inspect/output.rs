@@ -1,7 +1,6 @@
 //! Table and JSON output, and terminal-safe escaping.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Write as _, stdout};
 use std::time::Duration;
 
@@ -12,8 +11,9 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use ratatui::text::Span;
 use serde::Serialize;
+use tracing::Level;
 
-use crate::log::escaped;
+use crate::log::{escaped, escaped_json, print_at, without_secrets};
 
 /// The status of a holder or member that may have died before this command started.
 pub(super) const UNCONFIRMED: &str = "unconfirmed";
@@ -81,15 +81,7 @@ impl Output {
 }
 
 pub(super) fn print_json(value: &impl Serialize) -> Result<()> {
-    let mut line = String::new();
-    // JSON leaves DEL and C1 control characters unescaped, and some terminals interpret them.
-    for character in serde_json::to_string(value)?.chars() {
-        if character.is_control() {
-            write!(line, "\\u{:04x}", u32::from(character))?;
-        } else {
-            line.push(character);
-        }
-    }
+    let line = escaped_json(&serde_json::to_string(value)?);
     Ok(writeln!(stdout(), "{line}")?)
 }
 
@@ -110,8 +102,11 @@ pub(super) fn print(text: &str) -> Result<()> {
 }
 
 pub(super) fn note(text: &str) {
-    let text = &crate::log::without_secrets(text);
-    crate::log::print_line(&readable(text));
+    print_at(Level::INFO, &readable(&without_secrets(text)));
+}
+
+pub(super) fn warn(text: &str) {
+    print_at(Level::WARN, &readable(&without_secrets(text)));
 }
 
 /// Returns a table cell that is either `text` or empty.

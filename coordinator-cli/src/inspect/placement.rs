@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use self::apply::Apply;
 use super::controls::{self, cordon_obstacles, pin_obstacle, target_name};
 use super::fleet::{self, Fleet, Member, none};
-use super::output::{Output, note, print, readable};
+use super::output::{Output, note, print, readable, warn};
 use super::work::{WORK_HELP, WorkId, WorkName};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -375,7 +375,7 @@ async fn list(operator: &Operator, output: Output) -> Result<()> {
     let header = ["CONTROL", "NAME", "TARGET", "STATUS"];
     output.table(&report.controls, header, rows, &none(operator, "controls"))?;
     if let Some(warning) = report.warning() {
-        note(&warning);
+        warn(&warning);
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod history;
 mod next;
+mod pause;
 mod run;
 
 use std::time::Duration;
@@ -10,6 +11,7 @@ use anyhow::{Result, ensure};
 use coordinator_node::Operator;
 use tokio::time::{Instant, sleep};
 
+use self::pause::{Change, paused};
 use super::output::{date_time, print};
 use super::runs;
 
@@ -58,14 +60,17 @@ Exit codes with --wait:
     Cancel(Name),
     /// Stop starting scheduled runs
     ///
-    /// A run in progress continues. The schedule stays paused when its members restart.
+    /// A run in progress continues. The schedule stays paused when its members restart. --all
+    /// doesn't affect schedules that are added later.
     #[command(after_help = "Examples:
-  coordinator schedule pause backup")]
-    Pause(Name),
+  coordinator schedule pause backup
+  coordinator schedule pause --all")]
+    Pause(Selection),
     /// Resume a paused schedule, skipping the runs that it missed
     #[command(after_help = "Examples:
-  coordinator schedule resume backup")]
-    Resume(Name),
+  coordinator schedule resume backup
+  coordinator schedule resume --all")]
+    Resume(Selection),
     /// Drop missed runs and pending retries, and recompute the next run from now
     #[command(after_help = "Examples:
   coordinator schedule reset backup")]
@@ -89,14 +94,30 @@ pub(crate) struct Name {
     name: String,
 }
 
+#[derive(clap::Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Selection {
+    /// The schedule, as listed by `coordinator schedules`
+    name: Option<String>,
+    /// Select every schedule in the group
+    #[arg(long)]
+    all: bool,
+}
+
 impl Command {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         match self {
             Self::History(command) => command.run(operator).await,
             Self::Run(command) => command.run(operator).await,
             Self::Cancel(Name { name }) => cancel(operator, &name).await,
-            Self::Pause(Name { name }) => pause(operator, &name).await,
-            Self::Resume(Name { name }) => resume(operator, &name).await,
+            Self::Pause(selection) => match selection.name {
+                Some(name) => pause(operator, &name).await,
+                None => Change::Pause.apply_to_all(operator).await,
+            },
+            Self::Resume(selection) => match selection.name {
+                Some(name) => resume(operator, &name).await,
+                None => Change::Resume.apply_to_all(operator).await,
+            },
             Self::Reset(Name { name }) => reset(operator, &name).await,
             Self::Remove(Name { name }) => remove(operator, &name).await,
             Self::Next(command) => command.run(),
@@ -137,11 +158,7 @@ async fn pause(operator: &Operator, name: &str) -> Result<()> {
     }
     let result = operator.schedule(name).pause().await;
     result.map_err(|error| runs::request_failed("pause", name, error))?;
-    let report = runs::report(operator, name).await?;
-    print(&match runs::in_progress(&report) {
-        Some(_) => format!("paused `{name}`; the current run continues"),
-        None => format!("paused `{name}`"),
-    })
+    print(&paused(&runs::report(operator, name).await?))
 }
 
 async fn resume(operator: &Operator, name: &str) -> Result<()> {

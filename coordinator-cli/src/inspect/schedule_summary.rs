@@ -17,6 +17,8 @@ pub(super) struct ScheduleSummary {
     pub(super) name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) description: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) crontab_line: Option<usize>,
     pub(super) cron: String,
     pub(super) time_zone: String,
     pub(super) status: Status,
@@ -71,6 +73,7 @@ impl ScheduleSummary {
             recent: recent.iter().map(|run| Outcome(run.outcome)).collect(),
             runs: runs::with_last_failure(&report).map(Run::from).collect(),
             description: report.description,
+            crontab_line: report.crontab_line,
             name: report.state.name,
             cron: report.state.cron,
             time_zone: report.state.time_zone,

@@ -43,6 +43,7 @@ struct Schedule<'a> {
     runs: Vec<Run>,
     last_failure: Option<Run>,
     description: Option<&'a str>,
+    crontab_line: Option<usize>,
 }
 
 #[derive(Serialize)]
@@ -75,7 +76,7 @@ impl Arguments {
             Some(name) => vec![runs::report(operator, name).await?],
             None => operator.schedules().await?,
         };
-        self.output.optional(&["DESCRIPTION"]).table(
+        self.output.optional(&["DESCRIPTION", "LINE"]).table(
             &reports.iter().map(Schedule::new).collect::<Vec<_>>(),
             [
                 "SCHEDULE",
@@ -86,6 +87,7 @@ impl Arguments {
                 "LAST",
                 "OUTCOME",
                 "DESCRIPTION",
+                "LINE",
             ],
             reports.iter().map(row),
             &none(operator, "schedules"),
@@ -93,7 +95,7 @@ impl Arguments {
     }
 }
 
-fn row(report: &ScheduleReport) -> [String; 8] {
+fn row(report: &ScheduleReport) -> [String; 9] {
     let state = &report.state;
     let last = runs::in_progress(report).or(runs::last_finished(report));
     let is_retired = report.status == ScheduleStatus::Retired;
@@ -120,6 +122,10 @@ fn row(report: &ScheduleReport) -> [String; 8] {
         began.unwrap_or_default(),
         outcome.unwrap_or_default(),
         report.description.clone().unwrap_or_default(),
+        report
+            .crontab_line
+            .map(|line| line.to_string())
+            .unwrap_or_default(),
     ]
 }
 
@@ -143,6 +149,7 @@ impl<'a> Schedule<'a> {
             runs: report.runs.iter().map(Run::from).collect(),
             last_failure: report.last_failure.as_ref().map(Run::from),
             description: report.description.as_deref(),
+            crontab_line: report.crontab_line,
         }
     }
 }

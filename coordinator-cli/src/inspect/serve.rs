@@ -13,12 +13,12 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use coordinator_node::Operator;
 use serde::Serialize;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::metrics::Metrics;
 use super::monitor::{self, Overview};
-use super::output::{note, print};
+use super::output::{print, warn};
+use crate::http;
 use crate::values::address;
 
 type Latest = State<watch::Receiver<Overview>>;
@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
-        let listener = TcpListener::bind(self.listen).await.with_context(|| {
+        let listener = http::bind(self.listen).with_context(|| {
             format!(
                 "cannot listen on {} (use --listen to change the address)",
                 self.listen
@@ -71,7 +71,7 @@ impl Arguments {
         if self.listen.ip().is_loopback() {
             routes = routes.layer(from_fn(only_local_names));
         } else {
-            note(
+            warn(
                 "anyone who can reach this address can read the group's names, metadata, errors and stored job output",
             );
         }
@@ -83,7 +83,7 @@ impl Arguments {
         tokio::select! {
             never = updates => match never {},
             () = coordinator_node::signal::terminate() => Ok(()),
-            ended = axum::serve(listener, routes) => Ok(ended?),
+            never = http::serve(listener, routes) => match never {},
         }
     }
 }

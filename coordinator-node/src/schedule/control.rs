@@ -127,6 +127,7 @@ impl Operator {
                 let origins = Table::<Origin>::read(store, group).await;
                 let origins = origins.map_err(store_error)?.rows;
                 for report in &mut reports {
+                    report.set_line(origins.get(&report.state.name));
                     report.mark_retired(origins.get(&report.state.name).and_then(|it| it.retired));
                 }
             }
@@ -172,7 +173,9 @@ impl ScheduleControl {
             let (leader, view) = (self.leader().await?, self.view().await?);
             let mut report = self.report_with(leader, &view).await?;
             if report.spread {
-                report.mark_retired(self.origin().await?.and_then(|it| it.retired));
+                let origin = self.origin().await?;
+                report.set_line(origin.as_ref());
+                report.mark_retired(origin.and_then(|it| it.retired));
             }
             Ok(report)
         })

@@ -7,6 +7,7 @@ use coordinator_core::{Holder, MemberId};
 use jiff::Timestamp;
 
 use super::calendar::Calendar;
+use super::catalog::Origin;
 use super::outcome::{Outcome, RunOutcome};
 use super::plan::{ABANDONED, later};
 use super::poller::View;
@@ -48,6 +49,9 @@ pub struct ScheduleReport {
     pub last_failure: Option<RunEntry>,
     /// See [`Schedule::description`](crate::Schedule::description).
     pub description: Option<String>,
+    /// The job's line in the crontab that was loaded last, if `coordinator cron` runs it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub crontab_line: Option<usize>,
 }
 
 /// A summary of a schedule's health. If several variants apply, the first one is reported.
@@ -130,6 +134,7 @@ impl ScheduleReport {
         Self {
             last_failure: ledger.last_failure().cloned().map(RunEntry::new),
             description: ledger.description.take(),
+            crontab_line: None,
             state: ScheduleState::new(name, record),
             status,
             leader_unconfirmed: leader.as_ref().is_some_and(|it| it.unconfirmed),
@@ -142,6 +147,10 @@ impl ScheduleReport {
             last_outcome: ledger.last_outcome.map(Outcome::public),
             runs: ledger.runs.into_iter().map(RunEntry::new).collect(),
         }
+    }
+
+    pub(super) fn set_line(&mut self, origin: Option<&Origin>) {
+        self.crontab_line = origin.filter(|it| it.retired.is_none()).map(|it| it.line);
     }
 
     /// An older version may have run the job again without clearing the mark.

@@ -69,7 +69,7 @@ pub(super) fn helper(name: &str) -> Command {
         path = env::current_exe().unwrap_or_else(|_| env::args_os().take(1).collect());
     }
     let mut command = Command::new(path);
-    command.arg0(name);
+    command.arg0(name).envs(crate::log::format_variable());
     command
 }
 

@@ -14,7 +14,7 @@ use super::join::{Role, join};
 use super::signals::{Signals, code_of, exit_with};
 use super::supervisor::{Shared, Supervisor};
 use super::{children, launcher, service};
-use crate::exec::settings::MemberOptions;
+use crate::exec::settings::{FinishOn, MemberOptions};
 use crate::target::Target;
 
 /// The program's exit code, or `None` if the node shut down and there is no code to report.
@@ -37,11 +37,12 @@ pub(crate) async fn run_member(
     let (code, received) = {
         let shared = Shared::start();
         if let Some(address) = options.listen {
-            shared.probes.listen(address).await?;
+            shared.probes.listen(address)?;
         }
-        let mut next_stop = async || next_stop(&mut signals, &shared, &role).await;
+        let mut next_stop = async || next_stop(&mut signals, &shared, &role, options).await;
         tokio::select! {
             signal = next_stop() => (None, Some(signal)),
+            () = shared.retirement.notified() => (None, None),
             joined = Box::pin(join(target, options, &role)) => {
                 let (node, backend) = joined?;
                 shared.releaser.arm(target.url()?, &node, &backend, options.ttl);
@@ -52,7 +53,7 @@ pub(crate) async fn run_member(
                     service::report_ready();
                 }
                 let (options, shared) = (options.clone(), shared.clone());
-                let supervisor = Supervisor { node, backend, options, shared };
+                let supervisor = Supervisor { node, backend, options, shared, on_failure: None };
                 run_until_stopped(&supervisor, Box::pin(work(&supervisor)), next_stop).await?
             }
         }
@@ -116,7 +117,16 @@ async fn unless_duplicate(supervisor: &Supervisor, work: impl Future<Output = Ou
 }
 
 /// Dispatches signals until one of them asks the member to shut down. Cancel safe.
-async fn next_stop(signals: &mut Signals, shared: &Shared, role: &Role) -> Signal {
+async fn next_stop(
+    signals: &mut Signals,
+    shared: &Shared,
+    role: &Role,
+    options: &MemberOptions,
+) -> Signal {
+    let finish_on = options.finish_on.map(|signal| match signal {
+        FinishOn::Usr1 => Signal::SIGUSR1,
+        FinishOn::Usr2 => Signal::SIGUSR2,
+    });
     loop {
         let received = signals.next().await;
         let signal = received.signal;
@@ -132,7 +142,10 @@ async fn next_stop(signals: &mut Signals, shared: &Shared, role: &Role) -> Signa
                 return signal;
             }
             Signal::SIGHUP if *role == Role::Cron => shared.hangup.notify_one(),
-            Signal::SIGUSR1 if *role == Role::Cron => {
+            _ if Some(signal) == finish_on
+                || (signal == Signal::SIGUSR1 && *role == Role::Cron) =>
+            {
+                info!("starting no more runs, and exiting once the current ones have finished");
                 shared.probes.retire();
                 shared.retirement.notify_one();
             }

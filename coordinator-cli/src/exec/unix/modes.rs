@@ -15,7 +15,7 @@ use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tracing::info;
+use tracing::{Instrument as _, info};
 
 use super::capture::Capture;
 use super::diagnostics::layout_conflict;
@@ -32,7 +32,7 @@ use super::supervisor::Supervisor;
 use super::{items, launcher, scheduled};
 use crate::exec::options::{OnChange, Options};
 use crate::target::Target;
-use crate::values;
+use crate::{log, values};
 
 const MAX_COOL_DOWN: Duration = Duration::from_secs(1);
 
@@ -244,8 +244,10 @@ async fn every(
         options.schedule.time_zone
     );
     let outcome = Cell::new(Ok(None));
+    let member = supervisor.clone();
     supervisor
         .schedule(name, expression.into(), &options.schedule)
+        .stop_when(async move { member.retirement().await })
         .run(async |run| {
             let end = scheduled::execute(supervisor, &invocation(options), &run).await;
             let result = scheduled::report(&run, &end);
@@ -261,6 +263,7 @@ async fn every(
             }
             result
         })
+        .instrument(log::schedule_span(name))
         .await
         .map_err(|error| match error {
             // The cause already identifies the invalid setting.

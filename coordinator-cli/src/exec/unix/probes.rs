@@ -12,8 +12,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use coordinator_node::{Health, Node};
-use tokio::net::TcpListener;
 use tracing::info;
+
+use crate::http;
 
 #[derive(Default)]
 pub(super) struct Probes {
@@ -34,8 +35,8 @@ impl Drop for Active<'_> {
 
 impl Probes {
     /// Serves in the background for the rest of the process's life.
-    pub(super) async fn listen(self: &Arc<Self>, address: SocketAddr) -> Result<()> {
-        let listener = TcpListener::bind(address).await;
+    pub(super) fn listen(self: &Arc<Self>, address: SocketAddr) -> Result<()> {
+        let listener = http::bind(address);
         let listener =
             listener.with_context(|| format!("cannot listen on {address} (--listen)"))?;
         info!("serving probes at http://{}/", listener.local_addr()?);
@@ -45,7 +46,7 @@ impl Probes {
             .route("/leader", get(leader))
             .route("/metrics", get(metrics))
             .with_state(self.clone());
-        tokio::spawn(async move { axum::serve(listener, routes).await });
+        tokio::spawn(http::serve(listener, routes));
         Ok(())
     }
 

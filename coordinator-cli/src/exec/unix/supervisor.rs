@@ -27,9 +27,25 @@ pub(crate) struct Supervisor {
     pub(super) backend: Backend,
     pub(super) options: MemberOptions,
     pub(super) shared: Arc<Shared>,
+    /// The `--on-failure` command for schedules that this member doesn't run.
+    pub(super) on_failure: Option<Arc<str>>,
 }
 
 impl Supervisor {
+    /// Selects the command that [`Self::report_given_up`] runs.
+    pub(crate) fn with_alerts(&self, options: &ScheduleOptions) -> Self {
+        Self {
+            on_failure: options.on_failure.as_deref().map(Into::into),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn report_given_up(&self, schedule: &str, run: &coordinator_node::RunEntry) {
+        if let Some(script) = &self.on_failure {
+            self.shared.notifier.notify(script, schedule, run, false);
+        }
+    }
+
     pub(crate) fn node(&self) -> &Node {
         &self.node
     }
@@ -51,7 +67,7 @@ impl Supervisor {
         self.node.draining().now_or_never().is_some()
     }
 
-    /// Waits for SIGUSR1, including one that arrived before this call. Cancel safe.
+    /// Waits for a signal to start no more runs, including one that arrived before this call. Cancel safe.
     pub(crate) async fn retirement(&self) {
         self.shared.retirement.notified().await;
     }

@@ -58,13 +58,14 @@ function draw() {
 }
 
 function row(schedule) {
-  const { name, description, status, cron, time_zone, recent } = schedule;
+  const { name, description, crontab_line, status, cron, time_zone, recent } = schedule;
+  const source = `${cron} (${time_zone})${crontab_line ? ` · line ${crontab_line}` : ""}`;
   const ticks = recent.map(it => Object.assign(element("span", it, symbol(it)), { title: words(it) }));
   const strip = element("span", "recent", ...ticks);
   strip.setAttribute("role", "img");
   strip.setAttribute("aria-label", `Recent runs: ${recent.map(words).join(", ") || "none"}`);
   const node = element("button", `schedule is-${status}`, badge(status),
-    cell(element("b", "", name), description ? element("div", "", description) : "", small(`${cron} (${time_zone})`)),
+    cell(element("b", "", name), description ? element("div", "", description) : "", small(source)),
     strip, lastRun(schedule), nextRun(schedule));
   node.id = `schedule:${name}`;
   node.setAttribute("aria-expanded", name === opened);

@@ -8,7 +8,7 @@ use coordinator_node::{Change, Move, Operator, PlacementError, Work};
 use serde::Serialize;
 
 use crate::inspect::controls::{ignored_by, ignored_warning};
-use crate::inspect::output::{Output, abridged, note, print, print_json, ranges};
+use crate::inspect::output::{Output, abridged, print, print_json, ranges, warn};
 use crate::inspect::work::WorkId;
 use crate::store_status::seconds;
 
@@ -86,7 +86,7 @@ impl Apply {
             }
         }
         if let Some(warning) = ignored_warning(&ignored_by) {
-            note(&warning);
+            warn(&warning);
         }
         Ok(())
     }

@@ -136,7 +136,8 @@ fn activity(schedule: &ScheduleSummary) -> String {
         (Some(outcome), _) => runs::describe(outcome, last.and_then(|run| run.detail.as_deref())),
         (None, _) => "no runs yet".to_owned(),
     };
-    match &schedule.description {
+    let line = schedule.crontab_line.map(|line| format!("line {line}"));
+    match schedule.description.clone().or(line) {
         _ if schedule.lacks_leader() => format!("no leader; {result}"),
         Some(description) => format!("{result} ({description})"),
         None => result,

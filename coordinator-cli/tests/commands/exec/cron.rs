@@ -1,8 +1,10 @@
 //! Tests `coordinator cron`.
 
+mod alerts;
 mod files;
 pub(crate) mod fixture;
 mod load;
+mod many_jobs;
 mod on_call;
 mod output;
 mod reloads;

@@ -1,0 +1,88 @@
+//! `schedule pause` and `schedule resume` for every schedule in the group.
+
+use anyhow::{Context as _, Result, ensure};
+use coordinator_node::{Operator, ScheduleError, ScheduleReport, ScheduleStatus};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::inspect::fleet::none;
+use crate::inspect::output::{counted, note, print, warn};
+use crate::inspect::runs;
+
+const CONCURRENT_REQUESTS: usize = 4;
+
+#[derive(Clone, Copy)]
+pub(super) enum Change {
+    Pause,
+    Resume,
+}
+
+impl Change {
+    pub(super) async fn apply_to_all(self, operator: &Operator) -> Result<()> {
+        let reports = operator.schedules().await;
+        let mut reports = reports.context("cannot list the schedules")?;
+        reports.retain(|report| match self {
+            Self::Pause => report.status != ScheduleStatus::Retired,
+            // This includes retired jobs, or a rollback would bring them back paused.
+            Self::Resume => report.paused,
+        });
+        if reports.is_empty() {
+            note(&none(
+                operator,
+                match self {
+                    Self::Pause => "schedules",
+                    Self::Resume => "paused schedules",
+                },
+            ));
+        }
+        // Make every change before printing, because a closed stdout ends the command.
+        let requests = stream::iter(&reports).map(|report| self.apply(operator, report));
+        let lines = requests.buffered(CONCURRENT_REQUESTS).try_collect().await;
+        let lines: Vec<_> = lines.inspect_err(|_| {
+            warn("only some schedules may have changed; run this command again");
+        })?;
+        let printed = lines.iter().flatten().try_for_each(|line| print(line));
+        let refused = lines.iter().filter(|line| line.is_none()).count();
+        ensure!(
+            refused == 0,
+            "could not {} {}",
+            self.verb(),
+            counted(refused, "schedule")
+        );
+        printed
+    }
+
+    /// Returns the line to print, or `None` if the schedule refused the change.
+    async fn apply(self, operator: &Operator, report: &ScheduleReport) -> Result<Option<String>> {
+        let name = &report.state.name;
+        let schedule = operator.schedule(name);
+        let (result, line) = match self {
+            Self::Pause if report.paused => (Ok(()), format!("`{name}` is already paused")),
+            Self::Pause => (schedule.pause().await, paused(report)),
+            Self::Resume => (schedule.resume().await, format!("resumed `{name}`")),
+        };
+        match result {
+            Ok(()) => Ok(Some(line)),
+            Err(ScheduleError::NotFound { .. }) => Ok(Some(format!("`{name}` was removed"))),
+            Err(error @ ScheduleError::OlderVersion { .. }) => {
+                warn(&error.to_string());
+                Ok(None)
+            }
+            Err(error) => Err(runs::request_failed(self.verb(), name, error)),
+        }
+    }
+
+    fn verb(self) -> &'static str {
+        match self {
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+        }
+    }
+}
+
+pub(super) fn paused(report: &ScheduleReport) -> String {
+    let name = &report.state.name;
+    match runs::in_progress(report) {
+        Some(_) => format!("paused `{name}`; the current run continues"),
+        None => format!("paused `{name}`"),
+    }
+}
