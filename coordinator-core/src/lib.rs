@@ -138,7 +138,7 @@ pub use wire::WireError;
 /// semver.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::checkpoint::SCHEDULE_REQUESTS;
+    pub use crate::checkpoint::{SCHEDULE_PREFIX, SCHEDULE_REQUESTS};
     pub use crate::controls::{ControlRecord, Restart, work_in};
     pub use crate::document::HOLDING_FORMATS;
     pub use crate::document::resizing::{RESIZE_UNFINISHED, resize_placeholder, resizing_from};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator_backend_kit::CheckpointRequests;
+use coordinator_core::__private::SCHEDULE_PREFIX;
 use coordinator_core::rules::CheckpointRecord;
 use coordinator_core::{
     Checkpoint, FencingToken, Group, Keyspace, Load, Save, ShardId, StoreTime, StoredCheckpoint,
@@ -72,6 +73,29 @@ impl CheckpointRequests for Checkpoints {
         let address = Address::checkpoint(group, keyspace, Some(shard));
         let decide = |it: &mut CheckpointRecord, _| it.replace(new);
         Ok(Some(self.0.update(&address, decide).await?.0))
+    }
+
+    async fn delete(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        up_to: FencingToken,
+    ) -> StoreResult<Option<bool>> {
+        // Any other fence may also guard the application's writes.
+        if !keyspace.as_str().starts_with(SCHEDULE_PREFIX) {
+            return Ok(None);
+        }
+        let address = Address::checkpoint(group, keyspace, Some(shard));
+        let old = self.0.read::<CheckpointRecord>(&address).await?;
+        if old.body.is_claimed_above(up_to) {
+            return Ok(Some(false));
+        }
+        let sql = "DELETE FROM {p}_record WHERE id = ? AND revision = ? AND {writable}";
+        let delete = Statement::new(sql).bytes(address.id).number(old.revision);
+        Ok(Some(
+            old.revision == 0 || self.0.pool.write_slow(delete).await?,
+        ))
     }
 
     async fn store_time(&self, _: &Group) -> StoreResult<Option<StoreTime>> {

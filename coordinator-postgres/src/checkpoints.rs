@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator_backend_kit::CheckpointRequests;
+use coordinator_core::__private::SCHEDULE_PREFIX;
 use coordinator_core::{
     Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoreTime,
     StoredCheckpoint,
@@ -33,6 +34,13 @@ const REPLACE: &str = "insert into {schema}.checkpoint as c \
     on conflict (keyspace_id, shard) do update \
         set fence = $5, number = null, position = $6, saved_at = excluded.saved_at \
         where c.fence < $5 returning true";
+/// Also skips a locked row. The outer query sees the table as it was before the deletion.
+const DELETE: &str = "with deleted as (delete from {schema}.checkpoint \
+        where keyspace_id = $1 and shard = $2 and fence <= $3 and not {schema}.is_busy($1, $2) \
+        returning true) \
+    select exists (select from deleted) \
+        or not exists (select from {schema}.checkpoint where keyspace_id = $1 and shard = $2) \
+    from {schema}.commit_durably()";
 const STORE_TIME: &str = "select clock / 1000, intact_since / 1000 from {schema}.store_time()";
 
 #[derive(Debug)]
@@ -166,6 +174,26 @@ impl CheckpointRequests for Checkpoints {
         ];
         let rows = self.connections.call(REPLACE, &parameters).await?;
         Ok(Some(!rows.is_empty()))
+    }
+
+    async fn delete(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        up_to: FencingToken,
+    ) -> Result<Option<bool>, StoreError> {
+        // Any other fence may also guard the application's writes.
+        if !keyspace.as_str().starts_with(SCHEDULE_PREFIX) {
+            return Ok(None);
+        }
+        let parameters: [&dyn Param; _] = [
+            &keyspace_id(group, keyspace),
+            &i32::from(shard.get()),
+            &i64::from(up_to),
+        ];
+        let row = self.connections.call_row(DELETE, &parameters).await?;
+        Ok(Some(row.read(0)?))
     }
 
     async fn store_time(&self, _: &Group) -> Result<Option<StoreTime>, StoreError> {

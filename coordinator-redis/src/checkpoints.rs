@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use coordinator_backend_kit::{CheckpointRequests, StoreError};
+use coordinator_core::__private::SCHEDULE_PREFIX;
 use coordinator_core::{
     Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoreTime,
     StoredCheckpoint,
@@ -20,6 +21,7 @@ static LOAD: Script = script!(Unchecked, "checkpoint_load");
 static SAVE: Script = script!(Unchecked, "checkpoint_save");
 static LIST: Script = script!(Unchecked, "checkpoint_list").reads();
 static REPLACE: Script = script!(Unchecked, "checkpoint_replace");
+static DELETE: Script = script!(Unchecked, "checkpoint_delete");
 static STORE_TIME: Script = script!(ChecksIdentity, "store_time").reads();
 
 /// Returns the key of the hash that stores a keyspace's checkpoints.
@@ -116,6 +118,24 @@ impl CheckpointRequests for Requests {
         args.extend(new.position.iter().map(|it| Bytes::from(it.to_string())));
         let reply = self
             .run_on_checkpoints(&REPLACE, group, keyspace, args)
+            .await?;
+        Ok(Some(reply.number()? == 1))
+    }
+
+    async fn delete(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        up_to: FencingToken,
+    ) -> Result<Option<bool>, StoreError> {
+        // Any other fence may also guard the application's writes.
+        if !keyspace.as_str().starts_with(SCHEDULE_PREFIX) {
+            return Ok(None);
+        }
+        let args = vec![shard.to_string().into(), up_to.to_string().into()];
+        let reply = self
+            .run_on_checkpoints(&DELETE, group, keyspace, args)
             .await?;
         Ok(Some(reply.number()? == 1))
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use coordinator_core::__private::{CHECKPOINT_PREFIX, SCHEDULE_REQUESTS};
+use coordinator_core::__private::{CHECKPOINT_PREFIX, SCHEDULE_PREFIX, SCHEDULE_REQUESTS};
 use coordinator_core::Key;
 
 use crate::safe_name::safe_name;
@@ -94,11 +94,14 @@ impl RecordName {
         self.kind() == Some(Kind::Lease)
     }
 
-    /// Returns whether nothing ever deletes the record. An item's checkpoint can be deleted (N5).
+    /// Returns whether nothing ever deletes the record. The checkpoints of items (N5) and
+    /// schedules (J7) can be deleted.
     pub(super) fn is_permanent(&self) -> bool {
         let keyspace = self.0.split('.').nth(2).unwrap_or_default();
         match self.kind() {
-            Some(Kind::Checkpoint) => !keyspace.starts_with(&safe_name(CHECKPOINT_PREFIX)),
+            Some(Kind::Checkpoint) => ![CHECKPOINT_PREFIX, SCHEDULE_PREFIX]
+                .iter()
+                .any(|prefix| keyspace.starts_with(&safe_name(prefix))),
             kind => kind == Some(Kind::Assignment),
         }
     }
