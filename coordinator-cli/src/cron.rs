@@ -1,6 +1,8 @@
 //! `coordinator cron`: runs each job in a crontab as a schedule.
 
 #[cfg(unix)]
+mod bookkeeper;
+#[cfg(unix)]
 mod changes;
 #[cfg(unix)]
 mod check;
@@ -20,11 +22,17 @@ mod options;
 #[cfg(unix)]
 mod pairing;
 #[cfg(unix)]
-mod pauses;
+mod retention;
 #[cfg(unix)]
 mod rollout;
 #[cfg(unix)]
 mod runner;
+#[cfg(unix)]
+mod succession;
+#[cfg(unix)]
+mod survey;
+#[cfg(unix)]
+mod transition;
 #[cfg(unix)]
 mod variables;
 #[cfg(unix)]

@@ -14,8 +14,9 @@ pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
 pub use crate::runtime::failure_reports::{FailureReport, redacted};
 #[cfg(feature = "schedule")]
-pub use crate::schedule::{Crontabs, Origin};
+pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions};
 use crate::shards::failing::FailingWork;
+pub use crate::shards::failing::Problem;
 pub use crate::shards::{forward_shards, item_failed, item_finished, local_source};
 
 /// Tells the node that its caller begins to stop work at 70% of the TTL.
@@ -93,6 +94,37 @@ pub async fn report_exit(node: &Node, keyspace: &str, shards: &[u16], error: &st
         &keyspace.into(),
     );
     Box::pin(failing.report_exit(shards, error)).await;
+}
+
+/// The prefix of [`FailureReport::keyspace`] for a problem with a member's crontab.
+pub const CRONTAB_PROBLEM: &str = "coordinator:crontab-";
+
+/// Returns a handle for reporting a problem with one stage of applying the crontab.
+pub fn crontab_problem(node: &Node, stage: &str) -> Problem {
+    let (node, name) = (&node.inner, format!("{CRONTAB_PROBLEM}{stage}"));
+    Problem(FailingWork::new(
+        &node.context,
+        &node.membership,
+        &name.into(),
+    ))
+}
+
+/// Describes a failure to start a schedule as if it were a run.
+#[cfg(feature = "schedule")]
+pub fn failed_start(node: &Node, at: jiff::Timestamp, error: &str) -> crate::RunEntry {
+    crate::RunEntry {
+        due: at,
+        through: None,
+        count: None,
+        attempt: 0,
+        manual: false,
+        member: Some(node.inner.context.member_id.clone()),
+        began: None,
+        ended: None,
+        outcome: crate::RunOutcome::Failed,
+        detail: Some(redacted(error)),
+        output: None,
+    }
 }
 
 /// Returns what members have published about their failing work, including departed members.

@@ -14,6 +14,7 @@ pub(crate) mod history;
 pub(crate) mod local_claims;
 pub(crate) mod logins;
 pub(crate) mod opened_store;
+pub(crate) mod pages;
 pub(crate) mod polling;
 pub(crate) mod portable;
 pub(crate) mod profile_format;

@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 pub use self::attempt::ScheduledRun;
 pub use self::calendar::{Calendar, CalendarError};
-pub use self::catalog::Origin;
+pub use self::catalog::{CRONTAB_KEY, Origin, crontab_versions};
 pub use self::control::crontabs::Crontabs;
 pub use self::control::{ScheduleControl, ScheduleError};
 pub use self::outcome::RunOutcome;
@@ -351,6 +351,7 @@ impl Schedule {
             election,
             stop: self.stop,
             is_replaced: Mutex::default(),
+            first_read: Mutex::default(),
             on_failure: self.on_failure,
             started: Instant::now(),
             known: Mutex::default(),

@@ -29,6 +29,19 @@ tests:
           - exp_labels: {group: shop, severity: critical}
             exp_annotations: {summary: "Cannot read group shop from the store"}
 
+  - name: a member rejects its crontab
+    interval: 1m
+    input_series:
+      - series: coordinator_group_crontab_problems{group="shop"}
+        values: '0x10 1x10'
+    alert_rule_test:
+      - {alertname: CoordinatorCrontabNotApplied, eval_time: 10m, exp_alerts: []}
+      - alertname: CoordinatorCrontabNotApplied
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {group: shop, severity: critical}
+            exp_annotations: {summary: "A member of shop cannot apply its crontab; see `coordinator status`"}
+
   - name: only the schedules are unreadable
     interval: 1m
     input_series:

@@ -41,6 +41,13 @@ groups:
         annotations:
           summary: "Work in {{ $labels.keyspace }} keeps failing; see `coordinator status`"
 
+      - alert: CoordinatorCrontabNotApplied
+        expr: max by (group) (coordinator_group_crontab_problems) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A member of {{ $labels.group }} cannot apply its crontab; see `coordinator status`"
+
       # The delay gives retries time to succeed.
       - alert: CoordinatorScheduleFailing
         expr: |

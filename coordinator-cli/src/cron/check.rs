@@ -17,9 +17,20 @@ pub(super) fn print(jobs: &[Job]) -> anyhow::Result<()> {
     for job in jobs {
         rows.push(row(job, now)?);
     }
+    recommend_names(jobs);
     match print_aligned(&rows) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         result => Ok(result?),
+    }
+}
+
+fn recommend_names(jobs: &[Job]) {
+    if let Some(job) = jobs.iter().find(|job| !job.has_name) {
+        crate::log::print_line(&format!(
+            "note: editing the command of an unnamed job renames it, and `cron` must then guess which \
+             job it replaces; to avoid that, name each job, as with `# coordinator: name={}` above line {}",
+            job.name, job.lines[0]
+        ));
     }
 }
 

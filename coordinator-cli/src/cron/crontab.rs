@@ -28,20 +28,24 @@ pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<(V
     let file = options.file.display();
     let text = read(&options.file).with_context(|| format!("cannot read crontab `{file}`"))?;
     let crontab = parser::parse(&text, &options.defaults, options.system);
-    let mut errors = 0;
+    let mut errors = Vec::<usize>::new();
     for (line, severity, message) in &crontab.diagnostics {
         let label = match severity {
             Severity::Error => "error",
             Severity::Warning => "warning",
         };
         report(&format!("{file}:{line}: {label}: {message}"));
-        errors += usize::from(*severity == Severity::Error);
+        errors.extend((*severity == Severity::Error).then_some(line));
     }
-    match errors {
-        0 if crontab.jobs.is_empty() => report(&format!("{file}: warning: the file has no jobs")),
-        0 => {}
-        1 => bail!("`{file}` has 1 error"),
-        _ => bail!("`{file}` has {errors} errors"),
+    // A failed reload stores this error, so it must not quote the file.
+    match errors[..] {
+        [] if crontab.jobs.is_empty() => report(&format!("{file}: warning: the file has no jobs")),
+        [] => {}
+        [line] => bail!("`{file}` has 1 error, on line {line}"),
+        [line, ..] => bail!(
+            "`{file}` has {} errors, starting on line {line}",
+            errors.len()
+        ),
     }
     Ok((crontab.jobs, text))
 }

@@ -2,30 +2,68 @@
 //! it has, and the job's origin lists the versions that contain it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use coordinator_core::{EndReason, Instance, Member, MemberState};
-use coordinator_node::__private::{crontabs, instance};
+use coordinator_core::{EndReason, Instance, Member, MemberState, Snapshot};
+use coordinator_node::__private::{CRONTAB_KEY, Origin, crontabs, instance};
 use coordinator_node::{MemberId, RunOutcome, ScheduleReport, ScheduleStatus};
 use jiff::Timestamp;
 use tokio::time::{Instant, timeout};
 
 use crate::exec::{Role, Supervisor};
 
-/// The metadata key that holds the version of a member's crontab.
-const VERSION_KEY: &str = "crontab";
-
 /// Publishes this member's version. Stop the workers of any other jobs first.
 pub(super) fn announce(supervisor: &Supervisor, version: &str) {
     let mut metadata = Role::Cron.metadata();
-    metadata.push((VERSION_KEY, version.to_owned()));
+    metadata.push((CRONTAB_KEY, version.to_owned()));
     // This only fails for metadata that is far larger.
     supervisor.node().members().announce(metadata).ok();
 }
 
 /// Returns the version of a member's crontab, unless the member is too old to publish it.
-pub(super) fn version_of(member: &Member) -> Option<&String> {
-    member.profile.metadata.get(VERSION_KEY)
+fn version_of(member: &Member) -> Option<&String> {
+    member.profile.metadata.get(CRONTAB_KEY)
+}
+
+/// Reads the members from the store. Returns `None` if this member isn't among them, because the
+/// others may not have rejoined after an outage either.
+pub(super) async fn snapshot(supervisor: &Supervisor) -> Result<Option<Snapshot>> {
+    let (node, store) = (supervisor.node(), supervisor.backend().members.as_ref());
+    let read = store
+        .context("the store has no members")?
+        .snapshot(node.group());
+    let snapshot = timeout(supervisor.ttl(), read)
+        .await
+        .context("timed out")??;
+    let is_member = snapshot.live().any(|it| it.instance == instance(node));
+    Ok(is_member.then_some(snapshot))
+}
+
+/// Updates the progress of each departure. Makes no requests while the same members are known to
+/// have the jobs.
+pub(super) async fn check(
+    supervisor: &Supervisor,
+    mut departures: Vec<&mut Departure>,
+) -> Result<()> {
+    let node = supervisor.node();
+    let (store, own, known) = (crontabs(node), instance(node), node.members().current());
+    departures.retain_mut(|it| it.needs_read(&known, own));
+    if departures.is_empty() {
+        return Ok(());
+    }
+    let origins = store.origins().await?;
+    let Some(snapshot) = snapshot(supervisor).await? else {
+        return Ok(());
+    };
+    let names = departures.iter().map(|it| it.name.clone()).collect();
+    let reports = store.reports(names).await?;
+    for departure in departures {
+        departure.observe_origin(origins.get(&departure.name));
+        let report = reports.get(&departure.name);
+        departure.progress = departure.assess(&snapshot, report, own, supervisor.ttl());
+    }
+    Ok(())
 }
 
 pub(super) enum Progress {
@@ -44,8 +82,19 @@ struct Successor {
     retired: Option<Timestamp>,
 }
 
+/// What has become of the job's origin since the departure began.
+#[derive(Clone, Copy, PartialEq)]
+enum Row {
+    Unseen,
+    Stored,
+    Deleted,
+}
+
 pub(super) struct Departure {
     pub(super) name: String,
+    /// The result of the latest check.
+    pub(super) progress: Progress,
+    row: Row,
     versions: BTreeSet<String>,
     /// The members that have been seen with the job.
     holders: BTreeSet<Instance>,
@@ -64,6 +113,8 @@ impl Departure {
     pub(super) fn new(name: String, versions: BTreeSet<String>) -> Self {
         Self {
             name,
+            progress: Progress::Ending,
+            row: Row::Unseen,
             versions,
             holders: BTreeSet::new(),
             check_at: Instant::now(),
@@ -80,59 +131,67 @@ impl Departure {
         self
     }
 
-    /// Makes no requests while the same members are known to have the job.
-    pub(super) async fn check(&mut self, supervisor: &Supervisor) -> Result<Progress> {
-        let (node, ttl) = (supervisor.node(), supervisor.ttl());
-        let (store, own) = (crontabs(node), instance(node));
-        let (known, seen) = (node.members().current(), self.holders.len());
-        match self.holder(&known, own) {
+    /// Returns whether the job is gone, along with any link to the job that replaced it.
+    pub(super) fn is_forgotten(&self) -> bool {
+        self.row == Row::Deleted && matches!(self.progress, Progress::Gone(_))
+    }
+
+    /// Updates the progress from the known members, and returns whether that isn't enough.
+    fn needs_read(&mut self, known: &[Member], own: Instance) -> bool {
+        let (seen, is_due) = (self.holders.len(), Instant::now() >= self.check_at);
+        self.progress = Progress::Ending;
+        match self.holder(known.iter(), own) {
             // The job may have been replaced while this holder was away.
-            Some(_) if self.holders.len() > seen || self.is_returning => {}
-            Some(member) if version_of(member).is_some() || Instant::now() < self.check_at => {
-                return Ok(Progress::HeldBy(member.id.clone()));
+            Some(_) if self.holders.len() > seen || self.is_returning => true,
+            Some(member) if version_of(member).is_some() || !is_due => {
+                self.progress = Progress::HeldBy(member.id.clone());
+                false
             }
-            _ if Instant::now() < self.check_at => return Ok(Progress::Ending),
-            _ => {}
+            Some(_) | None => is_due,
         }
-        let origin = store.origin(&self.name).await?;
-        let must_give_way =
-            self.successor.is_some() && origin.as_ref().is_some_and(|it| it.is_fallback);
+    }
+
+    fn observe_origin(&mut self, origin: Option<&Origin>) {
+        self.row = match (origin, self.row) {
+            (Some(_), _) => Row::Stored,
+            (None, Row::Unseen) => Row::Unseen,
+            (None, Row::Stored | Row::Deleted) => Row::Deleted,
+        };
+        let must_give_way = self.successor.is_some() && origin.is_some_and(|it| it.is_fallback);
         let replaced_after = self.successor.as_ref().and_then(|it| it.retired);
-        self.is_replaced = origin.as_ref().is_some_and(|it| match it.retired {
+        self.is_replaced = origin.is_some_and(|it| match it.retired {
             None => must_give_way,
             Some(_) => it.successor.is_some() && it.retired > replaced_after,
         });
         self.is_returning = must_give_way && !self.is_replaced;
-        (self.versions).extend(origin.into_iter().flat_map(|it| it.versions));
-        let members = supervisor.backend().members.as_ref();
-        let snapshot = members
-            .context("the store has no members")?
-            .snapshot(node.group());
-        let snapshot = timeout(ttl, snapshot).await.context("timed out")??;
-        let live: Vec<_> = snapshot.live().cloned().collect();
-        if live.iter().all(|it| it.instance != own) {
-            // The others may not have rejoined after an outage either.
-            return Ok(Progress::Ending);
-        }
-        let holder = self.holder(&live, own);
-        let report = store.report(&self.name).await?;
+        (self.versions).extend(origin.into_iter().flat_map(|it| it.versions.clone()));
+    }
+
+    fn assess(
+        &mut self,
+        snapshot: &Snapshot,
+        report: Option<&ScheduleReport>,
+        own: Instance,
+        ttl: Duration,
+    ) -> Progress {
+        let holder = self.holder(snapshot.live(), own);
         let is_leading = |it: &ScheduleReport| {
             it.leader.is_some() || it.runs.iter().any(|run| run.outcome == RunOutcome::Running)
         };
-        let is_active = report.as_ref().is_some_and(is_leading);
+        let is_active = report.is_some_and(is_leading);
         if let Some(member) = holder {
             // An older member doesn't say which jobs it has, but it would have started this one.
             let is_overdue = !is_active
                 && version_of(member).is_none()
-                && (report.as_ref()).is_some_and(|it| it.status == ScheduleStatus::Overdue);
+                && report.is_some_and(|it| it.status == ScheduleStatus::Overdue);
             if !(std::mem::replace(&mut self.was_overdue, is_overdue) && is_overdue) {
                 if version_of(member).is_none() {
                     self.check_at = Instant::now() + ttl;
                 }
                 if self.is_returning {
-                    return Ok(Progress::Ending);
+                    return Progress::Ending;
                 }
-                return Ok(Progress::HeldBy(member.id.clone()));
+                return Progress::HeldBy(member.id.clone());
             }
         }
         let mut unexplained = std::mem::take(&mut self.holders);
@@ -141,24 +200,28 @@ impl Departure {
         }
         if !unexplained.is_empty() {
             self.check_at = Instant::now() + ttl;
-            return Ok(Progress::Ending);
+            return Progress::Ending;
         }
-        Ok(if is_active {
+        if is_active {
             Progress::Ending
         } else {
-            Progress::Gone(report.map(Box::new))
-        })
+            Progress::Gone(report.cloned().map(Box::new))
+        }
     }
 
     /// Returns another member that may have the job, preferring one that certainly does.
-    fn holder<'a>(&mut self, members: &'a [Member], own: Instance) -> Option<&'a Member> {
+    fn holder<'a>(
+        &mut self,
+        members: impl Iterator<Item = &'a Member>,
+        own: Instance,
+    ) -> Option<&'a Member> {
         let may_have_job = |member: &&Member| match version_of(member) {
             Some(version) => !self.is_replaced && self.versions.contains(version),
             None => {
                 (member.profile.metadata.get("version")).is_some_and(|it| it.starts_with("cron "))
             }
         };
-        let others = members.iter().filter(|it| it.instance != own);
+        let others = members.filter(|it| it.instance != own);
         let holders: Vec<_> = others.filter(may_have_job).collect();
         self.holders.extend(holders.iter().map(|it| it.instance));
         (holders.into_iter()).max_by_key(|it| version_of(it).is_some())

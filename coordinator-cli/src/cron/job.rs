@@ -22,6 +22,8 @@ pub(super) struct Job {
     pub(super) command: Command,
     pub(super) variables: Variables,
     pub(super) settings: ScheduleOptions,
+    /// Whether the file sets `name`, even if only to the default.
+    pub(super) has_name: bool,
     /// Whether 0.1.2 ignores the job's `name`, and runs it under the default one.
     pub(super) was_misnamed: bool,
     /// The name of the commented-out job directly above, which this one may have been edited from.

@@ -15,6 +15,27 @@ const MAX_SUCCESSORS: usize = 32;
 
 pub(super) type Origins = BTreeMap<String, Origin>;
 
+/// What the origins say about a job.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Status {
+    Unknown,
+    Active,
+    /// It was retired without a successor.
+    Deleted,
+    Replaced,
+}
+
+impl Status {
+    pub(super) fn of(name: &str, origins: &Origins) -> Self {
+        match origins.get(name) {
+            None => Self::Unknown,
+            Some(origin) if origin.successor.is_some() => Self::Replaced,
+            Some(origin) if origin.retired.is_some() => Self::Deleted,
+            Some(_) => Self::Active,
+        }
+    }
+}
+
 /// One version of a crontab.
 #[derive(Default)]
 pub(super) struct Version {
@@ -114,23 +135,30 @@ impl Version {
         deleted.map(|(name, _)| name).collect()
     }
 
-    /// Returns the predecessor of each job in `new` that has one.
+    /// Returns the predecessor of each job in `new` that has one. `in_use` holds the members' versions.
     pub(super) fn predecessors(
         &self,
         new: &[&Job],
         origins: &Origins,
-        paused: &BTreeSet<&str>,
+        paused: &BTreeSet<String>,
+        in_use: &BTreeSet<String>,
     ) -> BTreeMap<String, Predecessor> {
-        let is_active = |name: &str| origins.get(name).is_some_and(|it| it.retired.is_none());
+        let is_active = |name: &str| Status::of(name, origins) == Status::Active;
         // The job that a reload replaced may itself have been waiting for an earlier one.
         let renamed = |job: &Job| self.renames.get(&job.name).filter(|it| is_active(&it.name));
         let related = self.related_versions(origins);
+        // If the file's previous version is known, a job that neither it nor any member has left in
+        // an earlier edit. Releases before 0.1.3 recorded no versions.
+        let mut stored = origins.values().flat_map(|it| &it.versions);
+        let has_ancestor = stored.any(|id| *id != self.id && related.contains(id));
+        let left_earlier =
+            |it: &Origin| has_ancestor && !it.versions.is_empty() && !it.is_in(in_use);
         // The reload has already compared the jobs that this member had.
         let formers = (self.others(origins)).filter(|(name, _)| !self.loaded.contains(*name));
         let formers = formers.map(|(name, origin)| {
             let evidence = if origin.versions.iter().any(|id| related.contains(id)) {
                 Evidence::SharedJob
-            } else if origin.path == self.path {
+            } else if origin.path == self.path && !left_earlier(origin) {
                 Evidence::SamePath
             } else {
                 Evidence::None

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
+use coordinator_node::__private::{Problem, crontab_problem};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use super::bookkeeper;
 use super::changes::Changes;
 use super::crontab;
 use super::departure::announce;
@@ -39,11 +41,16 @@ pub(super) async fn run(
     let mut runner = Runner {
         supervisor,
         options,
-        rollout: watch::Sender::new(Arc::new(Rollout::new(supervisor, Arc::default(), false))),
-        bookkeeping: JoinSet::new(),
+        rollout: watch::Sender::new(Arc::new(Rollout::new(Arc::default(), false))),
+        rejection: crontab_problem(node, "reload"),
         stops: BTreeMap::new(),
         workers: JoinSet::new(),
     };
+    let mut bookkeeping = JoinSet::new();
+    bookkeeping.spawn(bookkeeper::run(
+        supervisor.clone(),
+        runner.rollout.subscribe(),
+    ));
     if is_blank {
         // A truncated file must not retire any jobs.
         announce(supervisor, NO_JOBS);
@@ -62,6 +69,8 @@ pub(super) async fn run(
             }
             () = supervisor.hangup() => runner.reload(),
             () = changes.next() => runner.reload(),
+            // This only ends if it panics, and no edited job could start after that.
+            Some(ended) = bookkeeping.join_next() => ended?,
             Some(ended) = runner.workers.join_next() => {
                 let (name, result) = ended?;
                 outcome = outcome.and(result);
@@ -69,6 +78,7 @@ pub(super) async fn run(
             }
         }
     }
+    drop(bookkeeping);
     // No more runs start here, so a renamed job doesn't have to wait for this member to exit.
     announce(supervisor, NO_JOBS);
     while let Some(ended) = runner.workers.join_next().await {
@@ -87,7 +97,8 @@ struct Runner<'a> {
     options: &'a Options,
     /// The last valid file.
     rollout: watch::Sender<Arc<Rollout>>,
-    bookkeeping: JoinSet<()>,
+    /// Set while the latest reload has failed.
+    rejection: Problem,
     /// A stop signal for each worker, including workers that are finishing their last run.
     stops: BTreeMap<String, watch::Sender<bool>>,
     /// Separate tasks, so that a burst of runs can't starve lease renewals.
@@ -96,8 +107,12 @@ struct Runner<'a> {
 
 impl Runner<'_> {
     fn reload(&mut self) {
-        if let Err(error) = self.try_reload() {
-            warn!("reload failed, so the current jobs stay in place: {error:#}");
+        let error = self.try_reload().err();
+        let message = error
+            .map(|error| format!("reload failed, so the current jobs stay in place: {error:#}"));
+        self.rejection.set(message.as_deref());
+        if let Some(message) = message {
+            warn!("{message}");
         }
     }
 
@@ -139,21 +154,13 @@ impl Runner<'_> {
             self.start(name);
         }
         let added = new.len() + deleted - old.len();
-        self.keep_records();
         format!("{added} added, {changed} changed, {deleted} deleted")
     }
 
     fn begin_rollout(&self, version: Arc<Version>, is_outdated: bool) -> Arc<Rollout> {
-        let rollout = Arc::new(Rollout::new(self.supervisor, version, is_outdated));
+        let rollout = Arc::new(Rollout::new(version, is_outdated));
         self.rollout.send_replace(rollout.clone());
         rollout
-    }
-
-    fn keep_records(&mut self) {
-        let rollout = self.rollout.borrow().clone();
-        // Dropping the previous rollout's set aborts its task.
-        self.bookkeeping = JoinSet::new();
-        (self.bookkeeping).spawn(async move { rollout.keep_records().await });
     }
 
     /// Handles the end of a worker. If it wasn't stopped, another job has replaced its job (J7).
@@ -163,7 +170,6 @@ impl Runner<'_> {
         if was_replaced && rollout.has_admitted(name) {
             // What the rollout has read from the store is out of date.
             self.begin_rollout(rollout.version.clone(), true);
-            self.keep_records();
         }
         self.start(name);
     }

@@ -56,6 +56,10 @@ impl Worker {
                     Err(error) => (restart_delay(&error), with_causes(&error)),
                 },
             };
+            if logged.is_empty() {
+                self.supervisor
+                    .report_failed_start(name, &self.job.settings, &error);
+            }
             if error != logged {
                 warn!("cannot schedule job `{name}`: {error}; retrying every {delay:?}");
                 logged = error;

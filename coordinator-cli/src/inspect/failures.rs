@@ -1,10 +1,10 @@
-//! The shards and items that members report as failing.
+//! The shards, items and crontabs that members report as failing.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use coordinator_node::__private::{FailureReport, failure_reports};
+use coordinator_node::__private::{CRONTAB_KEY, CRONTAB_PROBLEM, FailureReport, failure_reports};
 use coordinator_node::{Operator, Work};
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
@@ -35,6 +35,8 @@ pub(super) struct Failure {
 pub(super) enum Kind {
     /// The member still owns the work.
     Failing,
+    /// The member cannot apply its crontab. `keyspace` holds the stage: `reload` or `rollout`.
+    Crontab,
     /// The member's list of items differs from the set.
     List,
     /// The work has left the member since it failed.
@@ -50,7 +52,7 @@ impl Failure {
             Work::Item(_) => None,
         });
         match (&self.work[..], ranges(&shards.collect::<Vec<_>>())) {
-            _ if self.kind == Kind::List => keyspace.clone(),
+            _ if matches!(self.kind, Kind::List | Kind::Crontab) => keyspace.clone(),
             (work, _) if work.len() < self.count => format!("{} in {keyspace}", self.count),
             ([(work, _)], _) => format!("{keyspace}/{work}"),
             (work, shards) if shards.is_empty() => {
@@ -65,7 +67,11 @@ impl Failure {
 
 /// Returns the recent failures, worst first, and marks the failing shards in `fleet`.
 pub(super) async fn read(operator: &Operator, fleet: &mut Fleet) -> Result<Vec<Failure>> {
-    if fleet.keyspaces.is_empty() {
+    let has_crontab = fleet
+        .members
+        .iter()
+        .any(|it| it.metadata.contains_key(CRONTAB_KEY));
+    if fleet.keyspaces.is_empty() && !has_crontab {
         return Ok(Vec::new());
     }
     let reports = failure_reports(operator).await?.into_iter();
@@ -91,6 +97,18 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
         .any(|it| it.instance == report.instance);
     let is_recent = Timestamp::now().duration_since(time_of(report.at)) < SHOWN_AFTER_EXIT;
     let (member, is_about_list) = (report.member.to_string(), report.is_about_list());
+    if let Some(stage) = report.keyspace.as_str().strip_prefix(CRONTAB_PROBLEM) {
+        let failure = Failure {
+            keyspace: stage.to_owned(),
+            member,
+            kind: Kind::Crontab,
+            work: Vec::new(),
+            count: 1,
+            at: time_of(report.at),
+            error: report.error,
+        };
+        return Vec::from_iter(is_live.then_some(failure));
+    }
     let mut keyspaces = fleet.keyspaces.iter_mut();
     let keyspace = keyspaces.find(|it| it.name == report.keyspace.as_str());
     let Some(keyspace) = keyspace.filter(|_| is_live || is_recent && !is_about_list) else {

@@ -163,6 +163,9 @@ impl Metrics<'_> {
         });
         let help = "Shards or items whose work is failing on its owner.";
         self.gauge(f, "shards_failing", help, counts)?;
+        let crontabs = all.iter().filter(|it| it.kind == Kind::Crontab).count();
+        let help = "Rejected reloads and blocked rollouts of members' crontabs.";
+        self.gauge(f, "crontab_problems", help, [(vec![], crontabs)])?;
         let named = all.iter().flat_map(|failure| {
             let work = failure.work.iter();
             work.map(move |(name, count)| (failure, name.to_string(), count))

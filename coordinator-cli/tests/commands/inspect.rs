@@ -1,5 +1,6 @@
 //! End-to-end tests of the operator commands against in-process nodes.
 
+mod crontabs;
 mod fixture;
 mod foreign_urls;
 mod items;

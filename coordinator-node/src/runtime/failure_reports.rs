@@ -1,18 +1,19 @@
 //! The stored form of members' failing shards and items (N6). It is informational only.
 //!
-//! Members are hashed into a few checkpoints of a reserved keyspace, each of which uses its fence
-//! as a revision number. A member only rewrites its own lines, and drops those of departed members.
+//! Members are hashed into a few [pages](super::pages). A member only rewrites its own lines, and
+//! drops those of departed members.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{
-    CheckpointError, CheckpointStore, FencingToken, Group, Instance, Keyspace, MAX_POSITION_BYTES,
-    MemberId, Position, Routing, ShardId, StoredCheckpoint, Work, without_passwords,
+    CheckpointError, CheckpointStore, Group, Instance, Keyspace, MemberId, Routing, ShardId, Work,
+    without_passwords,
 };
 
 use crate::runtime::fields;
+use crate::runtime::pages::{MAX_PAGE_BYTES, Page, Pages};
 
 const KEYSPACE: &str = "coordinator:failures";
 const BUCKETS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
@@ -31,7 +32,7 @@ pub struct FailureReport {
     pub at: u64,
     /// The error, redacted and truncated.
     pub error: String,
-    /// How many shards or items failed, or 0 for a problem with the member's item source.
+    /// How many shards or items failed, or 0 for a problem with the member's item source or crontab.
     pub total: usize,
     /// As many of those as fit, with their numbers of consecutive failures.
     pub work: Vec<(Work, u32)>,
@@ -104,14 +105,19 @@ pub(crate) fn summarize(error: &str) -> String {
 }
 
 /// A snapshot of a group's reports.
-pub(crate) struct FailureReports(BTreeMap<ShardId, StoredCheckpoint>);
+pub(crate) struct FailureReports(BTreeMap<ShardId, Page>);
 
 impl FailureReports {
     pub(crate) fn read<'f>(
         store: &'f dyn CheckpointStore,
         group: &'f Group,
     ) -> Precompiled<'f, Result<Self, CheckpointError>> {
-        Precompiled::new(async move { store.list(group, &KEYSPACE.into()).await.map(Self) })
+        Precompiled::new(async move {
+            Pages::new(store, group, KEYSPACE)
+                .read_all()
+                .await
+                .map(Self)
+        })
     }
 
     pub(crate) fn all(&self) -> Vec<FailureReport> {
@@ -134,22 +140,14 @@ impl FailureReports {
         let mut bytes: usize = lines.iter().map(String::len).sum();
         lines.extend(new.iter().map(FailureReport::to_line).take_while(|line| {
             bytes += line.len();
-            bytes <= MAX_POSITION_BYTES
+            bytes <= MAX_PAGE_BYTES
         }));
         lines.sort();
-        let text = lines.concat();
-        if text == old.position.as_ref().map_or("", Position::as_str) {
-            return Ok(true);
-        }
-        let new = StoredCheckpoint {
-            fence: FencingToken::new(old.fence.get() + 1),
-            position: Some(Position::new(text)),
-        };
-        store.replace(group, &KEYSPACE.into(), bucket, &new).await
+        let pages = Pages::new(store, group, KEYSPACE);
+        pages.swap(bucket, &old, lines.concat()).await
     }
 }
 
-fn parse(stored: &StoredCheckpoint) -> impl Iterator<Item = FailureReport> {
-    let text = stored.position.as_ref().map_or("", Position::as_str);
-    text.split('\n').filter_map(FailureReport::from_line)
+fn parse(page: &Page) -> impl Iterator<Item = FailureReport> {
+    page.text().split('\n').filter_map(FailureReport::from_line)
 }

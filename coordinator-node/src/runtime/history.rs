@@ -1,8 +1,7 @@
 //! A group's history of lease and shard ownership changes. It is informational only.
 //!
 //! Each kind of entry has its own ledger, so frequent lock entries don't evict election entries. A
-//! ledger is a single checkpoint in a reserved keyspace, with the fence acting as its revision
-//! number.
+//! ledger is a single [page](super::pages).
 
 mod entry;
 
@@ -11,15 +10,13 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{
-    Backoff, CheckpointError, CheckpointStore, ErrorKind, FencingToken, Group, Keyspace,
-    MAX_POSITION_BYTES, Position, ShardId, StoredCheckpoint,
-};
+use coordinator_core::{Backoff, CheckpointError, CheckpointStore, ErrorKind, Group, ShardId};
 use rand::rngs::StdRng;
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
 use crate::runtime::backend_call::call_within;
+use crate::runtime::pages::{MAX_PAGE_BYTES, Pages};
 use crate::runtime::portable::sleep;
 use crate::runtime::recovery::Recovery;
 
@@ -31,7 +28,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 const LEDGERS: [(&str, usize); 3] = [
     ("election", 16 * 1024),
     ("lock", 16 * 1024),
-    ("shards", MAX_POSITION_BYTES),
+    ("shards", MAX_PAGE_BYTES),
 ];
 const SHARD: ShardId = ShardId::new(0);
 /// Maximum number of unwritten entries per kind. The oldest are dropped first.
@@ -125,33 +122,21 @@ async fn append(
     (kind, max_bytes): (&str, usize),
     new: &BTreeSet<String>,
 ) -> Result<bool, CheckpointError> {
-    let (revision, text) = load(store, group, kind).await?;
-    let mut lines: BTreeSet<_> = text.as_str().split_inclusive('\n').collect();
+    let pages = pages(store, group, kind);
+    let old = pages.read(SHARD).await?;
+    let mut lines: BTreeSet<_> = old.text().split_inclusive('\n').collect();
     lines.extend(new.iter().map(String::as_str));
     let mut bytes = 0;
     let newest = lines.into_iter().rev().take_while(|line| {
         bytes += line.len();
         bytes <= max_bytes
     });
-    let ledger = StoredCheckpoint {
-        fence: FencingToken::new(revision.get() + 1),
-        position: Some(Position::new(newest.collect::<String>())),
-    };
-    store.replace(group, &keyspace(kind), SHARD, &ledger).await
+    let text = newest.collect();
+    pages.swap(SHARD, &old, text).await
 }
 
-async fn load(
-    store: &dyn CheckpointStore,
-    group: &Group,
-    kind: &str,
-) -> Result<(FencingToken, Position), CheckpointError> {
-    let stored = store.peek(group, &keyspace(kind), SHARD).await?;
-    let StoredCheckpoint { fence, position } = stored.unwrap_or_default();
-    Ok((fence, position.unwrap_or_else(|| Position::new(""))))
-}
-
-fn keyspace(kind: &str) -> Keyspace {
-    format!("coordinator:history:{kind}").into()
+fn pages<'a>(store: &'a dyn CheckpointStore, group: &'a Group, kind: &str) -> Pages<'a> {
+    Pages::new(store, group, &format!("coordinator:history:{kind}"))
 }
 
 /// Reads all entries, oldest first.
@@ -162,12 +147,8 @@ pub(crate) fn read<'f>(
     Precompiled::new(async move {
         let mut entries = Vec::new();
         for (kind, _) in LEDGERS {
-            let (_, text) = load(store, group, kind).await?;
-            entries.extend(
-                text.as_str()
-                    .split('\n')
-                    .filter_map(HistoryEntry::from_line),
-            );
+            let page = pages(store, group, kind).read(SHARD).await?;
+            entries.extend(page.text().split('\n').filter_map(HistoryEntry::from_line));
         }
         entries.sort();
         explain_grants(&mut entries);

@@ -1,21 +1,23 @@
 //! The tables shared by a group's schedules: their names, operators' requests, and their crontabs.
 //!
-//! A table is a reserved keyspace. Its rows are hashed into a few checkpoints, each of which holds
-//! a JSON object and uses its fence as a revision number. One request reads a whole table.
+//! A table's rows are hashed into a few [pages](crate::runtime::pages), each of which holds a JSON
+//! object. One request reads a whole table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator_core::__private::SCHEDULE_REQUESTS;
-use coordinator_core::{
-    CheckpointError, CheckpointStore, FencingToken, Group, Keyspace, Position, ShardId,
-    StoredCheckpoint,
-};
+use coordinator_core::{CheckpointError, CheckpointStore, Group, Member, ShardId};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The number of checkpoints per table. This is part of the stored format.
+use crate::runtime::pages::{Page, Pages};
+
+/// The metadata key under which a member publishes the version of its crontab.
+pub const CRONTAB_KEY: &str = "crontab";
+
+/// The number of pages per table. This is part of the stored format.
 const BUCKETS: u8 = 16;
 
 pub(crate) trait Row: Clone + PartialEq + Serialize + DeserializeOwned {
@@ -66,6 +68,19 @@ pub struct Origin {
     pub starts_after: Option<Timestamp>,
 }
 
+impl Origin {
+    /// Returns whether any of these versions of the crontab contains the job.
+    pub fn is_in(&self, versions: &BTreeSet<String>) -> bool {
+        self.versions.iter().any(|id| versions.contains(id))
+    }
+}
+
+/// Returns the versions of the crontab that these members have.
+pub fn crontab_versions<'a, I: Iterator<Item = &'a Member>>(members: I) -> BTreeSet<String> {
+    let versions = members.filter_map(|it| it.profile.metadata.get(CRONTAB_KEY));
+    versions.cloned().collect()
+}
+
 impl Row for Origin {
     const KEYSPACE: &str = "coordinator:schedule-origins";
 }
@@ -114,7 +129,7 @@ impl Requests {
 /// A snapshot of a table. Edit [`Self::rows`], then call [`Self::write`].
 pub(crate) struct Table<R> {
     pub(crate) rows: BTreeMap<String, R>,
-    stored: BTreeMap<ShardId, StoredCheckpoint>,
+    stored: BTreeMap<ShardId, Page>,
 }
 
 impl<R: Row> Table<R> {
@@ -122,7 +137,7 @@ impl<R: Row> Table<R> {
         store: &dyn CheckpointStore,
         group: &Group,
     ) -> Result<Self, CheckpointError> {
-        let stored = store.list(group, &R::KEYSPACE.into()).await?;
+        let stored = Pages::new(store, group, R::KEYSPACE).read_all().await?;
         let rows = stored.values().flat_map(Self::parse).collect();
         Ok(Self { rows, stored })
     }
@@ -133,9 +148,18 @@ impl<R: Row> Table<R> {
         group: &Group,
         name: &str,
     ) -> Result<Option<R>, CheckpointError> {
+        Ok(Self::read_bucket(store, group, name).await?.remove(name))
+    }
+
+    /// Reads the rows in the bucket that `name` belongs to.
+    pub(crate) async fn read_bucket(
+        store: &dyn CheckpointStore,
+        group: &Group,
+        name: &str,
+    ) -> Result<BTreeMap<String, R>, CheckpointError> {
         let shard = ShardId::new(bucket_of(name).into());
-        let stored = store.peek(group, &R::KEYSPACE.into(), shard).await?;
-        Ok(stored.and_then(|it| Self::parse(&it).remove(name)))
+        let page = Pages::new(store, group, R::KEYSPACE).read(shard).await?;
+        Ok(Self::parse(&page))
     }
 
     /// Writes the buckets that changed. Returns `false` if another process changed one first.
@@ -144,7 +168,7 @@ impl<R: Row> Table<R> {
         store: &dyn CheckpointStore,
         group: &Group,
     ) -> Result<bool, CheckpointError> {
-        let keyspace = Keyspace::from(R::KEYSPACE);
+        let pages = Pages::new(store, group, R::KEYSPACE);
         for bucket in 0..BUCKETS {
             let shard = ShardId::new(bucket.into());
             let old = self.stored.remove(&shard).unwrap_or_default();
@@ -155,21 +179,16 @@ impl<R: Row> Table<R> {
                 continue;
             }
             let json = serde_json::to_string(&rows)
-                .map_err(|error| CheckpointError::rejected("replace", &keyspace, error))?;
-            let new = StoredCheckpoint {
-                fence: FencingToken::new(old.fence.get() + 1),
-                position: Some(Position::new(json)),
-            };
-            if !store.replace(group, &keyspace, shard, &new).await? {
+                .map_err(|error| CheckpointError::rejected("replace", R::KEYSPACE, error))?;
+            if !pages.swap(shard, &old, json).await? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    fn parse(stored: &StoredCheckpoint) -> BTreeMap<String, R> {
-        let json = stored.position.as_ref().map_or("", Position::as_str);
-        serde_json::from_str(json).unwrap_or_default()
+    fn parse(page: &Page) -> BTreeMap<String, R> {
+        serde_json::from_str(page.text()).unwrap_or_default()
     }
 }
 

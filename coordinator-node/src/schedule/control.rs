@@ -15,7 +15,7 @@ use coordinator_core::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 
-use super::catalog::{Listing, Origin, Requests, Row, Table};
+use super::catalog::{Listing, Origin, Requests, Row, Table, crontab_versions};
 use super::outcome::RunOutcome;
 use super::plan::later;
 use super::poller::{Reading, View};
@@ -77,6 +77,29 @@ fn forget_origin(rows: &mut BTreeMap<String, Origin>, name: &str, now: Timestamp
     });
 }
 
+/// Marks the retired jobs. A job that a live member has keeps its alerts, whatever its origin says,
+/// because that may rest on a wrong guess (J7).
+async fn mark_retired(
+    context: &Context,
+    reports: &mut [ScheduleReport],
+    origins: &BTreeMap<String, Origin>,
+) -> Result<(), ScheduleError> {
+    let in_use = match &context.backend.members {
+        Some(members) if origins.values().any(|it| it.retired.is_some()) => {
+            let snapshot = members.snapshot(&context.group).await;
+            crontab_versions(snapshot.map_err(store_error)?.live())
+        }
+        Some(_) | None => BTreeSet::new(),
+    };
+    for report in reports {
+        let unused = origins
+            .get(&report.state.name)
+            .filter(|it| !it.is_in(&in_use));
+        report.mark_retired(unused.and_then(|it| it.retired));
+    }
+    Ok(())
+}
+
 fn store_error(error: impl Into<BoxError>) -> ScheduleError {
     ScheduleError::Store(error.into())
 }
@@ -126,9 +149,7 @@ impl Operator {
             if reports.iter().any(|it| it.spread) {
                 let origins = Table::<Origin>::read(store, group).await;
                 let origins = origins.map_err(store_error)?.rows;
-                for report in &mut reports {
-                    report.mark_retired(origins.get(&report.state.name).and_then(|it| it.retired));
-                }
+                mark_retired(context, &mut reports, &origins).await?;
             }
             Ok(reports)
         })
@@ -172,7 +193,12 @@ impl ScheduleControl {
             let (leader, view) = (self.leader().await?, self.view().await?);
             let mut report = self.report_with(leader, &view).await?;
             if report.spread {
-                report.mark_retired(self.origin().await?.and_then(|it| it.retired));
+                let origin = self.origin().await?.map(|it| (self.name.clone(), it));
+                let (reports, origins) = (
+                    std::slice::from_mut(&mut report),
+                    origin.into_iter().collect(),
+                );
+                mark_retired(&self.context, reports, &origins).await?;
             }
             Ok(report)
         })

@@ -11,7 +11,7 @@ use super::catalog::Requests;
 use super::outcome::Outcome;
 
 /// The prefix of a schedule's election and keyspace names.
-pub(super) const PREFIX: &str = "schedule/";
+pub(super) const PREFIX: &str = coordinator_core::__private::SCHEDULE_PREFIX;
 pub(super) const SHARD: ShardId = ShardId::new(0);
 /// How many runs keep their output, so that it leaves room for the rest of the history.
 const MAX_OUTPUTS: usize = 3;

@@ -68,6 +68,8 @@ pub(super) struct Scheduler {
     pub(super) views: Subscription,
     pub(super) stop: StopSignal,
     pub(super) is_replaced: Mutex<bool>,
+    /// The store's time when this member first read the record.
+    pub(super) first_read: Mutex<Option<Timestamp>>,
     pub(super) on_failure: Option<FailureHook>,
     pub(super) started: Instant,
     /// The typical time between due times.
@@ -84,6 +86,7 @@ pub(super) struct Scheduler {
 impl Scheduler {
     /// Returns the plan that a term would start with, given the stored record.
     pub(super) fn recover(&self, stored: Option<&Record>, view: &View) -> Plan<'_> {
+        self.first_read.lock().get_or_insert(view.now);
         let mut known = self.known.lock();
         let rolled_back = known.observe(&self.definition.name, stored, view);
         let started = earlier(view.now, self.started.elapsed());
@@ -129,9 +132,19 @@ impl Scheduler {
     pub(super) async fn check_for_successor(&self) -> Result<(), CheckpointError> {
         let (group, definition) = (&self.node.context.group, &self.definition);
         if definition.settings.is_replaceable {
-            let read = || Table::<Origin>::read_row(&*self.store, group, &definition.name);
-            let origin = self.retry(read).await?;
-            *self.is_replaced.lock() = origin.is_some_and(|it| it.successor.is_some());
+            let read = || Table::<Origin>::read_bucket(&*self.store, group, &definition.name);
+            let rows = self.retry(read).await?;
+            let is_replaced = match rows.get(&definition.name) {
+                // A later start means that the job was replaced, and has taken over again since.
+                Some(own) => {
+                    own.successor.is_some() || own.starts_after > definition.settings.starts_after
+                }
+                // A retired job's row is only deleted after many later retirements. Without those,
+                // the row was lost or isn't written yet, and stopping would discard the record (J3).
+                None => (*self.first_read.lock())
+                    .is_some_and(|since| rows.values().any(|it| it.retired > Some(since))),
+            };
+            *self.is_replaced.lock() = is_replaced;
         }
         Ok(())
     }

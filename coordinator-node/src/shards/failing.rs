@@ -18,6 +18,7 @@ use crate::members::Membership;
 use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
 use crate::runtime::context::Context;
 use crate::runtime::failure_reports::{FailureReport, FailureReports, summarize};
+use crate::runtime::failures::Listed;
 use crate::runtime::portable::{sleep, timeout};
 
 /// How long restarted work must run to count as recovered. This exceeds typical pool and request
@@ -41,6 +42,31 @@ const MAX_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_ERRORS: usize = 8;
 const MAX_NAME_BYTES: usize = 2_048;
 const OTHER_ERRORS: &str = "other errors; see the member's log";
+
+/// A problem with a member as a whole. While it is set, it is listed in the member's health and
+/// published like a problem with an item source.
+pub struct Problem(pub(crate) Arc<FailingWork>);
+
+impl Problem {
+    /// Reports `error` until the next call. `None` means that the problem is over.
+    pub fn set(&self, error: Option<&str>) {
+        let (failures, name) = (&self.0.context.failures, self.0.keyspace.as_str());
+        self.0.clear_source();
+        match error {
+            Some(error) => {
+                failures.list(name, error, Listed::UntilRestart);
+                self.0.record(None, Weak::new(), error, Duration::MAX);
+            }
+            None => failures.remove(name),
+        }
+    }
+}
+
+impl std::fmt::Debug for Problem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Problem").field(&self.0.keyspace).finish()
+    }
+}
 
 pub(crate) struct FailingWork {
     context: Arc<Context>,

@@ -195,6 +195,7 @@ impl Parser<'_> {
         }
         let command = self.command(command)?;
         Ok(Job {
+            has_name: name.is_some(),
             was_misnamed: was_ignored && name.is_some(),
             disabled_name,
             name: name.unwrap_or_else(|| command.default_name()),

@@ -25,12 +25,17 @@ fn pairs(
     paused_line: usize,
 ) -> Vec<(usize, usize)> {
     let paused = old.jobs.values().filter(|it| it.lines[0] == paused_line);
-    let paused = paused.map(|it| it.name.as_str()).collect();
+    let paused = paused.map(|it| it.name.clone()).collect();
     let added = new
         .jobs
         .values()
         .filter(|it| !origins.contains_key(&it.name));
-    let found = new.predecessors(&added.collect::<Vec<_>>(), origins, &paused);
+    let found = new.predecessors(
+        &added.collect::<Vec<_>>(),
+        origins,
+        &paused,
+        &BTreeSet::new(),
+    );
     let lines =
         (found.iter()).map(|(name, it)| (new.jobs[name].lines[0], old.jobs[&it.name].lines[0]));
     lines.collect::<BTreeSet<_>>().into_iter().collect()
@@ -49,7 +54,8 @@ fn a_stale_member_waits_without_a_time_limit_only_if_the_replacement_was_certain
             ..old.origin(job)
         };
         origins.insert(job.name.clone(), replaced);
-        let found = &old.predecessors(&[job], &origins, &BTreeSet::new())[&job.name];
+        let found =
+            &old.predecessors(&[job], &origins, &BTreeSet::new(), &BTreeSet::new())[&job.name];
         assert_eq!(
             (&found.name, found.is_certain),
             (&successor.name, is_certain)
@@ -132,6 +138,20 @@ fn jobs_that_shared_a_file_do_not_replace_each_other() {
     let first = restart("@daily a 1");
     let third = load(&load(&first, "@daily a 1\n@daily a 2"), "@daily a 2");
     assert_eq!(pairs(&first, &third, &origins_of(&first), 0), []);
+}
+
+#[test]
+fn a_job_that_left_in_an_earlier_edit_is_only_replaced_while_a_member_has_it() {
+    let [first, second] = ["@daily sync acme", "@hourly other"].map(restart);
+    let origins = [&first, &second].into_iter().flat_map(origins_of).collect();
+    let text = "@hourly other\n@daily sync gamma";
+    for third in [load(&second, text), restart(text)] {
+        assert_eq!(pairs(&first, &third, &origins, 1), []);
+        let gamma = third.jobs.values().find(|it| it.lines == [2]).unwrap();
+        let in_use = [first.id.clone()].into();
+        let found = third.predecessors(&[gamma], &origins, &BTreeSet::new(), &in_use);
+        assert_eq!(found.len(), 1);
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coordinator_core::Key;
-use coordinator_node::__private::on_failure;
+use coordinator_node::__private::{failed_start, on_failure};
 use coordinator_node::{Backend, Node, Schedule};
 use futures_util::FutureExt as _;
 use tokio::sync::{Notify, Semaphore, broadcast};
@@ -67,6 +67,15 @@ impl Supervisor {
         on_failure(schedule, move |run, will_retry| {
             notifier.notify(&script, &name, run, will_retry);
         })
+    }
+
+    /// Tells the `--on-failure` command that a schedule cannot start.
+    pub(crate) fn report_failed_start(&self, name: &str, options: &ScheduleOptions, error: &str) {
+        if let Some(script) = &options.on_failure {
+            let detail = format!("cannot schedule the job: {error}");
+            let run = failed_start(&self.node, jiff::Timestamp::now(), &detail);
+            self.shared.notifier.notify(script, name, &run, false);
+        }
     }
 
     /// Has a lease released if this process is killed.

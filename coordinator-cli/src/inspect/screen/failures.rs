@@ -1,4 +1,4 @@
-//! The section of the live view that explains failing shards and items.
+//! The section of the live view that explains failing shards, items and crontabs.
 
 use ratatui::style::Stylize as _;
 use ratatui::text::{Line, Span};
@@ -18,6 +18,7 @@ impl Screen<'_> {
         for failure in all {
             let (label, style) = match failure.kind {
                 Kind::Failing => (" ✗ failing ", self.error_style()),
+                Kind::Crontab => (" ✗ crontab ", self.error_style()),
                 Kind::List => (" ! list    ", self.warning_style()),
                 Kind::Moved => (" > moved   ", self.warning_style()),
             };

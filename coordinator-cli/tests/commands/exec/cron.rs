@@ -1,5 +1,6 @@
 //! Tests `coordinator cron`.
 
+mod bookkeeping;
 mod files;
 pub(crate) mod fixture;
 mod load;

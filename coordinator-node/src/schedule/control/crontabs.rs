@@ -1,21 +1,23 @@
 //! What `coordinator cron` needs to pass a job's state on when an edit renames it (J7).
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinator_core::{ErrorKind, FencingToken, StoredCheckpoint};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 
 use super::{
-    Context, Listing, Origin, Reading, Requests, ScheduleControl, ScheduleError, ScheduleReport,
-    Table, parts, stamp, store_error,
+    CONCURRENT_READS, Context, Listing, Origin, Reading, Record, Requests, SHARD, ScheduleControl,
+    ScheduleError, ScheduleReport, Table, parts, stamp, store_error,
 };
 use crate::runtime::backend_call::call_within;
-use crate::schedule::poller::request_timeout;
+use crate::schedule::poller::{View, request_timeout};
+use crate::schedule::report::ScheduleStatus;
 
 type Result<T> = std::result::Result<T, ScheduleError>;
 
-/// The stored state of a group's crontab jobs. Every method has a timeout.
+/// The stored state of a group's crontab jobs. Every request has a timeout.
 #[derive(Debug, Clone)]
 pub struct Crontabs(pub(crate) Arc<Context>);
 
@@ -32,9 +34,11 @@ impl Crontabs {
         .await
     }
 
-    /// Returns one job's origin.
-    pub async fn origin(&self, name: &str) -> Result<Option<Origin>> {
-        self.within_timeout(self.control(name).origin()).await
+    /// Returns the origins alone.
+    pub async fn origins(&self) -> Result<BTreeMap<String, Origin>> {
+        let read = Table::read(parts(&self.0)?.0, &self.0.group);
+        let read = async { read.await.map_err(store_error) };
+        Ok(self.within_timeout(read).await?.rows)
     }
 
     /// Edits the origins. Only the change to each row is atomic, and `change` may be repeated.
@@ -42,12 +46,22 @@ impl Crontabs {
         self.within_timeout(self.control("").edit(change)).await
     }
 
-    /// Returns a schedule's report, or `None` if no member has started it.
-    pub async fn report(&self, name: &str) -> Result<Option<ScheduleReport>> {
-        match self.within_timeout(self.control(name).report()).await {
-            Err(ScheduleError::NotFound { .. }) => Ok(None),
-            report => report.map(Some),
+    /// Returns the reports of those schedules that a member has started. None is marked as retired.
+    pub async fn reports(&self, names: Vec<String>) -> Result<BTreeMap<String, ScheduleReport>> {
+        if names.is_empty() {
+            return Ok(BTreeMap::new());
         }
+        let reading = &self.reading().await?;
+        let reports = stream::iter(names).map(|name| async move {
+            let (control, view) = (self.control(&name), reading.view(&name));
+            let read = async { control.report_with(control.leader().await?, &view).await };
+            match self.within_timeout(read).await {
+                Err(ScheduleError::NotFound { .. }) => Ok(None),
+                report => report.map(|it| Some((name, it))),
+            }
+        });
+        let reports: Vec<_> = reports.buffered(CONCURRENT_READS).try_collect().await?;
+        Ok(reports.into_iter().flatten().collect())
     }
 
     /// Reads the store's clock.
@@ -55,32 +69,113 @@ impl Crontabs {
         Ok(self.within_timeout(self.control("").view()).await?.now)
     }
 
-    /// Returns the schedules that were ever paused and whether they still are, starting with the one
-    /// that was most recently paused or resumed.
-    pub async fn recent_pauses(&self) -> Result<Vec<(String, bool)>> {
-        let read = Reading::read(&self.0, parts(&self.0)?.0);
-        let read = async { read.await.map_err(store_error) };
-        let mut rows = Vec::from_iter(self.within_timeout(read).await?.requests);
-        rows.retain(|(_, row)| row.pause.is_some());
-        rows.sort_by_key(|(_, row)| Reverse(row.pause.max(row.resume)));
-        let pauses = rows.into_iter().map(|(name, row)| (name, row.is_paused()));
-        Ok(pauses.collect())
+    /// Returns the paused schedules, including those that no member has started.
+    pub async fn paused(&self) -> Result<BTreeSet<String>> {
+        let mut rows = self.reading().await?.requests;
+        rows.retain(|_, row| row.is_paused());
+        Ok(rows.into_keys().collect())
     }
 
-    /// Pauses a schedule that no member may have started yet, unless an operator has resumed it
-    /// since `former` was paused. Returns whether it is paused.
-    pub async fn inherit_pause(&self, name: &str, former: &str) -> Result<bool> {
+    /// Takes pairs of a job and its paused predecessor. Pauses each job, unless an operator has
+    /// resumed it since the predecessor was paused.
+    pub async fn inherit_pauses(&self, pairs: &[(String, String)]) -> Result<()> {
         let now = self.now().await?;
-        let control = self.control(name);
+        let control = self.control("");
         self.within_timeout(control.edit::<Requests, _>(|rows| {
-            let since = rows.get(former).and_then(|it| it.pause);
-            let requests = rows.entry(name.to_owned()).or_default();
-            if !requests.is_paused() && requests.resume <= since {
-                requests.pause = Some(stamp(requests.resume, now));
+            for (name, former) in pairs {
+                let since = rows.get(former).and_then(|it| it.pause);
+                let requests = rows.entry(name.clone()).or_default();
+                if !requests.is_paused() && requests.resume <= since {
+                    requests.pause = Some(stamp(requests.resume, now));
+                }
             }
-            requests.is_paused()
         }))
         .await
+    }
+
+    /// Deletes everything that is stored about these jobs, except for those that are in use or whose
+    /// origins have changed. Applies `relink` to the remaining origins, and returns how many jobs
+    /// are gone. An origin outlasts its record and listing, so a later call can finish the work.
+    pub async fn purge(
+        &self,
+        jobs: BTreeMap<String, Origin>,
+        relink: impl Fn(&mut BTreeMap<String, Origin>),
+    ) -> Result<usize> {
+        let (reading, tables) = (&self.reading().await?, self.control(""));
+        let deletions = stream::iter(jobs).map(|(name, origin)| async move {
+            let delete = self.delete_record(&name, origin.retired, reading.view(&name));
+            Result::Ok(self.within_timeout(delete).await?.then_some((name, origin)))
+        });
+        let jobs: Vec<_> = deletions.buffered(CONCURRENT_READS).try_collect().await?;
+        let mut jobs: BTreeMap<_, _> = jobs.into_iter().flatten().collect();
+        let unlist =
+            tables.edit::<Listing, _>(|rows| rows.retain(|name, _| !jobs.contains_key(name)));
+        self.within_timeout(unlist).await?;
+        let forget = self.edit(|rows| {
+            rows.retain(|name, row| jobs.get(name) != Some(row));
+            relink(rows);
+            let restored = jobs.keys().filter(|name| rows.contains_key(*name));
+            restored.cloned().collect()
+        });
+        let restored: BTreeSet<_> = forget.await?;
+        let relist =
+            tables.edit(|rows| rows.extend(restored.iter().map(|name| (name.clone(), Listing {}))));
+        self.within_timeout(relist).await?;
+        jobs.retain(|name, _| !restored.contains(name));
+        let clear =
+            tables.edit::<Requests, _>(|rows| rows.retain(|name, _| !jobs.contains_key(name)));
+        self.within_timeout(clear).await?;
+        Ok(jobs.len())
+    }
+
+    /// Returns `false` if the schedule is in use. A program other than `cron` may have taken it over.
+    async fn delete_record(
+        &self,
+        name: &str,
+        retired: Option<Timestamp>,
+        view: View,
+    ) -> Result<bool> {
+        let (store, group, control) = (parts(&self.0)?.0, &self.0.group, self.control(name));
+        let keyspace = control.keyspace();
+        let Some(stored) = store
+            .peek(group, &keyspace, SHARD)
+            .await
+            .map_err(store_error)?
+        else {
+            return Ok(true);
+        };
+        let is_unused = stored.position.as_ref().is_none_or(|position| {
+            Record::decode(position).is_ok_and(|record| {
+                let mut report = ScheduleReport::new(name, record, None, &view);
+                report.mark_retired(retired);
+                report.spread
+                    && matches!(
+                        report.status,
+                        ScheduleStatus::Retired | ScheduleStatus::Overdue
+                    )
+            })
+        });
+        if !is_unused || control.leader().await?.is_some() {
+            return Ok(false);
+        }
+        // Either request fails if a new leader has loaded the record in the meantime.
+        let is_gone = match store.delete(group, &keyspace, SHARD, stored.fence).await {
+            Err(error) if error.kind() == ErrorKind::Rejected => {
+                let cleared = StoredCheckpoint {
+                    fence: FencingToken::new(stored.fence.get() + 1),
+                    position: None,
+                };
+                store.replace(group, &keyspace, SHARD, &cleared).await
+            }
+            deleted => deleted,
+        };
+        is_gone.map_err(store_error)
+    }
+
+    async fn reading(&self) -> Result<Reading> {
+        let read = Reading::read(&self.0, parts(&self.0)?.0);
+        self.within_timeout(async { read.await.map_err(store_error) })
+            .await
     }
 
     fn control(&self, name: &str) -> ScheduleControl {

@@ -20,6 +20,20 @@ fn check_lists_jobs_without_a_store() {
 }
 
 #[test]
+fn check_recommends_names_until_every_job_has_one() {
+    let lab = Lab::new();
+    let annotation = "# coordinator: name=sync.sh-ffe900b3";
+    write(&lab, "crontab", "@daily ./sync.sh");
+    lab.expect(
+        "cron --check crontab",
+        0,
+        &format!("`{annotation}` above line 1"),
+    );
+    write(&lab, "crontab", &format!("{annotation}\n@daily ./sync.sh"));
+    assert!(!lab.expect("cron --check crontab", 0, "").contains("note:"));
+}
+
+#[test]
 fn every_error_is_reported_with_its_file_and_line() {
     let lab = Lab::new();
     lab.expect("cron crontab", 1, "cannot read crontab `crontab`");

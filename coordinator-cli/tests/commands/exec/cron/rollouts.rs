@@ -116,9 +116,17 @@ fn one_version_runs_at_a_time_while_members_are_replaced() {
         await_runs(&lab, days);
 
         // A machine that missed the deploy comes back.
-        let _stale = start(&lab, "a", &old);
+        let mut stale = start(&lab, "a", &old);
         assert_eq!(await_runs(&lab, days), [days].into());
         assert_no_repeats(&lab);
+        // It could also have an unrelated crontab, so its job must not stop quietly.
+        await_retired(&lab, 0);
+        wait_for("the report", || {
+            lab.expect("status --json", 0, "")
+                .contains("was replaced by")
+                .then_some(())
+        });
+        stop(&mut stale);
         await_retired(&lab, 1);
     }
 }
@@ -260,6 +268,33 @@ fn a_pause_survives_commenting_out_a_named_job_but_not_a_later_resume() {
     member.after("is back, and is still paused");
     reload(&lab, &mut member, "a", &new);
     assert_eq!(await_runs(&lab, 60), [60].into());
+}
+
+#[test]
+fn a_deleted_job_does_not_pass_its_pause_to_jobs_that_are_added_later() {
+    let lab = Lab::new();
+    let mut member = start(&lab, "a", &purge(10));
+    await_runs(&lab, 10);
+    reload(&lab, &mut member, "a", &purge(30));
+    await_runs(&lab, 30);
+    for job in schedules(&lab, None)
+        .iter()
+        .filter(|it| it["status"] != "retired")
+    {
+        lab.expect(
+            &format!("schedule pause {}", job["name"].as_str().unwrap()),
+            0,
+            "",
+        );
+    }
+    reload(&lab, &mut member, "a", "# no jobs");
+    await_retired(&lab, 2);
+    let mut crontab = String::new();
+    for (annotation, days) in [("", 60), ("# coordinator: name=named\n", 90), ("", 10)] {
+        crontab.extend([annotation, &purge(days)]);
+        reload(&lab, &mut member, "a", &crontab);
+        await_runs(&lab, days);
+    }
 }
 
 #[test]

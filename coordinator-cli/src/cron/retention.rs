@@ -1,0 +1,152 @@
+//! Limits how many jobs the store keeps after they have left the crontab (J7).
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use coordinator_node::__private::{Origin, crontab_versions, crontabs};
+use coordinator_node::ScheduleStatus;
+use tracing::info;
+
+use super::departure::snapshot;
+use super::lineage::{Origins, Status, Version};
+use crate::exec::Supervisor;
+
+/// This applies separately to unnamed jobs that were edited, and to other retired jobs. A job whose
+/// origin was deleted relies on some of the later ones being in its bucket of the table.
+const KEPT_RETIRED: usize = 256;
+/// Unnamed jobs that no member has, but that were never retired. They raise alerts, so keep more.
+const KEPT_ABANDONED: usize = 1_024;
+/// Limits how long a reload waits for deletions.
+const BATCH: usize = 256;
+
+/// Deletes some of the oldest jobs above the limits, and returns how many. The jobs in `leaving` are
+/// still needed.
+pub(super) async fn prune(
+    supervisor: &Supervisor,
+    version: &Version,
+    leaving: &BTreeSet<&str>,
+) -> Result<usize> {
+    let store = crontabs(supervisor.node());
+    let origins = store.origins().await?;
+    if origins.len() <= KEPT_RETIRED {
+        return Ok(0);
+    }
+    let Some(members) = snapshot(supervisor).await? else {
+        return Ok(0);
+    };
+    let mut in_use = crontab_versions(members.live());
+    in_use.insert(version.id.clone());
+    let mut unused = unused(&origins, &in_use);
+    unused.retain(|name, _| !version.jobs.contains_key(name) && !leaving.contains(name.as_str()));
+
+    let mut names = excess_retired(&unused);
+    let abandoned = unused
+        .iter()
+        .filter(|(_, it)| it.retired.is_none() && it.command.is_none());
+    let mut abandoned: Vec<_> = abandoned.map(|(name, _)| name.clone()).collect();
+    if let excess @ 1.. = abandoned.len().saturating_sub(KEPT_ABANDONED) {
+        let reports = store.reports(abandoned.clone()).await?;
+        abandoned.retain(|name| {
+            reports
+                .get(name)
+                .is_none_or(|it| it.status == ScheduleStatus::Overdue)
+        });
+        abandoned.sort_by_key(|name| reports.get(name).map(|it| it.state.next));
+        names.extend(abandoned.into_iter().take(excess));
+    }
+    let batch: Origins = names
+        .iter()
+        .take(BATCH)
+        .filter_map(|name| unused.remove_entry(name))
+        .collect();
+    if batch.is_empty() {
+        return Ok(0);
+    }
+    let count = store
+        .purge(batch.clone(), |rest| relink(rest, &batch))
+        .await?;
+    if count > 0 {
+        info!("deleted the history of {count} of the oldest jobs that no member has");
+    }
+    Ok(count)
+}
+
+/// Returns the jobs that no member has, or is about to take over from.
+fn unused(origins: &Origins, in_use: &BTreeSet<String>) -> Origins {
+    let is_awaited = |origin: &Origin| {
+        origin.successor.as_ref().is_some_and(|(name, version)| {
+            in_use.contains(version) && Status::of(name, origins) != Status::Active
+        })
+    };
+    let mut unused = origins.clone();
+    unused.retain(|_, it| !it.is_in(in_use) && !is_awaited(it));
+    unused
+}
+
+/// Edits have their own limit, so that routine deploys don't displace named or deleted jobs.
+fn excess_retired(unused: &Origins) -> Vec<String> {
+    let retired = unused.iter().filter(|(_, it)| it.retired.is_some());
+    let (edited, others): (Vec<_>, Vec<_>) =
+        retired.partition(|(_, it)| it.successor.is_some() && it.command.is_none());
+    let excess = [edited, others].into_iter().flat_map(|mut jobs| {
+        jobs.sort_by_key(|(_, it)| it.retired);
+        jobs.truncate(jobs.len().saturating_sub(KEPT_RETIRED));
+        jobs
+    });
+    excess.map(|(name, _)| name.clone()).collect()
+}
+
+/// Makes links skip the deleted jobs, so that a stale member still finds the current one.
+fn relink(origins: &mut Origins, deleted: &Origins) {
+    for origin in origins.values_mut() {
+        // The limit guards against a cycle.
+        for _ in 0..deleted.len() {
+            let next = origin
+                .successor
+                .as_ref()
+                .and_then(|(name, _)| deleted.get(name));
+            let Some(next) = next.filter(|it| it.successor.is_some()) else {
+                break;
+            };
+            origin.successor.clone_from(&next.successor);
+            origin.is_certain &= next.is_certain;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+
+    /// Returns a job that was edited 300 times. Job `n` is in version `n`.
+    fn edits() -> Origins {
+        let origin = |n: i64| Origin {
+            versions: vec![n.to_string()],
+            retired: Timestamp::from_second(n).ok(),
+            successor: Some(((n + 1).to_string(), (n + 1).to_string())),
+            is_certain: n != 5,
+            ..Origin::default()
+        };
+        (0..300).map(|n| (n.to_string(), origin(n))).collect()
+    }
+
+    #[test]
+    fn edits_do_not_displace_jobs_that_are_named_deleted_or_in_use() {
+        let mut origins = edits();
+        origins.get_mut("0").unwrap().command = Some("a-00000000".into());
+        origins.get_mut("1").unwrap().successor = None;
+        let excess = excess_retired(&unused(&origins, &["3".into()].into()));
+        assert_eq!(excess, (4..44).map(|n| n.to_string()).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_link_skips_deleted_jobs_and_is_only_as_certain_as_all_of_theirs() {
+        let mut deleted = edits();
+        let mut kept = Origins::from([deleted.remove_entry("0").unwrap()]);
+        relink(&mut kept, &deleted);
+        assert_eq!(kept["0"].successor, Some(("300".into(), "300".into())));
+        assert!(!kept["0"].is_certain);
+    }
+}

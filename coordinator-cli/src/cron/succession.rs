@@ -1,0 +1,141 @@
+//! Decides when a renamed job takes over from its predecessor (J7). There is no I/O here.
+
+use std::time::Duration;
+
+use coordinator_node::ScheduleReport;
+use jiff::Timestamp;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::departure::{Departure, Progress};
+use super::job::Job;
+use super::lineage::Predecessor;
+
+/// Two files that are in use together for longer than this are taken to be different crontabs.
+pub(super) const MAX_ROLLOUT: Duration = Duration::from_hours(1);
+
+pub(super) struct Succession {
+    pub(super) predecessor: Predecessor,
+    pub(super) departure: Departure,
+    /// When the job began to wait. A reload doesn't reset this.
+    pub(super) since: Instant,
+    /// When the job was itself retired, if it is returning.
+    retired: Option<Timestamp>,
+    stage: Stage,
+    /// The previous step, so that a wait is only logged when it begins.
+    previous: Option<Step>,
+}
+
+#[derive(Clone, Copy)]
+enum Stage {
+    Unclaimed,
+    /// The job is stored as the successor. A member that was cut off may have started a run before
+    /// that, so the predecessor must be seen to be gone once more.
+    Claimed,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Step {
+    WaitForMember,
+    WaitForRun,
+    Claim,
+    TakeOver,
+    /// The predecessor has turned out to be an unrelated job.
+    StartBeside,
+}
+
+impl Succession {
+    pub(super) fn new(
+        predecessor: Predecessor,
+        retired: Option<Timestamp>,
+        since: Instant,
+    ) -> Self {
+        let departure = Departure::new(predecessor.name.clone(), predecessor.versions.clone());
+        Self {
+            departure: departure.for_successor(retired),
+            predecessor,
+            since,
+            retired,
+            stage: Stage::Unclaimed,
+            previous: None,
+        }
+    }
+
+    /// Returns what to do after a check of the departure.
+    pub(super) fn next_step(&mut self, name: &str) -> Step {
+        let has_expired = !self.predecessor.is_certain && self.since.elapsed() > MAX_ROLLOUT;
+        let step = match (&self.departure.progress, self.stage) {
+            (Progress::HeldBy(_), _) if has_expired => Step::StartBeside,
+            (Progress::HeldBy(_), _) => Step::WaitForMember,
+            (Progress::Ending, _) => Step::WaitForRun,
+            (Progress::Gone(_), Stage::Unclaimed) => Step::Claim,
+            (Progress::Gone(_), Stage::Claimed) => Step::TakeOver,
+        };
+        if self.previous.replace(step) != Some(step) {
+            self.log(name, step);
+        }
+        step
+    }
+
+    /// Records the result of a claim. If another job won, this one must wait for the winner.
+    pub(super) fn claimed(&mut self, winner: Option<Predecessor>) {
+        match winner {
+            Some(winner) => *self = Self::new(winner, self.retired, self.since),
+            None => self.stage = Stage::Claimed,
+        }
+    }
+
+    /// Explains why a job that used to run doesn't, if that is the case.
+    pub(super) fn displacement(&self, name: &str) -> Option<String> {
+        let (Progress::HeldBy(member), Some(_)) = (&self.departure.progress, self.retired) else {
+            return None;
+        };
+        Some(format!(
+            "job `{name}` was replaced by `{}`, which {member} has",
+            self.predecessor.name
+        ))
+    }
+
+    pub(super) fn final_report(&self) -> Option<&ScheduleReport> {
+        match &self.departure.progress {
+            Progress::Gone(report) => report.as_deref(),
+            Progress::HeldBy(_) | Progress::Ending => None,
+        }
+    }
+
+    /// Returns the last due time that `job` isn't responsible for.
+    pub(super) fn starts_after(&self, job: &Job, now: Timestamp) -> Timestamp {
+        if self.previous == Some(Step::StartBeside) {
+            return now - self.since.elapsed();
+        }
+        // A run that the predecessor missed is only caught up if it is due in both versions (J5).
+        let state = self.final_report().map(|it| &it.state).filter(|state| {
+            state.cron == job.expression() && state.time_zone == job.settings.time_zone
+        });
+        let missed = state.and_then(|it| it.next);
+        let handled = missed.map_or(now, |due| due - Duration::from_secs(1));
+        handled.clamp(now - MAX_ROLLOUT, now)
+    }
+
+    fn log(&self, name: &str, step: Step) {
+        let old = &self.predecessor.name;
+        match (&self.departure.progress, self.displacement(name)) {
+            (Progress::HeldBy(member), _) if step == Step::StartBeside => {
+                warn!("starting job `{name}`, although {member} still has `{old}`");
+            }
+            (Progress::HeldBy(_), Some(text)) => warn!(
+                "{text}; update this member's crontab, or finish the rollback on the other members; \
+                 if the jobs are unrelated, use a separate --group"
+            ),
+            (Progress::HeldBy(member), None) => warn!(
+                "job `{name}` appears to replace `{old}`, and starts once {member} and the other \
+                 members have this crontab too; if the jobs are unrelated, name the new one or use \
+                 a separate --group"
+            ),
+            (Progress::Ending, _) => {
+                info!("job `{name}` replaces `{old}`; waiting for any run of that job to finish");
+            }
+            (Progress::Gone(_), _) => {}
+        }
+    }
+}
