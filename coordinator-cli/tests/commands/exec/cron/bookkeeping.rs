@@ -13,7 +13,7 @@ use coordinator_node::{Node, Operator};
 use coordinator_servers::skip::found;
 use coordinator_servers::{Redis, RedisProgram};
 use jiff::Timestamp;
-use nix::sys::signal::Signal::{SIGCONT, SIGHUP};
+use nix::sys::signal::Signal::{SIGCONT, SIGHUP, SIGTERM};
 use tokio::runtime::Runtime;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -83,17 +83,22 @@ impl Store {
         !self.list(&format!("schedule/{job}")).is_empty()
     }
 
-    /// Waits until `count` jobs that aren't in `seen` have records, and adds them.
-    fn await_jobs(&self, count: usize, seen: &mut BTreeSet<String>) {
-        let total = seen.len() + count;
-        wait_for("the new jobs", || {
-            for name in self.rows(ORIGINS).into_keys() {
-                if !seen.contains(&name) && self.has_record(&name) {
-                    seen.insert(name);
-                }
-            }
-            (seen.len() == total).then_some(())
+    /// Waits until `count` jobs that aren't in `seen` have origins. Adds and returns their names.
+    fn await_origins(&self, count: usize, seen: &mut BTreeSet<String>) -> Vec<String> {
+        let new = wait_for("the new jobs", || {
+            let names = self.rows(ORIGINS).into_keys();
+            let new: Vec<_> = names.filter(|name| !seen.contains(name)).collect();
+            (new.len() == count).then_some(new)
         });
+        seen.extend(new.clone());
+        new
+    }
+
+    /// Like [`Self::await_origins`], but also waits for the jobs' records.
+    fn await_jobs(&self, count: usize, seen: &mut BTreeSet<String>) {
+        for name in self.await_origins(count, seen) {
+            wait_for("the job's record", || self.has_record(&name).then_some(()));
+        }
     }
 
     fn edit_buckets(&self, edit: impl Fn(u8, &mut BTreeMap<String, Origin>)) {
@@ -287,7 +292,7 @@ fn jobs_that_are_renamed_together_share_their_writes() {
     let (store, mut seen) = (Store::new(None), BTreeSet::new());
     let mut member = store.start("--ttl 30s", &jobs(200, "@yearly", 1));
     store.await_jobs(200, &mut seen);
-    member.child.signal(nix::sys::signal::Signal::SIGTERM);
+    member.child.signal(SIGTERM);
     member.end();
     let _member = store.start("--ttl 30s", &jobs(200, "@yearly", 2));
     store.await_jobs(200, &mut seen);
@@ -296,25 +301,32 @@ fn jobs_that_are_renamed_together_share_their_writes() {
     assert!(writes < 200, "{writes} writes");
 }
 
-mod extended {
+mod load {
     use super::*;
 
     #[test]
     fn five_thousand_edits_leave_the_store_bounded_and_every_job_running() {
-        const JOBS: usize = 100;
+        const JOBS: usize = 200;
         let (store, mut seen) = (Store::new(None), BTreeSet::new());
-        let mut members = [(); 2].map(|()| store.start("--ttl 30s", &jobs(JOBS, "@yearly", 0)));
+        let mut member = store.start("--ttl 30s", &jobs(JOBS, "@yearly", 0));
         store.await_jobs(JOBS, &mut seen);
-        for release in 1..=50 {
-            let times = if release < 50 { "@yearly" } else { "@every 5s" };
-            for member in &mut members {
-                store.reload(member, &jobs(JOBS, times, release));
+        for release in 1..=25 {
+            let times = if release < 25 {
+                "@yearly"
+            } else {
+                "@every 10s"
+            };
+            store.reload(&mut member, &jobs(JOBS, times, release));
+            // Most releases are replaced while their jobs are still starting.
+            if release % 8 == 0 {
+                store.await_jobs(JOBS, &mut seen);
+            } else {
+                store.await_origins(JOBS, &mut seen);
             }
-            store.await_jobs(JOBS, &mut seen);
         }
         let has_run = |job| fs::exists(store.lab.0.path().join(format!("ran-{job}"))).unwrap();
         wait_for("every job to run", || (0..JOBS).all(has_run).then_some(()));
-        // A member that hasn't seen the other one's reload yet keeps one more release.
+        // One more release is kept if the member's new version wasn't published yet.
         wait_for("the store to shrink", || {
             seen.retain(|name| store.has_record(name));
             let sizes = [
