@@ -26,7 +26,7 @@ pub(super) async fn report(supervisor: &Supervisor, progress: &Progress, time: T
         return;
     };
     // If the read fails, a repeated alert is better than none.
-    if let Ok((_, origins)) = crontabs(supervisor.node()).read().await
+    if let Ok(origins) = crontabs(supervisor.node()).origins().await
         && origins.get(name).is_some_and(|it| it.retired != Some(time))
     {
         return;

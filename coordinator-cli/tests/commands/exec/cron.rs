@@ -1,6 +1,7 @@
 //! Tests `coordinator cron`.
 
 mod alerts;
+mod bookkeeping;
 mod files;
 pub(crate) mod fixture;
 mod load;
