@@ -1,8 +1,8 @@
 //! `coordinator exec`: runs a program for as long as a lease is held.
 //!
-//! This process, the supervisor, holds the lease. The program runs in its own process group. A
-//! third process, the watchdog, kills that group unless the supervisor keeps extending a deadline.
-//! A fourth, the releaser, frees the lease if the supervisor is killed.
+//! This process, the supervisor, holds the lease. A second process, the watchdog, starts the program,
+//! and kills it and its descendants unless the supervisor keeps extending a deadline.
+//! Another, the releaser, frees the lease if the supervisor is killed.
 
 mod options;
 mod profile;

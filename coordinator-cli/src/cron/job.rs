@@ -67,6 +67,7 @@ impl Job {
             },
             directory: self.directory(),
             includes_background: true,
+            leaves_daemons: self.settings.leave_daemons,
             capture: Capture::new(&self.name, &self.settings),
             schedule: Some(self.name.clone()),
         }
@@ -74,7 +75,8 @@ impl Job {
 
     /// Returns the command, extended so that the shell exits with the status of a detached job.
     fn script(&self) -> String {
-        if self.has_posix_shell() {
+        let starts_daemon = self.settings.leave_daemons && self.command.script.contains("setsid");
+        if self.has_posix_shell() && !starts_daemon {
             attached(&self.command.script)
         } else {
             self.command.script.clone()

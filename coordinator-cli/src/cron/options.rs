@@ -20,7 +20,10 @@ Example crontab:
 A `# coordinator:` comment overrides the flags for the job below it. It accepts
 name, description, timeout, retries, retry-delay, retry-interrupted,
 retry-unknown, jitter, skip-after, keep-runs, keep-output, tag-output and
-time-zone. Use `none` to turn off timeout, jitter or skip-after.";
+time-zone. Use `none` to turn off timeout, jitter or skip-after.
+
+A run lasts until all of its processes have exited, except for ssh-agent and
+GnuPG's daemons. With the setting leave-daemons, it doesn't wait for any daemon.";
 
 /// Run the jobs in a crontab, each on one member at a time
 ///

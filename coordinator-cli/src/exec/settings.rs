@@ -12,6 +12,8 @@ use crate::values::{address, duration};
 
 /// Added to the library's timeouts, so that the supervisor acts before the library cancels it.
 const MARGIN: Duration = Duration::from_secs(2);
+/// The supervisor kills a run that has timed out. If it can't, the library must not start another.
+const TIMEOUT_GRACE: Duration = Duration::from_hours(365 * 24);
 
 #[derive(Clone, clap::Args)]
 #[command(next_help_heading = "Settings")]
@@ -129,6 +131,9 @@ pub(crate) struct ScheduleOptions {
     /// contains no secrets.
     #[arg(long)]
     pub(crate) keep_output: bool,
+    /// Whether a crontab job's run ends without waiting for its daemons.
+    #[arg(skip)]
+    pub(crate) leave_daemons: bool,
 }
 
 impl Default for ScheduleOptions {
@@ -147,6 +152,7 @@ impl Default for ScheduleOptions {
             description: None,
             tag_output: false,
             keep_output: false,
+            leave_daemons: false,
         }
     }
 }
@@ -179,7 +185,7 @@ impl ScheduleOptions {
             .retries(self.retries)
             .jitter(self.jitter.unwrap_or_default())
             .finish_timeout(member.drain_timeout)
-            .timeout_grace(member.kill_after() + MARGIN);
+            .timeout_grace(TIMEOUT_GRACE);
         if let Some(text) = &self.description {
             schedule = schedule.description(text);
         }

@@ -4,6 +4,7 @@ mod alarm;
 mod capture;
 mod checkpoints;
 mod children;
+mod descendants;
 mod diagnostics;
 mod folder;
 mod holding;
@@ -15,6 +16,7 @@ mod launcher;
 mod ledger;
 mod lock;
 mod lock_request;
+mod mark;
 mod member;
 mod modes;
 mod notifier;
@@ -39,22 +41,22 @@ use nix::sys::signal::SigSet;
 
 pub(crate) use self::capture::Capture;
 pub(crate) use self::checkpoints::request_checkpoint;
+pub(crate) use self::descendants::untracked_reason;
 pub(crate) use self::join::Role;
 pub(crate) use self::member::run_member;
 pub(crate) use self::modes::run;
 pub(crate) use self::program::{Input, Invocation};
 pub(crate) use self::supervisor::Supervisor;
-pub(crate) use self::tree::untracked_reason;
 
 /// Runs the watchdog, releaser or launcher if `argv[0]` selects one of them. Every process but the
 /// first two also unblocks the signals that its parent left blocked.
 pub(crate) fn run_as_helper() -> Option<anyhow::Result<ExitCode>> {
     let mut arguments = std::env::args_os();
     let name = arguments.next()?;
-    if name == watchdog::NAME {
+    if name == descendants::WATCHDOG {
         return Some(watchdog::main(arguments));
     }
-    if name == releaser::NAME {
+    if name == descendants::RELEASER {
         return Some(releaser::main());
     }
     SigSet::empty().thread_set_mask().ok();

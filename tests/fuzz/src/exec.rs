@@ -20,6 +20,7 @@ pub(crate) struct Invocation {
     pub(crate) schedule: Option<String>,
     pub(crate) item: Option<String>,
     pub(crate) includes_background: bool,
+    pub(crate) leaves_daemons: bool,
     pub(crate) capture: Option<Capture>,
 }
 

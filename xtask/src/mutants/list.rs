@@ -254,6 +254,10 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("Y6", CLOCKLESS),
     ("W9", RELEASER),
     ("W10", RELEASER),
+    (
+        "W12",
+        "the simulation has no child processes; tests that interrupt `exec` cover the rule",
+    ),
     ("P26", COSTS),
     ("P27", COSTS),
     ("D4", COSTS),

@@ -86,11 +86,12 @@ impl Annotation {
             "retry-unknown" => settings.retry_unknown = flag(value)?,
             "keep-output" => settings.keep_output = flag(value)?,
             "tag-output" => settings.tag_output = flag(value)?,
+            "leave-daemons" => settings.leave_daemons = flag(value)?,
             "time-zone" => settings.time_zone = time_zone(value)?,
             _ => bail!(
                 "expected KEY=VALUE, where KEY is name, description, timeout, retries, retry-delay, \
                  retry-interrupted, retry-unknown, jitter, skip-after, keep-runs, keep-output, \
-                 tag-output or time-zone; put a description in quotes"
+                 tag-output, leave-daemons or time-zone; put a description in quotes"
             ),
         }
         Ok(())

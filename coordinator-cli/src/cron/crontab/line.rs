@@ -148,7 +148,7 @@ pub(super) fn resembles_annotation(comment: &str) -> bool {
     let end = comment.find(|it: char| !it.is_alphabetic() && it != '-');
     let (marker, rest) = comment.split_at(end.unwrap_or(comment.len()));
     strsim::osa_distance(&marker.to_lowercase(), "coordinator") <= 2
-        && ["=", "retry-", "-output"]
+        && ["=", "retry-", "-output", "-daemons"]
             .iter()
             .any(|it| rest.contains(it))
 }

@@ -84,7 +84,7 @@ pub(super) fn command(job: &Job) -> Option<String> {
         Some(format!(
             "`{program}` is missing or not executable on this machine{hint}"
         ))
-    } else if ignores_a_status(&job.command.script) {
+    } else if !job.settings.leave_daemons && ignores_a_status(&job.command.script) {
         Some("the run still succeeds if this background command fails; run it last, or `wait` for it by its ID".into())
     } else if (job.command.script.split('#').skip(1)).any(resembles_annotation) {
         Some(

@@ -103,7 +103,7 @@ fn annotations_override_the_flags_for_one_job() {
     };
     let text = "# coordinator: name=first timeout=none, retries = 2 retry-interrupted retry-unknown\n\
         #coordinator: retry-delay=1m jitter=5 skip-after=1d keep-runs=7 time-zone=Asia/Tokyo\n\
-        # coordinator: keep-output description = \"Bob's #1 job, a=b\" tag-output\n\
+        # coordinator: keep-output description = \"Bob's #1 job, a=b\" tag-output leave-daemons\n\
         # 3 copies are kept for 1 week\n@daily a\n\
         # coordinator: name=disabled retries=5\n# 0 3 * * * b\n@daily c";
     let jobs = parse(text, &defaults, false).jobs;
@@ -121,6 +121,7 @@ fn annotations_override_the_flags_for_one_job() {
         description: Some("Bob's #1 job, a=b".into()),
         tag_output: true,
         keep_output: true,
+        leave_daemons: true,
     };
     assert_eq!((&*jobs[0].name, &jobs[0].settings), ("first", &expected));
     assert_eq!((&jobs[1].name[..2], &jobs[1].settings), ("c-", &defaults));

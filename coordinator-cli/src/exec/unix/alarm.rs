@@ -3,6 +3,7 @@
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
+use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::time::ClockId;
 
@@ -13,6 +14,14 @@ pub(super) fn now() -> nix::Result<Duration> {
     #[cfg(not(target_os = "linux"))]
     let clock = ClockId::CLOCK_MONOTONIC;
     clock.now().map(Duration::from)
+}
+
+/// What ended a wait, in order of priority.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Wakeup {
+    Input,
+    Deadline,
+    Signal,
 }
 
 pub(super) struct Alarm {
@@ -32,24 +41,35 @@ impl Alarm {
         }
     }
 
-    /// Returns `true` once `input` is readable, or `false` if it isn't at `deadline`.
-    pub(super) fn wait(&self, input: BorrowedFd<'_>, deadline: Duration) -> anyhow::Result<bool> {
+    /// Waits until `input` or `signals` is readable, or until `deadline`.
+    pub(super) fn wait(
+        &self,
+        input: BorrowedFd<'_>,
+        signals: Option<BorrowedFd<'_>>,
+        deadline: Duration,
+    ) -> anyhow::Result<Wakeup> {
         /// Without a timer, the clock is polled, because timeouts stop while the machine is suspended.
         const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
         let timer = self.set(deadline);
-        let files = [input].into_iter().chain(timer);
+        let files = [input].into_iter().chain(signals).chain(timer);
         let mut files: Vec<_> = files.map(|it| PollFd::new(it, PollFlags::POLLIN)).collect();
         loop {
             let left = deadline.saturating_sub(now()?);
             let wait = timer.map_or(left.min(CLOCK_CHECK_INTERVAL), |_| left);
-            poll(
-                &mut files,
-                PollTimeout::try_from(wait).unwrap_or(PollTimeout::MAX),
-            )?;
-            let is_readable = files[0].any() != Some(false);
-            if is_readable || left.is_zero() {
-                return Ok(is_readable);
+            // Round up, because `poll` would return immediately during the last millisecond.
+            let wait = PollTimeout::try_from(wait.as_micros().div_ceil(1_000));
+            match poll(&mut files, wait.unwrap_or(PollTimeout::MAX)) {
+                Err(Errno::EINTR) => continue,
+                result => result?,
+            };
+            let is_readable = |index: usize| files[index].any() != Some(false);
+            if is_readable(0) {
+                return Ok(Wakeup::Input);
+            } else if left.is_zero() {
+                return Ok(Wakeup::Deadline);
+            } else if signals.is_some() && is_readable(1) {
+                return Ok(Wakeup::Signal);
             }
         }
     }
@@ -90,11 +110,17 @@ mod tests {
             let (reader, mut writer) = pipe().unwrap();
             for delay in [0, 20, 150] {
                 let deadline = now().unwrap() + Duration::from_millis(delay);
-                assert!(!alarm.wait(reader.as_fd(), deadline).unwrap());
+                let wakeup = alarm.wait(reader.as_fd(), None, deadline);
+                assert_eq!(wakeup.unwrap(), Wakeup::Deadline);
                 assert!(now().unwrap() >= deadline);
             }
             writer.write_all(b"x").unwrap();
-            assert!(alarm.wait(reader.as_fd(), Duration::ZERO).unwrap());
+            let wakeup = alarm.wait(reader.as_fd(), None, Duration::ZERO);
+            assert_eq!(wakeup.unwrap(), Wakeup::Input);
+            // A stream of signals must not postpone the deadline.
+            let (idle, _writer) = pipe().unwrap();
+            let wakeup = alarm.wait(idle.as_fd(), Some(reader.as_fd()), Duration::ZERO);
+            assert_eq!(wakeup.unwrap(), Wakeup::Deadline);
         }
     }
 }

@@ -8,7 +8,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::process::Command;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{Command, ExitStatus};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -24,13 +25,13 @@ use tokio::sync::mpsc::{
 };
 use tracing::warn;
 
-const MIN_POLL_INTERVAL: Duration = Duration::from_micros(200);
+pub(super) const MIN_POLL_INTERVAL: Duration = Duration::from_micros(200);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long dropping a child may block. A killed process runs no more code, but it can be stuck in
 /// the kernel indefinitely, and other leases still need to be renewed.
 pub(super) const MAX_BLOCKING_WAIT: Duration = Duration::from_millis(500);
 
-const POLL: WaitOptions = WaitOptions::NOHANG.union(WaitOptions::UNTRACED);
+pub(super) const POLL: WaitOptions = WaitOptions::NOHANG.union(WaitOptions::UNTRACED);
 
 static REAPED: Notify = Notify::const_new();
 
@@ -61,6 +62,21 @@ pub(super) async fn any_reaped() {
     REAPED.notified().await;
 }
 
+/// Returns the endless, growing delays between checks for a process that is about to exit.
+pub(super) fn poll_intervals() -> impl Iterator<Item = Duration> {
+    std::iter::successors(Some(MIN_POLL_INTERVAL), |it| {
+        Some((*it * 2).min(MAX_POLL_INTERVAL))
+    })
+}
+
+/// Spawns a process with all signals blocked.
+pub(super) fn spawn_blocked(command: &mut Command) -> io::Result<std::process::Child> {
+    let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    let spawned = command.spawn();
+    mask.thread_set_mask()?;
+    spawned
+}
+
 /// Drops the children that this module spawned from a list.
 pub(super) fn only_adopted(mut children: Vec<Pid>) -> Vec<Pid> {
     let owners = owners();
@@ -83,7 +99,7 @@ pub(super) struct Child {
     statuses: UnboundedReceiver<WaitStatus>,
     sender: WeakUnboundedSender<WaitStatus>,
     changed: Arc<Notify>,
-    /// Set once the group is known to be empty, since its ID may then be reused.
+    /// Set once the group is disowned or known to be empty, since its ID may then be reused.
     is_finished: bool,
 }
 
@@ -92,10 +108,7 @@ impl Child {
     pub(super) fn spawn(command: &mut Command) -> io::Result<Self> {
         std::os::unix::process::CommandExt::process_group(command, 0);
         let mut owners = owners();
-        let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-        let spawned = command.spawn();
-        mask.thread_set_mask()?;
-        let pid = Pid::from_raw(spawned?.id().cast_signed());
+        let pid = Pid::from_raw(spawn_blocked(command)?.id().cast_signed());
         let (sender, statuses) = unbounded_channel();
         let (changed, weak_sender) = (Arc::new(Notify::new()), sender.downgrade());
         let owner = Owner {
@@ -127,6 +140,11 @@ impl Child {
 
     pub(super) fn has_exited(&self) -> bool {
         self.statuses.is_closed()
+    }
+
+    /// Lets the group keep running when this is dropped.
+    pub(super) fn disown(&mut self) {
+        self.is_finished = true;
     }
 
     pub(super) fn exit_flag(&self) -> ExitFlag {
@@ -191,9 +209,7 @@ pub(super) fn reap() {
     let mut owners = owners();
     while let Some((pid, raw)) = next_change(&owners) {
         let pid = Pid::from_raw(pid.as_raw_pid());
-        // `nix` can't represent termination by a real-time signal.
-        let as_code = WaitStatus::Exited(pid, 128 + raw.terminating_signal().unwrap_or(0));
-        let status = WaitStatus::from_raw(pid, raw.as_raw()).unwrap_or(as_code);
+        let status = decode_status(pid, raw.as_raw());
         if let Some(owner) = owners.get(&pid) {
             owner.statuses.send(status).ok();
             owner.changed.notify_one();
@@ -203,6 +219,12 @@ pub(super) fn reap() {
             REAPED.notify_waiters();
         }
     }
+}
+
+pub(super) fn decode_status(process: Pid, raw: i32) -> WaitStatus {
+    // `nix` can't represent termination by a real-time signal.
+    let signal = ExitStatus::from_raw(raw).signal().unwrap_or(0);
+    WaitStatus::from_raw(process, raw).unwrap_or(WaitStatus::Exited(process, 128 + signal))
 }
 
 /// Polls the main thread's children, which include adopted orphans.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use tempfile::TempDir;
+use tokio::net::{UnixListener, UnixStream};
 
 use super::checkpoints::{self, Guards, Server};
 use super::holding::Variables;
@@ -15,6 +16,7 @@ use super::holding::Variables;
 const STATE: &str = "state";
 const ACK: &str = "ack";
 const SOCKET: &str = "socket";
+pub(super) const WATCHDOG_SOCKET: &str = "parent";
 /// Lets a program that switches to another user still read its state.
 const MODE: u32 = 0o755;
 /// Limits how much of the ack file is read, since reading a huge file would delay renewals. A
@@ -28,6 +30,8 @@ pub(super) struct Folder {
     lock: File,
     variables: Variables,
     checkpoints: Option<Server>,
+    /// Listens until the watchdog has connected.
+    watchdog: Option<UnixListener>,
 }
 
 impl Folder {
@@ -62,6 +66,7 @@ impl Folder {
             lock: lock(directory.path())?,
             variables: variables.clone(),
             checkpoints: guards.map(serve).transpose()?,
+            watchdog: Some(UnixListener::bind(directory.path().join(WATCHDOG_SOCKET))?),
             directory,
         };
         folder.write_state()?;
@@ -70,6 +75,17 @@ impl Folder {
 
     pub(super) fn path(&self) -> &Path {
         self.directory.path()
+    }
+
+    /// Accepts the watchdog's connection, and then stops listening.
+    pub(super) async fn accept_watchdog(&mut self) -> io::Result<UnixStream> {
+        let listener = self.watchdog.take().ok_or(io::ErrorKind::NotConnected)?;
+        loop {
+            let (socket, _) = listener.accept().await?;
+            if socket.peer_cred()?.uid() == rustix::process::geteuid().as_raw() {
+                return Ok(socket);
+            }
+        }
     }
 
     /// Returns the environment variables that tell the program where its files are.

@@ -13,10 +13,10 @@ use std::sync::OnceLock;
 use anyhow::{Context as _, anyhow, ensure};
 use coordinator_core::without_passwords;
 use nix::sys::signal::{Signal, raise};
-use nix::unistd::{AccessFlags, access};
+use nix::unistd::{AccessFlags, Pid, access};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::tree::{MARK_VARIABLE, Mark};
+use super::mark::{MARK_VARIABLE, Mark};
 use crate::failure::Failure;
 
 pub(super) const NAME: &str = "lease-launcher";
@@ -87,6 +87,18 @@ pub(super) fn command(argv: &[OsString], folder: Option<&Path>) -> Command {
     command
 }
 
+/// Returns the variables that a watchdog must add to [`command`] to start a program on our behalf.
+pub(super) fn settings_for(watchdog: Pid) -> Vec<(OsString, OsString)> {
+    let mut settings = Vec::new();
+    if let Some(limit) = INHERITED_FILE_LIMIT.get() {
+        settings.push((FILE_LIMIT_VARIABLE.into(), limit.to_string().into()));
+    }
+    if env::var("LISTEN_PID") == Ok(process::id().to_string()) {
+        settings.push(("LISTEN_PID".into(), watchdog.to_string().into()));
+    }
+    settings
+}
+
 /// Returns the reason why a launcher that has exited couldn't execute its program, if any.
 pub(super) fn failure(folder: &Path) -> Option<String> {
     fs::read_to_string(folder.join(FAILURE_FILE)).ok()
@@ -102,20 +114,20 @@ pub(super) fn main(arguments: ArgsOs) -> anyhow::Result<ExitCode> {
 }
 
 fn launch(mut arguments: ArgsOs) -> anyhow::Result<Infallible> {
-    let (supervisor, program) = arguments
+    let (parent, program) = arguments
         .next()
         .zip(arguments.next())
         .context("missing program argument")?;
-    let has_supervisor = || supervisor == *parent_id().to_string();
-    // Have the kernel kill the program when the supervisor dies, in case the watchdog dies too.
+    let has_parent = || parent == *parent_id().to_string();
+    // Have the kernel kill the program when its parent dies, in case nothing else is left to.
     #[cfg(target_os = "linux")]
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-    if has_supervisor() {
-        // Don't run the program until the watchdog knows the program's process group ID.
+    if has_parent() {
+        // Don't run the program until the supervisor has recorded its process group.
         raise(Signal::SIGSTOP)?;
     }
     ensure!(
-        has_supervisor(),
+        has_parent(),
         "the supervisor exited before the program started"
     );
     // `exec` resets a handled signal to its default action.
@@ -134,7 +146,7 @@ fn launch(mut arguments: ArgsOs) -> anyhow::Result<Infallible> {
         .env_remove(FAILURE_FILE_VARIABLE)
         .env_remove(FILE_LIMIT_VARIABLE);
     // With socket activation, a program only uses inherited sockets that are addressed to its PID.
-    if env::var_os("LISTEN_PID") == Some(supervisor) {
+    if env::var_os("LISTEN_PID") == Some(parent) {
         command
             .env("LISTEN_PID", process::id().to_string())
             .env_remove("LISTEN_PIDFDID");

@@ -11,10 +11,13 @@ use std::os::unix::fs::FileExt as _;
 use coordinator_core::Key;
 use nix::unistd::Pid;
 
-use super::tree::Mark;
+use super::mark::Mark;
 
 /// Group lines have a fixed width, so that they can be overwritten.
 const GROUP_WIDTH: usize = 31;
+
+/// Takes the place of the mark on a watchdog's line.
+const WATCHDOG: &str = "watchdog";
 
 /// The position of a group's line.
 pub(super) struct Slot(u64);
@@ -55,7 +58,15 @@ impl Ledger {
 
     pub(super) fn add_group(&mut self, group: Pid, mark: Option<Mark>) -> io::Result<Slot> {
         let mark = mark.map(|it| it.to_string()).unwrap_or_default();
-        let line = format!("{:GROUP_WIDTH$}", format!("{group} {mark}"));
+        self.add_line(&format!("{group} {mark}"))
+    }
+
+    pub(super) fn add_watchdog(&mut self, watchdog: Pid) -> io::Result<Slot> {
+        self.add_line(&format!("{watchdog} {WATCHDOG}"))
+    }
+
+    fn add_line(&mut self, text: &str) -> io::Result<Slot> {
+        let line = format!("{text:GROUP_WIDTH$}");
         let Some(slot) = self.free.pop() else {
             return self.append(&line);
         };
@@ -90,6 +101,8 @@ pub(super) struct Entries {
     pub(super) groups: Vec<Pid>,
     /// The marks of those groups' programs.
     pub(super) marks: BTreeSet<Mark>,
+    /// The watchdogs of those programs.
+    pub(super) watchdogs: Vec<Pid>,
     /// Every key that the supervisor may hold.
     pub(super) keys: Vec<Key>,
 }
@@ -102,6 +115,8 @@ impl Entries {
             if line.starts_with('"') {
                 let key: String = serde_json::from_str(line)?;
                 entries.keys.push(key.as_str().into());
+            } else if let Some((watchdog, WATCHDOG)) = line.split_once(' ') {
+                entries.watchdogs.push(Pid::from_raw(watchdog.parse()?));
             } else if !line.is_empty() {
                 let (group, mark) = line.split_once(' ').unwrap_or((line, ""));
                 entries.groups.push(Pid::from_raw(group.parse()?));

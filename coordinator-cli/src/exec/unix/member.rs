@@ -59,6 +59,9 @@ pub(crate) async fn run_member(
     };
     #[cfg(feature = "mysql")]
     crate::target::close_mysql().await;
+    if let Some(signal) = super::terminal::deliver_missed_signal() {
+        return Ok(exit_with(signal));
+    }
     Ok(match received {
         Some(signal) if code.is_none_or(|code| code == code_of(Signal::SIGTERM)) => {
             exit_with(signal)

@@ -40,8 +40,40 @@ pub(super) fn zombie_groups() -> Option<BTreeSet<Pid>> {
     Some(&dead - &alive)
 }
 
+/// Returns `false` only if the process is known to have exited.
 pub(super) fn is_running(process: Pid) -> bool {
-    Stat::read(Path::new(&format!("/proc/{process}"))).is_ok_and(|stat| !stat.is_zombie())
+    kill(process, None) != Err(Errno::ESRCH) && !(has_own_proc() && is_zombie(process))
+}
+
+pub(super) fn is_zombie(process: Pid) -> bool {
+    Stat::of(process).is_some_and(|stat| stat.is_zombie())
+}
+
+/// Returns when a process started, in clock ticks since boot.
+pub(super) fn start_time(process: Pid) -> Option<u64> {
+    Some(Stat::of(process)?.started)
+}
+
+/// Returns the name that `ps` shows. Unlike the arguments, it contains no secrets.
+pub(super) fn name_of(process: Pid) -> Option<String> {
+    let name = fs::read(format!("/proc/{process}/comm")).ok()?;
+    Some(String::from_utf8_lossy(&name).trim_end().into())
+}
+
+/// Lists processes for a log message.
+pub(super) fn describe_all(processes: &[Pid]) -> String {
+    const MAX_LISTED: usize = 8;
+
+    let describe = |process: &Pid| match name_of(*process) {
+        Some(name) => format!("`{name}` (PID {process})"),
+        None => format!("PID {process}"),
+    };
+    let names: Vec<_> = processes.iter().take(MAX_LISTED).map(describe).collect();
+    match processes.len() {
+        0 => "the program's process group".into(),
+        1..=MAX_LISTED => names.join(", "),
+        count => format!("{} and {} more", names.join(", "), count - MAX_LISTED),
+    }
 }
 
 /// Returns whether a process has exited or all its threads are asleep, or `false` if unknown.
@@ -71,12 +103,17 @@ struct Stat {
     state: char,
     group: Pid,
     threads: u32,
+    started: u64,
 }
 
 impl Stat {
     /// If only the main thread has exited, the process is also listed as a zombie.
     fn is_zombie(&self) -> bool {
         self.state == 'Z' && self.threads == 1
+    }
+
+    fn of(process: Pid) -> Option<Self> {
+        Self::read(format!("/proc/{process}").as_ref()).ok()
     }
 
     fn read(directory: &Path) -> io::Result<Self> {
@@ -91,6 +128,7 @@ impl Stat {
             state: fields.first()?.parse().ok()?,
             group: Pid::from_raw(fields.get(2)?.parse().ok()?),
             threads: fields.get(17)?.parse().ok()?,
+            started: fields.get(19)?.parse().ok()?,
         })
     }
 }

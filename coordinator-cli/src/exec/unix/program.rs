@@ -1,30 +1,39 @@
-//! Manages the program's process group, watchdog and state files.
+//! Manages the program's processes, watchdog and state files.
 
 use std::ffi::OsString;
 use std::io::{self, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
+use tokio::time::timeout;
+use tracing::warn;
 
 use super::capture::Capture;
-use super::children::{self, Child};
+use super::children::{MAX_BLOCKING_WAIT, MIN_POLL_INTERVAL, poll_intervals};
 use super::folder::Folder;
 use super::holding::{Holding, Variables};
 use super::launcher;
+use super::mark::Mark;
+use super::processes::describe_all;
 use super::releaser::TrackedGroup;
 use super::signals::{Received, code_of, is_caught};
 use super::supervisor::Supervisor;
 use super::terminal::Terminal;
-use super::tree::{MARK_VARIABLE, Mark, Tree};
-use super::watchdog::Watchdog;
+use super::tree::{Scope, Sweep, Tree};
+use super::watchdog::{Launch, Watchdog};
 use crate::exec::work::ITEM_VARIABLE;
 use crate::failure::Failure;
+
+/// How long processes can outlast the program before they are named in the log.
+pub(super) const LINGER_WARNING_DELAY: Duration = Duration::from_secs(1);
+/// The exit codes with which a shell reports that a signal killed its command.
+const SIGNAL_CODES: std::ops::RangeInclusive<u8> = 129..=192;
 
 /// A command to run.
 #[derive(Clone, Default)]
@@ -41,8 +50,45 @@ pub(crate) struct Invocation {
     pub(crate) item: Option<String>,
     /// Whether the run lasts until its background processes have exited too.
     pub(crate) includes_background: bool,
+    /// Whether daemons don't count as such background processes.
+    pub(crate) leaves_daemons: bool,
     /// Receives the output of one run, instead of the command inheriting ours.
     pub(crate) capture: Option<Arc<Capture>>,
+}
+
+impl Invocation {
+    pub(super) fn warn(&self, text: &str) {
+        let (schedule, item) = (self.schedule.as_deref(), self.item.as_deref());
+        warn!(schedule, item, "{text}");
+    }
+
+    fn environment(
+        &self,
+        member: &str,
+        variables: Variables,
+        folder: &Folder,
+    ) -> Vec<(OsString, OsString)> {
+        let mut env = self.env.clone();
+        env.extend(
+            variables
+                .into_iter()
+                .map(|(name, value)| (name.into(), value.into())),
+        );
+        env.extend(
+            folder
+                .environment()
+                .map(|(name, path)| (name.into(), path.into())),
+        );
+        // Names are arbitrary text, so they stay out of the state file, which shells evaluate.
+        for (variable, name) in [
+            ("COORDINATOR_MEMBER", Some(member)),
+            ("COORDINATOR_SCHEDULE", self.schedule.as_deref()),
+            (ITEM_VARIABLE, self.item.as_deref()),
+        ] {
+            env.extend(name.map(|name| (variable.into(), name.into())));
+        }
+        env
+    }
 }
 
 /// A command's standard input.
@@ -70,78 +116,85 @@ impl Input {
     }
 }
 
-/// A running program. Dropping it kills the program and its descendants.
-pub(super) struct Program {
-    // Drop order matters: the watchdog and the ledger entry must outlive the processes.
-    tree: Tree,
-    child: Child,
-    _tracked: TrackedGroup,
-    watchdog: Watchdog,
-    terminal: Terminal,
-    folder: Folder,
-    launched: bool,
-    code: Option<u8>,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Starting,
+    Launched,
+    /// Every process that had to stop has exited.
+    Finished,
 }
 
-impl Program {
-    pub(super) fn start(
-        invocation: &Invocation,
-        supervisor: &Supervisor,
+/// A running program. Dropping it kills the program and its descendants.
+pub(super) struct Program<'a> {
+    invocation: &'a Invocation,
+    supervisor: &'a Supervisor,
+    tree: Tree,
+    watchdog: Watchdog,
+    _tracked: [TrackedGroup; 2],
+    terminal: Terminal,
+    folder: Folder,
+    phase: Phase,
+    code: Option<u8>,
+    /// The signal that killed the main process.
+    fatal: Option<Signal>,
+    keystroke: Option<Signal>,
+    /// Whether we forwarded a signal that the program may have taken as a request to exit.
+    was_signaled: bool,
+    has_named_survivors: bool,
+}
+
+impl<'a> Program<'a> {
+    pub(super) async fn start(
+        invocation: &'a Invocation,
+        supervisor: &'a Supervisor,
         holding: &Holding,
-        deadline: Duration,
+        deadline: impl FnOnce() -> anyhow::Result<Duration>,
     ) -> anyhow::Result<Self> {
-        let variables = holding.variables();
-        let folder = Folder::create(&variables, holding.guards())?;
-        let mut command = launcher::command(&invocation.argv, Some(folder.path()));
-        let mark = Mark::random();
-        command
-            .envs(invocation.env.iter().cloned())
-            .env(MARK_VARIABLE, mark.to_string())
-            .envs(variables)
-            .envs(folder.environment())
-            .env("COORDINATOR_MEMBER", supervisor.node.id().as_str())
-            .stdin(invocation.stdin.open(folder.path())?);
-        if let Some(name) = &invocation.schedule {
-            command.env("COORDINATOR_SCHEDULE", name);
-        }
-        // Names are arbitrary text, so they stay out of the state file, which shells evaluate.
-        if let Some(name) = &invocation.item {
-            command.env(ITEM_VARIABLE, name);
-        }
+        let (variables, mark) = (holding.variables(), Mark::random());
+        let mut folder = Folder::create(&variables, holding.guards())?;
+        let launch = Launch {
+            argv: invocation.argv.clone(),
+            env: invocation.environment(supervisor.node.id().as_str(), variables, &folder),
+            mark,
+        };
+        let mut command = Watchdog::command(folder.path());
+        command.stdin(invocation.stdin.open(folder.path())?);
         if let Some(directory) = &invocation.directory {
             command.current_dir(directory);
         }
         if let Some(capture) = &invocation.capture {
             (capture.attach(&mut command)).context("cannot capture the program's output")?;
         }
-        let ledger = supervisor.shared.releaser.ledger();
-        let child = Child::spawn(&mut command).with_context(|| match &invocation.directory {
+        let watchdog = Box::pin(Watchdog::start(command, &mut folder, launch, deadline)).await;
+        let watchdog = watchdog.with_context(|| match &invocation.directory {
             Some(directory) => format!("cannot start the program in {}", directory.display()),
             None => "cannot start the program".into(),
         })?;
+        let (releaser, group) = (&supervisor.shared.releaser, watchdog.program());
         Ok(Self {
-            watchdog: Watchdog::start((child.pid(), mark), folder.path(), deadline, ledger)?,
-            _tracked: supervisor
-                .shared
-                .releaser
-                .track_group(child.pid(), Some(mark)),
-            tree: Tree::new(&child, mark),
-            terminal: Terminal::new(child.pid()),
-            child,
+            invocation,
+            supervisor,
+            _tracked: [
+                releaser.track_watchdog(watchdog.process().pid()),
+                releaser.track_group(group, Some(mark)),
+            ],
+            tree: Tree::new(group, mark, watchdog.process()),
+            terminal: Terminal::new(group),
+            watchdog,
             folder,
-            launched: false,
+            phase: Phase::Starting,
             code: None,
+            fatal: None,
+            keystroke: None,
+            was_signaled: false,
+            has_named_survivors: false,
         })
     }
 
-    /// Waits until the program or its watchdog stops or exits. After the program has exited, it
-    /// also returns when one of its descendants may have. Cancel safe.
+    /// Waits until the program or its watchdog stops or exits, or the last descendant exits. Cancel
+    /// safe.
     pub(super) async fn changed(&self) {
-        tokio::select! {
-            () = self.child.changed() => {}
-            () = self.watchdog.process().changed() => {}
-            () = children::any_reaped(), if self.code.is_some() => {}
-        }
+        self.watchdog.changed().await;
     }
 
     /// Handles status changes, and returns the exit code once the program has exited.
@@ -150,7 +203,7 @@ impl Program {
             self.watchdog.check(),
             "killed the program because its watchdog died"
         );
-        while let Some(status) = self.child.next_status() {
+        while let Some(status) = self.watchdog.next_status() {
             self.handle_status(status);
         }
         self.terminal.lend_if_wanted();
@@ -163,22 +216,54 @@ impl Program {
 
     /// Returns whether the launcher has been told to execute the program.
     pub(super) fn is_launched(&self) -> bool {
-        self.launched
+        self.phase != Phase::Starting
     }
 
-    /// Spares the descendants that have left the process group, such as daemons.
-    pub(super) fn release_daemons(&mut self) {
-        self.tree.release();
+    pub(super) fn was_killed(&self) -> bool {
+        self.fatal.is_some()
     }
 
-    /// Kills whatever is left of the program, and waits for it to exit.
+    /// Returns the signal that the user typed, if the program had the terminal and then failed.
+    pub(super) fn keystroke(&self) -> Option<Signal> {
+        self.keystroke.filter(|_| self.code != Some(0))
+    }
+
+    /// Returns which processes must end with a program that we didn't stop (W12).
+    pub(super) fn scope_after_exit(&self, code: u8) -> Scope {
+        if SIGNAL_CODES.contains(&code) || self.was_signaled || self.keystroke.is_some() {
+            Scope::All
+        } else if code == 0 {
+            Scope::Group
+        } else {
+            // The program may have handled a signal that was sent directly to it.
+            Scope::Session
+        }
+    }
+
+    /// Kills the processes in `scope`, and waits for them to exit. The caller keeps its guard
+    /// meanwhile, so the lease can expire, but isn't released (W1).
     ///
     /// # Errors
     /// Fails if it is certain that none of the program's code ran.
-    pub(super) async fn finish(mut self) -> anyhow::Result<()> {
-        self.tree.finish().await;
-        self.child.finish().await;
-        // The lease can be released without waiting for the watchdog to exit.
+    pub(super) async fn finish(mut self, scope: Scope, holding: &Holding) -> anyhow::Result<()> {
+        let began = Instant::now();
+        for interval in poll_intervals() {
+            self.watchdog.check();
+            while self.watchdog.next_status().is_some() {}
+            let sweep = self.kill(scope);
+            if sweep.is_complete {
+                break;
+            }
+            if began.elapsed() >= LINGER_WARNING_DELAY {
+                let targets = self.tree.targets().to_vec();
+                self.name_survivors(&targets, "still running after SIGKILL");
+            }
+            if holding.trust_left().is_none_or(|left| left.is_zero()) {
+                self.abandon_at_shutdown(&sweep);
+            }
+            timeout(interval, self.watchdog.changed()).await.ok();
+        }
+        self.phase = Phase::Finished;
         self.watchdog.stop();
         match launcher::failure(self.folder.path()) {
             Some(reason) => Err(anyhow!(reason).context(Failure::NotExecutable)),
@@ -191,31 +276,24 @@ impl Program {
         self.watchdog.set(deadline)
     }
 
-    pub(super) fn watchdog(&self) -> Pid {
-        self.watchdog.process().pid()
+    pub(super) fn tree(&self) -> &Tree {
+        &self.tree
     }
 
-    pub(super) fn is_group_gone(&self) -> bool {
-        killpg(self.child.pid(), None).is_err()
-    }
-
-    pub(super) fn is_gone(&mut self) -> bool {
-        self.is_group_gone() && self.tree.is_empty()
-    }
-
-    /// Signals the program and all of its descendants.
-    pub(super) fn signal_all(&self, signals: &[Signal]) {
-        // The group comes last, because a descendant without the mark is found through its parent.
-        self.tree.signal_outsiders(signals);
-        for &signal in signals {
-            self.child.signal_group(signal);
+    /// Sends SIGKILL to the processes in `scope`, without waiting for them.
+    pub(super) fn kill(&mut self, scope: Scope) -> Sweep {
+        let sweep = self.tree.kill(scope);
+        if !sweep.refused.is_empty() {
+            self.name_survivors(&sweep.refused, "permission denied");
         }
+        sweep
     }
 
     /// Passes on a signal. If the user meant it to be ignored, it is only sent to a program that
     /// handles it.
-    pub(super) fn forward(&self, received: Received) {
-        if !received.was_ignored || is_caught(self.child.pid(), received.signal) {
+    pub(super) fn forward(&mut self, received: Received) {
+        if !received.was_ignored || is_caught(self.watchdog.program(), received.signal) {
+            self.was_signaled |= received.signal != Signal::SIGWINCH;
             self.signal(received.signal);
         }
     }
@@ -234,23 +312,68 @@ impl Program {
 
     /// Signals the main process only. Signaling the whole group would kill the program's children.
     fn signal(&self, signal: Signal) {
-        if !self.child.has_exited() {
-            kill(self.child.pid(), signal).ok();
+        if self.code.is_none() {
+            kill(self.watchdog.program(), signal).ok();
         }
+    }
+
+    fn resume(&self) {
+        killpg(self.watchdog.program(), Signal::SIGCONT).ok();
     }
 
     fn handle_status(&mut self, status: WaitStatus) {
         match status {
-            WaitStatus::Exited(_, code) => self.code = Some(u8::try_from(code).unwrap_or(1)),
-            WaitStatus::Signaled(_, signal, _) => self.code = Some(code_of(signal)),
-            WaitStatus::Stopped(..) if !self.launched && self.watchdog.is_in_time() => {
-                self.launched = true;
-                self.child.signal_group(Signal::SIGCONT);
+            WaitStatus::Exited(_, code) => self.record_exit(u8::try_from(code).unwrap_or(1), None),
+            WaitStatus::Signaled(_, signal, _) => self.record_exit(code_of(signal), Some(signal)),
+            WaitStatus::Stopped(..) if !self.is_launched() && self.watchdog.is_in_time() => {
+                self.phase = Phase::Launched;
+                self.resume();
             }
             WaitStatus::Stopped(_, Signal::SIGTTIN | Signal::SIGTTOU) => self.terminal.want(),
             // Undo Ctrl-Z. The shell wouldn't notice the stop, so the terminal would hang.
-            WaitStatus::Stopped(_, Signal::SIGTSTP) => self.child.signal_group(Signal::SIGCONT),
+            WaitStatus::Stopped(_, Signal::SIGTSTP) => self.resume(),
             _ => {}
+        }
+    }
+
+    fn record_exit(&mut self, code: u8, fatal: Option<Signal>) {
+        (self.code, self.fatal) = (Some(code), fatal);
+        self.keystroke = self.terminal.take_keystroke(fatal);
+    }
+
+    fn name_survivors(&mut self, processes: &[Pid], reason: &str) {
+        if !std::mem::replace(&mut self.has_named_survivors, true) {
+            let names = describe_all(processes);
+            self.invocation
+                .warn(&format!("cannot stop {names}: {reason}"));
+        }
+    }
+
+    /// Exits as if we had been killed, because an orderly shutdown would release the lease. The
+    /// releaser then only releases it if the remaining processes exit (W9).
+    fn abandon_at_shutdown(&self, sweep: &Sweep) {
+        if !sweep.refused.is_empty() && self.supervisor.is_shutting_down() {
+            self.invocation
+                .warn("exiting while the program is still running; its lease is left to expire");
+            crate::log::flush();
+            std::process::exit(1);
+        }
+    }
+}
+
+impl Drop for Program<'_> {
+    /// Blocks until the processes have exited, because the caller may be about to release a lease.
+    fn drop(&mut self) {
+        let deadline = Instant::now() + MAX_BLOCKING_WAIT;
+        while self.phase != Phase::Finished {
+            self.watchdog.check();
+            let sweep = self.kill(Scope::All);
+            if sweep.is_complete {
+                return self.watchdog.stop();
+            } else if Instant::now() >= deadline {
+                return self.abandon_at_shutdown(&sweep);
+            }
+            std::thread::sleep(MIN_POLL_INTERVAL);
         }
     }
 }

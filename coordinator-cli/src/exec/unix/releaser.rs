@@ -4,7 +4,6 @@
 //! without running any. It sleeps until its pipe closes, and only then starts a runtime and
 //! connects to the store. If anything fails, the leases expire as usual.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, PipeWriter, Write as _};
 use std::os::fd::AsFd as _;
@@ -12,26 +11,24 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use coordinator_core::{Backend, Group, Instance, Key};
 use coordinator_node::Node;
 use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Handle};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
 use super::children::Child;
+use super::descendants::{RELEASER, is_work, kill_all, with_descendants};
 use super::ledger::{Entries, Ledger, Slot};
-use super::processes::{group_exists, zombie_groups};
-use super::tree::{Mark, kill_marked};
+use super::mark::{Mark, find_marked};
+use super::processes::{describe_all, group_exists, has_own_proc, is_running, zombie_groups};
 use super::{launcher, release};
 use crate::failure;
 use crate::target::{Access, Target};
-
-/// The releaser's process name, chosen so that `pkill coordinator` doesn't match it.
-pub(super) const NAME: &str = "lease-releaser";
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -52,7 +49,7 @@ pub(super) struct Releaser(Arc<Mutex<Option<Running>>>);
 
 struct Running {
     // Drop order matters: the releaser must be killed before the pipe closes (W9).
-    _process: Child,
+    process: Child,
     pipe: PipeWriter,
     ledger: Ledger,
 }
@@ -61,10 +58,10 @@ impl Releaser {
     pub(super) fn start() -> Self {
         let spawn = || {
             let ((reader, pipe), ledger) = (io::pipe()?, Ledger::create()?);
-            let mut command = launcher::helper(NAME);
+            let mut command = launcher::helper(RELEASER);
             command.stdin(reader).stdout(ledger.share()?);
             Ok(Running {
-                _process: Child::spawn(&mut command)?,
+                process: Child::spawn(&mut command)?,
                 pipe,
                 ledger,
             })
@@ -100,9 +97,17 @@ impl Releaser {
         }
     }
 
-    /// Returns the ledger, which the releaser empties once every program in it has exited.
-    pub(super) fn ledger(&self) -> Option<File> {
-        self.update(|running| running.ledger.share())
+    /// Records a watchdog, which the releaser waits for instead of killing it (W9).
+    pub(super) fn track_watchdog(&self, watchdog: Pid) -> TrackedGroup {
+        TrackedGroup {
+            releaser: self.clone(),
+            group: watchdog,
+            slot: self.update(|running| running.ledger.add_watchdog(watchdog)),
+        }
+    }
+
+    pub(super) fn pid(&self) -> Option<Pid> {
+        self.update(|running| Ok(running.process.pid()))
     }
 
     /// Kills the releaser if the update fails, since it must never act on an incomplete ledger.
@@ -118,7 +123,9 @@ impl Releaser {
 }
 
 fn warn_disabled(error: &io::Error) {
-    warn!("cannot use {NAME}: {error}; if this process is killed, failover will take a full TTL");
+    warn!(
+        "cannot use {RELEASER}: {error}; if this process is killed, failover will take a full TTL"
+    );
 }
 
 /// Keeps a process group in the ledger until this is dropped and the group no longer exists.
@@ -151,7 +158,7 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
     // A service manager sends SIGTERM to every process, but we must outlive the supervisor.
     SigSet::all().thread_block()?;
     #[cfg(target_os = "linux")]
-    nix::sys::prctl::set_name(&std::ffi::CString::new(NAME)?)?;
+    nix::sys::prctl::set_name(&std::ffi::CString::new(RELEASER)?)?;
     // Only EOF proves that the supervisor can't start another program. A suspended supervisor keeps
     // the pipe open (W9).
     let message = io::read_to_string(io::stdin())?;
@@ -160,42 +167,61 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
     }
     let identity: Identity = serde_json::from_str(&message)?;
     let ledger = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let mut entries = Entries::read(&ledger)?;
     let runtime = Builder::new_current_thread().enable_all().build()?;
     // After one TTL, there is nothing left to release.
     let result = runtime.block_on(async {
-        let released = timeout(identity.ttl, Box::pin(clean_up(&identity, ledger))).await;
-        released.context("timed out waiting for the program to exit or the store to respond")?
+        let deadline = Instant::now() + identity.ttl;
+        let stopped = timeout_at(deadline, kill_and_wait(&mut entries)).await;
+        ensure!(
+            stopped.is_ok(),
+            "cannot stop {}",
+            describe_all(&survivors(&entries))
+        );
+        let released = timeout_at(deadline, Box::pin(clean_up(&identity, &entries.keys))).await;
+        released.context("timed out waiting for the store to respond")?
     });
     // Don't wait for a blocking call, such as a DNS lookup.
     runtime.shutdown_background();
     result
         .map_err(|error| anyhow!(failure::message(&error)))
-        .context("the supervisor was killed, and its leases are left to expire")?;
+        .context("the supervisor is gone, and its leases are left to expire")?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn clean_up(identity: &Identity, ledger: File) -> anyhow::Result<()> {
-    let entries = Entries::read(&ledger)?;
-    kill_and_wait(entries.groups, &entries.marks).await;
-    // This tells the watchdogs that they don't have to look for descendants.
-    ledger.set_len(0).ok();
+async fn clean_up(identity: &Identity, keys: &[Key]) -> anyhow::Result<()> {
     let target = Target::new(&identity.url, &identity.group);
     let mut backend = target.connect(Access::Release).await?;
     backend.members.take_if(|_| !identity.has_joined);
     let group = Group::from(identity.group.as_str());
     let instance = Instance::from_bytes(identity.instance);
-    release::everything(&backend, &group, instance, &entries.keys, identity.ttl).await
+    release::everything(&backend, &group, instance, keys, identity.ttl).await
 }
 
-/// Returns once no process in any of the groups, or with any of the marks, can run again (W9).
-async fn kill_and_wait(mut groups: Vec<Pid>, marks: &BTreeSet<Mark>) {
-    // The watchdogs do this too, but they may have been killed along with the supervisor.
+/// Returns once none of the programs' processes can run again (W9).
+///
+/// A watchdog exits when it has killed all of its descendants. The groups and marks cover one that
+/// was killed along with the supervisor.
+async fn kill_and_wait(entries: &mut Entries) {
+    let Entries {
+        groups,
+        marks,
+        watchdogs,
+        ..
+    } = entries;
+    // Search first, because a process that has lost its mark is only found through its parent.
+    let mut found = find_marked(marks, groups);
     groups.retain(|&group| {
         killpg(group, Signal::SIGKILL).ok();
         group_exists(group)
     });
     let mut interval = MIN_POLL_INTERVAL;
-    while kill_marked(marks) || !groups.is_empty() {
+    loop {
+        kill_all(&found);
+        watchdogs.retain(|&it| killpg(it, Signal::SIGCONT).is_ok() && is_running(it));
+        if found.is_empty() && groups.is_empty() && watchdogs.is_empty() {
+            return;
+        }
         sleep(interval).await;
         interval = (interval * 2).min(MAX_POLL_INTERVAL);
         groups.retain(|&group| group_exists(group));
@@ -204,5 +230,19 @@ async fn kill_and_wait(mut groups: Vec<Pid>, marks: &BTreeSet<Mark>) {
         {
             groups.retain(|group| !zombies.contains(group));
         }
+        if !found.is_empty() {
+            found.retain(|&it| is_running(it));
+            found.extend(find_marked(marks, groups));
+            found.sort_unstable();
+            found.dedup();
+        }
     }
+}
+
+fn survivors(entries: &Entries) -> Vec<Pid> {
+    let mut roots = find_marked(&entries.marks, &entries.groups);
+    roots.extend(entries.watchdogs.iter().filter(|_| has_own_proc()));
+    let mut found = with_descendants(roots);
+    found.retain(|it| !entries.watchdogs.contains(it) && is_work(*it));
+    found
 }

@@ -27,7 +27,7 @@ const SENDER_POLL_INTERVAL: Duration = Duration::from_micros(500);
 /// `KillMode`. Many programs treat a second SIGTERM as a request to skip their cleanup.
 ///
 /// We can't see which signals the program has received, but SIGTERM stays pending in a process that
-/// blocks it. The watchdog is such a process, but `pidof` and `start-stop-daemon --exec` select it
+/// blocks it. The releaser is such a process, but `pidof` and `start-stop-daemon --exec` select it
 /// along with the supervisor because they share an executable. An idle `cat` rules that case out.
 pub(super) struct BroadcastDetector {
     /// The process exits when the pipe closes, so it can't outlive the supervisor.
@@ -96,9 +96,9 @@ impl BroadcastDetector {
         is_expected.wait_for(|it| !it).await.ok();
     }
 
-    /// Returns whether the program that `watchdog` guards has been sent SIGTERM.
-    pub(super) fn has_reached(&self, watchdog: Pid) -> bool {
-        let mut processes = self.cat.iter().map(|(cat, _)| cat.pid()).chain([watchdog]);
+    /// Returns whether every process, including `releaser`, has been sent SIGTERM.
+    pub(super) fn has_reached(&self, releaser: Pid) -> bool {
+        let mut processes = self.cat.iter().map(|(cat, _)| cat.pid()).chain([releaser]);
         processes.all(|process| is_pending(process, Signal::SIGTERM))
     }
 }

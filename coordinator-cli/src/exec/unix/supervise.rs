@@ -7,17 +7,21 @@ use std::time::Duration;
 use coordinator_node::{LeaseView, LostCause};
 use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
+use tracing::info;
 
 use super::alarm;
 use super::checkpoints::Guards;
 use super::holding::{Holding, Subject};
 use super::probes::Active;
-use super::program::{Invocation, Program};
+use super::processes::describe_all;
+use super::program::{Invocation, LINGER_WARNING_DELAY, Program};
 use super::signals::code_of;
 use super::supervisor::Supervisor;
+use super::terminal::record_missed_signal;
+use super::tree::{Exempt, Scope};
 
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -115,14 +119,15 @@ async fn run_once(
     // Time spent waiting to start doesn't count toward the stall limit.
     holding.report_progress();
     holding.guards().map(Guards::take_fenced);
-    let program = deadline(holding, ttl)
-        .and_then(|deadline| Program::start(invocation, supervisor, holding, deadline))
-        .map_err(Aborted::NotStarted)?;
+    let program = Program::start(invocation, supervisor, holding, || deadline(holding, ttl));
+    let program = program.await.map_err(Aborted::NotStarted)?;
+    let shared = &supervisor.shared;
     let mut run = Run {
         supervisor,
-        schedule: invocation.schedule.as_deref(),
-        item: invocation.item.as_deref(),
-        includes_background: invocation.includes_background,
+        invocation,
+        releaser: (shared.releaser.pid()).filter(|it| !shared.broadcast.has_reached(*it)),
+        exited_at: None,
+        has_named_background: false,
         holding,
         program,
         launch_permit,
@@ -135,10 +140,19 @@ async fn run_once(
     run.log_share();
     let end = run.watch(changed).await;
     run.active = None;
-    if let Ok(End::Exited(_)) = end {
-        run.program.release_daemons();
+    if let Some(signal) = run.program.keystroke() {
+        record_missed_signal(signal);
+        drop(supervisor.node.shutdown().now_or_never());
     }
-    run.program.finish().await.map_err(Aborted::NotStarted)?;
+    let scope = match end {
+        Ok(End::Exited(code)) => run.program.scope_after_exit(code),
+        Ok(End::Drained(_) | End::Lost) | Err(_) => Scope::All,
+    };
+    if let (Ok(End::Exited(_)), Scope::All) = (&end, scope) {
+        run.warn_of_orphans();
+    }
+    let finished = Box::pin(run.program.finish(scope, run.holding)).await;
+    finished.map_err(Aborted::NotStarted)?;
     end.map_err(Aborted::Killed)
 }
 
@@ -181,11 +195,14 @@ enum Reason {
 
 struct Run<'a> {
     supervisor: &'a Supervisor,
-    schedule: Option<&'a str>,
-    item: Option<&'a str>,
-    includes_background: bool,
+    invocation: &'a Invocation,
+    /// Reveals a SIGTERM to every process. It is `None` if one arrived before the program started.
+    releaser: Option<Pid>,
+    /// When the main process exited.
+    exited_at: Option<Instant>,
+    has_named_background: bool,
     holding: &'a mut Holding,
-    program: Program,
+    program: Program<'a>,
     launch_permit: Option<SemaphorePermit<'a>>,
     active: Option<Active<'a>>,
     change_signal: Option<Signal>,
@@ -215,12 +232,12 @@ impl Run<'_> {
                 }
             }
             if !self.extend_deadline()? {
-                self.program.signal_all(&[Signal::SIGKILL]);
+                self.program.kill(Scope::All);
                 self.warn_lost();
                 return Ok(End::Lost);
             }
             if let Some(code) = code
-                && (!self.waits_for_descendants() || self.program.is_gone())
+                && !self.waits_for_descendants()
             {
                 return Ok(self.end(code));
             }
@@ -234,7 +251,7 @@ impl Run<'_> {
                 () = broadcast.finished(), if broadcast.is_expected() => {}
                 Ok(received) = forwarded.recv() => {
                     self.program.forward(received);
-                    if self.schedule.is_some() {
+                    if self.invocation.schedule.is_some() {
                         self.signaled = Some(received.signal);
                     }
                 }
@@ -242,19 +259,54 @@ impl Run<'_> {
         }
     }
 
-    fn waits_for_descendants(&self) -> bool {
+    fn waits_for_descendants(&mut self) -> bool {
         match self.stop_reason {
-            None => self.includes_background,
+            None => {
+                self.invocation.includes_background
+                    && !self.program.was_killed()
+                    && self.has_background_work()
+            }
             // The program may be a shell that exits immediately while its children are still
             // shutting down.
-            Some(_) => self.kill_at.is_some(),
+            Some(_) => self.kill_at.is_some() && !self.program.tree().is_empty(Exempt::Nothing),
+        }
+    }
+
+    fn has_background_work(&mut self) -> bool {
+        let exempt = if self.invocation.leaves_daemons {
+            Exempt::Daemons
+        } else {
+            Exempt::Agents
+        };
+        if self.program.tree().is_empty(exempt) {
+            return false;
+        }
+        let waited = self.exited_at.get_or_insert_with(Instant::now).elapsed();
+        if waited >= LINGER_WARNING_DELAY && !self.has_named_background {
+            self.has_named_background = true;
+            let names = describe_all(&self.program.tree().members(exempt));
+            self.warn(&format!(
+                "the job's shell has exited, but the run is waiting for {names}; a daemon needs its \
+                 own session (`setsid`) and the job setting `leave-daemons` to outlive a run"
+            ));
+        }
+        true
+    }
+
+    fn warn_of_orphans(&self) {
+        let orphans = self.program.tree().members(Exempt::Nothing);
+        if !orphans.is_empty() {
+            let names = describe_all(&orphans);
+            self.warn(&format!(
+                "the program ended after a signal; killing {names}"
+            ));
         }
     }
 
     /// Checks whether a program that we didn't stop was stopped by a service manager, which may
     /// have signaled it first. If so, a shell's children still get their grace period.
     async fn check_for_broadcast(&mut self, interval: Duration) {
-        let has_children = !self.program.is_group_gone();
+        let has_children = !self.program.tree().is_group_gone();
         if has_children {
             timeout(interval, self.supervisor.node.draining())
                 .await
@@ -298,7 +350,7 @@ impl Run<'_> {
 
     /// A scheduled run gets time to finish instead. Its lease drains when that time is up.
     fn must_stop_for_shutdown(&self) -> bool {
-        self.schedule.is_none() && self.supervisor.is_shutting_down()
+        self.invocation.schedule.is_none() && self.supervisor.is_shutting_down()
     }
 
     /// Notifies a running program of changes. The program must acknowledge each revocation, or two
@@ -328,20 +380,22 @@ impl Run<'_> {
 
     fn has_received_sigterm(&self) -> bool {
         let broadcast = &self.supervisor.shared.broadcast;
-        broadcast.has_reached(self.program.watchdog())
+        self.releaser.is_some_and(|it| broadcast.has_reached(it))
     }
 
     fn terminate(&mut self, reason: Reason) {
         if self.has_received_sigterm() {
-            if self.schedule.is_some() {
+            if self.invocation.schedule.is_some() {
                 self.warn(
                     "the service manager sent SIGTERM to the program; to let runs finish, set \
                      KillMode=mixed",
                 );
             }
-            self.program.signal_all(&[Signal::SIGCONT]);
+            self.program.tree().signal(&[Signal::SIGCONT]);
         } else {
-            self.program.signal_all(&[Signal::SIGTERM, Signal::SIGCONT]);
+            self.program
+                .tree()
+                .signal(&[Signal::SIGTERM, Signal::SIGCONT]);
         }
         self.stop_reason = Some(reason);
         let kill_at = Instant::now() + self.supervisor.options.kill_after();
@@ -349,7 +403,7 @@ impl Run<'_> {
     }
 
     fn kill(&mut self) {
-        self.program.signal_all(&[Signal::SIGKILL]);
+        self.program.kill(Scope::All);
         let options = &self.supervisor.options;
         let action = self
             .stop_reason
@@ -403,7 +457,7 @@ impl Run<'_> {
     }
 
     fn warn(&self, text: &str) {
-        warn!(schedule = self.schedule, item = self.item, "{text}");
+        self.invocation.warn(text);
     }
 
     fn log_share(&self) {

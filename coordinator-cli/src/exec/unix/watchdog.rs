@@ -1,61 +1,91 @@
-//! A process that kills the program if the supervisor is stopped, stuck or dead.
+//! A process that starts the program, and kills it if the supervisor is stopped, stuck or dead.
 //!
-//! The supervisor writes deadlines into a pipe. Deadlines are absolute times, so a delayed read
-//! can't extend them.
+//! As the program's parent and, on Linux, a subreaper, it remains an ancestor of everything that the
+//! program starts. It passes its standard streams on to the program, so it talks to the supervisor
+//! through a socket in the program's folder.
 
-use std::env::ArgsOs;
-use std::fs::{self, File};
-use std::io::{self, PipeWriter, Read as _, Write as _};
-use std::os::fd::AsFd as _;
+mod process;
+mod protocol;
+
+use std::io;
 use std::path::Path;
-use std::process::{ExitCode, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::Context as _;
-use nix::sys::signal::{SigSet, Signal, killpg};
+use anyhow::bail;
+use nix::sys::signal::Signal;
 use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
 
-use super::alarm::{Alarm, now};
-use super::children::Child;
+pub(super) use self::process::main;
+pub(super) use self::protocol::Launch;
+use self::protocol::{EMPTY, encode_deadline};
+use super::alarm::now;
+use super::children::{Child, decode_status};
+use super::descendants::WATCHDOG;
+use super::folder::Folder;
 use super::launcher;
-use super::tree::{MARK_VARIABLE, Mark, kill_marked};
 
-/// The watchdog's process name, chosen so that `pkill coordinator` doesn't match it.
-pub(super) const NAME: &str = "lease-watchdog";
-
-const KILL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long to wait for the releaser, which may have been killed along with the supervisor.
-const RELEASER_TIMEOUT: Duration = Duration::from_millis(500);
 const MIN_EXTENSION: Duration = Duration::from_millis(1);
 
-/// The supervisor's handle to the watchdog. Dropping it kills the watchdog.
+/// The supervisor's handle to the watchdog. Once it is dropped, the watchdog kills what is left of
+/// the program and exits.
 pub(super) struct Watchdog {
     process: Child,
-    pipe: PipeWriter,
+    socket: UnixStream,
+    is_connected: bool,
+    program: Pid,
     deadline: Duration,
 }
 
 impl Watchdog {
-    pub(super) fn start(
-        (group, mark): (Pid, Mark),
-        folder: &Path,
-        deadline: Duration,
-        ledger: Option<File>,
-    ) -> anyhow::Result<Self> {
-        let (reader, mut pipe) = io::pipe()?;
-        pipe.write_all(&deadline.as_nanos().to_ne_bytes())?;
-        let mut command = launcher::helper(NAME);
+    /// Builds the command for [`Self::start`]. The program inherits its streams and directory.
+    pub(super) fn command(folder: &Path) -> Command {
+        let mut command = launcher::helper(WATCHDOG);
+        command.arg(folder);
         command
-            .arg(group.to_string())
-            .arg(folder)
-            .env(MARK_VARIABLE, mark.to_string())
-            .stdin(reader)
-            .stdout(ledger.map_or_else(Stdio::null, Stdio::from));
-        let process = Child::spawn(&mut command).context("cannot start the watchdog")?;
+    }
+
+    /// Starts the watchdog, and waits for it to start the launcher.
+    pub(super) async fn start(
+        mut command: Command,
+        folder: &mut Folder,
+        mut launch: Launch,
+        deadline: impl FnOnce() -> anyhow::Result<Duration>,
+    ) -> anyhow::Result<Self> {
+        let mut process = Child::spawn(&mut command)?;
+        drop(command);
+        launch.env.extend(launcher::settings_for(process.pid()));
+        let handshake = async {
+            let mut socket = folder.accept_watchdog().await?;
+            let (mut message, deadline) = (launch.encode()?, deadline()?);
+            message.extend(encode_deadline(deadline));
+            socket.write_all(&message).await?;
+            let mut response = [0; 4];
+            socket.read_exact(&mut response).await?;
+            match i32::from_ne_bytes(response) {
+                program @ 1.. => anyhow::Ok((socket, Pid::from_raw(program), deadline)),
+                error => Err(io::Error::from_raw_os_error(-error).into()),
+            }
+        };
+        let exited = async {
+            while keep_running(&mut process) {
+                process.changed().await;
+            }
+        };
+        let (socket, program, deadline) = tokio::select! {
+            biased;
+            result = handshake => result?,
+            () = exited => bail!("its watchdog died"),
+        };
+        process.disown();
         Ok(Self {
             process,
-            pipe,
+            socket,
+            is_connected: true,
+            program,
             deadline,
         })
     }
@@ -68,9 +98,8 @@ impl Watchdog {
         if (self.deadline..self.deadline + MIN_EXTENSION).contains(&deadline) {
             return self.is_in_time();
         }
-        // Ignore errors, since `check` detects a dead watchdog.
-        self.pipe.write_all(&deadline.as_nanos().to_ne_bytes()).ok();
-        if self.is_in_time() {
+        let is_sent = self.socket.try_write(&encode_deadline(deadline)).is_ok();
+        if self.is_in_time() && (is_sent || deadline < self.deadline) {
             self.deadline = deadline;
         }
         self.is_in_time()
@@ -84,68 +113,50 @@ impl Watchdog {
         &self.process
     }
 
+    /// Returns the ID of the program's main process and of its group.
+    pub(super) fn program(&self) -> Pid {
+        self.program
+    }
+
+    /// Waits until the watchdog has a report, stops or exits. Cancel safe.
+    pub(super) async fn changed(&self) {
+        tokio::select! {
+            () = self.process.changed() => {}
+            _ = self.socket.readable(), if self.is_connected => {}
+        }
+    }
+
+    /// Returns the program's next status change.
+    pub(super) fn next_status(&mut self) -> Option<WaitStatus> {
+        let mut report = [0; 4];
+        while self.is_connected {
+            match self.socket.try_read(&mut report) {
+                Ok(4) if i32::from_ne_bytes(report) == EMPTY => {}
+                Ok(4) => return Some(decode_status(self.program, i32::from_ne_bytes(report))),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Ok(_) | Err(_) => self.is_connected = false,
+            }
+        }
+        None
+    }
+
     /// Resumes the watchdog if it was suspended. Returns `false` if it exited before the deadline.
     pub(super) fn check(&mut self) -> bool {
-        while let Some(WaitStatus::Stopped(..)) = self.process.next_status() {
-            self.process.signal_group(Signal::SIGCONT);
-        }
-        !(self.process.has_exited() && self.is_in_time())
+        keep_running(&mut self.process) || !self.is_in_time()
     }
 
-    /// Kills the watchdog, and waits for it in the background.
-    pub(super) fn stop(self) {
-        let mut process = self.process;
-        process.kill_group();
-        tokio::spawn(async move { process.finish().await });
+    /// Kills the watchdog, which leaves the program's remaining processes running.
+    pub(super) fn stop(&self) {
+        if !self.process.has_exited() {
+            self.process.signal_group(Signal::SIGKILL);
+        }
     }
 }
 
-pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
-    // A service manager sends SIGTERM to every process, but we must outlive the program.
-    SigSet::all().thread_block()?;
-    #[cfg(target_os = "linux")]
-    nix::sys::prctl::set_name(&std::ffi::CString::new(NAME)?)?;
-    let (group, folder) = arguments
-        .next()
-        .zip(arguments.next())
-        .context("missing watchdog arguments")?;
-    let group = Pid::from_raw(group.to_string_lossy().parse()?);
-    // Treat EOF and errors like a missed deadline.
-    let mut deadline = Duration::ZERO;
-    wait_for_deadline(&mut deadline).ok();
-    killpg(group, Signal::SIGKILL).ok();
-    if !has_releaser_finished(deadline).unwrap_or(false) {
-        let marks = Mark::from_environment().into_iter().collect();
-        while kill_marked(&marks) {
-            std::thread::sleep(KILL_INTERVAL);
-        }
+/// Resumes a process if it was suspended. Returns `false` if it has exited.
+fn keep_running(process: &mut Child) -> bool {
+    while let Some(WaitStatus::Stopped(..)) = process.next_status() {
+        process.signal_group(Signal::SIGCONT);
     }
-    fs::remove_dir_all(folder).ok();
-    Ok(ExitCode::SUCCESS)
-}
-
-/// If the supervisor has died, lets the releaser kill every program's descendants in one search.
-/// Hundreds of watchdogs that each search all processes would delay the takeover.
-fn has_releaser_finished(deadline: Duration) -> anyhow::Result<bool> {
-    let ledger = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    let give_up_at = deadline.min(now()? + RELEASER_TIMEOUT);
-    while ledger.metadata()?.is_file() && now()? + KILL_INTERVAL < give_up_at {
-        if ledger.metadata()?.len() == 0 {
-            return Ok(true);
-        }
-        std::thread::sleep(KILL_INTERVAL);
-    }
-    Ok(false)
-}
-
-fn wait_for_deadline(deadline: &mut Duration) -> anyhow::Result<()> {
-    // Read unbuffered, because `poll` would not see buffered data.
-    let mut pipe = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let alarm = Alarm::new();
-    while alarm.wait(pipe.as_fd(), *deadline)? {
-        let mut bytes = [0; 16];
-        pipe.read_exact(&mut bytes)?;
-        *deadline = Duration::from_nanos_u128(u128::from_ne_bytes(bytes));
-    }
-    Ok(())
+    !process.has_exited()
 }

@@ -18,8 +18,9 @@ use nix::unistd::Pid;
 use crate::lab::{Lab, MAX_WAIT, Process, Running, lines_of};
 
 /// Runs the program as a grandchild that ignores SIGTERM, so only killing the process group stops
-/// it.
-const WRAPPER: &str = r#"trap '' TERM; RUN="$COORDINATOR_TOKEN $PPID $$" "$@"; true"#;
+/// it. The member's name ends with the supervisor's process ID.
+const WRAPPER: &str =
+    r#"trap '' TERM; RUN="$COORDINATOR_TOKEN ${COORDINATOR_MEMBER##*-} $$" "$@"; true"#;
 /// Bash has a monotonic clock only on Linux. Elsewhere, only the order of the output lines is
 /// checked.
 const BASH: &str = r#"while :; do

@@ -37,7 +37,7 @@ pub(crate) fn helper(process: &Process, name: &str) -> Pid {
 }
 
 /// Suspends a process that uses [`SQLITE`]. In the middle of a transaction, it would block the others.
-fn suspend_between_transactions(lab: &Lab, process: &Process) {
+pub(crate) fn suspend_between_transactions(lab: &Lab, process: &Process) {
     let transactions = fs::File::open(lab.0.path().join("fleet.db-run/lock")).unwrap();
     transactions.lock().unwrap();
     process.child.suspend();
@@ -197,7 +197,9 @@ if os.fork(): input(); sys.exit()";
     let exec = format!("exec {options} -- sh -c");
     parent.args(["-c", &wrapper, "sh", &crate::lab::binary()]);
     parent.args(exec.split(' '));
-    parent.arg(format!("echo supervisor=$PPID; {EXCLUSIVE}"));
+    parent.arg(format!(
+        "echo supervisor=$(cut -d' ' -f4 /proc/$PPID/stat); {EXCLUSIVE}"
+    ));
     let mut parent = Process::start(parent);
     let supervisor = Pid::from_raw(parent.after("supervisor=").parse().unwrap());
     parent.after("ready");

@@ -45,7 +45,18 @@ pub(crate) fn after_python(setup: &str) -> Option<String> {
 }
 
 pub(crate) fn children(process: &Process) -> Vec<Pid> {
-    let parent = format!("\nPPid:\t{}\n", process.child.0.id());
+    children_of(Pid::from_raw(process.child.0.id().cast_signed()))
+}
+
+/// Returns the supervisor's helpers and the program's main process.
+fn helpers_and_program(process: &Process) -> Vec<Pid> {
+    let helpers = children(process);
+    let programs = helpers.iter().flat_map(|it| children_of(*it)).collect();
+    [helpers, programs].concat()
+}
+
+fn children_of(parent: Pid) -> Vec<Pid> {
+    let parent = format!("\nPPid:\t{parent}\n");
     let child = |entry: fs::DirEntry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
         let status = fs::read_to_string(entry.path().join("status")).ok()?;
@@ -172,7 +183,7 @@ fn sigterm_is_not_repeated_if_every_process_received_it() {
     let script = format!("trap 'echo got TERM' TERM; {IDLE}");
     let mut process = lab.exec("--lock a --ttl 30s --drain-timeout 1s", &script);
     process.after("ready");
-    let all = children(&process);
+    let all = helpers_and_program(&process);
     terminate_with(&mut process, &all, Some("got TERM"));
     process.end();
     assert_eq!(process.seen.matches("got TERM").count(), 1);
@@ -254,7 +265,7 @@ fn a_run_that_the_service_manager_stopped_is_interrupted() {
     let script = format!("trap 'echo got TERM; exit 0' TERM; {IDLE}");
     let mut process = lab.exec("--every *_*_*_*_*_* --name a --ttl 30s", &script);
     process.after("ready");
-    let all = children(&process);
+    let all = helpers_and_program(&process);
     terminate_with(&mut process, &all, Some("got TERM"));
     process.end();
     lab.expect("schedules a --json", 0, "\"interrupted\"");

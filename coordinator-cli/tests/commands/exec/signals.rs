@@ -95,16 +95,22 @@ fn a_killed_supervisor_leaves_no_process_and_no_file() {
 #[test]
 fn the_program_dies_with_the_watchdog_even_if_the_supervisor_dies_too() {
     let lab = Lab::new();
-    // The watchdog is one of the supervisor's other children.
-    let kill_watchdog =
-        "kill -9 $(grep -sl \"^PPid:.$PPID$\" /proc/[0-9]*/status | cut -d/ -f3 | grep -vx $$)";
+    // The watchdog is the program's parent. Kill the supervisor's other children too.
+    let find = "supervisor=$(cut -d' ' -f4 /proc/$PPID/stat)";
+    let kill_helpers = "kill -9 $(grep -sl \"^PPid:.$supervisor$\" /proc/[0-9]*/status | cut -d/ -f3 | grep -vx $PPID)";
     for job in ["--lock a", "--every *_*_*_*_*_* --name a"] {
-        let mut process = lab.exec(job, &format!("{kill_watchdog}; {STUBBORN}"));
+        let mut process = lab.exec(job, &format!("{find}; {kill_helpers} $PPID; {STUBBORN}"));
         process.after("its watchdog died");
         assert_eq!(process.end().code(), Some(1));
     }
-    let script = format!("kill -STOP $PPID; {kill_watchdog} $PPID; exec sleep 100");
-    assert_eq!(lab.exec("--lock b", &script).end().signal(), Some(9));
+    let script = format!(
+        "{find}; kill -STOP $supervisor; {kill_helpers}; echo parent=$PPID; exec sleep 100"
+    );
+    let mut process = lab.exec("--lock b --ttl 30s", &script);
+    let watchdog = Pid::from_raw(process.after("parent=").parse().unwrap());
+    nix::sys::signal::kill(watchdog, SIGKILL).unwrap();
+    process.child.signal(SIGKILL);
+    assert_eq!(process.end().signal(), Some(9));
 }
 
 #[test]

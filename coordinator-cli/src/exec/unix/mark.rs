@@ -1,0 +1,96 @@
+//! Recognizes a program's descendants on Linux if its watchdog has been killed.
+//!
+//! Each run has a *mark*, which the launcher sets as its limit on file locks. Linux ignores that
+//! limit, and every descendant inherits it. Unlike an environment variable, it survives `env -i` and
+//! changes to the process title. `su` resets it, and a nested `exec` replaces it.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, RandomState};
+use std::{fmt, fs};
+
+use nix::unistd::{Pid, getpgid};
+use serde::{Deserialize, Serialize};
+
+use super::descendants::{is_work, with_descendants};
+use super::processes::{has_own_proc, is_zombie};
+
+/// The mark is passed to the launcher in this variable.
+pub(super) const MARK_VARIABLE: &str = "LEASE_PROGRAM_MARK";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Mark(u64);
+
+impl Mark {
+    /// Returns a number that no real limit has, and that shells can print.
+    pub(super) fn random() -> Self {
+        Self(RandomState::new().hash_one(()) >> 2 | 1 << 62)
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        text.parse().ok().map(Self)
+    }
+
+    pub(super) fn from_environment() -> Option<Self> {
+        Self::parse(&std::env::var(MARK_VARIABLE).ok()?)
+    }
+
+    /// Marks this process, unless the hard limit is too low.
+    pub(super) fn apply(self) {
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::process::{Resource, getrlimit, setrlimit};
+
+            let mut limits = getrlimit(Resource::Locks);
+            limits.current = Some(self.0);
+            setrlimit(Resource::Locks, limits).ok();
+        }
+    }
+
+    pub(super) fn of(process: Pid) -> Option<Self> {
+        Self::limit_of(process)
+            .filter(|limit| limit >> 62 == 1)
+            .map(Self)
+    }
+
+    fn limit_of(process: Pid) -> Option<u64> {
+        // The releaser checks every process, and the system call is much faster than the file. It
+        // only fails for a process that has exited or changed its user or group.
+        #[cfg(target_os = "linux")]
+        {
+            let (mut soft, mut hard) = (0, 0);
+            let limits = Some((&mut soft, &mut hard));
+            match rlimit::prlimit(process.as_raw(), rlimit::Resource::LOCKS, None, limits) {
+                Ok(()) => return Some(soft),
+                Err(error) if error.kind() != std::io::ErrorKind::PermissionDenied => return None,
+                Err(_) => {}
+            }
+        }
+        let limits = fs::read_to_string(format!("/proc/{process}/limits")).ok()?;
+        let mut values = limits.split_once("Max file locks")?.1.split_whitespace();
+        values.next()?.parse().ok()
+    }
+}
+
+impl fmt::Display for Mark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Returns the running processes that have one of the marks or are in one of the groups, and their
+/// descendants.
+pub(super) fn find_marked(marks: &BTreeSet<Mark>, groups: &[Pid]) -> Vec<Pid> {
+    if marks.is_empty() || !has_own_proc() {
+        return Vec::new();
+    }
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let marked = all.map(Pid::from_raw).filter(|it| {
+        Mark::of(*it).is_some_and(|mark| marks.contains(&mark))
+            || getpgid(Some(*it)).is_ok_and(|group| groups.contains(&group))
+    });
+    let mut found = with_descendants(marked.collect());
+    // Orphans stay zombies until init reaps them, which never happens in some containers.
+    found.retain(|it| !is_zombie(*it) && is_work(*it));
+    found
+}

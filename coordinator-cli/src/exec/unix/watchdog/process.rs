@@ -1,0 +1,205 @@
+//! The code that runs in the watchdog process.
+
+use std::env::ArgsOs;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use nix::errno::Errno;
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
+use nix::unistd::{Pid, getpgid};
+use signal_hook::iterator::backend::SignalDelivery;
+use signal_hook::iterator::exfiltrator::WithOrigin;
+
+use super::protocol::{EMPTY, Launch, read_deadline};
+use crate::exec::unix::alarm::{Alarm, Wakeup, now};
+use crate::exec::unix::children::{POLL, poll_intervals};
+use crate::exec::unix::descendants::{
+    children_of, is_work, kill_all, untracked_reason, with_descendants,
+};
+use crate::exec::unix::folder::WATCHDOG_SOCKET;
+use crate::exec::unix::launcher;
+use crate::exec::unix::mark::{MARK_VARIABLE, Mark, find_marked};
+use crate::exec::unix::processes::describe_all;
+
+/// A program that sends one of these to its parent means the supervisor.
+const RELAYED: [Signal; 6] = [
+    Signal::SIGTERM,
+    Signal::SIGINT,
+    Signal::SIGHUP,
+    Signal::SIGQUIT,
+    Signal::SIGUSR1,
+    Signal::SIGUSR2,
+];
+
+pub(in crate::exec::unix) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
+    // A service manager sends SIGTERM to every process, but we must outlive the program.
+    SigSet::all().thread_block()?;
+    #[cfg(target_os = "linux")]
+    {
+        let name = std::ffi::CString::new(crate::exec::unix::descendants::WATCHDOG)?;
+        nix::sys::prctl::set_name(&name)?;
+        nix::sys::prctl::set_child_subreaper(true)?;
+    }
+    let folder = arguments.next_back().context("missing watchdog argument")?;
+    if let Some(group) = arguments.next() {
+        watch_sibling(Pid::from_raw(group.to_string_lossy().parse()?));
+    } else if let Ok(parent) = Parent::start(folder.as_ref()) {
+        parent.run();
+    }
+    fs::remove_dir_all(folder).ok();
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Serves a supervisor of version 0.1.3 or earlier, which starts the program itself.
+fn watch_sibling(group: Pid) {
+    let wait = || {
+        // Read unbuffered, because `poll` would not see buffered data.
+        let pipe = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let (alarm, mut deadline) = (Alarm::new(), Duration::ZERO);
+        while alarm.wait(pipe.as_fd(), None, deadline)? == Wakeup::Input {
+            deadline = read_deadline(&pipe)?;
+        }
+        anyhow::Ok(())
+    };
+    wait().ok();
+    killpg(group, Signal::SIGKILL).ok();
+}
+
+struct Parent {
+    supervisor: Pid,
+    socket: UnixStream,
+    signals: SignalDelivery<UnixStream, WithOrigin>,
+    alarm: Alarm,
+    deadline: Duration,
+    program: Pid,
+    mark: Mark,
+    has_exited: bool,
+}
+
+impl Parent {
+    fn start(folder: &Path) -> io::Result<Self> {
+        let supervisor = Pid::parent();
+        let mut socket = UnixStream::connect(folder.join(WATCHDOG_SOCKET))?;
+        let (reader, writer) = UnixStream::pair()?;
+        let handled = RELAYED.into_iter().chain([Signal::SIGCHLD]);
+        let numbers = handled.clone().map(|signal| signal as i32);
+        let signals = SignalDelivery::with_pipe(reader, writer, WithOrigin::default(), numbers)?;
+        let (launch, deadline) = (Launch::read(&socket)?, read_deadline(&socket)?);
+        // A suspended supervisor must never block us.
+        socket.set_nonblocking(true)?;
+        let spawned = launcher::command(&launch.argv, Some(folder))
+            .envs(launch.env)
+            .env(MARK_VARIABLE, launch.mark.to_string())
+            .process_group(0)
+            .spawn();
+        let response = match &spawned {
+            Ok(child) => child.id().cast_signed(),
+            Err(error) => -error.raw_os_error().unwrap_or(Errno::EINVAL as i32),
+        };
+        socket.write_all(&response.to_ne_bytes()).ok();
+        handled.collect::<SigSet>().thread_unblock().ok();
+        spawned.map(|_| Self {
+            supervisor,
+            socket,
+            signals,
+            alarm: Alarm::new(),
+            deadline,
+            program: Pid::from_raw(response),
+            mark: launch.mark,
+            has_exited: false,
+        })
+    }
+
+    /// Returns only once the program's processes are gone, which the releaser relies on (W9).
+    fn run(mut self) {
+        // Treat EOF and errors like a missed deadline.
+        let is_connected = self.wait_for_deadline().is_ok();
+        self.kill_everything();
+        // If we exited first, the supervisor would assume that we had been killed.
+        if is_connected && self.socket.set_nonblocking(false).is_ok() {
+            io::copy(&mut self.socket, &mut io::sink()).ok();
+        }
+    }
+
+    fn wait_for_deadline(&mut self) -> anyhow::Result<()> {
+        loop {
+            let (socket, signals) = (self.socket.as_fd(), self.signals.get_read().as_fd());
+            match self.alarm.wait(socket, Some(signals), self.deadline)? {
+                Wakeup::Input => self.deadline = read_deadline(&self.socket)?,
+                Wakeup::Signal => self.handle_signals()?,
+                Wakeup::Deadline => return Ok(()),
+            }
+        }
+    }
+
+    /// Relays the program's signals, reaps children, and reports to the supervisor.
+    fn handle_signals(&mut self) -> io::Result<()> {
+        let is_program = |it| it == self.program || getpgid(Some(it)) == Ok(self.program);
+        for origin in self.signals.pending() {
+            if let Some(&signal) = RELAYED.iter().find(|it| **it as i32 == origin.signal)
+                && let Some(sender) = origin.process
+                && is_program(Pid::from_raw(sender.pid))
+                && Pid::parent() == self.supervisor
+            {
+                kill(self.supervisor, signal).ok();
+            }
+        }
+        let mut reports = Vec::new();
+        let mut reap = || {
+            while let Some((pid, status)) = rustix::process::wait(POLL)? {
+                if !self.has_exited && pid.as_raw_pid() == self.program.as_raw() {
+                    self.has_exited = !status.stopped();
+                    reports.extend(status.as_raw().to_ne_bytes());
+                }
+            }
+            Ok(())
+        };
+        if reap() == Err(rustix::io::Errno::CHILD) {
+            reports.extend(EMPTY.to_ne_bytes());
+        }
+        self.socket.write_all(&reports)
+    }
+
+    fn kill_everything(&mut self) {
+        let is_reused = self.has_exited && kill(self.program, None) != Err(Errno::ESRCH);
+        if !is_reused {
+            killpg(self.program, Signal::SIGKILL).ok();
+        }
+        let mut has_warned = false;
+        for interval in poll_intervals() {
+            self.handle_signals().ok();
+            if let Ok(remaining) = self.remaining() {
+                if remaining.is_empty() {
+                    return;
+                }
+                // Printing can block, so wait until there is nothing else to kill.
+                if kill_all(&remaining) == remaining && !has_warned {
+                    has_warned = true;
+                    let names = describe_all(&remaining);
+                    crate::log::print_line(&format!("cannot stop {names}: permission denied"));
+                }
+            }
+            let until = now().unwrap_or_default() + interval;
+            let signals = self.signals.get_read().as_fd();
+            self.alarm.wait(signals, None, until).ok();
+        }
+    }
+
+    fn remaining(&self) -> io::Result<Vec<Pid>> {
+        if untracked_reason().is_some() {
+            let mut found = find_marked(&[self.mark].into(), &[]);
+            found.extend((!self.has_exited).then_some(self.program));
+            return Ok(found);
+        }
+        let mut roots = children_of(Pid::this())?;
+        roots.retain(|it| is_work(*it));
+        Ok(with_descendants(roots))
+    }
+}

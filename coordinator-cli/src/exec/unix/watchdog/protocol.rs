@@ -1,0 +1,52 @@
+//! The messages between the supervisor and a watchdog.
+//!
+//! The supervisor sends a [`Launch`], followed by deadlines. Deadlines are absolute times, so a
+//! delayed read can't extend them. The watchdog responds with 32-bit numbers: the program's process
+//! ID or a negated error number, then each of the program's wait statuses, and finally [`EMPTY`].
+//!
+//! Outside Linux, an upgrade can pair a running supervisor with a newer watchdog.
+
+use std::ffi::OsString;
+use std::io::{self, Read};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::exec::unix::mark::Mark;
+
+/// Reports that the watchdog has no children left.
+pub(super) const EMPTY: i32 = -1;
+
+/// The program to start. As the watchdog's own arguments and environment, these would make `pkill -f`
+/// and a job's `LD_PRELOAD` affect the watchdog.
+#[derive(Serialize, Deserialize)]
+pub(in crate::exec::unix) struct Launch {
+    pub(in crate::exec::unix) argv: Vec<OsString>,
+    pub(in crate::exec::unix) env: Vec<(OsString, OsString)>,
+    pub(in crate::exec::unix) mark: Mark,
+}
+
+impl Launch {
+    pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
+        let json = serde_json::to_vec(self)?;
+        Ok([&json.len().to_ne_bytes()[..], &json].concat())
+    }
+
+    pub(super) fn read(mut input: impl Read) -> io::Result<Self> {
+        let mut length = [0; size_of::<usize>()];
+        input.read_exact(&mut length)?;
+        let mut json = vec![0; usize::from_ne_bytes(length)];
+        input.read_exact(&mut json)?;
+        Ok(serde_json::from_slice(&json)?)
+    }
+}
+
+pub(super) fn encode_deadline(deadline: Duration) -> [u8; 16] {
+    deadline.as_nanos().to_ne_bytes()
+}
+
+pub(super) fn read_deadline(mut input: impl Read) -> io::Result<Duration> {
+    let mut bytes = [0; 16];
+    input.read_exact(&mut bytes)?;
+    Ok(Duration::from_nanos_u128(u128::from_ne_bytes(bytes)))
+}
