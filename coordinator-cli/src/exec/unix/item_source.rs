@@ -76,11 +76,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>> {
 async fn run_command(script: &str, releaser: &Releaser) -> Result<Vec<u8>> {
     let (reader, writer) = io::pipe()?;
     let argv = ["/bin/sh", "-c", script].map(Into::into);
-    let mut child = Child::spawn(
-        launcher::command(&argv, None)
-            .stdin(Stdio::null())
-            .stdout(writer),
-    )?;
+    let mut child = Child::spawn(launcher::command(&argv).stdin(Stdio::null()).stdout(writer))?;
     let _tracked = releaser.track_group(child.pid(), None);
     let read = async {
         let mut output = pipe::Receiver::from_owned_fd(reader.into())?.take(READ_LIMIT);

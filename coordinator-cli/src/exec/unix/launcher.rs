@@ -1,28 +1,33 @@
-//! Launches the program. Its process starts as a copy of this executable.
+//! Launches the program. Its process starts as a copy of this executable, which suspends itself, and
+//! then executes the program on SIGCONT.
 
 use std::convert::Infallible;
 use std::env::{self, ArgsOs};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _};
-use std::os::unix::process::{CommandExt as _, parent_id};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command, ExitCode};
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, anyhow, ensure};
 use coordinator_core::without_passwords;
-use nix::sys::signal::{Signal, raise};
-use nix::unistd::{AccessFlags, Pid, access};
+use fork::Fork;
+use nix::sys::signal::{SigSet, Signal, raise};
+use nix::unistd::{AccessFlags, Pid, access, setpgid};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde::{Deserialize, Serialize};
 
-use super::mark::{MARK_VARIABLE, Mark};
+use super::mark::Mark;
 use crate::failure::Failure;
 
 pub(super) const NAME: &str = "lease-launcher";
 
 // These settings are passed in the environment because the arguments can't change. Outside Linux,
 // an upgrade can pair a running supervisor with a newer launcher.
+// Only versions up to 0.1.3 pass the first two.
+const MARK_VARIABLE: &str = "LEASE_PROGRAM_MARK";
 const FAILURE_FILE_VARIABLE: &str = "LEASE_LAUNCHER_FAILURE_FILE";
 const FILE_LIMIT_VARIABLE: &str = "LEASE_LAUNCHER_FILE_LIMIT";
 /// Explains why the program couldn't be executed. An exit code wouldn't prove that it never ran.
@@ -73,30 +78,14 @@ pub(super) fn helper(name: &str) -> Command {
     command
 }
 
-/// Builds a command that suspends itself, then executes the program on SIGCONT. A failure to
-/// execute it is recorded in `folder`, or printed if that is `None`.
-pub(super) fn command(argv: &[OsString], folder: Option<&Path>) -> Command {
+/// Builds a command that starts a launcher without a watchdog.
+pub(super) fn command(argv: &[OsString]) -> Command {
     let mut command = helper(NAME);
     command.arg(process::id().to_string()).args(argv);
-    if let Some(folder) = folder {
-        command.env(FAILURE_FILE_VARIABLE, folder.join(FAILURE_FILE));
-    }
     if let Some(limit) = INHERITED_FILE_LIMIT.get() {
         command.env(FILE_LIMIT_VARIABLE, limit.to_string());
     }
     command
-}
-
-/// Returns the variables that a watchdog must add to [`command`] to start a program on our behalf.
-pub(super) fn settings_for(watchdog: Pid) -> Vec<(OsString, OsString)> {
-    let mut settings = Vec::new();
-    if let Some(limit) = INHERITED_FILE_LIMIT.get() {
-        settings.push((FILE_LIMIT_VARIABLE.into(), limit.to_string().into()));
-    }
-    if env::var("LISTEN_PID") == Ok(process::id().to_string()) {
-        settings.push(("LISTEN_PID".into(), watchdog.to_string().into()));
-    }
-    settings
 }
 
 /// Returns the reason why a launcher that has exited couldn't execute its program, if any.
@@ -104,54 +93,121 @@ pub(super) fn failure(folder: &Path) -> Option<String> {
     fs::read_to_string(folder.join(FAILURE_FILE)).ok()
 }
 
-pub(super) fn main(arguments: ArgsOs) -> anyhow::Result<ExitCode> {
-    let Err(error) = launch(arguments);
-    let file = env::var_os(FAILURE_FILE_VARIABLE);
-    if file.is_some_and(|file| fs::write(file, format!("{error:#}")).is_ok()) {
-        return Ok((Failure::NotExecutable as u8).into());
-    }
-    Err(error.context(Failure::NotExecutable))
+pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
+    let supervisor = arguments.next().context("missing launcher arguments")?;
+    let supervisor = supervisor.to_string_lossy().parse()?;
+    let launch = Launch {
+        argv: arguments.collect(),
+        env: Vec::new(),
+        mark: env::var(MARK_VARIABLE).ok().and_then(|it| Mark::parse(&it)),
+        file_limit: env::var(FILE_LIMIT_VARIABLE)
+            .ok()
+            .and_then(|it| it.parse().ok()),
+        supervisor,
+    };
+    let Err(error) = launch.execute(Pid::from_raw(supervisor));
+    report(&error, env::var_os(FAILURE_FILE_VARIABLE).map(Into::into));
+    Ok((Failure::NotExecutable as u8).into())
 }
 
-fn launch(mut arguments: ArgsOs) -> anyhow::Result<Infallible> {
-    let (parent, program) = arguments
-        .next()
-        .zip(arguments.next())
-        .context("missing program argument")?;
-    let has_parent = || parent == *parent_id().to_string();
-    // Have the kernel kill the program when its parent dies, in case nothing else is left to.
-    #[cfg(target_os = "linux")]
-    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-    if has_parent() {
-        // Don't run the program until the supervisor has recorded its process group.
-        raise(Signal::SIGSTOP)?;
+/// Everything that is needed to start a program.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Launch {
+    argv: Vec<OsString>,
+    env: Vec<(OsString, OsString)>,
+    mark: Option<Mark>,
+    file_limit: Option<u64>,
+    supervisor: i32,
+}
+
+impl Launch {
+    pub(super) fn new(argv: Vec<OsString>, env: Vec<(OsString, OsString)>, mark: Mark) -> Self {
+        Self {
+            argv,
+            env,
+            mark: Some(mark),
+            file_limit: INHERITED_FILE_LIMIT.get().copied(),
+            supervisor: Pid::this().as_raw(),
+        }
     }
-    ensure!(
-        has_parent(),
-        "the supervisor exited before the program started"
-    );
-    // `exec` resets a handled signal to its default action.
-    for signal in NEVER_IGNORED {
-        signal_hook::flag::register(signal as i32, std::sync::Arc::default())?;
+
+    pub(super) fn mark(&self) -> Option<Mark> {
+        self.mark
     }
-    if let Ok(limit) = env::var(FILE_LIMIT_VARIABLE) {
-        set_file_limit(limit.parse()?);
+
+    pub(super) fn supervisor(&self) -> Pid {
+        Pid::from_raw(self.supervisor)
     }
-    if let Some(mark) = Mark::from_environment() {
-        mark.apply();
+
+    /// Starts a launcher in a new process group. Unlike [`command`], this doesn't delay a takeover
+    /// by loading the executable again.
+    ///
+    /// Only the watchdog may call this. The caller must have no other threads, whose locks the child
+    /// would inherit, and no signal handlers.
+    pub(super) fn fork(&self, folder: &Path) -> io::Result<Pid> {
+        let parent = Pid::this();
+        if let Fork::Parent(child) = fork::fork()? {
+            // The child waits for SIGCONT, so it can't execute the program before this.
+            let child = Pid::from_raw(child);
+            setpgid(child, child)?;
+            return Ok(child);
+        }
+        let Err(error) = self.execute(parent);
+        report(&error, Some(folder.join(FAILURE_FILE)));
+        process::exit(Failure::NotExecutable as i32)
     }
-    let mut command = Command::new(&program);
-    command
-        .env_remove(MARK_VARIABLE)
-        .env_remove(FAILURE_FILE_VARIABLE)
-        .env_remove(FILE_LIMIT_VARIABLE);
-    // With socket activation, a program only uses inherited sockets that are addressed to its PID.
-    if env::var_os("LISTEN_PID") == Some(parent) {
+
+    fn execute(&self, parent: Pid) -> anyhow::Result<Infallible> {
+        let (program, arguments) = self
+            .argv
+            .split_first()
+            .context("missing program argument")?;
+        #[cfg(target_os = "linux")]
+        {
+            nix::sys::prctl::set_name(&std::ffi::CString::new(NAME)?)?;
+            // Have the kernel kill the program when its parent dies, in case no helper is left.
+            nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
+        }
+        SigSet::empty().thread_set_mask()?;
+        if Pid::parent() == parent {
+            // Don't run the program until the supervisor has recorded its process group.
+            raise(Signal::SIGSTOP)?;
+        }
+        ensure!(
+            Pid::parent() == parent,
+            "the supervisor exited before the program started"
+        );
+        // `exec` resets a handled signal to its default action.
+        for signal in NEVER_IGNORED {
+            signal_hook::flag::register(signal as i32, std::sync::Arc::default())?;
+        }
+        if let Some(limit) = self.file_limit {
+            set_file_limit(limit);
+        }
+        if let Some(mark) = self.mark {
+            mark.apply();
+        }
+        let mut command = Command::new(program);
         command
-            .env("LISTEN_PID", process::id().to_string())
-            .env_remove("LISTEN_PIDFDID");
+            .envs(self.env.iter().cloned())
+            .env_remove(MARK_VARIABLE)
+            .env_remove(FAILURE_FILE_VARIABLE)
+            .env_remove(FILE_LIMIT_VARIABLE);
+        // With socket activation, a program only uses inherited sockets that are addressed to its PID.
+        if env::var("LISTEN_PID") == Ok(self.supervisor.to_string()) {
+            command
+                .env("LISTEN_PID", process::id().to_string())
+                .env_remove("LISTEN_PIDFDID");
+        }
+        Err(explain(program, &command.args(arguments).exec()))
     }
-    Err(explain(&program, &command.args(arguments).exec()))
+}
+
+fn report(error: &anyhow::Error, file: Option<PathBuf>) {
+    let reason = format!("{error:#}");
+    if file.is_none_or(|file| fs::write(file, &reason).is_err()) {
+        crate::log::print_line(&reason);
+    }
 }
 
 fn explain(program: &OsStr, error: &io::Error) -> anyhow::Error {

@@ -14,9 +14,6 @@ use serde::{Deserialize, Serialize};
 use super::descendants::{is_work, with_descendants};
 use super::processes::{has_own_proc, is_zombie};
 
-/// The mark is passed to the launcher in this variable.
-pub(super) const MARK_VARIABLE: &str = "LEASE_PROGRAM_MARK";
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Mark(u64);
 
@@ -28,10 +25,6 @@ impl Mark {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         text.parse().ok().map(Self)
-    }
-
-    pub(super) fn from_environment() -> Option<Self> {
-        Self::parse(&std::env::var(MARK_VARIABLE).ok()?)
     }
 
     /// Marks this process, unless the hard limit is too low.

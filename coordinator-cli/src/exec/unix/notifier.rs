@@ -43,7 +43,7 @@ impl Notifier {
             );
         }
         let member = run.member.as_ref().map(ToString::to_string);
-        let mut command = launcher::command(&["/bin/sh", "-c", script].map(Into::into), None);
+        let mut command = launcher::command(&["/bin/sh", "-c", script].map(Into::into));
         command.stdin(Stdio::null()).envs([
             ("COORDINATOR_SCHEDULE", schedule.to_owned()),
             ("COORDINATOR_DUE", run.due.to_string()),

@@ -18,7 +18,7 @@ use super::capture::Capture;
 use super::children::{MAX_BLOCKING_WAIT, MIN_POLL_INTERVAL, poll_intervals};
 use super::folder::Folder;
 use super::holding::{Holding, Variables};
-use super::launcher;
+use super::launcher::{self, Launch};
 use super::mark::Mark;
 use super::processes::describe_all;
 use super::releaser::TrackedGroup;
@@ -26,7 +26,7 @@ use super::signals::{Received, code_of, is_caught};
 use super::supervisor::Supervisor;
 use super::terminal::Terminal;
 use super::tree::{Scope, Sweep, Tree};
-use super::watchdog::{Launch, Watchdog};
+use super::watchdog::Watchdog;
 use crate::exec::work::ITEM_VARIABLE;
 use crate::failure::Failure;
 
@@ -152,11 +152,8 @@ impl<'a> Program<'a> {
     ) -> anyhow::Result<Self> {
         let (variables, mark) = (holding.variables(), Mark::random());
         let mut folder = Folder::create(&variables, holding.guards())?;
-        let launch = Launch {
-            argv: invocation.argv.clone(),
-            env: invocation.environment(supervisor.node.id().as_str(), variables, &folder),
-            mark,
-        };
+        let env = invocation.environment(supervisor.node.id().as_str(), variables, &folder);
+        let launch = Launch::new(invocation.argv.clone(), env, mark);
         let mut command = Watchdog::command(folder.path());
         command.stdin(invocation.stdin.open(folder.path())?);
         if let Some(directory) = &invocation.directory {

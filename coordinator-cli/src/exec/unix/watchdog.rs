@@ -7,7 +7,8 @@
 mod process;
 mod protocol;
 
-use std::io;
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -16,17 +17,16 @@ use anyhow::bail;
 use nix::sys::signal::Signal;
 use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
+use tokio::io::unix::AsyncFd;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 
 pub(super) use self::process::main;
-pub(super) use self::protocol::Launch;
-use self::protocol::{EMPTY, encode_deadline};
+use self::protocol::{EMPTY, encode_deadline, encode_launch};
 use super::alarm::now;
 use super::children::{Child, decode_status};
 use super::descendants::WATCHDOG;
 use super::folder::Folder;
-use super::launcher;
+use super::launcher::{self, Launch};
 
 const MIN_EXTENSION: Duration = Duration::from_millis(1);
 
@@ -34,7 +34,7 @@ const MIN_EXTENSION: Duration = Duration::from_millis(1);
 /// the program and exits.
 pub(super) struct Watchdog {
     process: Child,
-    socket: UnixStream,
+    socket: AsyncFd<UnixStream>,
     is_connected: bool,
     program: Pid,
     deadline: Duration,
@@ -52,15 +52,14 @@ impl Watchdog {
     pub(super) async fn start(
         mut command: Command,
         folder: &mut Folder,
-        mut launch: Launch,
+        launch: Launch,
         deadline: impl FnOnce() -> anyhow::Result<Duration>,
     ) -> anyhow::Result<Self> {
         let mut process = Child::spawn(&mut command)?;
         drop(command);
-        launch.env.extend(launcher::settings_for(process.pid()));
         let handshake = async {
             let mut socket = folder.accept_watchdog().await?;
-            let (mut message, deadline) = (launch.encode()?, deadline()?);
+            let (mut message, deadline) = (encode_launch(&launch)?, deadline()?);
             message.extend(encode_deadline(deadline));
             socket.write_all(&message).await?;
             let mut response = [0; 4];
@@ -80,6 +79,8 @@ impl Watchdog {
             result = handshake => result?,
             () = exited => bail!("its watchdog died"),
         };
+        // With an interest in writing, we would wake up whenever the watchdog reads a deadline.
+        let socket = AsyncFd::with_interest(socket.into_std()?, Interest::READABLE)?;
         process.disown();
         Ok(Self {
             process,
@@ -98,7 +99,11 @@ impl Watchdog {
         if (self.deadline..self.deadline + MIN_EXTENSION).contains(&deadline) {
             return self.is_in_time();
         }
-        let is_sent = self.socket.try_write(&encode_deadline(deadline)).is_ok();
+        let is_sent = self
+            .socket
+            .get_ref()
+            .write_all(&encode_deadline(deadline))
+            .is_ok();
         if self.is_in_time() && (is_sent || deadline < self.deadline) {
             self.deadline = deadline;
         }
@@ -130,7 +135,10 @@ impl Watchdog {
     pub(super) fn next_status(&mut self) -> Option<WaitStatus> {
         let mut report = [0; 4];
         while self.is_connected {
-            match self.socket.try_read(&mut report) {
+            match self
+                .socket
+                .try_io(Interest::READABLE, |mut it| it.read(&mut report))
+            {
                 Ok(4) if i32::from_ne_bytes(report) == EMPTY => {}
                 Ok(4) => return Some(decode_status(self.program, i32::from_ne_bytes(report))),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,

@@ -1,11 +1,10 @@
-//! The code that runs in the watchdog process.
+//! The code that runs in the watchdog process. It forks, so it must never start a thread.
 
 use std::env::ArgsOs;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,15 +16,14 @@ use nix::unistd::{Pid, getpgid};
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::WithOrigin;
 
-use super::protocol::{EMPTY, Launch, read_deadline};
+use super::protocol::{EMPTY, read_deadline, read_launch};
 use crate::exec::unix::alarm::{Alarm, Wakeup, now};
 use crate::exec::unix::children::{POLL, poll_intervals};
 use crate::exec::unix::descendants::{
     children_of, is_work, kill_all, untracked_reason, with_descendants,
 };
 use crate::exec::unix::folder::WATCHDOG_SOCKET;
-use crate::exec::unix::launcher;
-use crate::exec::unix::mark::{MARK_VARIABLE, Mark, find_marked};
+use crate::exec::unix::mark::{Mark, find_marked};
 use crate::exec::unix::processes::describe_all;
 
 /// A program that sends one of these to its parent means the supervisor.
@@ -79,40 +77,35 @@ struct Parent {
     alarm: Alarm,
     deadline: Duration,
     program: Pid,
-    mark: Mark,
+    mark: Option<Mark>,
     has_exited: bool,
 }
 
 impl Parent {
     fn start(folder: &Path) -> io::Result<Self> {
-        let supervisor = Pid::parent();
         let mut socket = UnixStream::connect(folder.join(WATCHDOG_SOCKET))?;
-        let (reader, writer) = UnixStream::pair()?;
-        let handled = RELAYED.into_iter().chain([Signal::SIGCHLD]);
-        let numbers = handled.clone().map(|signal| signal as i32);
-        let signals = SignalDelivery::with_pipe(reader, writer, WithOrigin::default(), numbers)?;
-        let (launch, deadline) = (Launch::read(&socket)?, read_deadline(&socket)?);
+        let (launch, deadline) = (read_launch(&socket)?, read_deadline(&socket)?);
         // A suspended supervisor must never block us.
         socket.set_nonblocking(true)?;
-        let spawned = launcher::command(&launch.argv, Some(folder))
-            .envs(launch.env)
-            .env(MARK_VARIABLE, launch.mark.to_string())
-            .process_group(0)
-            .spawn();
-        let response = match &spawned {
-            Ok(child) => child.id().cast_signed(),
+        let (reader, writer) = UnixStream::pair()?;
+        let forked = launch.fork(folder);
+        let response = match &forked {
+            Ok(program) => program.as_raw(),
             Err(error) => -error.raw_os_error().unwrap_or(Errno::EINVAL as i32),
         };
         socket.write_all(&response.to_ne_bytes()).ok();
-        handled.collect::<SigSet>().thread_unblock().ok();
-        spawned.map(|_| Self {
-            supervisor,
+        let handled = RELAYED.into_iter().chain([Signal::SIGCHLD]);
+        let numbers = handled.clone().map(|signal| signal as i32);
+        let signals = SignalDelivery::with_pipe(reader, writer, WithOrigin::default(), numbers)?;
+        handled.collect::<SigSet>().thread_unblock()?;
+        Ok(Self {
+            supervisor: launch.supervisor(),
             socket,
             signals,
             alarm: Alarm::new(),
             deadline,
-            program: Pid::from_raw(response),
-            mark: launch.mark,
+            program: forked?,
+            mark: launch.mark(),
             has_exited: false,
         })
     }
@@ -129,6 +122,8 @@ impl Parent {
     }
 
     fn wait_for_deadline(&mut self) -> anyhow::Result<()> {
+        // The launcher may have stopped before there was a handler for SIGCHLD.
+        self.handle_signals()?;
         loop {
             let (socket, signals) = (self.socket.as_fd(), self.signals.get_read().as_fd());
             match self.alarm.wait(socket, Some(signals), self.deadline)? {
@@ -194,7 +189,7 @@ impl Parent {
 
     fn remaining(&self) -> io::Result<Vec<Pid>> {
         if untracked_reason().is_some() {
-            let mut found = find_marked(&[self.mark].into(), &[]);
+            let mut found = find_marked(&self.mark.into_iter().collect(), &[]);
             found.extend((!self.has_exited).then_some(self.program));
             return Ok(found);
         }

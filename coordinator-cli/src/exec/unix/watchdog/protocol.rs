@@ -6,39 +6,27 @@
 //!
 //! Outside Linux, an upgrade can pair a running supervisor with a newer watchdog.
 
-use std::ffi::OsString;
 use std::io::{self, Read};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use crate::exec::unix::mark::Mark;
+use crate::exec::unix::launcher::Launch;
 
 /// Reports that the watchdog has no children left.
 pub(super) const EMPTY: i32 = -1;
 
-/// The program to start. As the watchdog's own arguments and environment, these would make `pkill -f`
-/// and a job's `LD_PRELOAD` affect the watchdog.
-#[derive(Serialize, Deserialize)]
-pub(in crate::exec::unix) struct Launch {
-    pub(in crate::exec::unix) argv: Vec<OsString>,
-    pub(in crate::exec::unix) env: Vec<(OsString, OsString)>,
-    pub(in crate::exec::unix) mark: Mark,
+/// In the watchdog's own arguments and environment, a job's command would match `pkill -f`, and its
+/// `LD_PRELOAD` would affect the watchdog.
+pub(super) fn encode_launch(launch: &Launch) -> io::Result<Vec<u8>> {
+    let json = serde_json::to_vec(launch)?;
+    Ok([&json.len().to_ne_bytes()[..], &json].concat())
 }
 
-impl Launch {
-    pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
-        let json = serde_json::to_vec(self)?;
-        Ok([&json.len().to_ne_bytes()[..], &json].concat())
-    }
-
-    pub(super) fn read(mut input: impl Read) -> io::Result<Self> {
-        let mut length = [0; size_of::<usize>()];
-        input.read_exact(&mut length)?;
-        let mut json = vec![0; usize::from_ne_bytes(length)];
-        input.read_exact(&mut json)?;
-        Ok(serde_json::from_slice(&json)?)
-    }
+pub(super) fn read_launch(mut input: impl Read) -> io::Result<Launch> {
+    let mut length = [0; size_of::<usize>()];
+    input.read_exact(&mut length)?;
+    let mut json = vec![0; usize::from_ne_bytes(length)];
+    input.read_exact(&mut json)?;
+    Ok(serde_json::from_slice(&json)?)
 }
 
 pub(super) fn encode_deadline(deadline: Duration) -> [u8; 16] {
