@@ -7,8 +7,7 @@
 mod process;
 mod protocol;
 
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::net::UnixStream;
+use std::io;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -17,8 +16,8 @@ use anyhow::bail;
 use nix::sys::signal::Signal;
 use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
-use tokio::io::unix::AsyncFd;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::unix::pipe::Receiver;
 
 pub(super) use self::process::main;
 use self::protocol::{EMPTY, encode_deadline, encode_launch};
@@ -34,7 +33,8 @@ const MIN_EXTENSION: Duration = Duration::from_millis(1);
 /// the program and exits.
 pub(super) struct Watchdog {
     process: Child,
-    socket: AsyncFd<UnixStream>,
+    /// A `UnixStream` also polls for writing, which would wake us whenever the watchdog reads.
+    socket: Receiver,
     is_connected: bool,
     program: Pid,
     deadline: Duration,
@@ -79,8 +79,7 @@ impl Watchdog {
             result = handshake => result?,
             () = exited => bail!("its watchdog died"),
         };
-        // With an interest in writing, we would wake up whenever the watchdog reads a deadline.
-        let socket = AsyncFd::with_interest(socket.into_std()?, Interest::READABLE)?;
+        let socket = Receiver::from_owned_fd_unchecked(socket.into_std()?.into())?;
         process.disown();
         Ok(Self {
             process,
@@ -99,11 +98,7 @@ impl Watchdog {
         if (self.deadline..self.deadline + MIN_EXTENSION).contains(&deadline) {
             return self.is_in_time();
         }
-        let is_sent = self
-            .socket
-            .get_ref()
-            .write_all(&encode_deadline(deadline))
-            .is_ok();
+        let is_sent = nix::unistd::write(&self.socket, &encode_deadline(deadline)).is_ok();
         if self.is_in_time() && (is_sent || deadline < self.deadline) {
             self.deadline = deadline;
         }
@@ -135,10 +130,7 @@ impl Watchdog {
     pub(super) fn next_status(&mut self) -> Option<WaitStatus> {
         let mut report = [0; 4];
         while self.is_connected {
-            match self
-                .socket
-                .try_io(Interest::READABLE, |mut it| it.read(&mut report))
-            {
+            match self.socket.try_read(&mut report) {
                 Ok(4) if i32::from_ne_bytes(report) == EMPTY => {}
                 Ok(4) => return Some(decode_status(self.program, i32::from_ne_bytes(report))),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
