@@ -73,7 +73,8 @@ fn start_unstoppable(jobs: &Jobs, options: &str) -> Option<(Process, String)> {
     let without_kill = ["--bounding-set", "-kill", "--inh-caps", "-kill"];
     let mut probe = jobs.lab.program("setpriv");
     probe.args(without_kill).args(["--reuid", "65534", "true"]);
-    if !probe.output().is_ok_and(|it| it.status.success()) {
+    if !rustix::process::geteuid().is_root() || !probe.output().is_ok_and(|it| it.status.success())
+    {
         coordinator_servers::skip::skip("changing the user requires root and `setpriv`");
         return None;
     }
