@@ -45,7 +45,7 @@ impl Notifier {
             );
         }
         let member = run.member.as_ref().map(ToString::to_string);
-        let mut command = launcher::command(&["/bin/sh", "-c", script].map(Into::into), None);
+        let mut command = launcher::command(&["/bin/sh", "-c", script].map(Into::into));
         command.stdin(Stdio::null()).envs([
             ("COORDINATOR_SCHEDULE", schedule.to_owned()),
             (
