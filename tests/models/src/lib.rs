@@ -36,7 +36,8 @@
 //!
 //! **Timing.** A delayed request can arrive at any time, and pauses and outages can last for any
 //! time. The models only assume that clocks run at the same rate (A-RATE, A-STEP), and that a running
-//! process handles due events before time advances (A-SCHED).
+//! process handles due events before time advances (A-SCHED). The exception is
+//! [`due_run`], which only requires a run to start after a short outage (OUTAGE-SURVIVED).
 //!
 //! Each model is also run with injected bugs, to verify that the expected property check detects
 //! them.

@@ -278,7 +278,8 @@ fn a_grant_that_follows_an_unconfirmed_one_is_renewed_before_use() {
         let mut request = request_of(&lease.step(at(0.0), Event::Tick));
         if is_first_acquire_delayed {
             let kind = ErrorKind::Indeterminate;
-            let _ = lease.step(at(3.0), Event::Failed { request, kind });
+            let actions = lease.step(at(3.0), Event::Failed { request, kind });
+            assert_eq!(actions, [Action::WaitTurn]);
             request = request_of(&lease.step(at(7.0), Event::Tick));
         }
         let token = TOKEN;
