@@ -63,6 +63,7 @@ impl Job {
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
             item: None,
+            on_survivors: None,
             stdin: match self.command.input.as_str() {
                 "" => Input::Null,
                 text => Input::Text(text.into()),

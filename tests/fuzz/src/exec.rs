@@ -22,6 +22,7 @@ pub(crate) struct Invocation {
     pub(crate) includes_background: bool,
     pub(crate) leaves_daemons: bool,
     pub(crate) capture: Option<Capture>,
+    pub(crate) on_survivors: Option<()>,
 }
 
 pub(crate) enum Input {

@@ -244,6 +244,7 @@ async fn every(
         options.schedule.time_zone
     );
     let outcome = Cell::new(Ok(None));
+    let supervisor = &supervisor.with_alerts(&options.schedule);
     let member = supervisor.clone();
     supervisor
         .schedule(name, expression.into(), &options.schedule)

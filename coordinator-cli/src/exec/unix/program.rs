@@ -34,6 +34,11 @@ use crate::failure::Failure;
 pub(super) const LINGER_WARNING_DELAY: Duration = Duration::from_secs(1);
 /// The exit codes with which a shell reports that a signal killed its command.
 const SIGNAL_CODES: std::ops::RangeInclusive<u8> = 129..=192;
+/// The exit code with which `timeout` reports that it signaled its command.
+const TIMED_OUT: u8 = 124;
+
+/// Receives a message that names the processes that can't be stopped.
+type SurvivorHook = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// A command to run.
 #[derive(Clone, Default)]
@@ -54,6 +59,7 @@ pub(crate) struct Invocation {
     pub(crate) leaves_daemons: bool,
     /// Receives the output of one run, instead of the command inheriting ours.
     pub(crate) capture: Option<Arc<Capture>>,
+    pub(crate) on_survivors: Option<SurvivorHook>,
 }
 
 impl Invocation {
@@ -138,7 +144,7 @@ pub(super) struct Program<'a> {
     /// The signal that killed the main process.
     fatal: Option<Signal>,
     keystroke: Option<Signal>,
-    /// Whether we forwarded a signal that the program may have taken as a request to exit.
+    /// Whether we sent a signal that the program may have taken as a request to exit.
     was_signaled: bool,
     has_named_survivors: bool,
 }
@@ -227,7 +233,8 @@ impl<'a> Program<'a> {
 
     /// Returns which processes must end with a program that we didn't stop (W12).
     pub(super) fn scope_after_exit(&self, code: u8) -> Scope {
-        if SIGNAL_CODES.contains(&code) || self.was_signaled || self.keystroke.is_some() {
+        let reports_signal = SIGNAL_CODES.contains(&code) || code == TIMED_OUT;
+        if reports_signal || self.was_signaled || self.keystroke.is_some() {
             Scope::All
         } else if code == 0 {
             Scope::Group
@@ -298,6 +305,7 @@ impl<'a> Program<'a> {
     /// Updates the state file and signals the program.
     pub(super) fn notify(&mut self, variables: Variables, signal: Signal) -> anyhow::Result<()> {
         self.folder.update(variables)?;
+        self.was_signaled = true;
         self.signal(signal);
         Ok(())
     }
@@ -340,9 +348,11 @@ impl<'a> Program<'a> {
 
     fn name_survivors(&mut self, processes: &[Pid], reason: &str) {
         if !std::mem::replace(&mut self.has_named_survivors, true) {
-            let names = describe_all(processes);
-            self.invocation
-                .warn(&format!("cannot stop {names}: {reason}"));
+            let message = format!("cannot stop {}: {reason}", describe_all(processes));
+            self.invocation.warn(&message);
+            if let Some(notify) = &self.invocation.on_survivors {
+                notify(&message);
+            }
         }
     }
 

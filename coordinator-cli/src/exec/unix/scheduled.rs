@@ -1,7 +1,9 @@
 //! Runs a program for a scheduled run, and reports the outcome to the schedule.
 
+use std::sync::Arc;
+
 use coordinator_core::BoxError;
-use coordinator_node::__private::keep_output;
+use coordinator_node::__private::{failed_start, keep_output};
 use coordinator_node::ScheduledRun;
 
 use super::holding::Subject;
@@ -28,6 +30,7 @@ pub(super) async fn execute(
     run: &ScheduledRun,
 ) -> Result<End, Aborted> {
     let subject = Subject::Due(run.due, run.attempt);
+    let invocation = &with_survivor_alert(supervisor, invocation, run);
     let end = supervise_lease(supervisor, invocation, run.lease.clone(), subject).await;
     if let Some(capture) = &invocation.capture
         && let Some(output) = capture.finish().await
@@ -35,6 +38,26 @@ pub(super) async fn execute(
         keep_output(run, output);
     }
     end
+}
+
+/// A run that can't be stopped has no outcome yet, but it holds up all later runs (J8).
+fn with_survivor_alert(
+    supervisor: &Supervisor,
+    invocation: &Invocation,
+    run: &ScheduledRun,
+) -> Invocation {
+    let (supervisor, due, attempt) = (supervisor.clone(), run.due, run.attempt);
+    let schedule = invocation.schedule.clone().unwrap_or_default();
+    let alert = move |message: &str| {
+        let detail = format!("{message}; later runs wait until this one ends");
+        let mut entry = failed_start(&supervisor.node, due, &detail);
+        entry.attempt = attempt;
+        supervisor.report_given_up(&schedule, &entry);
+    };
+    Invocation {
+        on_survivors: Some(Arc::new(alert)),
+        ..invocation.clone()
+    }
 }
 
 /// Marks the run according to how the program ended, and returns the result to record.

@@ -413,7 +413,7 @@ impl Run<'_> {
             None => (options.drain_timeout, "--drain-timeout"),
         };
         self.warn(&format!(
-            "killed the program because it did not {action} within {limit:?} ({flag})"
+            "sent SIGKILL to the program because it did not {action} within {limit:?} ({flag})"
         ));
         self.stop_reason.get_or_insert(Reason::Drain);
     }

@@ -27,7 +27,7 @@ pub(crate) struct Supervisor {
     pub(super) backend: Backend,
     pub(super) options: MemberOptions,
     pub(super) shared: Arc<Shared>,
-    /// The `--on-failure` command for schedules that this member doesn't run.
+    /// The `--on-failure` command, for failures that no running schedule reports.
     pub(super) on_failure: Option<Arc<str>>,
 }
 
@@ -89,7 +89,9 @@ impl Supervisor {
     pub(crate) fn report_failed_start(&self, name: &str, options: &ScheduleOptions, error: &str) {
         if let Some(script) = &options.on_failure {
             let detail = format!("cannot schedule the job: {error}");
-            let run = failed_start(&self.node, jiff::Timestamp::now(), &detail);
+            let now = jiff::Timestamp::now();
+            let due = now.round(jiff::Unit::Second).unwrap_or(now);
+            let run = failed_start(&self.node, due, &detail);
             self.shared.notifier.notify(script, name, &run, false);
         }
     }

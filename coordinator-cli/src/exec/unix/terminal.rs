@@ -17,7 +17,7 @@ use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
 
 use super::children::spawn_blocked;
 use super::processes::has_own_proc;
-use super::signals::is_pending;
+use super::signals::{has_job_control, is_pending};
 
 const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::SIGINT, Signal::SIGQUIT];
 
@@ -76,6 +76,8 @@ impl Terminal {
             killpg(self.group, Signal::SIGCONT).ok();
             self.lent = Some(device);
         }
+        // At a shell's prompt, Ctrl-C only clears the line.
+        self.recorder.take_if(|_| has_job_control(self.group));
     }
 
     /// Returns the signal that the user typed while the program had the terminal. Call this once,

@@ -52,9 +52,14 @@ signal.signal(signal.SIGINT, signal.SIG_DFL); pty.spawn(sys.argv[1:])";
 
 #[test]
 fn a_signal_to_the_programs_parent_reaches_the_supervisor() {
-    let lab = Lab::new();
-    let mut process = lab.exec("--elect a --drain-timeout 1h", "kill $PPID; exec cat");
-    assert_eq!(process.end().signal(), Some(SIGTERM as i32));
+    for script in [
+        "kill $PPID; exec cat",
+        r#"setsid sh -c "kill $PPID; exec cat"; :"#,
+    ] {
+        let lab = Lab::new();
+        let mut process = lab.exec("--elect a --drain-timeout 1h", script);
+        assert_eq!(process.end().signal(), Some(SIGTERM as i32));
+    }
 }
 
 #[test]

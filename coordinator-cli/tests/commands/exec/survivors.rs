@@ -54,6 +54,32 @@ fn a_run_that_outlasts_its_shell_names_what_it_waits_for() {
     }
 }
 
+/// W12: `timeout su -c job` leaves the job in its own session.
+#[test]
+fn a_program_that_timed_out_leaves_nothing_behind() {
+    let jobs = Jobs::new();
+    let mut holder = jobs
+        .lab
+        .exec("--lock a --ttl 30s", "setsid ./job a & read line; exit 124");
+    holder.after("<a> began");
+    holder.send("\n");
+    assert_eq!(holder.child.0.wait().unwrap().code(), Some(124));
+    assert!(!jobs.is_running("a"));
+}
+
+/// W12.
+#[test]
+fn a_program_that_exits_on_the_change_signal_leaves_nothing_behind() {
+    let jobs = Jobs::new();
+    let options = "--shards k --count 4 --ttl 30s";
+    let script = "trap 'exit 0' HUP; mkdir once && setsid ./job a & wait";
+    let mut first = jobs.lab.exec(&format!("{options} --on-change hup"), script);
+    first.after("<a> began");
+    let mut second = jobs.lab.exec(options, "echo '<second>'; exec cat");
+    second.after("<second>");
+    assert!(!jobs.is_running("a"));
+}
+
 /// W9.
 #[test]
 fn a_nested_exec_releases_its_lock_when_the_outer_one_is_killed() {
@@ -114,11 +140,11 @@ fn a_lease_is_not_released_until_an_unstoppable_process_exits() {
 #[test]
 fn a_run_that_cannot_be_stopped_at_its_timeout_delays_the_next() {
     let jobs = Jobs::new();
-    let options = "--every 1s --name a --timeout 2s --ttl 600s";
+    let options = "--every 1s --name a --timeout 2s --ttl 600s --on-failure env";
     let Some((mut member, name)) = start_unstoppable(&jobs, options) else {
         return;
     };
-    member.after(&format!("cannot stop {name}"));
+    member.after(&format!("COORDINATOR_DETAIL=cannot stop {name}"));
     let mut clock = jobs
         .lab
         .exec(&format!("{STORE} --every 1s --name b"), "echo tick");

@@ -136,7 +136,11 @@ impl Parent {
 
     /// Relays the program's signals, reaps children, and reports to the supervisor.
     fn handle_signals(&mut self) -> io::Result<()> {
-        let is_program = |it| it == self.program || getpgid(Some(it)) == Ok(self.program);
+        let is_program = |it| {
+            it == self.program
+                || getpgid(Some(it)) == Ok(self.program)
+                || with_descendants(vec![Pid::this()]).contains(&it)
+        };
         for origin in self.signals.pending() {
             if let Some(&signal) = RELAYED.iter().find(|it| **it as i32 == origin.signal)
                 && let Some(sender) = origin.process
