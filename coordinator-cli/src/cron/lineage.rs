@@ -13,6 +13,10 @@ use super::pairing::{Evidence, Former, pair};
 /// Guards against a cycle of successors.
 const MAX_SUCCESSORS: usize = 32;
 
+/// Precedes the path of a job that has left that file, but can't be retired with confidence. Older
+/// versions preserve this when they rewrite the table, which they wouldn't do for a new field.
+const LEFT: char = '-';
+
 pub(super) type Origins = BTreeMap<String, Origin>;
 
 /// What the origins say about a job.
@@ -129,7 +133,7 @@ impl Version {
         let deleted = self.others(origins).filter(|(_, origin)| {
             origin.versions.iter().any(|id| {
                 let is_related = related.contains(id) || self.jobs.is_empty();
-                self.earlier.contains(id) || is_related && origin.path == self.path
+                self.earlier.contains(id) || is_related && self.has_path_of(origin)
             })
         });
         deleted.map(|(name, _)| name).collect()
@@ -147,22 +151,10 @@ impl Version {
         // The job that a reload replaced may itself have been waiting for an earlier one.
         let renamed = |job: &Job| self.renames.get(&job.name).filter(|it| is_active(&it.name));
         let related = self.related_versions(origins);
-        // If the file's previous version is known, a job that neither it nor any member has left in
-        // an earlier edit. Releases before 0.1.3 recorded no versions.
-        let mut stored = origins.values().flat_map(|it| &it.versions);
-        let has_ancestor = stored.any(|id| *id != self.id && related.contains(id));
-        let left_earlier =
-            |it: &Origin| has_ancestor && !it.versions.is_empty() && !it.is_in(in_use);
         // The reload has already compared the jobs that this member had.
         let formers = (self.others(origins)).filter(|(name, _)| !self.loaded.contains(*name));
         let formers = formers.map(|(name, origin)| {
-            let evidence = if origin.versions.iter().any(|id| related.contains(id)) {
-                Evidence::SharedJob
-            } else if origin.path == self.path && !left_earlier(origin) {
-                Evidence::SamePath
-            } else {
-                Evidence::None
-            };
+            let evidence = self.evidence(origin, &related, in_use);
             Former::stored(name, origin, evidence, paused.contains(name))
         });
         let unmatched: Vec<_> = new
@@ -190,6 +182,27 @@ impl Version {
         found.collect()
     }
 
+    /// Ends the guess for the jobs that this version could have replaced but didn't, once no member
+    /// has them. A job that a later edit adds then has nothing to do with them.
+    pub(super) fn mark_left(
+        &self,
+        origins: &mut Origins,
+        predecessors: &BTreeMap<String, Predecessor>,
+        in_use: &BTreeSet<String>,
+    ) {
+        let replaced: BTreeSet<_> = predecessors.values().map(|it| &*it.name).collect();
+        let related = self.related_versions(origins);
+        let left = self.others(origins).filter(|(name, origin)| {
+            !replaced.contains(name)
+                && !origin.is_in(in_use)
+                && self.evidence(origin, &related, in_use) != Evidence::None
+        });
+        let left: Vec<_> = left.map(|(name, _)| name.to_owned()).collect();
+        for name in left {
+            origins.entry(name).and_modify(|it| it.path.insert(0, LEFT));
+        }
+    }
+
     /// Follows a job's successors to the one that is current. Returns `None` if that is in this file.
     pub(super) fn latest(&self, mut job: Predecessor, origins: &Origins) -> Option<Predecessor> {
         for _ in 0..MAX_SUCCESSORS {
@@ -204,6 +217,27 @@ impl Version {
             (job.name, job.versions) = (name.clone(), [version.clone()].into());
         }
         (!self.jobs.contains_key(&job.name)).then_some(job)
+    }
+
+    fn evidence(
+        &self,
+        origin: &Origin,
+        related: &BTreeSet<&String>,
+        in_use: &BTreeSet<String>,
+    ) -> Evidence {
+        if origin.path.starts_with(LEFT) && !origin.is_in(in_use) {
+            Evidence::None
+        } else if origin.versions.iter().any(|id| related.contains(id)) {
+            Evidence::SharedJob
+        } else if self.has_path_of(origin) {
+            Evidence::SamePath
+        } else {
+            Evidence::None
+        }
+    }
+
+    fn has_path_of(&self, origin: &Origin) -> bool {
+        origin.path.trim_start_matches(LEFT) == self.path
     }
 
     /// Returns the versions that share a job with this one, or that this member has loaded.

@@ -21,6 +21,8 @@ pub(super) struct Succession {
     pub(super) since: Instant,
     /// When the job was itself retired, if it is returning.
     retired: Option<Timestamp>,
+    /// Whether this member has missed a deploy. The job's own origin may have been deleted since.
+    pub(super) is_outdated: bool,
     stage: Stage,
     /// The previous step, so that a wait is only logged when it begins.
     previous: Option<Step>,
@@ -56,6 +58,7 @@ impl Succession {
             predecessor,
             since,
             retired,
+            is_outdated: false,
             stage: Stage::Unclaimed,
             previous: None,
         }
@@ -80,14 +83,20 @@ impl Succession {
     /// Records the result of a claim. If another job won, this one must wait for the winner.
     pub(super) fn claimed(&mut self, winner: Option<Predecessor>) {
         match winner {
-            Some(winner) => *self = Self::new(winner, self.retired, self.since),
+            Some(winner) => {
+                *self = Self {
+                    is_outdated: self.is_outdated,
+                    ..Self::new(winner, self.retired, self.since)
+                }
+            }
             None => self.stage = Stage::Claimed,
         }
     }
 
     /// Explains why a job that used to run doesn't, if that is the case.
     pub(super) fn displacement(&self, name: &str) -> Option<String> {
-        let (Progress::HeldBy(member), Some(_)) = (&self.departure.progress, self.retired) else {
+        let was_replaced = self.retired.is_some() || self.is_outdated;
+        let (Progress::HeldBy(member), true) = (&self.departure.progress, was_replaced) else {
             return None;
         };
         Some(format!(

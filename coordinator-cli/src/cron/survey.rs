@@ -70,6 +70,10 @@ impl Survey {
 
     /// Records that this version has its jobs. Those with a predecessor don't become active yet.
     pub(super) fn register(&self, origins: &mut Origins, in_use: &BTreeSet<String>) {
+        // An outdated file isn't an edit of the current one.
+        if !self.is_outdated {
+            self.version.mark_left(origins, &self.predecessors, in_use);
+        }
         for job in self.independent() {
             self.record(job, origins, in_use);
         }

@@ -60,7 +60,8 @@ impl Transition {
             deleted.remove(&*predecessor.name);
             let waiting = previous.and_then(|it| it.successions.get(name));
             let since = waiting.map_or(began, |it| it.since);
-            let succession = Succession::new(predecessor.clone(), survey.retired(name), since);
+            let mut succession = Succession::new(predecessor.clone(), survey.retired(name), since);
+            succession.is_outdated = rollout.is_outdated;
             successions.insert(name.clone(), succession);
         }
         let versions = |name: &str| survey.origins[name].versions.iter().cloned().collect();

@@ -9,7 +9,7 @@ use coordinator_node::{AcquireError, RunError, Schedule, ScheduledRun};
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{Instrument as _, warn};
 
 use super::description::task_of;
@@ -36,6 +36,7 @@ impl Worker {
     pub(super) async fn run(&self) -> anyhow::Result<()> {
         let (node, name) = (self.supervisor.node(), &self.job.name);
         let mut logged = String::new();
+        let (mut failing_since, mut has_alerted) = (None, false);
         // Boxing the futures keeps idle workers small.
         loop {
             let admitted = tokio::select! {
@@ -59,7 +60,10 @@ impl Worker {
                     Err(error) => (restart_delay(&error), with_causes(&error)),
                 },
             };
-            if logged.is_empty() {
+            // A reload during a short outage isn't worth an alert.
+            let has_lasted =
+                failing_since.get_or_insert_with(Instant::now).elapsed() >= self.supervisor.ttl();
+            if has_lasted && !std::mem::replace(&mut has_alerted, true) {
                 self.supervisor
                     .report_failed_start(name, &self.job.settings, &error);
             }

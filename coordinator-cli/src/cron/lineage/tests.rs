@@ -143,7 +143,8 @@ fn jobs_that_shared_a_file_do_not_replace_each_other() {
 #[test]
 fn a_job_that_left_in_an_earlier_edit_is_only_replaced_while_a_member_has_it() {
     let [first, second] = ["@daily sync acme", "@hourly other"].map(restart);
-    let origins = [&first, &second].into_iter().flat_map(origins_of).collect();
+    let mut origins = [&first, &second].into_iter().flat_map(origins_of).collect();
+    second.mark_left(&mut origins, &BTreeMap::new(), &BTreeSet::new());
     let text = "@hourly other\n@daily sync gamma";
     for third in [load(&second, text), restart(text)] {
         assert_eq!(pairs(&first, &third, &origins, 1), []);

@@ -1,6 +1,6 @@
 //! `schedule pause` and `schedule resume` for every schedule in the group.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use coordinator_node::{Operator, ScheduleError, ScheduleReport, ScheduleStatus};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -26,13 +26,11 @@ impl Change {
             Self::Resume => report.paused,
         });
         if reports.is_empty() {
-            note(&none(
-                operator,
-                match self {
-                    Self::Pause => "schedules",
-                    Self::Resume => "paused schedules",
-                },
-            ));
+            match self {
+                // A script must not go on with its maintenance, for example after a mistyped group.
+                Self::Pause => bail!("nothing was paused: {}", none(operator, "schedules")),
+                Self::Resume => note(&none(operator, "paused schedules")),
+            }
         }
         // Make every change before printing, because a closed stdout ends the command.
         let requests = stream::iter(&reports).map(|report| self.apply(operator, report));

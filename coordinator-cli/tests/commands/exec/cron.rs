@@ -9,4 +9,5 @@ mod many_jobs;
 mod on_call;
 mod output;
 mod reloads;
+mod restarts;
 mod rollouts;

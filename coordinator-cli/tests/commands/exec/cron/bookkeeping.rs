@@ -233,10 +233,7 @@ fn a_rename_that_cannot_be_stored_is_reported_until_it_succeeds() {
         "hook",
         "#!/bin/sh\necho alert $COORDINATOR_OUTCOME $COORDINATOR_DETAIL",
     );
-    let mut member = store.start(
-        "--ttl 30s --listen 127.0.0.1:0 --on-failure ./hook",
-        &job(1),
-    );
+    let mut member = store.start("--listen 127.0.0.1:0 --on-failure ./hook", &job(1));
     let address = member.seen.split_once("probes at http://").unwrap().1;
     let address = address.split('/').next().unwrap().to_owned();
     let await_problems = |count: usize| {

@@ -45,7 +45,7 @@ fn jobs_are_listed_with_their_task_and_current_line() {
 #[test]
 fn every_job_can_be_paused_and_resumed() {
     let lab = Lab::new();
-    lab.expect("schedule pause --all", 0, "no schedules");
+    lab.expect("schedule pause --all", 1, "no schedules");
     lab.expect("schedule pause", 2, "--all");
     lab.expect("schedule resume job --all", 2, "cannot be used with");
     let _member = start(&lab, CRONTAB);
