@@ -80,7 +80,7 @@ fn helper_processes_use_the_same_format() {
     member.child.signal(SIGKILL);
     member.end();
     assert_eq!(
-        message(&member.seen, "the supervisor was killed")["level"],
+        message(&member.seen, "the supervisor is gone")["level"],
         "ERROR"
     );
 }

@@ -281,7 +281,7 @@ fn a_member_that_was_cut_off_until_its_job_was_forgotten_does_not_run_it_again()
         (!store.rows(ORIGINS).contains_key(first)).then_some(())
     });
     old.child.signal(SIGCONT);
-    old.after("appears to replace");
+    old.after("update this member's crontab");
 }
 
 #[test]

@@ -75,12 +75,9 @@ fn a_suspended_supervisor_loses_its_program_and_lock(store: &Store) {
     let mut first = store.exec("--lock a --ttl 4s", "echo program $$; exec sleep 600");
     let program = first.after("program ");
     first.child.signal(Signal::SIGSTOP);
-    // The program stays a zombie until its supervisor resumes.
-    let mut second = store.exec(
-        "--lock a",
-        &format!("echo state $(cut -d' ' -f3 /proc/{program}/stat || ps -o state= -p {program})"),
-    );
-    assert!(second.after("state ").starts_with('Z'), "{}", second.seen);
+    let check = format!("kill -0 {program} && echo state running || echo state gone");
+    let mut second = store.exec("--lock a", &check);
+    assert_eq!(second.after("state "), "gone");
     first.child.signal(Signal::SIGCONT);
     assert_eq!(first.end().code(), Some(76));
 }
