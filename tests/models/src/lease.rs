@@ -228,8 +228,8 @@ impl Model for Election {
     }
 
     fn is_good(&self, state: &State) -> bool {
-        let mut awake = state.nodes.iter().filter_map(Node::awake);
-        awake.any(|process| process.is_trusted(moment(state.now)))
+        let mut awake = state.nodes.iter().filter_map(Node::awake).peekable();
+        awake.peek().is_none() || awake.any(|process| process.is_trusted(moment(state.now)))
     }
 
     fn passes(&self, action: &Action) -> u16 {

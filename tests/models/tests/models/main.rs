@@ -5,6 +5,7 @@
 mod clockless;
 mod due_run;
 mod file_lock;
+mod late_acquire;
 mod max_ttl;
 mod quarantine;
 mod releaser;
@@ -87,19 +88,6 @@ fn detects_a_trust_window_that_starts_at_the_reply() {
         "T1",
         8,
     );
-}
-
-/// T1: the first acquire arrives after its retry's grant has expired.
-#[test]
-fn a_very_late_acquire_is_only_safe_if_the_campaign_remembers_it() {
-    let model = |defect| Election {
-        members: 2,
-        faults: Faults::NONE.delays(2).sleeps(2),
-        defect,
-        backed: false,
-    };
-    assert_violates(&model(Some(Defect::ForgetsLateAcquire)), "ONE-LEADER", 40);
-    assert_holds(&model(None).backed());
 }
 
 /// T7.
