@@ -5,17 +5,17 @@
 //! back, because a read whose reply nobody awaits is the same as a lost one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use coordinator_intercept::{Interceptor, intercept_with};
+use coordinator_intercept::{Action, Call, Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
     Acquisition, AssignmentError, AssignmentStore, Backend, Checkpoint, CheckpointError,
-    CheckpointStore, Claim, Eviction, FencingToken, Group, Heartbeat, HeartbeatOutcome,
-    Incarnation, Join, Joined, Key, Keyspace, Leave, Load, LockBackend, LockError, MemberId,
-    MembershipError, MembershipStore, MemoryId, PlannerFence, Release, Renewal, Save, ShardId,
-    StoredCheckpoint, Swap, Swapped, async_trait,
+    CheckpointStore, Claim, ClaimId, Eviction, FencingToken, Group, Heartbeat, HeartbeatOutcome,
+    Incarnation, Instance, Join, Joined, Key, Keyspace, Leave, Load, LockBackend, LockError,
+    MemberId, MembershipError, MembershipStore, MemoryId, PlannerFence, Release, Renewal, Save,
+    ShardId, StoredCheckpoint, Swap, Swapped, async_trait,
 };
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -52,12 +52,16 @@ struct State {
     /// differ so that, for example, an acquire can succeed while all its renewals fail.
     risks: BTreeMap<usize, BTreeMap<&'static str, f64>>,
     new: Vec<Held>,
+    /// The claims whose late acquires are waiting for their key.
+    claims: Vec<Weak<(Instance, ClaimId)>>,
+    targets_until: Option<Instant>,
+    unconfirmed_since: BTreeMap<(Instance, ClaimId), Instant>,
 }
 
 struct Held {
     write: BoxFuture<'static, ()>,
-    /// The key, if the write is an acquire.
-    acquires: Option<Key>,
+    /// The claim, if the write is an acquire.
+    acquires: Option<Claim>,
 }
 
 impl LateRequests {
@@ -70,6 +74,9 @@ impl LateRequests {
                 random: StdRng::seed_from_u64(seed ^ 0x1a7e_5e4d),
                 risks: BTreeMap::new(),
                 new: Vec::new(),
+                claims: Vec::new(),
+                targets_until: None,
+                unconfirmed_since: BTreeMap::new(),
             }),
             has_new: Notify::new(),
         })
@@ -89,6 +96,12 @@ impl LateRequests {
     /// Lets a member's new writes pass. Those that were held back stay in flight.
     pub(crate) fn end(&self, host: usize) {
         self.lock().risks.remove(&host);
+    }
+
+    /// Also disturbs the campaigns that have a late acquire in flight. Independent faults almost never
+    /// line up so that one grant expires unconfirmed, and the late acquire creates the next (T1).
+    pub(crate) fn target_campaigns_until(&self, end: Instant) {
+        self.lock().targets_until = Some(end);
     }
 
     /// Delivers each write at a random time before `end`. Runs until it is dropped.
@@ -114,13 +127,66 @@ impl LateRequests {
             (longest.mul_f64(random.random()), random.random_bool(0.7))
         };
         sleep(delay).await;
-        // A contended key is rarely free, so an acquire at a random time would have no effect.
-        if waits_for_key && let (Some(key), Some(locks)) = (&held.acquires, &self.store.locks) {
-            while matches!(locks.holder(key).await, Ok(Some(_))) {
-                drop(locks.changed(key).await);
+        match (held.acquires.filter(|_| waits_for_key), &self.store.locks) {
+            (Some(claim), Some(locks)) => self.acquire_when_free(&**locks, &claim).await,
+            _ => DELIVERING.scope((), held.write).await,
+        }
+    }
+
+    /// Delivers an acquire once its key is free, which a contended key rarely is. A targeted one waits
+    /// until it is granted. Denied attempts have no effect, so that is the same as a single arrival.
+    async fn acquire_when_free(&self, locks: &dyn LockBackend, claim: &Claim) {
+        let in_flight = Arc::new((claim.instance, claim.id));
+        self.lock().claims.push(Arc::downgrade(&in_flight));
+        while let Ok(holder) = locks.holder(&claim.key).await {
+            if holder.is_none() {
+                let response = DELIVERING.scope((), locks.acquire(claim)).await;
+                if !matches!(response, Ok(Acquisition::HeldBy(_))) || !self.targets(claim) {
+                    return;
+                }
+            }
+            drop(locks.changed(&claim.key).await);
+        }
+    }
+
+    /// Returns whether to disturb a campaign, because one of its late acquires is waiting for the key.
+    fn targets(&self, claim: &Claim) -> bool {
+        let (id, state) = ((claim.instance, claim.id), self.lock());
+        state.targets_until.is_some_and(|end| Instant::now() < end)
+            && state
+                .claims
+                .iter()
+                .filter_map(Weak::upgrade)
+                .any(|it| *it == id)
+    }
+
+    /// Delays a waiter's hint, so that a late acquire's grant is old by the time the waiter finds it.
+    async fn wait_turn(&self, store: &dyn LockBackend, claim: &Claim) -> Result<(), LockError> {
+        let is_targeted = self.targets(claim);
+        store.wait_turn(claim).await?;
+        if is_targeted {
+            sleep(self.ttl / 4).await;
+        }
+        Ok(())
+    }
+
+    /// Drops the renewals that would confirm a claim's first grant, until that grant has expired.
+    fn before(&self, call: Call<'_>) -> Action {
+        if let Call::Renew(claim) = call
+            && !claim.trusted
+            && self.targets(claim)
+        {
+            let id = (claim.instance, claim.id);
+            let since = *self
+                .lock()
+                .unconfirmed_since
+                .entry(id)
+                .or_insert_with(Instant::now);
+            if since.elapsed() < claim.ttl {
+                return Action::unavailable("the connection is down");
             }
         }
-        DELIVERING.scope((), held.write).await;
+        Action::Forward
     }
 
     fn holds_back(&self, host: usize, kind: &'static str) -> bool {
@@ -153,23 +219,31 @@ struct Client {
 }
 
 /// Each entry has an [`Interceptor`] method, the store's call on owned copies of its arguments, and
-/// the key that it acquires, if any. Brackets name the method that copies a borrowed `Option`.
+/// its claim if it is an acquire. Brackets name the method that copies a borrowed `Option`.
 macro_rules! hold_back {
     ($(
         $part:ident: $store:ident fails with $error:ident {$(
             $method:ident($($arg:ident: $type:ty $([$copy:ident])?),*) -> $response:ty
-                = $call:ident($($owned:expr),*) $(, acquires $key:expr)?;
+                = $call:ident($($owned:expr),*) $(, acquires $claim:expr)?;
         )*}
     )*) => {
         #[async_trait]
-        impl Interceptor for Client {$($(
+        impl Interceptor for Client {
+            fn before(&self, call: Call<'_>) -> Action {
+                self.proxy.before(call)
+            }
+
+            async fn wait_turn(&self, store: &dyn LockBackend, claim: &Claim) -> Result<(), LockError> {
+                self.proxy.wait_turn(store, claim).await
+            }
+        $($(
             async fn $method(&self, store: &dyn $store, $($arg: $type),*) -> Result<$response, $error> {
                 let (proxy, kind) = (&self.proxy, stringify!($method));
                 let direct = proxy.store.$part.as_ref();
                 let Some(direct) = direct.filter(|_| proxy.holds_back(self.host, kind)).cloned() else {
                     return store.$call($($arg),*).await;
                 };
-                let acquires = None $(.or(Some($key.clone())))?;
+                let acquires = None $(.or(Some($claim.clone())))?;
                 $(let $arg = $arg $(.$copy())? .to_owned();)*
                 let write = Box::pin(async move { drop(direct.$call($($owned),*).await) });
                 proxy.hold(Held { write, acquires }).await;
@@ -181,7 +255,7 @@ macro_rules! hold_back {
 
 hold_back! {
     locks: LockBackend fails with LockError {
-        acquire(claim: &Claim) -> Acquisition = acquire(&claim), acquires claim.key;
+        acquire(claim: &Claim) -> Acquisition = acquire(&claim), acquires claim;
         renew(claim: &Claim, token: FencingToken) -> Renewal = renew(&claim, token);
         renew_with_identity(claim: &Claim, token: FencingToken) -> (Renewal, Option<MemoryId>)
             = renew_with_identity(&claim, token);

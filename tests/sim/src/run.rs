@@ -210,8 +210,11 @@ impl Stage {
 
     async fn play(&mut self) {
         let late_requests = self.fleet.late_requests.clone();
-        let deliveries = late_requests.deliver_until(self.began + self.fault_phase);
-        let deliveries = tokio::spawn(deliveries);
+        let end = self.began + self.fault_phase;
+        if self.plan.kind() == Kind::Leases {
+            late_requests.target_campaigns_until(end);
+        }
+        let deliveries = tokio::spawn(late_requests.deliver_until(end));
         self.inject_faults().await;
         deliveries.abort();
         self.chaos.heal(&mut self.fleet);

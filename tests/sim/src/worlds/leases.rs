@@ -94,7 +94,11 @@ impl World for Leases {
     }
 
     fn faults(&self) -> Vec<(Class, u32)> {
-        let own = [(Class::Transfer, 6)];
+        let own = [
+            (Class::Transfer, 14),
+            (Class::RestartNewId, 6),
+            (Class::LateRequests, 10),
+        ];
         let mut faults = [&ANY[..], &WORK, &BUS, &own].concat();
         if self.large_steps {
             let replaced = [Class::StoreDataLoss, Class::FailOver, Class::WallBack];
