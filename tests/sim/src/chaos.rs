@@ -398,12 +398,13 @@ impl Chaos {
         let late_write = fleet.observer.query(|state| {
             let former = |id: &usize| {
                 let hold = &state.holds[*id];
-                let later = &state.holds[id + 1..];
+                // No owner would send this write's position, so a fence must be there to reject it.
+                // After data loss, a late request can bring back the former owner's own fence.
+                let later = state.holds[id + 1..].iter();
+                let mut later = later.filter(|it| Some(it.began) > state.data_lost);
                 matches!(hold.kind, HoldKind::Shard { .. } | HoldKind::Item)
                     && hold.lost.is_some()
-                    && later
-                        .iter()
-                        .any(|it| it.what == hold.what && it.token > hold.token && it.claimed)
+                    && later.any(|it| it.what == hold.what && it.token > hold.token && it.claimed)
             };
             let former: Vec<usize> = (0..state.holds.len())
                 .rev()
