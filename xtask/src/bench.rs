@@ -2,6 +2,7 @@
 
 mod availability;
 mod rebuild;
+mod slow_flush;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -43,11 +44,14 @@ const STORE_BENCH: &str = "stores";
 const PEERS: &str = "peers";
 
 // These suites don't run the command.
+const FLEET: &str = "fleet";
 const MYSQL: &str = "mysql";
 const KUBERNETES: &str = "kubernetes";
 
 /// The suites of the store benchmark.
-const SUITES: [&str; 6] = ["postgres", "redis", "sqlite", MYSQL, KUBERNETES, PEERS];
+const SUITES: [&str; 7] = [
+    "postgres", "redis", "sqlite", MYSQL, KUBERNETES, PEERS, FLEET,
+];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     if let [suite, rest @ ..] = arguments
@@ -117,7 +121,7 @@ fn run_store_bench(suite: &str, arguments: &[String]) -> Result<(), Error> {
     let bench = build(&["--bench", STORE_BENCH, "--bin=test-node"])?.pop();
     let missing = || Error::Unexpected("cargo did not build the store benchmark".to_owned());
     let mut command = command(&bench.ok_or_else(missing)?, arguments);
-    if ![MYSQL, KUBERNETES].contains(&suite) {
+    if ![FLEET, MYSQL, KUBERNETES].contains(&suite) {
         build_command()?;
         let node = process::built("release", "test-node");
         let cli = process::built("release", "coordinator");
@@ -129,9 +133,13 @@ fn run_store_bench(suite: &str, arguments: &[String]) -> Result<(), Error> {
     {
         command.env(KUBERNETES_BIN, programs.directory());
     }
-    if suite == PEERS {
+    if [PEERS, FLEET].contains(&suite) {
         command.env("COORDINATOR_TEST_PEERS", build_peers()?);
     }
+    let slows_flushes = suite == FLEET && cfg!(target_os = "linux");
+    let _library = slows_flushes
+        .then(|| slow_flush::preload(&mut command))
+        .transpose()?;
     process::run(&mut command)
 }
 

@@ -74,6 +74,8 @@ Usage: cargo xtask <command> [arguments]
                            --quick           Run fewer rounds, as a smoke test
   bench peers [GROUP..]  Compare with pg_advisory_lock, Redlock, etcd, etcdctl lock and flock, skipping
                          any that aren't installed. Takes the same options
+  bench fleet [GROUP..]  Measure processes that take unrelated locks, with idle bystanders and with a slow
+                         disk. Takes the same options
   bench availability     Print the seconds without work for each store and fault, compared with etcd,
                          and the cost of an idle process. Takes about 15 minutes, and requires Linux
                            --stores A,B      Measure only these stores, such as postgres,etcd

@@ -1,6 +1,7 @@
 //! Compares each backend with a hand-written baseline that does the same job on the same server.
 //! Run it with `cargo xtask bench postgres` (or `redis`, or `sqlite`). `cargo xtask bench peers`
-//! compares Coordinator with other locking tools instead.
+//! compares Coordinator with other locking tools instead, and `cargo xtask bench fleet` measures
+//! locks across many processes.
 //!
 //! The baseline and Coordinator alternate rounds, so both see the same noise. The reported ratio is
 //! the median of the per-round ratios. Each run starts its own server.
@@ -34,6 +35,8 @@ mod items;
 mod kubernetes;
 #[cfg(unix)]
 mod listing;
+#[cfg(unix)]
+mod lock_fleet;
 #[cfg(unix)]
 mod messages;
 #[cfg(all(unix, feature = "mysql"))]
@@ -69,7 +72,9 @@ fn main() -> anyhow::Result<()> {
     if let Some(outcome) = kubernetes::run_as_client() {
         return outcome;
     }
-    peers::run_as_client().unwrap_or_else(run::run)
+    peers::run_as_client()
+        .or_else(lock_fleet::run_as_client)
+        .unwrap_or_else(run::run)
 }
 
 #[cfg(not(unix))]

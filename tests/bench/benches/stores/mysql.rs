@@ -8,16 +8,19 @@ use coordinator_node::Node;
 use coordinator_servers::MySql;
 use futures_util::future::try_join_all;
 use sqlx::{Connection as _, Executor as _, MySqlConnection};
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use crate::claimant::Claimant;
 use crate::figure::{Figure, Target, Unit};
 use crate::nodes::shut_down;
+use crate::peers::protocol::Client;
 use crate::run::{Effort, Group};
 
 const TABLE: &str = "\
-    CREATE TABLE lease (name VARBINARY(255) PRIMARY KEY, token BIGINT, expires DATETIME(6)); \
-    INSERT INTO lease VALUES ('k', 0, NOW(6))";
+    CREATE TABLE IF NOT EXISTS lease \
+    (name VARBINARY(255) PRIMARY KEY, token BIGINT, expires DATETIME(6))";
+const CREATE: &str = "INSERT IGNORE INTO lease VALUES (?, 0, NOW(6))";
 const ACQUIRE: &str = "\
     UPDATE lease SET token = LAST_INSERT_ID(token + 1), expires = NOW(6) + INTERVAL 10 SECOND \
     WHERE name = ? AND expires <= NOW(6)";
@@ -48,10 +51,8 @@ impl Bench {
         )
     }
 
-    /// The baseline is two prepared autocommit statements on a dedicated connection.
     async fn lock(&self) -> Result<Vec<Figure>> {
-        let mut connection = MySqlConnection::connect(&self.server.url()).await?;
-        connection.execute(TABLE).await?;
+        let by_hand = BaselineLock::new(&self.server.url(), "k").await?;
         let locks = coordinator_node::connect(&self.url("locks")).await?.locks;
         let locks = locks.context("the backend does not support locks")?;
         let mut same = Claimant::new(locks.clone(), "k", 1);
@@ -79,7 +80,8 @@ impl Bench {
         ] {
             let mut rounds = Vec::new();
             for number in 0..self.effort.rounds(pause.map_or(1000, |_| 50)) {
-                let baseline = timed(pause, baseline(&mut connection)).await?;
+                let cycle = async { by_hand.release(by_hand.acquire().await?).await };
+                let baseline = timed(pause, cycle).await?;
                 let claimant = if is_new {
                     &mut Claimant::numbered(&locks, number)
                 } else {
@@ -133,20 +135,42 @@ impl Bench {
     }
 }
 
-async fn baseline(connection: &mut MySqlConnection) -> Result<()> {
-    let granted = connection.execute(sqlx::query(ACQUIRE).bind("k")).await?;
-    let released = connection
-        .execute(
-            sqlx::query(RELEASE)
-                .bind("k")
-                .bind(granted.last_insert_id()),
-        )
-        .await?;
-    ensure!(
-        released.rows_affected() == 1,
-        "the baseline's lock was not free"
-    );
-    Ok(())
+/// Two prepared autocommit statements on a dedicated connection.
+pub(crate) struct BaselineLock {
+    connection: Mutex<MySqlConnection>,
+    name: String,
+}
+
+impl BaselineLock {
+    pub(crate) async fn new(url: &str, name: &str) -> Result<Self> {
+        let mut connection = MySqlConnection::connect(url).await?;
+        connection.execute(TABLE).await?;
+        connection.execute(sqlx::query(CREATE).bind(name)).await?;
+        Ok(Self {
+            connection: connection.into(),
+            name: name.to_owned(),
+        })
+    }
+}
+
+impl Client for BaselineLock {
+    type Guard = u64;
+
+    async fn acquire(&self) -> Result<u64> {
+        let acquire = sqlx::query(ACQUIRE).bind(&self.name);
+        let granted = self.connection.lock().await.execute(acquire).await?;
+        Ok(granted.last_insert_id())
+    }
+
+    async fn release(&self, token: u64) -> Result<()> {
+        let release = sqlx::query(RELEASE).bind(&self.name).bind(token);
+        let released = self.connection.lock().await.execute(release).await?;
+        ensure!(
+            released.rows_affected() == 1,
+            "the baseline's lock was not free"
+        );
+        Ok(())
+    }
 }
 
 async fn timed(pause: Option<Duration>, work: impl Future<Output = Result<()>>) -> Result<f64> {

@@ -152,25 +152,25 @@ fn exec_target(metric: Metric, ours: &str, peer: Option<&str>) -> Target {
     }
 }
 
-async fn start_postgres() -> Result<Option<Postgres>> {
+pub(crate) async fn start_postgres() -> Result<Option<Postgres>> {
     Ok(report_if_missing(
         "Postgres",
         Postgres::start(SETTINGS).await?,
     ))
 }
 
-async fn start_redis() -> Result<Option<Redis>> {
+pub(crate) async fn start_redis() -> Result<Option<Redis>> {
     Ok(report_if_missing("Redis", Redis::start(&[]).await?))
 }
 
-async fn start_etcd() -> Result<Option<Etcd>> {
+pub(crate) async fn start_etcd() -> Result<Option<Etcd>> {
     match find("etcd") {
         Some(program) => Etcd::start(&program).await.map(Some),
         None => Ok(None),
     }
 }
 
-fn without_quarantine(redis: &Redis) -> String {
+pub(crate) fn without_quarantine(redis: &Redis) -> String {
     format!("{}?trust_empty_store=true", redis.url())
 }
 

@@ -18,6 +18,7 @@ use coordinator_harness::Postgres;
 use coordinator_node::{Backend, Node};
 use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill};
 
+pub(crate) use self::baseline_lock::BaselineLock;
 use crate::run::{Effort, Group};
 use crate::{crowd, exec_shards, growth, items, schedules, semaphore, sharded_topic};
 

@@ -2,6 +2,7 @@
 //! Coordinator.
 
 mod baseline;
+mod baseline_lock;
 mod durable;
 mod failover;
 mod idle;
@@ -14,6 +15,7 @@ use coordinator_harness::Redis;
 use coordinator_node::{Backend, Node};
 use coordinator_redis::{RedisBackend, RedisConfig};
 
+pub(crate) use self::baseline_lock::BaselineLock;
 use crate::run::{Effort, Group};
 use crate::{crowd, growth, items, schedules, semaphore};
 

@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::figure::{Figure, table};
-use crate::{peers, postgres, redis, sqlite};
+use crate::{lock_fleet, peers, postgres, redis, sqlite};
 
 /// The time limit per group, which turns a hang into a failure.
 const LIMIT: Duration = Duration::from_mins(4);
@@ -20,7 +20,7 @@ const FULL_GROUP_LIMIT: Duration = Duration::from_mins(12);
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask bench")]
 struct Options {
-    /// The store to measure, or `peers` to compare with other tools.
+    /// The store to measure, `fleet` for locks across many processes, or `peers` to compare with other tools.
     suite: Suite,
     /// Run only the groups whose names contain one of these strings.
     filter: Vec<String>,
@@ -46,6 +46,7 @@ enum Suite {
     #[cfg(feature = "kubernetes")]
     Kubernetes,
     Peers,
+    Fleet,
 }
 
 /// Controls the number of rounds, which `--quick` reduces.
@@ -79,6 +80,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
         Suite::Mysql => options.run(crate::mysql::GROUPS, async |effort| {
             crate::mysql::Bench::new(effort)
         }),
+        Suite::Fleet => options.run(lock_fleet::GROUPS, async |effort| Ok(effort)),
         Suite::Peers => options.run(peers::GROUPS, async |effort| {
             println!("{}", peers::GUARANTEES);
             Ok(effort)

@@ -52,7 +52,7 @@ impl Tool {
     }
 
     /// Creates idle contenders for the lock `name`.
-    pub(super) async fn contenders(&self, name: &str, count: usize) -> Result<Vec<Contender<'_>>> {
+    pub(crate) async fn contenders(&self, name: &str, count: usize) -> Result<Vec<Contender<'_>>> {
         let mut contenders = Vec::new();
         for _ in 0..count {
             contenders.push(Contender::start(self, name).await?);
@@ -62,14 +62,14 @@ impl Tool {
 }
 
 /// One of the parties that compete for a lock.
-pub(super) struct Contender<'a> {
+pub(crate) struct Contender<'a> {
     tool: &'a Tool,
     arguments: Vec<String>,
     process: Option<Program>,
 }
 
 impl<'a> Contender<'a> {
-    pub(super) async fn start(tool: &'a Tool, name: &str) -> Result<Self> {
+    pub(crate) async fn start(tool: &'a Tool, name: &str) -> Result<Self> {
         let arguments: Vec<_> = tool
             .arguments
             .iter()
@@ -88,7 +88,7 @@ impl<'a> Contender<'a> {
     }
 
     /// Starts to acquire the lock.
-    pub(super) fn request(&mut self) -> Result<()> {
+    pub(crate) fn request(&mut self) -> Result<()> {
         match self.tool.kind {
             Kind::Library => self.process()?.send("acquire")?,
             Kind::Wrapper => {
@@ -126,7 +126,7 @@ impl<'a> Contender<'a> {
     }
 
     /// Acquires and releases the lock in a loop, and returns one timestamp per cycle.
-    pub(super) async fn cycle(&mut self, duration: Duration) -> Result<Vec<Duration>> {
+    pub(crate) async fn cycle(&mut self, duration: Duration) -> Result<Vec<Duration>> {
         match self.tool.kind {
             Kind::Library => self.cycle_library(duration).await,
             Kind::Wrapper => self.cycle_wrapper(duration).await,

@@ -9,8 +9,8 @@ use coordinator_harness::Program;
 use coordinator_servers::{Folder, Port};
 
 /// A server that is killed on drop.
-pub(super) struct Etcd {
-    pub(super) url: String,
+pub(crate) struct Etcd {
+    pub(crate) url: String,
     // Drop order matters: the process must exit before its files are removed.
     _process: Program,
     _folder: Folder,

@@ -20,7 +20,7 @@ const RELEASE: &str = "WITH quick AS (SELECT set_config('synchronous_commit', 'o
     SELECT pg_notify('raw_lock_' || $4::bigint, '') FROM freed WHERE $4 IS NOT NULL";
 
 /// A lock client with a dedicated session.
-pub(super) struct BaselineLock {
+pub(crate) struct BaselineLock {
     session: Arc<Session>,
     acquire: Statement,
     release: Statement,
@@ -29,7 +29,7 @@ pub(super) struct BaselineLock {
 }
 
 impl BaselineLock {
-    pub(super) async fn new(url: &str, name: &str, owner: usize) -> anyhow::Result<Self> {
+    pub(crate) async fn new(url: &str, name: &str, owner: usize) -> anyhow::Result<Self> {
         let session = session(url).await?;
         session.batch_execute(TABLE).await?;
         Ok(Self {
@@ -47,14 +47,14 @@ impl BaselineLock {
     }
 
     /// Acquires the lock, which must be free.
-    pub(super) async fn acquire(&self) -> anyhow::Result<i64> {
+    pub(crate) async fn acquire(&self) -> anyhow::Result<i64> {
         let parameters: [&(dyn ToSql + Sync); 2] = [&self.name, &self.owner];
         let row = self.session.query_one(&self.acquire, &parameters).await?;
         Ok(row.get(0))
     }
 
     /// Releases the lock, and notifies its next owner.
-    pub(super) async fn release(&self, token: i64, next: Option<usize>) -> anyhow::Result<()> {
+    pub(crate) async fn release(&self, token: i64, next: Option<usize>) -> anyhow::Result<()> {
         let next = next.map(i64::try_from).transpose()?;
         let parameters: [&(dyn ToSql + Sync); 4] = [&self.name, &self.owner, &token, &next];
         self.session.query(&self.release, &parameters).await?;

@@ -11,91 +11,18 @@ use redis::aio::MultiplexedConnection;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use super::Bench;
 use super::baseline::{Listener, connection, listener};
-use crate::claimant::{Claimant, TTL};
+use super::{BaselineLock, Bench};
+use crate::claimant::Claimant;
 use crate::figure::{Figure, Target, Unit, median_secs};
 use crate::nodes::{TIMEOUT, shut_down};
+use crate::peers::protocol::Client as _;
 
 const ROUND: Duration = Duration::from_millis(700);
 /// The number of handoffs in a round.
 const TURNS: usize = 40;
 /// How often to check whether the next client is waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// A typical hand-written lock, with server-side expiry, an increasing token, and a notification
-/// for waiters.
-const ACQUIRE: &str = "\
-local time = redis.call('TIME')
-local now = time[1] * 1000000 + time[2]
-local known = redis.call('HMGET', KEYS[1], 'token', 'expires')
-if tonumber(known[2] or 0) > now then
-  return { 'held', known[1], known[2] }
-end
-local token = string.format('%.0f', math.max(math.floor(now / 1000), tonumber(known[1] or 0) + 1))
-redis.call('HSET', KEYS[1], 'owner', ARGV[1], 'instance', ARGV[2], 'token', token, 'expires', string.format('%.0f', now + ARGV[3]))
-redis.call('PUBLISH', ARGV[4], 'taken ' .. token)
-return { 'granted', token }";
-const RELEASE: &str = "\
-local known = redis.call('HMGET', KEYS[1], 'token', 'instance')
-if known[1] ~= ARGV[2] or known[2] ~= ARGV[1] then
-  return 'not_held'
-end
-redis.call('HSET', KEYS[1], 'expires', '0')
-redis.call('PUBLISH', ARGV[3], 'free ' .. known[1])
-return 'released'";
-
-/// The baseline lock.
-struct Baseline {
-    connection: MultiplexedConnection,
-    acquire: String,
-    release: String,
-    instance: String,
-    key: String,
-    channel: String,
-}
-
-impl Baseline {
-    async fn new(bench: &Bench, key: &str, instance: u128) -> anyhow::Result<Self> {
-        let mut connection = connection(&bench.url()).await?;
-        let mut load = async |script: &str| {
-            let mut load = redis::cmd("SCRIPT");
-            load.arg("LOAD").arg(script);
-            load.query_async(&mut connection).await
-        };
-        let (acquire, release) = (load(ACQUIRE).await?, load(RELEASE).await?);
-        Ok(Self {
-            connection,
-            acquire,
-            release,
-            instance: format!("{instance:032x}"),
-            key: key.to_owned(),
-            channel: format!("{key}/channel"),
-        })
-    }
-
-    async fn acquire(&self) -> anyhow::Result<String> {
-        let mut call = redis::cmd("EVALSHA");
-        call.arg(&self.acquire).arg(1).arg(&self.key).arg("bench");
-        call.arg(&self.instance)
-            .arg(TTL.as_micros().to_string())
-            .arg(&self.channel);
-        let reply: Vec<String> = call.query_async(&mut self.connection.clone()).await?;
-        match &reply[..] {
-            [granted, token] if granted == "granted" => Ok(token.clone()),
-            other => anyhow::bail!("not granted: {other:?}"),
-        }
-    }
-
-    async fn release(&self, token: &str) -> anyhow::Result<()> {
-        let mut call = redis::cmd("EVALSHA");
-        call.arg(&self.release).arg(1).arg(&self.key);
-        call.arg(&self.instance).arg(token).arg(&self.channel);
-        let reply: String = call.query_async(&mut self.connection.clone()).await?;
-        anyhow::ensure!(reply == "released", "{reply}");
-        Ok(())
-    }
-}
 
 /// Creates a backend lock client with its own connection.
 async fn claimant(bench: &Bench, namespace: &str, instance: u128) -> anyhow::Result<Claimant> {
@@ -108,14 +35,14 @@ async fn claimant(bench: &Bench, namespace: &str, instance: u128) -> anyhow::Res
 
 /// Measures uncontended acquire and release.
 pub(super) async fn round_trip(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
-    let baseline_client = Baseline::new(bench, "raw/round", 1).await?;
+    let baseline_client = BaselineLock::new(&bench.url(), "raw/round", 1).await?;
     let mut ours = claimant(bench, "lock_round", 1).await?;
     let node = bench.node(bench.config("lock_node")).await?;
     let (mut backend_rounds, mut node_rounds) = (Vec::new(), Vec::new());
     for round in 0..=bench.rounds(9) {
         let baseline = pairs(async || {
             baseline_client
-                .release(&baseline_client.acquire().await?)
+                .release(baseline_client.acquire().await?)
                 .await
         })
         .await?;
@@ -156,7 +83,7 @@ pub(super) async fn round_trip(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 
 /// Measures acquire and release of a lock whose name has never been used.
 pub(super) async fn new_names(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
-    let mut baseline_client = Baseline::new(bench, "raw/names", 1).await?;
+    let mut baseline_client = BaselineLock::new(&bench.url(), "raw/names", 1).await?;
     let locks = claimant(bench, "lock_names", 1).await?.locks;
     let (mut rounds, mut number) = (Vec::new(), 0_u64);
     for round in 0..=bench.rounds(7) {
@@ -164,7 +91,7 @@ pub(super) async fn new_names(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
             number += 1;
             baseline_client.key = format!("raw/names/{number}");
             let token = baseline_client.acquire().await?;
-            baseline_client.release(&token).await
+            baseline_client.release(token).await
         })
         .await?;
         let ours = pairs(async || {
@@ -234,16 +161,16 @@ pub(super) async fn turn(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 /// The baseline handoff. The release script publishes a notification, and the waiter then runs the
 /// acquire script.
 struct BaselineHandoff {
-    first: Baseline,
+    first: BaselineLock,
     calls: mpsc::UnboundedSender<oneshot::Sender<anyhow::Result<(Instant, String)>>>,
-    second: Baseline,
+    second: BaselineLock,
 }
 
 impl BaselineHandoff {
     async fn start(bench: &Bench) -> anyhow::Result<Self> {
-        let first = Baseline::new(bench, "raw/turn", 1).await?;
-        let waiter = Baseline::new(bench, "raw/turn", 2).await?;
-        let second = Baseline::new(bench, "raw/turn", 2).await?;
+        let first = BaselineLock::new(&bench.url(), "raw/turn", 1).await?;
+        let waiter = BaselineLock::new(&bench.url(), "raw/turn", 2).await?;
+        let second = BaselineLock::new(&bench.url(), "raw/turn", 2).await?;
         let (notifications, mut notified) = mpsc::unbounded_channel();
         let on = move |_: &str, payload: &[u8]| {
             if payload.starts_with(b"free") {
@@ -278,10 +205,10 @@ impl BaselineHandoff {
             let (reply, taken) = oneshot::channel();
             self.calls.send(reply)?;
             let began = Instant::now();
-            self.first.release(&token).await?;
+            self.first.release(token).await?;
             let (at, token) = timeout(TIMEOUT, taken).await???;
             durations.push(at.saturating_duration_since(began));
-            self.second.release(&token).await?;
+            self.second.release(token).await?;
         }
         Ok(median_secs(&durations))
     }
