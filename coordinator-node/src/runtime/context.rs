@@ -345,6 +345,10 @@ impl Context {
 
     /// Returns the first required guarantee that a store doesn't currently provide.
     pub(crate) fn missing_guarantee(&self) -> Option<Guarantee> {
+        // Every acquisition calls this, and a backend formats its guarantees anew each time.
+        if self.required.is_empty() {
+            return None;
+        }
         let found = guarantees(&self.backend);
         let given = |guarantee: &Guarantee| found.iter().all(|part| part.has(*guarantee));
         self.required
