@@ -2,13 +2,13 @@
 --
 -- KEYS: identity, lease, queue, waiters, lease index (unused)
 -- ARGV: group channel, lease name, instance, token, successor or '', the store identity that the
---       holder renewed under or ''
+--       holder renewed under or '', lease channel or ''
 -- Replies: 'released', 'not_held'
 local numbers = require('numbers')
 local now = require('clock').now
 
 local _, lease_key, queue_key, waiters_key = unpack(KEYS)
-local group_channel, name, instance, token, successor, renewed_under = unpack(ARGV)
+local group_channel, name, instance, token, successor, renewed_under, lease_channel = unpack(ARGV)
 
 local stored_token, stored_instance, released, expires, reserved_until =
   unpack(redis.call('HMGET', lease_key, 'token', 'instance', 'released', 'expires', 'kept_until'))
@@ -22,7 +22,7 @@ redis.call('HSET', lease_key, 'released', '1', 'expires', numbers.format(now))
 if renewed_under ~= '' then
   redis.call('HSET', lease_key, 'exempt', renewed_under)
 end
-redis.call('PUBLISH', group_channel, 'l' .. token .. ' ' .. name)
+require('lease_changes').announce(group_channel, lease_channel, token, name)
 
 -- Fast path: with no waiter to wake, skip loading the other libraries.
 if successor == '' and redis.call('ZCARD', queue_key) == 0 then

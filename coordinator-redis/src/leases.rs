@@ -2,22 +2,21 @@
 //! clock (D1, D2).
 
 mod wait_queue;
+mod watches;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{LeaseRequests, NotificationWaiter, Refusal, StoreError};
+use coordinator_backend_kit::{LeaseRequests, Refusal, StoreError};
 use coordinator_core::{
     Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, MemoryId, Release,
     Renewal, StoreChange, StoreStatus,
 };
-use futures_util::future::{select_all, try_join_all};
-use tokio::time::timeout;
 
 use crate::batcher::Request;
 use crate::connections::Connections;
-use crate::names::Tag;
+use crate::names::{Tag, lease_channel};
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, split_head};
 use crate::requests::{RENEW, Requests};
@@ -36,9 +35,6 @@ static LIST: Script = script!(Unchecked, "lease_list").reads();
 static WAIT: Script = script!(ChecksIdentity, "lease_wait");
 static CANCEL_WAIT: Script = script!(Unchecked, "lease_cancel_wait");
 static SWEEP: Script = script!(ChecksIdentity, "lease_sweep");
-
-/// How often to poll in case a notification is lost.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Leases checked per sweep script. One batch blocks the server for about a millisecond.
 const SWEEP_BATCH: u64 = 100;
@@ -112,10 +108,17 @@ fn scope_of(key: &Key) -> &str {
 }
 
 impl Requests {
-    /// Subscribes to notifications for a lease.
-    async fn listen_to_lease(&self, key: &Key) -> Result<NotificationWaiter, StoreError> {
-        let topic = NotificationTopic::lock(&self.connections.names.tag(&group_of(key)), key);
-        self.connections.notifier.listen(topic).await
+    fn lease_topic(&self, key: &Key) -> NotificationTopic {
+        NotificationTopic::lock(&self.connections.names.tag(&group_of(key)), key)
+    }
+
+    /// Returns the argument for `lease_changes.lua`. A cluster's node can't count the subscribers on
+    /// other nodes, so it always tells the whole group.
+    fn channel_argument(&self, tag: &Tag, key: &Key) -> Bytes {
+        if self.connections.settings().is_cluster() {
+            return Bytes::new();
+        }
+        lease_channel(&tag.channel(), key.as_str().as_bytes())
     }
 
     /// Returns the leases' hash tag and Redis keys, or `None` unless they all have the same tag.
@@ -170,6 +173,7 @@ impl LeaseRequests for Requests {
         self.connections.active_tags.touch(&lease_keys.tag);
         let mut args = grant_args(claim, &lease_keys.tag);
         args.push(or_empty(claim.floor).into());
+        args.push(self.channel_argument(&lease_keys.tag, &claim.key));
         let reply = lease_keys.run(&self.connections, &ACQUIRE, args).await?;
         match Verdict::parse(&reply)? {
             (Verdict::Granted, parts) => Ok(Acquisition::Granted(part(parts, 0)?.token()?)),
@@ -230,6 +234,7 @@ impl LeaseRequests for Requests {
             token.to_string().into(),
             next.map_or("", MemberId::as_str).to_owned().into(),
             or_empty(claim.renewed_under.as_ref().map(MemoryId::as_str)).into(),
+            self.channel_argument(&lease_keys.tag, &claim.key),
         ];
         let reply = lease_keys.run(&self.connections, &RELEASE, args).await?;
         match Verdict::parse(&reply)? {
@@ -289,37 +294,26 @@ impl LeaseRequests for Requests {
         Ok(vacated)
     }
 
-    /// Subscribes before reading, like [`Self::changed`].
     async fn any_changed(&self, keys: &[Key]) -> Result<usize, StoreError> {
-        let listening: Vec<_> = keys.iter().map(|key| self.listen_to_lease(key)).collect();
-        let mut waiters = try_join_all(listening).await?;
-        let holders = self.holders_of(keys).await?.unwrap_or_default();
-        let expiry = |(index, holder): (usize, Option<Holder>)| Some((holder?.free_in?, index));
-        let first = holders.into_iter().enumerate().filter_map(expiry).min();
-        let (ends, index) = first.unwrap_or((POLL_INTERVAL, 0));
-        let notified = select_all(waiters.iter_mut().map(|it| Box::pin(it.notified())));
-        let notified = timeout(ends.min(POLL_INTERVAL), notified).await;
-        Ok(notified.map_or(index, |it| it.1))
+        watches::any_changed(self, keys).await
     }
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), StoreError> {
         WaiterGuard::wait(self, claim).await
     }
 
-    /// Subscribes before reading, so that a change right after the read isn't missed.
     async fn changed(&self, key: &Key) -> Result<(), StoreError> {
-        let mut waiter = self.listen_to_lease(key).await?;
-        let held = self.holder(key).await?;
-        // Expiry doesn't trigger a notification, so set a timer for it.
-        let ends = held.and_then(|holder| holder.free_in);
-        let ends = ends.unwrap_or(POLL_INTERVAL);
-        drop(timeout(ends.min(POLL_INTERVAL), waiter.notified()).await);
-        Ok(())
+        self.any_changed(std::slice::from_ref(key)).await.map(drop)
     }
 
-    /// Waits until a different token is announced, or notifications may have been missed.
+    /// Waits until a different token is announced, or notifications may have been missed. A grant
+    /// that can supersede ours is announced to the whole group (D6).
     async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), StoreError> {
-        let mut waiter = self.listen_to_lease(&claim.key).await?;
+        let mut waiter = self
+            .connections
+            .notifier
+            .listen(self.lease_topic(&claim.key))
+            .await?;
         while waiter.notified().await == Some(token.get()) {}
         Ok(())
     }

@@ -8,6 +8,8 @@ use bytes::Bytes;
 use crate::error::ConnectError;
 
 const MAX_NAMESPACE_BYTES: usize = 64;
+/// Follows the hash tag in the name of a group's channel.
+const GROUP_CHANNEL: &str = ":bell";
 
 /// Builds names within one namespace.
 #[derive(Debug, Clone)]
@@ -113,8 +115,29 @@ impl Tag {
 
     /// Returns the group's notification channel.
     pub(crate) fn channel(&self) -> Bytes {
-        [&self.0, ":bell"].concat().into()
+        [&self.0, GROUP_CHANNEL].concat().into()
     }
+}
+
+/// Returns the channel for the watchers of one kind of lease, such as elections (D6). A channel per
+/// lease would slow down reconnects, because each subscription takes a round trip.
+pub(crate) fn lease_channel(group_channel: &[u8], key: &[u8]) -> Bytes {
+    let mut parts = key.splitn(3, |byte| *byte == b'/');
+    let kind = parts.nth(1).filter(|_| parts.next().is_some());
+    [group_channel, b":leases:", kind.unwrap_or_default()]
+        .concat()
+        .into()
+}
+
+/// Returns the channel whose subscribers use [`lease_channel`]. Nothing is published on it.
+pub(crate) fn watching_channel(group_channel: &[u8]) -> Bytes {
+    [group_channel, b":watching"].concat().into()
+}
+
+/// Returns the group's channel that `channel` starts with, or `None` for a process's own channel.
+pub(crate) fn group_channel_of(channel: &Bytes) -> Option<Bytes> {
+    let end = channel.iter().position(|byte| *byte == b'}')? + 1 + GROUP_CHANNEL.len();
+    (end <= channel.len()).then(|| channel.slice(..end))
 }
 
 impl fmt::Display for Tag {

@@ -1,8 +1,8 @@
 //! Dispatches pub/sub notifications from the scripts to waiting tasks. Notifications can be lost in
 //! a failover, so every waiter also has a timer.
 //!
-//! There is one channel per group, plus one per process for wait queue wakeups. The first byte of a
-//! payload identifies the notification type.
+//! There is one channel per group, one per group and kind of lease (D6), and one per process for wait queue
+//! wakeups. The first byte of a payload identifies the notification type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use coordinator_backend_kit::{Mutex, NotificationWaiter, StoreError, Waiters};
-use coordinator_core::{Key, Keyspace};
+use coordinator_core::{ErrorKind, Key, Keyspace};
 use tokio::sync::watch;
 
 use crate::client::{
     Confirmation, EventReceiver, ListenEvent, Listener, SubscriptionControl, has_failed,
 };
-use crate::names::Tag;
+use crate::names::{Tag, group_channel_of, lease_channel, watching_channel};
 
 /// The value a ticket notification carries when it is the waiter's turn.
 pub(crate) const TURN: u64 = 1;
@@ -53,6 +53,17 @@ impl NotificationTopic {
             channel: own_channel,
             subject: subject(b'w', ticket.as_bytes()),
         }
+    }
+
+    fn watching_channel(&self) -> Option<Bytes> {
+        group_channel_of(&self.channel).map(|group| watching_channel(&group))
+    }
+
+    fn lease_channel(&self) -> Option<Bytes> {
+        Some(lease_channel(
+            &self.channel,
+            self.subject.strip_prefix(b"l")?,
+        ))
     }
 
     fn of_group(tag: &Tag, kind: u8, name: &str) -> Self {
@@ -136,18 +147,52 @@ impl Notifier {
         self.next_ticket.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Returns a waiter that receives all future notifications for `topic`. Cancel safe.
+    /// Returns a waiter that receives future notifications for `topic`. For a lease, that only covers
+    /// the ones that are sent to the whole group. Cancel safe.
     pub(crate) async fn listen(
         &self,
         topic: NotificationTopic,
     ) -> Result<NotificationWaiter, StoreError> {
-        let channel = topic.channel.clone();
-        let (waiter, confirmation) = {
+        self.listen_on(topic, None).await
+    }
+
+    /// Like [`listen`](Self::listen), but receives every change to the lease.
+    pub(crate) async fn watch_lease(
+        &self,
+        topic: NotificationTopic,
+    ) -> Result<NotificationWaiter, StoreError> {
+        let channel = topic.lease_channel();
+        self.listen_on(topic, channel).await
+    }
+
+    async fn listen_on(
+        &self,
+        topic: NotificationTopic,
+        lease_channel: Option<Bytes>,
+    ) -> Result<NotificationWaiter, StoreError> {
+        let (main, others) = (
+            topic.channel.clone(),
+            [topic.watching_channel(), lease_channel],
+        );
+        let (waiter, main, others) = {
             let mut state = self.state.lock();
             let waiter = state.waiters.add(topic);
-            (waiter, self.subscribe(&mut state, channel))
+            let mut subscribe = |channel| self.subscribe(&mut state, channel);
+            (
+                waiter,
+                subscribe(main),
+                others.map(|channel| channel.map(&mut subscribe)),
+            )
         };
-        confirmation.await?;
+        main.await?;
+        for confirmation in others.into_iter().flatten() {
+            // If the ACL only allows the group's channel, we count as an older version.
+            if let Err(error) = confirmation.await
+                && error.kind() != ErrorKind::Rejected
+            {
+                return Err(error);
+            }
+        }
         Ok(waiter)
     }
 
@@ -173,8 +218,14 @@ impl NotifierState {
         if self.channels.len() < MANY_CHANNELS {
             return Vec::new();
         }
-        let channels = self.waiters.topics().map(|topic| &topic.channel);
-        let used: BTreeSet<&Bytes> = channels.chain([own_channel]).collect();
+        let channels = self.waiters.topics().flat_map(|topic| {
+            [
+                Some(topic.channel.clone()),
+                topic.watching_channel(),
+                topic.lease_channel(),
+            ]
+        });
+        let used: BTreeSet<Bytes> = channels.flatten().chain([own_channel.clone()]).collect();
         let is_unused = |channel: &Bytes, _: &mut Confirmation| !used.contains(channel);
         let unused = self.channels.extract_if(.., is_unused);
         unused.map(|(channel, _)| channel).collect()
@@ -192,6 +243,7 @@ async fn receive(
         match event {
             ListenEvent::Message { channel, payload } => {
                 if let Some((subject, number)) = parse(&payload) {
+                    let channel = group_channel_of(&channel).unwrap_or(channel);
                     let topic = NotificationTopic { channel, subject };
                     state.waiters.notify(&topic, number);
                 }

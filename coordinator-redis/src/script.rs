@@ -59,6 +59,7 @@ const LIBRARIES: &[(&str, &str)] = libraries![
     "envelope",
     "group_update",
     "identity",
+    "lease_changes",
     "lease_cleanup",
     "leases",
     "log",

@@ -15,6 +15,7 @@ mod locks;
 mod lossless;
 mod max_ttl;
 mod members;
+mod notifications;
 mod other_languages;
 mod repairs;
 mod replaced_data;

@@ -63,10 +63,10 @@ async fn lock_operations_run_a_fixed_number_of_commands() -> anyhow::Result<()> 
         release.push(count(&server, free).await);
         acquire.push(count(&server, async { _ = grant(&locks, &third).await }).await);
     }
-    assert_eq!(fewest(&acquire), Some(10), "{acquire:?}");
-    assert_eq!(fewest(&new_name), Some(13), "{new_name:?}");
-    assert_eq!(fewest(&release), Some(6), "{release:?}");
-    assert_eq!(fewest(&handoff), Some(22), "{handoff:?}");
+    assert_eq!(fewest(&acquire), Some(11), "{acquire:?}");
+    assert_eq!(fewest(&new_name), Some(14), "{new_name:?}");
+    assert_eq!(fewest(&release), Some(7), "{release:?}");
+    assert_eq!(fewest(&handoff), Some(24), "{handoff:?}");
     Ok(())
 }
 
