@@ -146,6 +146,8 @@ pub struct PostgresConfig {
     pub migrate: bool,
     /// Set by [`accept_schema_version_3`](crate::__private::accept_schema_version_3).
     pub(crate) accepts_version_3: bool,
+    /// Set by [`defer_warm_up`](crate::__private::defer_warm_up).
+    pub(crate) defers_warm_up: bool,
     /// Set by [`inspect_only`](crate::__private::inspect_only).
     pub(crate) is_inspector: bool,
     /// Set by [`read_only`](crate::__private::read_only).
@@ -222,6 +224,7 @@ impl PostgresConfig {
             fast_death: true,
             migrate: true,
             accepts_version_3: false,
+            defers_warm_up: false,
             is_inspector: false,
             is_read_only: false,
             accepts_standby: false,

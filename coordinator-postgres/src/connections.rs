@@ -10,7 +10,7 @@ mod session_factory;
 
 use std::borrow::Cow;
 use std::fmt::{self, Display};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use coordinator_backend_kit::{Mutex, NotificationWaiter, lenient_timeout};
@@ -72,6 +72,7 @@ pub(crate) struct Connections {
     pub(crate) pool: Arc<Pool>,
     /// Held while searching for a promoted standby.
     promotion_search: tokio::sync::Mutex<()>,
+    deferred_warm_up: Once,
     _janitor: Option<AbortOnDropHandle<()>>,
 }
 
@@ -86,7 +87,8 @@ pub(crate) enum Plan {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServerFacts {
     pub(crate) control: Option<(ServerInfo, StoreIdentity)>,
-    pub(crate) listener: Option<(ServerInfo, StoreIdentity)>,
+    /// The listening session, and the ID of its server run.
+    pub(crate) listener: Option<(ServerInfo, String)>,
     pub(crate) settings: Option<Settings>,
 }
 
@@ -105,16 +107,16 @@ impl Connections {
             data_check: Arc::new(DataCheck::new(&config, &schema)),
             reconnected: Arc::default(),
         });
-        let first = factory.first_control().await?;
+        let (first, listener) = factory.first_control().await?;
         let store = factory.store_id();
         let control = ReconnectingSession::start("control", first, ControlDialer(factory.clone()));
         let warm_up = async {
-            match control.current() {
+            match control.current().filter(|_| !config.defers_warm_up) {
                 Some(session) => factory.warm_up(&session).await,
                 None => Ok(()),
             }
         };
-        let listener = Box::pin(factory.first_listener(&control));
+        let listener = Box::pin(factory.first_listener(listener, &control));
         let ((), listener) = tokio::try_join!(Box::pin(warm_up), listener)?;
         let listener = listener.map(|first| {
             ReconnectingSession::start("listener", first, ListenerDialer(factory.clone()))
@@ -143,6 +145,7 @@ impl Connections {
             facts: factory.facts.clone(),
             data_check: factory.data_check.clone(),
             temporary: tokio::sync::Mutex::default(),
+            deferred_warm_up: Once::new(),
             factory,
         }))
     }
@@ -155,6 +158,21 @@ impl Connections {
         let connections = self.clone();
         let start = move || start(connections.clone());
         AbortOnDropHandle::new(self.runtime.spawn(self.target.closer.while_open(start)))
+    }
+
+    /// Starts the first session's warm-up now, if `connect` has left it for later.
+    pub(crate) fn start_deferred_warm_up(&self) {
+        self.deferred_warm_up.call_once(|| {
+            if let Some(session) = self
+                .control
+                .current()
+                .filter(|_| self.config.defers_warm_up)
+            {
+                let factory = self.factory.clone();
+                self.runtime
+                    .spawn(async move { factory.warm_up(&session).await });
+            }
+        });
     }
 
     /// Closes or reopens the control and listener sessions. A liveness proof keeps its sessions open.
@@ -314,6 +332,12 @@ impl Connections {
         self.listener.as_ref()
     }
 
+    /// Returns whether this process must watch a lease to be notified of its changes (P28). If not,
+    /// it either polls or counts as an older version (P29).
+    pub(crate) fn registers_watches(&self) -> bool {
+        self.listener.is_some() && self.data_check.has_watches()
+    }
+
     /// Returns the listening session, waiting briefly if it is reconnecting.
     pub(crate) async fn listening_session(&self) -> Result<Arc<Session>, StoreError> {
         match &self.listener {
@@ -339,7 +363,7 @@ impl Connections {
             self.listener().and_then(ReconnectingSession::current)?,
         ];
         let facts = self.facts();
-        let ((server_info, identity), (listener_info, listener_identity)) =
+        let ((server_info, identity), (listener_info, listener_run)) =
             (facts.control?, facts.listener?);
         // Compare PIDs because the cached server information may describe a previous session.
         let is_direct = |session: &Session, server_info: &ServerInfo| {
@@ -347,7 +371,7 @@ impl Connections {
         };
         let are_direct =
             is_direct(&sessions[0], &server_info) && is_direct(&sessions[1], &listener_info);
-        (are_direct && identity.session == listener_identity.session).then_some(sessions)
+        (are_direct && identity.session == listener_run).then_some(sessions)
     }
 
     /// Returns whether our sessions can prove liveness. If not, our leases are only freed when

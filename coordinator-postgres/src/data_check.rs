@@ -49,6 +49,7 @@ pub(crate) struct DataCheck {
     pub(crate) is_lossless: watch::Sender<bool>,
     pub(crate) quarantines: Quarantines,
     is_version_3: AtomicBool,
+    has_watches: AtomicBool,
     leases: &'static str,
     trusts_empty: bool,
     known: Mutex<Known>,
@@ -124,6 +125,7 @@ impl DataCheck {
             is_lossless: watch::Sender::new(false),
             quarantines: Quarantines::default(),
             is_version_3: AtomicBool::new(false),
+            has_watches: AtomicBool::new(false),
             leases: config.leases.as_str(),
             trusts_empty: config.trusts_empty(),
             known: Mutex::default(),
@@ -138,6 +140,13 @@ impl DataCheck {
 
     pub(crate) fn set_schema_version(&self, version: i32) {
         self.is_version_3.store(version == 3, Ordering::Relaxed);
+        self.has_watches.store(version >= 5, Ordering::Relaxed);
+    }
+
+    /// Returns whether the schema had `watch_leases` when this process connected. Only the
+    /// `coordinator` command accepts one that doesn't.
+    pub(crate) fn has_watches(&self) -> bool {
+        self.has_watches.load(Ordering::Relaxed)
     }
 
     /// Returns whether the schema was still at version 3 at the last check. Only the `coordinator`

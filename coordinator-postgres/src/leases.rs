@@ -11,6 +11,7 @@ mod data_loss;
 mod renewal_delay;
 mod settings;
 mod slots;
+mod watches;
 mod writers;
 
 use std::collections::BTreeMap;
@@ -427,6 +428,9 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn any_changed(&self, keys: &[Key]) -> Result<usize, StoreError> {
+        if self.connections.registers_watches() {
+            return watches::any_changed(&self.connections, keys).await;
+        }
         let poll_interval = (self.connections.listener().is_none()).then_some(POLL_INTERVAL);
         slots::any_changed(&self.connections, &lease_ids(keys), poll_interval).await
     }
@@ -434,6 +438,7 @@ impl LeaseRequests for LeaseStore {
     /// Waits in the store's queue until this claim is notified, or the lease is free.
     async fn wait_turn(&self, claim: &Claim) -> Result<(), StoreError> {
         check_texts(claim)?;
+        self.connections.start_deferred_warm_up();
         let mut request = self.request_for(claim);
         let id = Uuid::from_u128(rand::random());
         request.notification_id = id;
@@ -490,6 +495,10 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn changed(&self, key: &Key) -> Result<(), StoreError> {
+        if self.connections.registers_watches() {
+            check_text("key", key.as_str())?;
+            return self.any_changed(std::slice::from_ref(key)).await.map(drop);
+        }
         let id = lease_id(key);
         let mut changes = self.connections.listen(NotificationKind::Lease, id);
         let response = self.read_holder(key).await?;

@@ -225,10 +225,17 @@ pub use transaction::PgTx;
 pub mod __private {
     use crate::PostgresConfig;
 
-    /// Uses a version 3 schema without migrating it, so that an operator can manage a fleet that
-    /// hasn't been upgraded. The backend can't renew leases on such a schema.
+    /// Uses a schema of version 3 or later without migrating it, so that an operator can manage a fleet that
+    /// hasn't been upgraded. The backend can't renew leases on version 3.
     pub fn accept_schema_version_3(mut config: PostgresConfig) -> PostgresConfig {
         config.accepts_version_3 = true;
+        config
+    }
+
+    /// Prepares for handoffs after a second, or at the first wait, instead of while connecting. A
+    /// short command then doesn't wait for that.
+    pub fn defer_warm_up(mut config: PostgresConfig) -> PostgresConfig {
+        config.defers_warm_up = true;
         config
     }
 

@@ -4,12 +4,14 @@ mod rows;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_backend_kit::{MemberRequests, Mutex, Refusal};
 use coordinator_core::{
     Eviction, Group, GroupNews, Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined,
     KnownSince, Leave, MemberId, Snapshot, Version, Versions,
 };
+use tokio::time::sleep;
 use uuid::Uuid;
 
 use crate::connections::{Connections, Plan};
@@ -19,14 +21,14 @@ use crate::notifier::NotificationKind;
 use crate::pacing::pace;
 use crate::query::{Param, ReadColumn as _};
 use crate::read_only;
-use crate::store_error::{StoreError, microseconds, quarantined, unsigned};
+use crate::store_error::{StoreError, classify, microseconds, quarantined, unsigned};
 use crate::verdict::Verdict;
 use rows::{FlatProfile, FlatReport, MembersResponse};
 
 // Statements that return members take the caller's cached store identity and versions, and return
 // only the changes since then.
-const JOIN: &str = "select e.verdict, e.quarantine, e.begun, n.* \
-    from {schema}.enter_group($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) as e \
+const JOIN: &str = "select e.verdict, e.quarantine, e.new_incarnation, n.*, e.is_deferred \
+    from {schema}.add_member($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) as e \
     left join lateral {schema}.members_since(e.verdict in ('member', 'taken'), $1, $3, $14, $15, $16) as n on true";
 // The two nulls and `false` stop `heartbeat` from reading the whole group, as it does for older
 // clients (G9).
@@ -40,6 +42,11 @@ const LEAVE: &str = "select {schema}.leave_group($1, $2, $3)";
 const EVICT: &str = "select {schema}.evict_member($1, $2, $3, $4, $5)";
 const VERSIONS: &str =
     "select members, reports from {schema}.member_group where id = $1 and name = $2";
+/// Sends a deferred notification. If the group has changed again, the later change takes care of it.
+const ANNOUNCE: &str =
+    "select {schema}.ring('m', id) from {schema}.member_group where id = $1 and members = $2";
+/// The interval in which `add_member` sends only one notification to a large group.
+const ANNOUNCE_AFTER: Duration = Duration::from_millis(100);
 
 /// Returns a group's row ID, which is also its notification subject.
 pub(crate) fn group_id(group: &Group) -> Uuid {
@@ -154,6 +161,23 @@ impl Members {
         Ok(MembersResponse::read(&rows)?.changes)
     }
 
+    /// Notifies the group of a join, if it turns out to be the last of a burst (G10). If that fails,
+    /// the members learn of the join from their next heartbeat.
+    fn announce_later(&self, group: Uuid, version: Version) {
+        let connections = Arc::downgrade(&self.connections);
+        self.connections.runtime.spawn(async move {
+            sleep(ANNOUNCE_AFTER).await;
+            if let Some(connections) = connections.upgrade().filter(|it| !it.control().is_closed())
+            {
+                drop(
+                    connections
+                        .call(ANNOUNCE, &[&group, &i64::from(version)])
+                        .await,
+                );
+            }
+        });
+    }
+
     async fn versions(&self, group: &Group) -> Result<Versions, StoreError> {
         let parameters: [&dyn Param; _] = [&group_id(group), &group.as_str()];
         let rows = self.connections.call(VERSIONS, &parameters).await?;
@@ -188,8 +212,16 @@ impl MemberRequests for Members {
             &profile.format,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
-        let rows = self.connections.call_write(JOIN, &parameters, Plan::Fresh);
-        let response = MembersResponse::read(&rows.await?)?;
+        let rows = self
+            .connections
+            .call_write(JOIN, &parameters, Plan::Fresh)
+            .await?;
+        let response = MembersResponse::read(&rows)?;
+        if let (Some(row), Some(changes)) = (rows.first(), &response.changes)
+            && row.try_get("is_deferred").map_err(classify)?
+        {
+            self.announce_later(group_id(&join.group), changes.versions.members);
+        }
         match response.verdict {
             Verdict::Joined => {
                 let (identity, incarnation) = (response.identity()?, response.incarnation()?);

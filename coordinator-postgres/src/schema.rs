@@ -150,7 +150,7 @@ pub(crate) async fn prepare(
     if found > 0 && config.is_read_only {
         return Ok(found);
     }
-    if found >= VERSION || (found == 3 && config.accepts_version_3) {
+    if found >= VERSION || (found >= 3 && config.accepts_version_3) {
         // This build doesn't need the history, so start even if the role can't write to it.
         if recorded == Some(0)
             && let Err(error) = client.batch_execute(&refill_history(schema)).await

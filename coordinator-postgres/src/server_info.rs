@@ -24,6 +24,12 @@ const SERVER_INFO: &str = "select pg_catalog.pg_backend_pid(), \
     pg_catalog.host(pg_catalog.inet_client_addr()), pg_catalog.inet_client_port(), \
     pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port()";
 
+const IDENTITY: &str = "select {schema}.memory() || '/' || birth, {schema}.session_identity(), \
+    max_ttl, leases, {schema}.quarantine() from {schema}.identity";
+/// Replaces [`IDENTITY`] on an older schema. After a migration, it marks us as an older version (P29).
+const IDENTITY_V4: &str =
+    "select memory, session, max_ttl, leases, quarantine from {schema}.hello()";
+
 /// The session details reported by the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ServerInfo {
@@ -142,11 +148,14 @@ pub(crate) async fn read_identity(
         return peek_at_identity(session, schema, config, data_check).await;
     }
     data_check.in_new_session(session).await.map_err(failed)?;
-    let hello =
-        schema.sql("select memory, session, max_ttl, leases, quarantine from {schema}.hello()");
+    let statement = schema.sql(if data_check.has_watches() {
+        IDENTITY
+    } else {
+        IDENTITY_V4
+    });
     let rows = session
         .client()
-        .query_typed(&session.tag(&hello), &[])
+        .query_typed(&session.tag(&statement), &[])
         .await;
     let rows = rows.map_err(failed)?;
     let Some(row) = rows.first() else {

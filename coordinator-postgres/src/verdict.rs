@@ -59,6 +59,8 @@ verdicts! {
     /// The lease was released, but is briefly reserved for a successor.
     Reserved = "kept",
     Free = "free",
+    /// The last change to the lease wasn't broadcast.
+    Unwatched = "unwatched",
     /// This claim was already granted and released.
     ClaimReleased = "was_released",
     Renewed = "renewed",

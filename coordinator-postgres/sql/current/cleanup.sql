@@ -291,6 +291,10 @@ begin
     if not has_more then
         delete from {schema}.handed_off as h where h.id = any (array(
             select e.id from {schema}.handed_off as e for update skip locked));
+        delete from {schema}.lease_watch as w where w.id = any (array(
+            select e.id from {schema}.lease_watch as e
+            where e.id <> {schema}.all_leases() and {schema}.is_watch_over(e.keep_until)
+            for update skip locked));
         large_tables := array(select t::text from {schema}.name_tables() as t
             where pg_catalog.pg_total_relation_size(t) > 524288);
     end if;

@@ -83,6 +83,48 @@ begin
 end $$;
 
 --
+-- Called by version 1 to 4 clients
+--
+
+-- Returns the identities and settings that a client reads on each new session.
+create or replace function {schema}.hello()
+returns table (
+    memory text, session text, quarantine bigint, max_ttl bigint, birth uuid, leases text
+)
+language plpgsql volatile as $$
+begin
+    return query
+        select {schema}.memory() || '/' || known.birth, {schema}.session_identity(),
+            {schema}.quarantine(), known.max_ttl, known.birth, known.leases
+        from {schema}.identity as known;
+    -- The caller expects a notification for every change to a lease (P29).
+    perform {schema}.watch_all_leases();
+end $$;
+
+--
+-- Called by version 2 to 4 clients
+--
+
+-- Like `add_member`, but always notifies the group.
+create or replace function {schema}.enter_group(
+    the_group uuid, group_name text, the_member uuid, member_name text, its_instance uuid,
+    is_fixed boolean, its_ttl bigint, its_floor bigint, its_metadata text[], its_zone text,
+    its_weight bigint, its_keyspaces text[], its_format integer, out verdict text,
+    out quarantine bigint, out begun bigint
+) language plpgsql volatile as $$
+declare
+    is_deferred boolean;
+begin
+    select * into verdict, quarantine, begun, is_deferred
+        from {schema}.add_member(the_group, group_name, the_member, member_name, its_instance,
+            is_fixed, its_ttl, its_floor, its_metadata, its_zone, its_weight, its_keyspaces,
+            its_format);
+    if is_deferred then
+        perform {schema}.ring('m', the_group);
+    end if;
+end $$;
+
+--
 -- Called by version 2 and 3 clients
 --
 

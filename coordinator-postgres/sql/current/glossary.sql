@@ -6,6 +6,7 @@
 -- `docs/internals/protocols.md`.
 --
 --   leases.sql         acquiring, renewing, releasing and waiting
+--   watches.sql        deciding which changes to leases are broadcast
 --   liveness.sql       crash detection
 --   members.sql        joins, heartbeats and evictions
 --   shards.sql         assignments and checkpoints

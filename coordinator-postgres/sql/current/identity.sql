@@ -1,34 +1,18 @@
 -- Store identity, quarantine, and recovery from data loss or a clock that was set back (I1 to I5,
 -- R3).
 
--- Returns the identities and settings that a client reads on each new session.
-create or replace function {schema}.hello()
-returns table (
-    memory text, session text, quarantine bigint, max_ttl bigint, birth uuid, leases text
-)
-language plpgsql volatile as $$
-begin
-    return query
-        select {schema}.memory() || '/' || known.birth, {schema}.session_identity(),
-            {schema}.quarantine(), known.max_ttl, known.birth, known.leases
-        from {schema}.identity as known;
-end $$;
-
 -- Returns the full store identity and the remaining quarantine in milliseconds. Starts a quarantine
 -- if the identity has changed (I2).
 create or replace function {schema}.terms(out memory text, out quarantine bigint)
 language plpgsql volatile as $$
-declare
-    present constant text := {schema}.memory();
-    database constant text := {schema}.database_id();
 begin
     -- Every lease request calls this, so check for the common case in a single statement.
-    select known.memory || '/' || known.birth, 0 into memory, quarantine
+    select known.memory || '/' || known.birth, 0::bigint into memory, quarantine
         from {schema}.identity as known
-        where known.memory = present
+        where known.memory = {schema}.memory()
             and known.since < clock_timestamp() - interval '1 millisecond' * greatest(known.max_ttl,
                 (select d.min_length from {schema}.quarantine_details as d))
-            and (select p.database_id from {schema}.provenance as p) = database;
+            and (select p.database_id from {schema}.provenance as p) = {schema}.database_id();
     if not found then
         quarantine := {schema}.quarantine();
         select known.memory || '/' || known.birth into strict memory
@@ -77,7 +61,20 @@ end $$;
 
 -- Returns the server's part of the store identity (I1): the cluster ID, the timeline, and the OID
 -- of the `identity` table. Restoring a dump changes that OID even though the rows are the same.
-create or replace function {schema}.memory() returns text language plpgsql volatile as $$
+--
+-- Every lease request needs this, so it is a single expression that the planner inlines.
+create or replace function {schema}.memory() returns text language sql volatile as $$
+    select case when pg_catalog.current_setting('coordinator.has_wal_position', true) = 'on'
+        then pg_catalog.current_setting('coordinator.cluster', true)
+            || left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 8)
+            || ('/' || '{schema}.identity'::pg_catalog.regclass::pg_catalog.oid::text)
+        else {schema}.read_server_identity()
+    end
+$$;
+
+-- Implements `memory` for a session's first call, and for a server that reports no WAL position.
+create or replace function {schema}.read_server_identity()
+returns text language plpgsql volatile as $$
 declare
     -- Cache the cluster ID, because the server reads it from a file and it can't change during a
     -- session.
@@ -104,6 +101,7 @@ begin
     if cluster not like '%/%/' then
         cluster := cluster || left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 8)
             || '/';
+        perform pg_catalog.set_config('coordinator.has_wal_position', 'on', false);
     end if;
     return cluster || '{schema}.identity'::pg_catalog.regclass::pg_catalog.oid::text;
 end $$;
@@ -327,17 +325,18 @@ end $$;
 
 -- Returns an ID that differs between a database and its copies (`create database ... template`, or
 -- a Neon branch).
-create or replace function {schema}.database_id() returns text language plpgsql stable as $$
-declare
-    -- Cache the OID, because every lease request needs it and it can't change during a session.
-    database text := nullif(pg_catalog.current_setting('coordinator.database', true), '');
+create or replace function {schema}.database_id() returns text language sql stable as $$
+    select pg_catalog.concat_ws('/',
+        coalesce(nullif(pg_catalog.current_setting('coordinator.database', true), ''),
+            {schema}.cache_database_oid()),
+        pg_catalog.current_setting('neon.timeline_id', true))
+$$;
+
+-- Returns the database's OID, and caches it because it can't change during a session.
+create or replace function {schema}.cache_database_oid() returns text language plpgsql stable as $$
 begin
-    if database is null then
-        select pg_catalog.set_config('coordinator.database', d.oid::text, false) into database
-            from pg_catalog.pg_database as d where d.datname = pg_catalog.current_database();
-    end if;
-    return pg_catalog.concat_ws('/', database,
-        pg_catalog.current_setting('neon.timeline_id', true));
+    return (select pg_catalog.set_config('coordinator.database', d.oid::text, false)
+        from pg_catalog.pg_database as d where d.datname = pg_catalog.current_database());
 end $$;
 
 -- Briefly blocks new leases in a store that is probably new but may have replaced an existing

@@ -10,6 +10,7 @@
 --
 -- This function grants a lease only if nothing is in the way, and reports one that is clearly
 -- held or reserved. It leaves every other case to `acquire_leases`, before writing anything.
+-- Postgres sets up every expression again in each transaction, so the usual case evaluates few.
 create or replace function {schema}.acquire_lease(
     lease_id uuid, lease_key text, claimer text, claim_instance uuid, claim_attempt bigint,
     ttl_micros bigint, token_floor bigint, old_lock bigint, waits_out boolean, proves boolean,
@@ -19,80 +20,86 @@ set jit = off set plan_cache_mode = force_generic_plan set enable_seqscan = off
 set enable_hashjoin = off set enable_mergejoin = off as $$
 declare
     store constant record := {schema}.terms();
-    proof constant text := case when proves then '' else 'unproven' end;
-    known record;
-    seen {schema}.row_lease;
-    is_new boolean := false;
+    lease {schema}.row_lease;
+    -- These are null for a new lease. A locked row can't move, so it is updated by its address.
+    lease_row tid;
+    fence_row tid;
     last_token bigint;
-    moment timestamptz;
+    announced_token bigint;
+    reserved_for text;
+    may_be_queued boolean;
+    checked_at timestamptz;
 begin
     <<single>>
     begin
         exit single when store.quarantine > 0;
-        -- Lock the lease and its fence, unless the lease is clearly held or reserved for another
-        -- member. Locking it then would make that member retry (P20).
-        select r.instance, r.attempt, r.released, r.released_at, r.next, r.expires_at,
-            greatest(r.token, f.token) as token
-            into known from {schema}.row_lease as r, {schema}.fence as f
-            where r.id = lease_id and r.key = lease_key and f.id = lease_id and f.path = 'row'
-                and (r.released or r.expires_at <= clock_timestamp()
-                    or (select p.dead from {schema}.process as p where p.instance = r.instance))
-                and (r.next <> claimer
-                    and r.released_at + interval '1 second' > clock_timestamp()) is not true
+        -- Don't lock a lease that is held or reserved for another member, because that would make
+        -- the member retry (P20). A repeated claim must get its earlier result (W4).
+        select r.ctid, r.token, r.next into lease_row, last_token, reserved_for
+            from {schema}.row_lease as r
+            where r.id = lease_id and r.key = lease_key and r.released
+                and (r.next is null or r.next = claimer)
+                and (r.instance, r.attempt) <> (claim_instance, claim_attempt)
             for update skip locked;
-        if found then
-            moment := clock_timestamp();
-            -- A retry must get its earlier grant (W4).
-            exit single when known.instance = claim_instance and known.attempt = claim_attempt;
-            if not known.released and known.expires_at > moment then
-                exit single when waits_out or known.instance = claim_instance
-                    or not {schema}.holder_is_dead(lease_id);
-            elsif known.next is not null and known.released_at + interval '1 second' > moment then
-                exit single
-                    when {schema}.is_anothers_turn(lease_id, claimer, claim_instance, claim_attempt);
-            end if;
-            last_token := known.token;
-        else
-            select r.* into seen from {schema}.row_lease as r where r.id = lease_id;
-            is_new := not found;
-            moment := clock_timestamp();
-            if not is_new then
-                exit single when seen.key <> lease_key
-                    or seen.instance = claim_instance and seen.attempt = claim_attempt;
-                if seen.released then
-                    result := {schema}.row_look(lease_id, lease_key, moment);
-                    exit single when result.verdict <> 'kept' or result.owner = claimer
-                        or not exists (select from {schema}.fence as f
-                            where f.id = lease_id and f.path = 'row');
-                else
-                    exit single when seen.expires_at <= moment
-                        or exists (select from {schema}.process as p
-                            where p.instance = seen.instance and p.dead);
-                    result := row('held'::text, seen.token, seen.owner, seen.instance,
-                        {schema}.microseconds(seen.expires_at - moment), null::bigint);
+        if not found then
+            select r.* into lease from {schema}.row_lease as r where r.id = lease_id;
+            if found then
+                exit single when lease.key <> lease_key
+                    or (lease.instance, lease.attempt) = (claim_instance, claim_attempt);
+                checked_at := clock_timestamp();
+                if lease.released then
+                    result := {schema}.row_look(lease_id, lease_key, checked_at);
+                    exit single when result.owner = claimer or not exists (
+                        select from {schema}.fence as f where f.id = lease_id and f.path = 'row');
+                elsif lease.expires_at > checked_at and not exists (
+                    select from {schema}.process as p where p.instance = lease.instance and p.dead
+                ) then
+                    result := row('held'::text, lease.token, lease.owner, lease.instance,
+                        {schema}.microseconds(lease.expires_at - checked_at), null::bigint);
                 end if;
-                perform pg_catalog.set_config('synchronous_commit', 'off', true);
-                return;
+                if result.verdict in ('held', 'kept') then
+                    perform pg_catalog.set_config('synchronous_commit', 'off', true);
+                    return;
+                end if;
+                -- The lease or its reservation has expired, or its holder may be dead. Take over
+                -- only if the row is still the same once it is locked.
+                select r.ctid, r.token into lease_row, last_token from {schema}.row_lease as r
+                    where r.id = lease_id and (r.token, r.released, r.expires_at)
+                        = (lease.token, lease.released, lease.expires_at)
+                    for update skip locked;
+                exit single when not found;
+                if not lease.released and lease.expires_at > clock_timestamp() then
+                    exit single when waits_out or lease.instance = claim_instance
+                        or not {schema}.holder_is_dead(lease_id);
+                end if;
+                may_be_queued := true;
             end if;
+        elsif reserved_for is not null then
+            exit single when {schema}.is_anothers_turn(lease_id, claimer, claim_instance, claim_attempt);
+            may_be_queued := true;
         end if;
 
         -- Version 1 clients write their tokens under this lock, so take it first (P21).
         exit single when not pg_catalog.pg_try_advisory_xact_lock(old_lock);
-        if is_new then
-            exit single when exists (select from {schema}.fence as f where f.id = lease_id);
+        if lease_row is null then
+            perform from {schema}.fence as f where f.id = lease_id;
+            exit single when found;
+        else
+            select f.ctid, greatest(f.token, last_token) into fence_row, last_token
+                from {schema}.fence as f where f.id = lease_id and f.path = 'row'
+                for update skip locked;
+            exit single when not found;
         end if;
-        result.token := {schema}.next_number(
-            greatest(last_token, (select c.token from {schema}.closing as c where c.id = lease_id)),
-            token_floor
-        );
+        select c.token into announced_token from {schema}.closing as c where c.id = lease_id;
+        result.token := {schema}.next_number(greatest(last_token, announced_token), token_floor);
         exit single when result.token is null;
 
-        if is_new then
+        if lease_row is null then
             insert into {schema}.row_lease (
                 id, key, owner, instance, attempt, token, expires_at, memory
             ) values (
                 lease_id, lease_key, claimer, claim_instance, claim_attempt, result.token,
-                moment + {schema}.span_of(ttl_micros), store.memory
+                clock_timestamp() + {schema}.span_of(ttl_micros), store.memory
             ) on conflict (id) do nothing;
             exit single when not found;
             insert into {schema}.fence (
@@ -100,24 +107,31 @@ begin
                 memory_identity
             ) values (
                 lease_id, lease_key, result.token, claimer, claim_instance, claim_attempt,
-                ttl_micros / 1000, 'row', proof, store.memory
+                ttl_micros / 1000, 'row', case when proves then '' else 'unproven' end, store.memory
             );
         else
             update {schema}.row_lease as r set
                 owner = claimer, instance = claim_instance, attempt = claim_attempt,
-                token = result.token, expires_at = moment + {schema}.span_of(ttl_micros),
+                token = result.token, expires_at = clock_timestamp() + {schema}.span_of(ttl_micros),
                 released = false, released_at = null, next = null, memory = store.memory
-            where r.id = lease_id;
+            where r.ctid = lease_row;
             update {schema}.fence as f set
                 token = result.token, owner = claimer, instance = claim_instance,
                 attempt = claim_attempt, ttl = ttl_micros / 1000, released = false,
-                released_at = null, next = null, session_identity = proof,
-                memory_identity = store.memory, lock = null
-            where f.id = lease_id;
+                released_at = null, next = null, memory_identity = store.memory, lock = null,
+                session_identity = case when proves then '' else 'unproven' end
+            where f.ctid = fence_row;
         end if;
-        delete from {schema}.lease_waiter as w
-            where (w.id, w.instance, w.attempt) = (lease_id, claim_instance, claim_attempt);
-        perform {schema}.commit_durably(), {schema}.ring('l', lease_id);
+        -- A release with a waiter always leaves a reservation.
+        if may_be_queued then
+            delete from {schema}.lease_waiter as w
+                where (w.id, w.instance, w.attempt) = (lease_id, claim_instance, claim_attempt);
+        end if;
+        perform {schema}.commit_durably();
+        perform from {schema}.watches_on(lease_id);
+        if found then
+            perform {schema}.ring('l', lease_id);
+        end if;
         result.verdict := 'granted';
         return;
     end;
@@ -136,9 +150,10 @@ create or replace function {schema}.release_lease(
 set jit = off set plan_cache_mode = force_generic_plan set enable_seqscan = off
 set enable_hashjoin = off set enable_mergejoin = off as $$
 declare
+    lease_row tid;
     reserved_for text;
 begin
-    perform from {schema}.row_lease as r
+    select r.ctid into lease_row from {schema}.row_lease as r
         where r.id = lease_id and r.instance = claim_instance and r.token = lease_token
             and not r.released and r.expires_at > clock_timestamp()
         for update skip locked;
@@ -148,16 +163,21 @@ begin
         ) as a);
     end if;
     -- Read the queue in a later statement than the one that locks the row (P19).
-    update {schema}.row_lease as r set released = true, released_at = clock_timestamp(), next = case
-            when successor is not null
-                or exists (select from {schema}.lease_waiter as w where w.id = lease_id)
-            then {schema}.call_waiter(lease_id, successor)
-        end
-        where r.id = lease_id returning r.next into reserved_for;
+    perform from {schema}.lease_waiter as w where w.id = lease_id limit 1;
+    if found or successor is not null then
+        reserved_for := {schema}.call_waiter(lease_id, successor);
+    end if;
+    update {schema}.row_lease as r
+        set released = true, released_at = clock_timestamp(), next = reserved_for
+        where r.ctid = lease_row;
     if reserved_for is not null then
         perform {schema}.release_to_old_programs(lease_id);
     end if;
-    perform pg_catalog.set_config('synchronous_commit', 'off', true), {schema}.ring('l', lease_id);
+    perform pg_catalog.set_config('synchronous_commit', 'off', true);
+    perform from {schema}.watches_on(lease_id);
+    if found then
+        perform {schema}.ring('l', lease_id);
+    end if;
     return 'released';
 end $$;
 
@@ -257,6 +277,12 @@ begin
     ) select array_agg(written.id) into granted from written;
     if granted is not null then
         fenced := {schema}.raise_fences(granted, moment, proves);
+        -- If the advisory lock is taken, a watch on a new lease may be starting right now (P28).
+        perform {schema}.ring('l', a.id) from unnest(ids, old_locks) as a (id, old_lock) where case
+            when a.id <> all (granted) then false
+            when pg_catalog.pg_try_advisory_xact_lock(a.old_lock) then {schema}.is_watched(a.id)
+            else true
+        end;
     end if;
     return query select a.place, case
             when a.verdict <> 'granted' or (r.instance, r.attempt) = (a.claimer, a.attempt)
@@ -384,7 +410,6 @@ begin
     delete from {schema}.lease_waiter as w using {schema}.row_lease as r
         where r.id = any (granted)
             and (w.id, w.instance, w.attempt) = (r.id, r.instance, r.attempt);
-    perform {schema}.ring('l', lease) from unnest(granted) as lease;
     return raised;
 end $$;
 
@@ -605,7 +630,7 @@ begin
     ) select array_agg(freed.id) into freed from freed;
     perform {schema}.release_to_old_programs(r.id) from {schema}.row_lease as r
         where r.id = any (freed) and r.next is not null;
-    perform {schema}.ring('l', lease) from unnest(freed) as lease;
+    perform {schema}.ring('l', lease) from unnest(freed) as lease where {schema}.is_watched(lease);
     return query select a.place, case
             when a.id = any (freed) and (r.instance, r.token) = (a.instance, a.token)
                 then 'released'
@@ -899,7 +924,9 @@ begin
     perform {schema}.wait_for_lease(none, '', '', none, 2, none, 1000000, spare, false),
         {schema}.holder_is_dead(none);
     perform {schema}.release_lease(none, none, granted.token, null);
-    perform {schema}.acquire_lease(none, '', '', none, 2, 1000000, null, spare, false, true);
+    -- The first of these grants expires immediately, so the second one is a takeover.
+    perform {schema}.acquire_lease(none, '', '', none, 2, 0, null, spare, false, true),
+        {schema}.acquire_lease(none, '', '', none, 3, 0, null, spare, false, true);
     raise exception using errcode = 'P0001';
 exception when raise_exception then
     perform pg_catalog.set_config('synchronous_commit', 'off', true);

@@ -3,77 +3,88 @@
 -- microseconds.
 
 -- Joins a group with a new incarnation, or returns the existing one if the same instance retries.
+-- If `is_deferred` is true, the caller must notify the group in 100 ms unless it changes again (G10).
 --
 -- Verdicts:
---   'member'       joined with the incarnation `begun`
+--   'member'       joined with the incarnation `new_incarnation`
 --   'taken'        a live member already has this name
 --   'full'         the group has 4,096 live members
 --   'quarantined'  a static name can't join for another `quarantine` milliseconds
 --   'numbers'      no more incarnation numbers are available
-create or replace function {schema}.enter_group(
+create or replace function {schema}.add_member(
     the_group uuid, group_name text, the_member uuid, member_name text, its_instance uuid,
-    is_fixed boolean, its_ttl bigint, its_floor bigint, its_metadata text[], its_zone text,
+    is_static boolean, its_ttl bigint, its_floor bigint, its_metadata text[], its_zone text,
     its_weight bigint, its_keyspaces text[], its_format integer, out verdict text,
-    out quarantine bigint, out begun bigint
+    out quarantine bigint, out new_incarnation bigint,
+    out is_deferred boolean
 ) language plpgsql volatile as $$
 declare
-    told record;
-    life {schema}.member;
-    moment timestamptz;
+    store record;
+    latest {schema}.member;
+    checked_at timestamptz;
     known {schema}.incarnation;
     former bigint;
+    census {schema}.member_census;
+    group_size bigint;
+    old_version bigint;
+    new_version bigint;
 begin
+    is_deferred := false;
     perform {schema}.commit_durably();
     -- This may update the identity row, so call it before locking the group, in the same order as
     -- `heartbeat`.
-    select * into told from {schema}.terms();
+    select * into store from {schema}.terms();
     perform {schema}.lock_group(the_group, group_name);
     perform from {schema}.member as m
         where m.group_id = the_group and m.member_id = the_member order by m.incarnation for update;
-    moment := clock_timestamp();
-    select * into life from {schema}.member as m
+    checked_at := clock_timestamp();
+    select * into latest from {schema}.member as m
         where m.group_id = the_group and m.member_id = the_member order by m.incarnation desc
             limit 1;
-    if life.instance <> its_instance
-        and {schema}.bury_if_dead(the_group, the_member, life.incarnation, moment) then
-        select * into strict life from {schema}.member as m
+    if latest.instance <> its_instance
+        and {schema}.bury_if_dead(the_group, the_member, latest.incarnation, checked_at) then
+        select * into strict latest from {schema}.member as m
             where m.group_id = the_group and m.member_id = the_member
-                and m.incarnation = life.incarnation;
+                and m.incarnation = latest.incarnation;
     end if;
-    if life.ended_at is null and life.expires_at > moment then
+    if latest.ended_at is null and latest.expires_at > checked_at then
         -- An evicted incarnation can't rejoin, even from the same instance.
-        if life.instance <> its_instance or life.evicted then
+        if latest.instance <> its_instance or latest.evicted then
             verdict := 'taken';
             return;
         end if;
         -- This is a retry. The member's trust window starts when this request was sent, so extend
         -- the expiry to match.
         update {schema}.member as m set ttl = its_ttl,
-            expires_at = greatest(m.expires_at, moment + {schema}.span_of(its_ttl)), direct = null
+            expires_at = greatest(m.expires_at, checked_at + {schema}.span_of(its_ttl)), direct = null
             where m.group_id = the_group and m.member_id = the_member
-                and m.incarnation = life.incarnation;
+                and m.incarnation = latest.incarnation;
         -- After the first heartbeat, a delayed join always has a stale profile.
-        if life.beat = 0 and (life.metadata, life.zone, life.weight, life.keyspaces, life.format)
+        if latest.beat = 0 and (latest.metadata, latest.zone, latest.weight, latest.keyspaces, latest.format)
             is distinct from (its_metadata, its_zone, its_weight, its_keyspaces, its_format)
         then
             update {schema}.member as m set
                 metadata = its_metadata, zone = its_zone, weight = its_weight,
                     keyspaces = its_keyspaces, format = its_format
             where m.group_id = the_group and m.member_id = the_member
-                and m.incarnation = life.incarnation;
+                and m.incarnation = latest.incarnation;
             perform {schema}.grow(the_group, true, false);
         end if;
         verdict := 'member';
-        begun := life.incarnation;
+        new_incarnation := latest.incarnation;
         return;
     end if;
     if exists (select from {schema}.member_group as g
-        where g.id = the_group and g.swept_at < moment - interval '1 minute') then
-        perform {schema}.sweep_group(the_group, told.quarantine);
-        perform {schema}.thin_out(the_group, told.quarantine, moment);
+        where g.id = the_group and g.swept_at < checked_at - interval '1 minute') then
+        perform {schema}.sweep_group(the_group, store.quarantine);
+        perform {schema}.thin_out(the_group, store.quarantine, checked_at);
+    -- The census doesn't reflect a tombstone that this join has just created.
+    elsif latest.buried_at is distinct from checked_at then
+        select * into census from {schema}.current_census(the_group, checked_at);
     end if;
-    if 4096 <= (select count(*) from {schema}.member as m
-        where m.group_id = the_group and m.ended_at is null and m.expires_at > moment) then
+    group_size := coalesce(census.unended, (select count(*) from {schema}.member as m
+        where m.group_id = the_group and m.ended_at is null and m.expires_at > checked_at));
+    if group_size >= 4096 then
         verdict := 'full';
         return;
     end if;
@@ -85,39 +96,62 @@ begin
     end if;
     -- The store may have lost a higher incarnation number for this static name, and that
     -- incarnation must not take precedence over the new one (K1, A-SKEW).
-    if told.quarantine > 0 and is_fixed and its_floor is null then
+    if store.quarantine > 0 and is_static and its_floor is null then
         verdict := 'quarantined';
-        quarantine := told.quarantine;
+        quarantine := store.quarantine;
         return;
     end if;
-    begun := {schema}.next_number(known.last, its_floor);
-    if begun is null then
+    new_incarnation := {schema}.next_number(known.last, its_floor);
+    if new_incarnation is null then
         verdict := 'numbers';
         return;
     end if;
-    if told.quarantine = 0 then
+    if store.quarantine = 0 then
         for former in
             select m.incarnation from {schema}.member as m
             where m.group_id = the_group and m.member_id = the_member and m.ended_at is null
                 order by m.incarnation
         loop
-            perform {schema}.bury_if_due(the_group, the_member, former, moment);
+            perform {schema}.bury_if_due(the_group, the_member, former, checked_at);
         end loop;
     end if;
     insert into {schema}.incarnation as i (group_id, member_id, name, last)
-        values (the_group, the_member, member_name, begun)
+        values (the_group, the_member, member_name, new_incarnation)
         on conflict (group_id, member_id) do update set last = excluded.last;
     insert into {schema}.member (
         group_id, member_id, incarnation, name, instance, fixed, ttl, expires_at, metadata, zone,
         weight, keyspaces, format
     ) values (
-        the_group, the_member, begun, member_name, its_instance, is_fixed, its_ttl,
-            moment + {schema}.span_of(its_ttl),
+        the_group, the_member, new_incarnation, member_name, its_instance, is_static, its_ttl,
+            checked_at + {schema}.span_of(its_ttl),
         its_metadata, its_zone, its_weight, its_keyspaces, its_format
     );
-    perform {schema}.grow(the_group, true, false);
+    select g.members into old_version from {schema}.member_group as g where g.id = the_group;
+    new_version := {schema}.next_number(old_version, null);
+    update {schema}.member_group as g set members = new_version where g.id = the_group;
+    -- A join that ended no earlier incarnation adds one member to the census (G9).
+    if census.unended is not null and former is null then
+        update {schema}.member_census as c set members = new_version, unended = c.unended + 1,
+            first_expiry = least(c.first_expiry, checked_at + {schema}.span_of(its_ttl))
+        where c.group_id = the_group;
+    end if;
+    -- Versions follow the clock in milliseconds (K1), so this notifies once in each 100 ms.
+    is_deferred := group_size > 30 and new_version / 100 = old_version / 100;
+    if not is_deferred then
+        perform {schema}.ring('m', the_group);
+    end if;
     verdict := 'member';
 end $$;
+
+-- Returns a large group's stored totals, unless the group has changed since they were counted, a
+-- member may have expired, or they are over a second old (G9).
+create or replace function {schema}.current_census(the_group uuid, checked_at timestamptz)
+returns setof {schema}.member_census language sql stable as $$
+    select c.* from {schema}.member_census as c
+    where c.group_id = the_group and c.first_expiry > checked_at
+        and c.members = (select g.members from {schema}.member_group as g where g.id = the_group)
+        and c.taken_at between checked_at - interval '1 second' and checked_at + interval '1 second'
+$$;
 
 -- Extends a member's TTL and stores its latest report and profile. Locks the group only if either
 -- changed. Heartbeats are accepted during a quarantine.
@@ -265,6 +299,7 @@ begin
                 (select g.members from {schema}.member_group as g where g.id = the_group),
                 moment, count(*), min(m.expires_at)
             from {schema}.member as m where m.group_id = the_group and m.ended_at is null
+                and not exists (select from {schema}.current_census(the_group, moment))
             having count(*) > 256
             on conflict (group_id) do update set members = excluded.members,
                 taken_at = excluded.taken_at, unended = excluded.unended,
@@ -279,9 +314,7 @@ begin
         from {schema}.member_group as g where g.id = the_group
     ), unended as materialized ( -- avoids a per-row recount when statistics are missing
         select c.unended, c.first_expiry, false as has_due
-        from asked as a, {schema}.member_census as c
-        where c.group_id = the_group and c.members = a.members and c.first_expiry > moment
-            and c.taken_at between moment - interval '1 second' and moment + interval '1 second'
+        from {schema}.current_census(the_group, moment) as c
         union all
         select count(*), min(m.expires_at) filter (where m.expires_at > moment),
             bool_or(m.expires_at <= moment)

@@ -173,6 +173,8 @@ begin
                 when d.since + d.min_length * interval '1 millisecond' > excluded.since
                 then d.min_length
             end;
+    -- The watches may have been lost too (P29).
+    perform {schema}.watch_all_leases();
 exception when invalid_column_reference then
     -- A restore hasn't added the primary key yet, and may still load a row of its own.
     return;

@@ -7,7 +7,7 @@ use coordinator_backend_kit::__private::timeout_without_progress;
 use coordinator_backend_kit::{Mutex, lenient_timeout};
 use coordinator_core::StoreId;
 use tokio::sync::Notify;
-use tokio::time::{interval, sleep};
+use tokio::time::{Instant, interval_at, sleep};
 
 use super::{ServerFacts, listen_check, quote_identifier};
 use crate::config::{PostgresConfig, Spill};
@@ -27,6 +27,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for initializing a session, excluding migrations.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
 
+const SERVER_RUN: &str = "select {schema}.session_identity()";
 const WARM_UP: &str = "select {schema}.rehearse_leases()";
 /// After a reconnect, the warm-up waits for this long so that it doesn't delay renewals.
 const WARM_UP_DELAY: Duration = Duration::from_secs(1);
@@ -64,6 +65,9 @@ pub(crate) async fn dial_control(
     }
 }
 
+/// A listening session that has only logged in.
+type Dialed = Result<(Session, ServerInfo), ConnectError>;
+
 pub(super) struct SessionFactory {
     pub(super) config: PostgresConfig,
     pub(super) schema: Schema,
@@ -89,8 +93,9 @@ impl SessionFactory {
         StoreId::new(format!("postgres:{cluster}/{database}/{schema}"))
     }
 
-    /// Opens the first control session, and migrates the schema.
-    pub(super) async fn first_control(&self) -> Result<Session, ConnectError> {
+    /// Opens the first control session, and migrates the schema. While the server checks its data,
+    /// also opens the connection for [`first_listener`](Self::first_listener).
+    pub(super) async fn first_control(&self) -> Result<(Session, Option<Dialed>), ConnectError> {
         let (session, _) = dial_control(&self.target, &self.config).await?;
         let handshake = server_info::handshake(&session, &self.target);
         let server_info = self.with_setup_timeout(handshake).await?;
@@ -100,9 +105,15 @@ impl SessionFactory {
         let pooled = server_info::reject_pooler(&session, &server_info, &self.target).is_err();
         let version = schema::prepare(session.client(), &self.schema, &self.config, pooled).await?;
         self.data_check.set_schema_version(version);
-        self.with_setup_timeout(self.set_up_control(&session, server_info))
-            .await?;
-        Ok(session)
+        let setup = self.with_setup_timeout(self.set_up_control(&session, server_info));
+        let listener = async {
+            if self.config.is_read_only {
+                return Ok(None);
+            }
+            Ok(Some(self.dial_listener().await))
+        };
+        let ((), listener) = tokio::try_join!(biased; setup, Box::pin(listener))?;
+        Ok((session, listener))
     }
 
     /// Opens a session for requests to a closed backend. It is never part of a liveness proof.
@@ -218,12 +229,15 @@ impl SessionFactory {
 
     pub(super) async fn first_listener(
         &self,
+        dialed: Option<Dialed>,
         control: &ReconnectingSession,
     ) -> Result<Option<Session>, ConnectError> {
-        if self.config.is_read_only {
-            return Ok(None);
-        }
-        let mut listener = self.listener_session().await;
+        let mut listener = match dialed {
+            None => return Ok(None),
+            // The control session has just checked the data, so don't wait for another check.
+            Some(Ok((session, info))) => self.with_setup_timeout(self.listen(session, info)).await,
+            Some(Err(error)) => Err(error),
+        };
         if listener.as_ref().is_ok_and(Session::has_substitute_pid)
             && listen_check::loses_notifications(control, &self.notifier, &self.schema).await
         {
@@ -265,30 +279,50 @@ impl SessionFactory {
         }
     }
 
-    async fn listener_session(&self) -> Result<Session, ConnectError> {
-        let session = self.target.dial(Some(options(&self.config))).await?;
-        self.with_setup_timeout(self.set_up_listener(session)).await
-    }
-
-    async fn set_up_listener(&self, session: Session) -> Result<Session, ConnectError> {
-        self.notifier.receive_from(&session, self.schema.channel());
-        let server_info = server_info::handshake(&session, &self.target).await?;
-        server_info::reject_pooler(&session, &server_info, &self.target)?;
-        let identity =
+    async fn next_listener(&self) -> Result<Session, ConnectError> {
+        let (session, server_info) = self.dial_listener().await?;
+        self.with_setup_timeout(async {
             server_info::read_identity(&session, &self.schema, &self.config, &self.data_check)
                 .await?;
+            self.listen(session, server_info).await
+        })
+        .await
+    }
+
+    async fn dial_listener(&self) -> Dialed {
+        let session = self.target.dial(Some(options(&self.config))).await?;
+        let handshake = server_info::handshake(&session, &self.target);
+        let server_info = self.with_setup_timeout(handshake).await?;
+        server_info::reject_pooler(&session, &server_info, &self.target)?;
+        Ok((session, server_info))
+    }
+
+    async fn listen(
+        &self,
+        session: Session,
+        server_info: ServerInfo,
+    ) -> Result<Session, ConnectError> {
+        self.notifier.receive_from(&session, self.schema.channel());
         // The shared lock marks the schema as in use for the lifetime of the session (I5).
         let (channel, fleet_lock) = (self.schema.channel(), self.schema.fleet_lock());
         let mut start = vec![
             format!("listen \"{channel}\""),
             format!("select pg_catalog.pg_advisory_lock_shared({fleet_lock})"),
         ];
+        if self.data_check.has_watches() {
+            let watching = self.schema.watching_lock();
+            start.push(format!(
+                "select pg_catalog.pg_advisory_lock_shared({watching})"
+            ));
+        }
         for channel in self.notifier.channels() {
             start.push(format!("listen {}", quote_identifier(&channel)));
         }
-        let listening = session.client().batch_execute(&start.join("; ")).await;
-        listening.map_err(|error| ConnectError::failed("listen", error))?;
-        self.facts.lock().listener = Some((server_info, identity));
+        let (start, server_run) = (start.join("; "), session.tag(&self.schema.sql(SERVER_RUN)));
+        let client = session.client();
+        let listening = tokio::try_join!(biased; client.query_typed_one(&server_run, &[]), client.batch_execute(&start));
+        let (server_run, ()) = listening.map_err(|error| ConnectError::failed("listen", error))?;
+        self.facts.lock().listener = Some((server_info, server_run.get(0)));
         Ok(session)
     }
 }
@@ -302,7 +336,7 @@ impl Dialer for ControlDialer {
 
     fn session_started(&self, session: &Arc<Session>) {
         let (_, control_sessions) = self.0.target.current_host();
-        if control_sessions == 1 {
+        if control_sessions == 1 && !self.0.config.defers_warm_up {
             return; // `Connections::connect` warms up the first session.
         }
         let (factory, session) = (Arc::downgrade(&self.0), Arc::downgrade(session));
@@ -321,14 +355,20 @@ pub(super) struct ListenerDialer(pub(super) Arc<SessionFactory>);
 
 impl Dialer for ListenerDialer {
     async fn dial(&self, _: Option<Session>) -> Result<Session, ConnectError> {
-        self.0.listener_session().await
+        self.0.next_listener().await
     }
 
     fn session_started(&self, session: &Arc<Session>) {
         self.0.notifier.connected();
         let (data_check, reconnected) = (self.0.data_check.clone(), self.0.reconnected.clone());
         let (session, notifier) = (Arc::downgrade(session), self.0.notifier.clone());
-        tokio::spawn(probe(session, notifier, data_check, reconnected));
+        // A session's first probe compiles the data check, which would slow down a short command.
+        let delay = if self.0.config.defers_warm_up {
+            WARM_UP_DELAY
+        } else {
+            Duration::ZERO
+        };
+        tokio::spawn(probe(session, notifier, data_check, reconnected, delay));
     }
 
     fn session_ended(&self) {
@@ -346,8 +386,9 @@ async fn probe(
     notifier: Arc<Notifier>,
     data_check: Arc<DataCheck>,
     reconnected: Arc<Notify>,
+    first_delay: Duration,
 ) {
-    let mut ticks = interval(PROBE_INTERVAL);
+    let mut ticks = interval_at(Instant::now() + first_delay, PROBE_INTERVAL);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}

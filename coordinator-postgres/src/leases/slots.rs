@@ -65,7 +65,7 @@ pub(super) async fn any_changed(
 }
 
 /// Converts a row's `place` to an index into `ids`.
-fn index(row: &Row, ids: &[Uuid]) -> Result<usize, StoreError> {
+pub(super) fn index(row: &Row, ids: &[Uuid]) -> Result<usize, StoreError> {
     let place: i64 = row.read(0)?;
     let index = usize::try_from(place - 1).ok().filter(|it| *it < ids.len());
     index.ok_or_else(|| StoreError::unreadable(&place.to_string()))

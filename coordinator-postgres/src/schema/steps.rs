@@ -2,7 +2,7 @@
 
 /// The schema version this build requires. Newer versions also work because migrations are
 /// additive.
-pub(crate) const VERSION: i32 = 4;
+pub(crate) const VERSION: i32 = 5;
 
 #[rustfmt::skip]
 pub(super) const STEPS: &[super::Step] = &[
@@ -56,5 +56,11 @@ pub(super) const STEPS: &[super::Step] = &[
         include_str!("../../sql/0004/50_functions.generated.sql"),
         include_str!("../../sql/0004/60_first_start.sql"),
         include_str!("../../sql/0004/90_privileges.generated.sql"),
+    ]),
+    (5, &[
+        include_str!("../../sql/0005/10_watches.sql"),
+        include_str!("../../sql/0005/50_functions.generated.sql"),
+        include_str!("../../sql/0005/60_older_listeners.sql"),
+        include_str!("../../sql/0005/90_privileges.generated.sql"),
     ]),
 ];

@@ -267,6 +267,10 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("D4", COSTS),
     ("D5", COSTS),
     ("G9", COSTS),
+    ("G10", COSTS),
+    ("P28", COSTS),
+    ("P29", COSTS),
+    ("D6", COSTS),
     (
         "S13",
         "work takes no virtual time, so it can't delay a heartbeat; the node's tests count polls",

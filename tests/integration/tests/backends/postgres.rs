@@ -18,6 +18,7 @@ mod listing;
 mod long_ttls;
 mod members;
 mod migrations;
+mod notifications;
 mod old_clients;
 mod other_languages;
 mod pauses;

@@ -166,8 +166,8 @@ fn is_dead(state: MemberState) -> bool {
 }
 
 const ALL: &str = "true";
-/// Both sessions share one lock. The listener holds a second one, which marks the schema as in use.
-const LISTENER: &str = "(select count(*) from pg_locks l where l.pid = a.pid and locktype = 'advisory' and mode = 'ShareLock' and granted) = 2";
+/// Both sessions share one lock. The listener also holds the fleet lock and the watching lock.
+const LISTENER: &str = "(select count(*) from pg_locks l where l.pid = a.pid and locktype = 'advisory' and mode = 'ShareLock' and granted) = 3";
 const CONTROL: &str = "(select count(*) from pg_locks l where l.pid = a.pid and locktype = 'advisory' and mode = 'ShareLock' and granted) = 1";
 
 async fn has_proof(server: &Client, schema: &Schema, process: &Process) -> bool {
@@ -229,12 +229,12 @@ async fn until_back(server: &Client, process: &Process) {
     }
 }
 
-/// Counts a process's advisory locks, excluding the fleet lock.
+/// Counts a process's advisory locks, excluding the fleet lock and the watching lock.
 async fn locks(server: &Client, process: &Process) -> i64 {
     let sql = "select count(*) from pg_locks l join pg_stat_activity a using (pid) \
         where application_name = $1 and locktype = 'advisory' and granted";
     let row = server.query_one(sql, &[&process.application_name]).await;
-    row.expect("query failed").get::<_, i64>(0) - 1
+    row.expect("query failed").get::<_, i64>(0) - 2
 }
 
 /// G5: when all of a process's sessions close, its watcher declares it dead. If the process is

@@ -59,7 +59,7 @@ async fn a_single_claim_that_ignores_the_quarantine_is_caught() {
 async fn a_single_claim_that_ignores_a_reservation_is_caught() {
     if let Some(store) = Store::postgres().await {
         store
-            .edit_function("acquire_lease", "r.next <> claimer", "false")
+            .edit_function("acquire_lease", "r.next = claimer", "true")
             .await;
         assert_caught(waiters::compare(&store), "right: Err((").await;
     }

@@ -14,6 +14,16 @@ const REPORT: &str = "select not was_dead from {schema}.process_report(\
 const UPDATE: &str = "select n.unended = {size} from {schema}.member_group as g, \
     {schema}.members_since(true, g.id, null, (select memory from {schema}.terms()), g.members, \
     g.reports) as n";
+const JOIN: &str = "select bool_and(n.unended = {size} + 1) from {schema}.member_group as g, \
+    gen_random_uuid() as own, {schema}.add_member(g.id, g.name, own, own::text, own, false, \
+    30000000, null, '{}', null, 1, '{}', 1) as a, {schema}.members_since(a.verdict = 'member', \
+    g.id, own, (select memory from {schema}.terms()), g.members, g.reports) as n";
+
+/// G9.
+#[tokio::test]
+async fn a_join_right_after_another_reads_no_other_members() {
+    assert_reads_only_own_rows(JOIN).await;
+}
 
 /// G9.
 #[tokio::test]
@@ -54,6 +64,7 @@ async fn assert_reads_only_own_rows(statement: &str) {
              from {name}.member as m, \
              generate_series((select count(*) + 1 from {name}.member), {size} - 1) as i \
              where m.name = 'own'; \
+             delete from {name}.member_census; \
              analyze {name}.member; set plan_cache_mode = force_generic_plan"
         );
         client.batch_execute(&fill).await.expect("query failed");
@@ -84,6 +95,9 @@ async fn members_read(client: &Client, schema: &Schema, statement: &str) -> i64 
     let row = client.query_one(statement, &[]).await;
     assert!(row.expect("statement failed").get::<_, bool>(0));
     let read = count().await - before;
-    client.batch_execute("commit").await.expect("commit failed");
+    client
+        .batch_execute("rollback")
+        .await
+        .expect("rollback failed");
     read
 }

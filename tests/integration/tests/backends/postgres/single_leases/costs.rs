@@ -17,7 +17,7 @@ const SETTINGS: &[(&str, &str)] = &[
 const COSTS: &str = r"select
     coalesce(sum(calls) filter (where toplevel and query ~ '(acquire|release)_leases?\('), 0)::bigint,
     coalesce(sum(calls) filter (where query ~ '(acquire|release)_leases\('), 0)::bigint,
-    coalesce(sum(calls) filter (where not toplevel and query ~ 'lease_id|the_id'), 0)::bigint,
+    coalesce(sum(calls) filter (where not toplevel and query ~ 'lease_id|the_id|(lease|fence)_row\M'), 0)::bigint,
     coalesce(sum(rows) filter (where query ~ '^(insert into|update|delete from) \S+\.(row_lease|fence|closing|lease_waiter) '), 0)::bigint
     from pg_stat_statements";
 
@@ -128,13 +128,13 @@ async fn single_requests_have_a_fixed_cost() {
             takeover
         ],
         [
-            single(8, 2),
+            single(7, 2),
             single(6, 2),
-            single(3, 1),
+            single(4, 1),
             single(2, 0),
-            single(9, 3),
-            single(7, 3),
-            single(7, 2)
+            single(10, 3),
+            single(8, 3),
+            single(10, 2)
         ]
     );
 }
