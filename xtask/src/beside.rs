@@ -1,13 +1,16 @@
-//! `cargo xtask beside [REVISION]`: runs shared locks in a fleet that includes a past release.
+//! `cargo xtask beside [REVISION]`: checks shared locks and wakeups in a fleet that includes a past release.
 
+use std::fs;
 use std::path::PathBuf;
 
 use crate::error::Error;
+use crate::packages::write;
 use crate::process::{self, cargo};
 use crate::released::sources;
 
 /// Versions 0.1.3 and 0.1.2. Shared locks make different requests in each.
 const RELEASES: [&str; 2] = ["0ddda720", "39d64bfd"];
+const CLIENT: &str = "src/bin/lease-client.rs";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     match arguments {
@@ -21,17 +24,34 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
 }
 
 fn test_beside(revision: &str) -> Result<(), Error> {
+    // As a part of the command's package, the client shares its build.
+    let client = fs::read_to_string(process::root().join("tests/integration").join(CLIENT));
+    let client = client.map_err(Error::io(format!("read {CLIENT}")))?;
+    write(
+        &checkout(revision)?.join("coordinator-cli").join(CLIENT),
+        &client,
+    )?;
     let old = build_command(revision, "debug")?;
+    let mut wakeups = cargo([
+        "xtask",
+        "test",
+        "--test",
+        "backends",
+        "wakeups::",
+        "--",
+        "--nocapture",
+    ]);
+    process::run(wakeups.env(
+        "COORDINATOR_TEST_OLD_CLIENT",
+        old.with_file_name("lease-client"),
+    ))?;
     let mut test = cargo(["xtask", "test", "--slow", "optional_stores"]);
     process::run(test.env("COORDINATOR_TEST_OLD_CLI", old))
 }
 
 /// Builds the command of a past revision with the `debug` or `release` profile, and returns its path.
 pub(crate) fn build_command(revision: &str, profile: &str) -> Result<PathBuf, Error> {
-    let directory = process::target_dir().join("beside").join(revision);
-    if !directory.join("Cargo.toml").exists() {
-        sources::extract(revision, &[], &directory)?;
-    }
+    let directory = checkout(revision)?;
     let (target, mut build) = (directory.join("target"), cargo(["build", "--locked"]));
     build.args([
         "--package=coordinator-cli",
@@ -43,4 +63,12 @@ pub(crate) fn build_command(revision: &str, profile: &str) -> Result<PathBuf, Er
         .args((profile == "release").then_some("--release"));
     process::run(build.current_dir(&directory))?;
     Ok(target.join(profile).join("coordinator"))
+}
+
+fn checkout(revision: &str) -> Result<PathBuf, Error> {
+    let directory = process::target_dir().join("beside").join(revision);
+    if !directory.join("Cargo.toml").exists() {
+        sources::extract(revision, &[], &directory)?;
+    }
+    Ok(directory)
 }

@@ -26,12 +26,17 @@ pub(crate) fn is_selected() -> bool {
 /// example.
 pub(crate) fn cargo(subcommand: &str) -> Command {
     let mut cargo = process::cargo([subcommand, "--workspace", "--all-features"]);
+    apply_to(&mut cargo);
+    cargo
+}
+
+/// Makes a cargo command reuse this build's artifacts, if it is selected.
+pub(crate) fn apply_to(cargo: &mut Command) {
     if is_selected() {
         let clippy = process::root().join("xtask/src/clippy.sh");
         cargo.env("RUSTC_WORKSPACE_WRAPPER", clippy);
         cargo.env("CARGO_INCREMENTAL", "0");
     }
-    cargo
 }
 
 /// Compiles and lints every target, and saves cargo's JSON messages in [`messages`].

@@ -146,6 +146,7 @@ fn run_selected(arguments: &[String], tally: &mut Tally) -> Result<(), Error> {
     }
     let servers = Servers::for_tests(arguments)?;
     let mut command = process::cargo(["test", "--no-fail-fast"]);
+    shared_build::apply_to(&mut command);
     command.arg("--all-features");
     if !arguments
         .iter()

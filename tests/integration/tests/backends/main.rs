@@ -11,6 +11,7 @@ mod postgres;
 mod redis;
 mod redis_topologies;
 mod rules;
+mod wakeups;
 
 /// The parts of `cargo xtask sql` that don't touch the file system.
 #[path = "../../../../xtask/src/sql"]
