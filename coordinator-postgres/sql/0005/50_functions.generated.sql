@@ -707,6 +707,19 @@ begin
             on conflict (group_id) do update set members = excluded.members,
                 taken_at = excluded.taken_at, unended = excluded.unended,
                 first_expiry = excluded.first_expiry;
+    -- Refresh the totals before they run out, or every member would count whenever the joins slow down.
+    -- Only a heartbeat does this, because it has to wait for a commit anyway.
+    elsif pg_catalog.pg_current_xact_id_if_assigned() is not null then
+        perform from {schema}.member_census as c
+            where c.group_id = the_group and c.taken_at < moment - interval '0.5 seconds'
+            for update skip locked;
+        if found then
+            update {schema}.member_census as c set taken_at = moment,
+                members = (select g.members from {schema}.member_group as g where g.id = the_group),
+                (unended, first_expiry) = (select count(*), coalesce(min(m.expires_at), moment)
+                    from {schema}.member as m where m.group_id = the_group and m.ended_at is null)
+            where c.group_id = the_group;
+        end if;
     end if;
     -- A single statement keeps versions and members consistent. Every member calls this after each
     -- change, so scan the group at most once unless a member is due.

@@ -43,6 +43,30 @@ async fn an_update_right_after_a_join_reads_no_other_members() {
     assert_reads_only_own_rows(UPDATE).await;
 }
 
+/// G9.
+#[tokio::test]
+async fn only_a_writing_update_refreshes_old_totals() {
+    let Some(schema) = fresh_schema() else { return };
+    let (_backend, members, client) = backend(&schema).await;
+    join(&members, "own").await;
+    let sql = |text: &str| {
+        text.replace("{schema}", schema.name())
+            .replace("{size}", "1")
+    };
+    let old = "insert into {schema}.member_census (group_id, members, taken_at, unended, first_expiry) \
+        select id, members, '2000-01-01', 300, '2000-01-01' from {schema}.member_group";
+    client.batch_execute(&sql(old)).await.unwrap();
+    let totals = sql("select unended from {schema}.member_census");
+    for (write, expected) in [("", 300), ("update {schema}.member set beat = 1;", 1)] {
+        client
+            .batch_execute(&sql(&format!("{write}{UPDATE}")))
+            .await
+            .unwrap();
+        let row = client.query_one(&totals, &[]).await.unwrap();
+        assert_eq!(row.get::<_, i64>(0), expected);
+    }
+}
+
 /// Runs `statement` for one member of a growing group. The statement must return true.
 async fn assert_reads_only_own_rows(statement: &str) {
     let Some(schema) = fresh_schema() else { return };
