@@ -41,7 +41,7 @@ impl Clocks {
             is_virtual: is_time_virtual(),
             last: Mutex::default(),
         };
-        let (steady, wall) = (clocks.steady(), clocks.wall());
+        let (steady, wall) = clocks.read();
         *clocks.last.lock() = Now {
             steady,
             fleet: wall,
@@ -65,7 +65,7 @@ impl Clocks {
     /// Advances fleet time to at least `seen`, and reads the clocks.
     pub(super) fn advance_to(&self, seen: Moment) -> Now {
         let mut last = self.last.lock();
-        let (steady, wall) = (self.steady(), self.wall());
+        let (steady, wall) = self.read();
         let elapsed = steady.since(last.steady);
         let fleet = (last.fleet + elapsed).max(wall).max(seen);
         let has_jumped = wall.since(last.wall) > elapsed + MIN_SUSPEND;
@@ -77,6 +77,15 @@ impl Clocks {
             resumed,
         };
         *last
+    }
+
+    /// Returns the steady time and the wall clock time.
+    ///
+    /// The wall clock is read first. Otherwise, fleet time would count a pause between the readings
+    /// twice: once in this wall clock time, and again in the next steady interval.
+    fn read(&self) -> (Moment, Moment) {
+        let wall = self.wall();
+        (self.steady(), wall)
     }
 
     fn wall(&self) -> Moment {
@@ -109,6 +118,42 @@ pub(super) fn millis(time: Moment) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const PAUSE: Duration = Duration::from_millis(5);
+
+    /// Two clocks that agree, on a thread that can be preempted after its next reading.
+    #[derive(Default)]
+    struct Preempted {
+        time: Mutex<Moment>,
+        next_pause: Mutex<Duration>,
+    }
+
+    impl Clock for Preempted {
+        fn now(&self) -> Moment {
+            let mut time = self.time.lock();
+            let resumed = *time + std::mem::take(&mut *self.next_pause.lock());
+            std::mem::replace(&mut time, resumed)
+        }
+
+        fn steady(&self) -> Moment {
+            self.now()
+        }
+
+        fn wall_millis(&self) -> u64 {
+            millis(self.now())
+        }
+    }
+
+    #[test]
+    fn a_pause_between_the_two_readings_counts_once() {
+        let clock = Arc::new(Preempted::default());
+        *clock.next_pause.lock() = PAUSE;
+        let clocks = Clocks::new(Some(clock.clone()));
+        assert_eq!(clocks.now().fleet, clock.now());
+        *clock.next_pause.lock() = PAUSE;
+        clocks.now();
+        assert_eq!(clocks.now().fleet, clock.now());
+    }
 
     /// Otherwise, a conformance test in virtual time would fail whenever its thread is stalled.
     #[tokio::test(start_paused = true)]
