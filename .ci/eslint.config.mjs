@@ -9,5 +9,9 @@ export default [
     languageOptions: { globals: globals.nodeBuiltin },
     rules: { "no-unused-vars": ["error", { varsIgnorePattern: "^_$" }] },
   },
+  {
+    files: ["bindings/apps/node_hosts/next/**/*.js"],
+    languageOptions: { globals: globals.nodeBuiltin, parserOptions: { ecmaFeatures: { jsx: true } } },
+  },
   { files: ["bindings/**/*.cjs"], languageOptions: { globals: globals.node } },
 ];

@@ -14,7 +14,7 @@ pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
 pub use crate::runtime::failure_reports::{FailureReport, redacted};
 #[cfg(feature = "schedule")]
-pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions};
+pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, ScheduleSet, crontab_versions};
 use crate::shards::failing::FailingWork;
 pub use crate::shards::failing::Problem;
 pub use crate::shards::{forward_shards, item_failed, item_finished, local_source};
@@ -65,6 +65,19 @@ pub fn blockage(node: &Node, lock: &str) -> Option<String> {
 #[cfg(feature = "schedule")]
 pub fn schedule_control(node: &Node, name: String) -> crate::ScheduleControl {
     crate::ScheduleControl::new(node.inner.context.clone(), name)
+}
+
+/// Returns a handle to the stored state of a schedule set.
+#[cfg(feature = "schedule")]
+pub fn schedule_set(node: &Node, name: String) -> ScheduleSet {
+    let context = node.inner.context.clone();
+    ScheduleSet { context, name }
+}
+
+/// Marks a schedule as a row of a set that is assigned to this member (J5).
+#[cfg(feature = "schedule")]
+pub fn in_schedule_set(schedule: crate::Schedule) -> crate::Schedule {
+    schedule.for_set()
 }
 
 /// Returns a handle to the stored state of crontab jobs.

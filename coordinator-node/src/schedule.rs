@@ -40,6 +40,7 @@ pub use self::attempt::ScheduledRun;
 pub use self::calendar::{Calendar, CalendarError};
 pub use self::catalog::{CRONTAB_KEY, Origin, crontab_versions};
 pub use self::control::crontabs::Crontabs;
+pub use self::control::sets::ScheduleSet;
 pub use self::control::{ScheduleControl, ScheduleError};
 pub use self::outcome::RunOutcome;
 use self::plan::{Definition, MAX_DETAIL_CHARS};
@@ -314,6 +315,11 @@ impl Schedule {
         self.settings.starts_after = starts_after;
         self.settings.is_replaceable = true;
         self
+    }
+
+    pub(crate) fn for_set(mut self) -> Self {
+        self.settings.in_set = true;
+        self.spread()
     }
 
     fn into_scheduler(self, name: String, election: Election) -> Result<Scheduler, AcquireError> {

@@ -191,6 +191,7 @@ impl Inner {
         });
         // Don't wait for a DNS lookup that hangs.
         runtime.shutdown_timeout(Duration::from_millis(100));
+        session.forget_runtime();
         logs::detach();
         session.watchdog.thread_exited();
         // Wait for any SQLite transaction in progress, so that the host can delete the files.
@@ -200,10 +201,17 @@ impl Inner {
 
 fn parse_operation(json: &str) -> Result<Operation, Error> {
     let operation = parse(json)?;
-    if let Operation::Serve(Service::Schedule(schedule)) = &operation {
-        let time_zone = schedule.time_zone.as_deref().unwrap_or("UTC");
-        Calendar::new(&schedule.cron, time_zone)
-            .map_err(|error| Error::new(Kind::Invalid, error))?;
-    }
+    let (cron, time_zone) = match &operation {
+        Operation::Serve(Service::Schedule(it)) => (it.cron.as_str(), &it.time_zone),
+        // Otherwise, one set could mistake another's schedules for its own deleted rows.
+        Operation::Serve(Service::Schedules(it)) if it.name.is_empty() || it.name.contains('/') => {
+            let message = "the name of a schedule set must not be empty or contain `/`";
+            return Err(Error::new(Kind::Invalid, message));
+        }
+        Operation::Serve(Service::Schedules(it)) => ("@daily", &it.time_zone),
+        _ => return Ok(operation),
+    };
+    Calendar::new(cron, time_zone.as_deref().unwrap_or("UTC"))
+        .map_err(|error| Error::new(Kind::Invalid, error))?;
     Ok(operation)
 }

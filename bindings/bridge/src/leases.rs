@@ -44,7 +44,7 @@ impl Default for Defaults {
 /// When the work under a lease must stop, and what happens if it doesn't.
 #[derive(Clone)]
 pub(crate) struct Terms {
-    /// The name that the user gave to the lock or service.
+    /// The name that the user gave to the lock, the service or the row of a schedule set.
     pub(crate) name: Arc<str>,
     pub(crate) drain_timeout: Duration,
     /// How long a scheduled run continues before it is asked to drain.
@@ -116,7 +116,7 @@ impl Leases {
         guard: Guard,
         terms: Terms,
     ) -> (Arc<HeldLease>, Value) {
-        let mut description = guard.describe();
+        let mut description = guard.describe(&terms.name);
         let held = Arc::new(HeldLease::new(handle, guard, terms, self.events.clone()));
         description["handle"] = handle.into();
         description["key"] = held.key.as_str().into();
@@ -144,6 +144,10 @@ impl Leases {
         let held = self.held.get(handle).ok_or_else(Error::released)?;
         held.lease()?;
         Ok(held)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.held.values().is_empty()
     }
 
     /// Returns the names of the work that hasn't stopped when told to.

@@ -13,6 +13,7 @@ mod error;
 mod events;
 mod fence;
 mod fork;
+mod freezes;
 mod json;
 mod leases;
 mod locks;

@@ -11,6 +11,7 @@ use tracing::subscriber::Interest;
 use tracing::{Level, Metadata, Subscriber};
 
 use crate::events::{Events, Notice};
+use crate::freezes::Freezes;
 use crate::table::lock;
 
 pub(crate) static SINKS: Mutex<Vec<Sink>> = Mutex::new(Vec::new());
@@ -19,10 +20,11 @@ pub(crate) struct Sink {
     thread: ThreadId,
     level: Level,
     events: Arc<Events>,
+    freezes: Freezes,
 }
 
 /// Sends this thread's logs to `events`.
-pub(crate) fn attach(events: Arc<Events>, level: Level) {
+pub(crate) fn attach(events: Arc<Events>, level: Level, freezes: Freezes) {
     static INSTALL: Once = Once::new();
     INSTALL.call_once(|| {
         // Each native module has its own copy of `tracing`, so there is no other subscriber.
@@ -33,6 +35,7 @@ pub(crate) fn attach(events: Arc<Events>, level: Level) {
         thread,
         level,
         events,
+        freezes,
     });
 }
 
@@ -40,12 +43,22 @@ pub(crate) fn detach() {
     lock(&SINKS).retain(|sink| sink.thread != thread::current().id());
 }
 
-/// Logs from helper threads, such as SQLite's, go to the oldest bridge.
+/// Records that this thread's node is running.
+pub(crate) fn tick() {
+    with_sink(|sink| sink.freezes.tick());
+}
+
 fn queue_for(level: Level) -> Option<Arc<Events>> {
-    let sinks = lock(&SINKS);
-    let own = sinks.iter().find(|it| it.thread == thread::current().id());
-    let sink = own.or(sinks.first())?;
-    (level <= sink.level).then(|| sink.events.clone())
+    with_sink(|sink| (level <= sink.level).then(|| sink.events.clone()))?
+}
+
+/// Logs from helper threads, such as SQLite's, go to the oldest bridge.
+fn with_sink<T>(action: impl FnOnce(&mut Sink) -> T) -> Option<T> {
+    let mut sinks = lock(&SINKS);
+    let own = sinks
+        .iter()
+        .position(|it| it.thread == thread::current().id());
+    sinks.get_mut(own.unwrap_or(0)).map(action)
 }
 
 struct Forwarder;
@@ -66,7 +79,10 @@ impl Subscriber for Forwarder {
     }
 
     fn event(&self, event: &tracing::Event<'_>) {
-        let level = *event.metadata().level();
+        let (mut level, target) = (*event.metadata().level(), event.metadata().target());
+        if level == Level::WARN && with_sink(|sink| sink.freezes.explain(target)) == Some(true) {
+            level = Level::INFO;
+        }
         let Some(events) = queue_for(level) else {
             return;
         };

@@ -87,7 +87,7 @@ pub(crate) enum Call {
         lease: Handle,
         error: Option<String>,
     },
-    /// Answers a `callback` event with `{user, password}` or a list of item names.
+    /// Answers a `callback` event with `{user, password}` or a list of item names or rows.
     Reply {
         id: Handle,
         #[serde(default)]
@@ -201,8 +201,10 @@ pub(crate) enum Service {
     /// Campaigns again after a loss, a transfer or failed work. Ends if the work returns without
     /// being asked to.
     Election(Election),
-    /// Leases have `due` (Unix milliseconds), `attempt` and `manual`.
+    /// Leases have `name`, `due` (Unix milliseconds), `attempt` and `manual`.
     Schedule(Schedule),
+    /// A schedule for each [`Row`], which the service asks for with `callback` events.
+    Schedules(Schedule),
     /// Leases have `id` and `count`.
     Shards(Shards),
     /// Leases have `index` and `count`.
@@ -217,6 +219,7 @@ impl Service {
         let (kind, name, replace) = match self {
             Self::Election(it) => ("election", &it.name, it.replace),
             Self::Schedule(it) => ("schedule", &it.name, it.replace),
+            Self::Schedules(it) => ("schedules", &it.name, it.replace),
             Self::Shards(it) | Self::DenseShards(it) => ("shards", &it.name, it.replace),
             Self::Items(it) => ("items", &it.name, it.replace),
         };
@@ -255,11 +258,22 @@ pub(crate) struct Election {
     pub(crate) replace: Option<bool>,
 }
 
+/// One schedule of a set.
 #[derive(Deserialize)]
+pub(crate) struct Row {
+    pub(crate) name: String,
+    pub(crate) cron: String,
+    pub(crate) time_zone: Option<String>,
+}
+
+#[derive(Deserialize, Clone)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Schedule {
     pub(crate) name: String,
+    /// A set has `refresh_every` instead.
+    #[serde(default)]
     pub(crate) cron: String,
+    pub(crate) refresh_every: Option<Seconds>,
     pub(crate) time_zone: Option<String>,
     pub(crate) timeout: Option<Seconds>,
     pub(crate) skip_after: Option<Seconds>,
@@ -345,6 +359,9 @@ pub(crate) enum Query {
         name: String,
     },
     ResumeSchedule {
+        name: String,
+    },
+    RemoveSchedule {
         name: String,
     },
     ScheduleReport {

@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use crate::error::{Error, Kind};
 use crate::json;
 use crate::protocol::Query;
+use crate::services::Registry;
 
-pub(crate) async fn run(node: &Node, query: Query) -> Result<Value, Error> {
+pub(crate) async fn run(node: &Node, services: &Registry, query: Query) -> Result<Value, Error> {
     let schedule = |name| schedule_control(node, name);
     Ok(match query {
         Query::LeaderOf { name } => owner(node.leader_of(&name).await?),
@@ -16,6 +17,15 @@ pub(crate) async fn run(node: &Node, query: Query) -> Result<Value, Error> {
         Query::RunSchedule { name } => schedule(name).run_now().await?.as_millisecond().into(),
         Query::PauseSchedule { name } => json!(schedule(name).pause().await?),
         Query::ResumeSchedule { name } => json!(schedule(name).resume().await?),
+        Query::RemoveSchedule { name } => {
+            if !services.has_ended(&format!("schedule/{name}")).await {
+                let message = format!(
+                    "cannot remove schedule `{name}` while this node runs it; stop it on every member first"
+                );
+                return Err(Error::new(Kind::Invalid, message));
+            }
+            json!(schedule(name).remove().await?)
+        }
         Query::ScheduleReport { name } => json::schedule(&schedule(name).report().await?),
     })
 }

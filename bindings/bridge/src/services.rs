@@ -1,6 +1,8 @@
 //! Elections, schedules, shards and items whose work runs in the host.
 
 mod registry;
+mod rows;
+mod schedules;
 mod work;
 
 use std::convert::Infallible;
@@ -26,9 +28,6 @@ use crate::session::Session;
 use crate::settings::{Seconds, configure};
 use crate::table::Handle;
 
-/// The bridge ends a run's lease at its timeout, and the node waits for the work to stop (W11).
-const UNLIMITED: Duration = Duration::from_secs(1_000_000_000);
-
 /// Runs a service until it fails, or until it or the node is stopped.
 pub(crate) async fn serve(
     session: &Session,
@@ -52,7 +51,7 @@ pub(crate) async fn serve(
     };
     let node = tokio::select! {
         biased;
-        () = stop_signal(entry.clone()) => return Ok(()),
+        () = entry.clone().stop_signal() => return Ok(()),
         node = prepare => node?,
     };
     let runner = Runner {
@@ -61,7 +60,7 @@ pub(crate) async fn serve(
         entry: entry.clone(),
     };
     // Dropping a schedule would release its lease during a run, so it stops itself instead.
-    let is_droppable = !matches!(service, Service::Schedule(_));
+    let is_droppable = !matches!(service, Service::Schedule(_) | Service::Schedules(_));
     let drained = async {
         entry.stopping.cancelled().await;
         registry.idle(id).await;
@@ -80,7 +79,7 @@ async fn make_room(service: &Service, others: &[Arc<Entry>], replaces: bool) -> 
         if replaces {
             other.stopping.cancel();
         }
-        if other.stopping.is_cancelled() || other.canceled.is_cancelled() {
+        if other.is_ending() {
             other.ended.cancelled().await;
             continue;
         }
@@ -94,12 +93,6 @@ async fn make_room(service: &Service, others: &[Arc<Entry>], replaces: bool) -> 
         warn!("{problem}");
     }
     Ok(())
-}
-
-async fn stop_signal(entry: Arc<Entry>) {
-    (entry.canceled)
-        .run_until_cancelled(entry.stopping.cancelled())
-        .await;
 }
 
 /// Makes the work see the service's stop signal only after its finish timeout.
@@ -135,7 +128,8 @@ impl Runner<'_> {
     async fn run(self, service: Service) -> Result<(), RunError> {
         match service {
             Service::Election(options) => self.election(options).await,
-            Service::Schedule(options) => self.schedule(options).await,
+            Service::Schedule(options) => self.schedule(options, false).await,
+            Service::Schedules(options) => self.schedule(options, true).await,
             Service::Shards(options) => self.shards(options, false).await,
             Service::DenseShards(options) => self.shards(options, true).await,
             Service::Items(options) => self.items(options).await,
@@ -167,23 +161,22 @@ impl Runner<'_> {
         }
     }
 
-    async fn schedule(self, options: Schedule) -> Result<(), RunError> {
+    async fn schedule(self, options: Schedule, is_set: bool) -> Result<(), RunError> {
         let mut terms = self.terms(&options.name, None, None);
         terms.timeout = options.timeout.map(Duration::from);
         terms.finish_timeout = (options.finish_timeout).map_or(Duration::ZERO, Duration::from);
         let delay = delay_stopping(&mut terms);
         let worker = self.worker(terms);
-        // The host's work can't pause, and a run that loses its lease isn't repeated (P17).
-        let schedule = self.node.schedule(options.name, options.cron);
-        let schedule = configure!(
-            schedule.survive_restarts().timeout_grace(UNLIMITED), options,
-            time_zone, timeout, skip_after, jitter, retries, retry_delay, description, keep_runs,
-            finish_timeout;
-            retry_interrupted, retry_unknown, spread
-        );
-        let schedule = schedule.stop_when(stop_signal(self.entry));
+        let run = async {
+            if is_set {
+                schedules::run_set(&self.node, options, worker, self.session.callbacks.clone())
+                    .await
+            } else {
+                schedules::run_one(&self.node, options, worker).await
+            }
+        };
         tokio::select! {
-            result = schedule.run(move |run| worker.clone().run(Guard::Run(run))) => result,
+            result = run => result,
             never = delay => match never {},
         }
     }
@@ -234,6 +227,7 @@ impl Runner<'_> {
             service: self.entry.clone(),
             registry: self.session.services.clone(),
             leases: self.session.leases.clone(),
+            label: self.entry.label.clone(),
             terms,
             has_warned: AtomicBool::new(false),
         })

@@ -1,7 +1,7 @@
 //! Executes the host's requests against the node.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use coordinator_node::Bytes;
@@ -16,12 +16,13 @@ use crate::connection::{Connection, State};
 use crate::error::{Error, Kind};
 use crate::events::{Events, Notice, Waiter};
 use crate::fence::Fenced;
+use crate::freezes::Freezes;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
 use crate::protocol::{Call, Connect, Operation, Source};
 use crate::services::Registry;
 use crate::streams::{Stream, topic};
-use crate::table::{Handle, Table, new_handle};
+use crate::table::{Handle, Table, lock, new_handle};
 use crate::watchdog::Watchdog;
 use crate::{fence, json, locks, logs, queries, services};
 
@@ -37,7 +38,7 @@ pub(crate) struct Session {
     pub(crate) fenced: Fenced,
     /// Don't enter this on a host's thread. That panics once the thread's locals are destroyed,
     /// which uWSGI does before it finalizes Python.
-    runtime: runtime::Handle,
+    runtime: Mutex<Option<runtime::Handle>>,
     metrics: OnceLock<Metrics>,
     operations: Table<CancellationToken>,
     streams: Table<Arc<Stream>>,
@@ -54,7 +55,7 @@ impl Session {
             connection: Arc::new(Connection::new()),
             services: Arc::default(),
             fenced: Fenced::default(),
-            runtime: runtime.handle().clone(),
+            runtime: Mutex::new(Some(runtime.handle().clone())),
             metrics: OnceLock::new(),
             operations: Table::default(),
             streams: Table::default(),
@@ -72,7 +73,7 @@ impl Session {
         self.operations.insert(id, canceled.clone());
         // A service stops itself.
         let is_droppable = !matches!(operation, Operation::Serve(_));
-        self.runtime.clone().spawn(async move {
+        self.clone().spawn(async move {
             let run = AssertUnwindSafe(self.run(id, operation, payload, &canceled)).catch_unwind();
             let result = tokio::select! {
                 biased;
@@ -125,7 +126,12 @@ impl Session {
             }
             Operation::StopServices { only } => self.services.stop(only).await.into(),
             Operation::Query(query) => {
-                Box::pin(queries::run(&connection.soon().await?, query)).await?
+                Box::pin(queries::run(
+                    &connection.soon().await?,
+                    &self.services,
+                    query,
+                ))
+                .await?
             }
             Operation::Publish {
                 topic: name,
@@ -202,6 +208,18 @@ impl Session {
         node.shutdown().await.ok();
     }
 
+    /// Drops the handle of a runtime that has shut down, which closes its file descriptors.
+    pub(crate) fn forget_runtime(&self) {
+        lock(&self.runtime).take();
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let runtime = lock(&self.runtime).clone();
+        if let Some(runtime) = runtime {
+            runtime.spawn(task);
+        }
+    }
+
     async fn connect(&self, id: Handle, options: Connect) -> Result<Value, Error> {
         let level = if options.debug == Some(true) {
             Level::DEBUG
@@ -210,7 +228,11 @@ impl Session {
         } else {
             Level::INFO
         };
-        logs::attach(self.events.clone(), level);
+        logs::attach(
+            self.events.clone(),
+            level,
+            Freezes::new(self.leases.clone()),
+        );
         let default = DEFAULT_STALL_LIMIT.max(options.ttl.map_or(Duration::ZERO, |ttl| 3 * ttl.0));
         let stall_limit = options.stall_limit.map_or(default, Duration::from);
         if stall_limit.is_zero() {
@@ -237,7 +259,7 @@ impl Session {
 
     fn cancel(self: Arc<Self>, id: Handle) {
         // On the node's thread, this can't race with the operation's completion.
-        self.runtime.clone().spawn(async move {
+        self.clone().spawn(async move {
             if let Some(operation) = self.operations.remove(id) {
                 operation.cancel();
             }

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::events::Events;
+use crate::logs;
 use crate::table::lock;
 
 const MIN_PING_INTERVAL: Duration = Duration::from_millis(10);
@@ -52,6 +53,7 @@ impl Watchdog {
             let limit = lock(&self.state).stall_limit.unwrap_or(Duration::MAX);
             let interval = (limit / 4).clamp(MIN_PING_INTERVAL, MAX_PING_INTERVAL);
             timeout(interval, self.recheck.notified()).await.ok();
+            logs::tick();
             if lock(&self.state).is_stalled() {
                 warn!(
                     "the application was unresponsive for longer than its stall limit ({limit:?}); \

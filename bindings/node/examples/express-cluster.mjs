@@ -18,7 +18,6 @@ if (cluster.isPrimary) {
   onShutdown(() => workers.forEach(worker => worker.process.kill()))
 } else {
   const node = await connect(DATABASE_URL, { group: 'shop', background: true })
-  onShutdown(() => node.close())
 
   node.schedule('* * * * * *', { name: 'report' }, run => {
     console.log(`worker ${process.pid} ran the report due at ${run.due.toISOString()}`)
@@ -34,7 +33,12 @@ if (cluster.isPrimary) {
     console.log(`worker ${process.pid} is listening on http://127.0.0.1:${server.address().port}`)
   })
 
-  await node.closed
-  // This closes the server once its requests have finished.
+  await new Promise(onShutdown)
+  // Close the server first, because the requests in flight may still need the node.
+  server.prependListener('request', (request, response) =>
+    response.setHeader('connection', 'close'),
+  )
+  await new Promise(resolve => server.close(resolve))
+  await node.close()
   cluster.worker.disconnect()
 }

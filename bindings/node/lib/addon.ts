@@ -1,8 +1,5 @@
-import { existsSync } from 'node:fs'
-import { join } from 'node:path'
-
 import { CoordinatorError } from './errors.js'
-import { explainMissingPackage, findPrebuiltAddon } from './platform.js'
+import { explainMissingPackage, PLATFORM, platformPackages } from './platform.js'
 
 /** The class that `src/lib.rs` defines. Requests and results are JSON. */
 export interface NativeBridge {
@@ -21,19 +18,45 @@ export const addon = load()
 
 function load(): Addon {
   // A package that was built from source has its own addon.
-  const own = join(__dirname, 'coordinator.node')
-  const path = existsSync(own) ? own : findPrebuiltAddon()
-  if (path === undefined) {
-    throw new CoordinatorError(`cannot find the native addon: ${explainMissingPackage()}`)
+  for (const name of ['./coordinator.node', ...platformPackages()]) {
+    const found = requireIfPresent(name)
+    if (found) return found as Addon
   }
+  throw new CoordinatorError(`cannot find the native addon: ${explainMissingPackage()}`)
+}
+
+/** Bundlers only follow literal names, and only accept a missing one directly inside a `try`. */
+function requireIfPresent(name: string): unknown {
   try {
-    // eslint-disable-next-line @typescript-eslint/no-require-imports -- addons can't be imported
-    return require(path) as Addon
+    /* eslint-disable @typescript-eslint/no-require-imports -- addons can't be imported */
+    switch (name) {
+      case './coordinator.node':
+        return require('./coordinator.node')
+      case 'coordinator-fleet-linux-x64-gnu':
+        return require('coordinator-fleet-linux-x64-gnu')
+      case 'coordinator-fleet-linux-x64-musl':
+        return require('coordinator-fleet-linux-x64-musl')
+      case 'coordinator-fleet-linux-arm64-gnu':
+        return require('coordinator-fleet-linux-arm64-gnu')
+      case 'coordinator-fleet-linux-arm64-musl':
+        return require('coordinator-fleet-linux-arm64-musl')
+      case 'coordinator-fleet-darwin-arm64':
+        return require('coordinator-fleet-darwin-arm64')
+      case 'coordinator-fleet-darwin-x64':
+        return require('coordinator-fleet-darwin-x64')
+      case 'coordinator-fleet-windows-x64':
+        return require('coordinator-fleet-windows-x64')
+    }
+    /* eslint-enable @typescript-eslint/no-require-imports */
   } catch (cause) {
-    throw new CoordinatorError(
-      `cannot load the native addon from ${path}; install or build coordinator-fleet on this ` +
-        `platform (${process.platform}-${process.arch})`,
-      { cause },
-    )
+    // Each bundler has its own error for a missing module.
+    if ((cause as { code?: string }).code === 'ERR_DLOPEN_FAILED') {
+      throw new CoordinatorError(
+        `cannot load the native addon from ${name}; install or build coordinator-fleet on this ` +
+          `platform (${PLATFORM})`,
+        { cause },
+      )
+    }
   }
+  return undefined
 }

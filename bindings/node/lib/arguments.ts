@@ -43,6 +43,13 @@ export function callback(value: unknown, name: string): true {
   return true
 }
 
+/** Checks a callback that runs under a lease. A generator's body would run after the release. */
+export function checkWork(work: unknown): void {
+  callback(work, 'work')
+  const isGenerator = Object.prototype.toString.call(work).endsWith('GeneratorFunction]')
+  expect(!isGenerator, 'work', 'a plain or async function, not a generator')
+}
+
 /** Splits a method's trailing `[options], [work]` arguments. */
 export function optionsAndWork(rest: unknown[]): [options: unknown, work: unknown] {
   if (typeof rest[0] !== 'function') return [rest[0], rest[1]]
@@ -152,8 +159,7 @@ export const ELECTION: Schema<Options.ElectionOptions> = {
   stallLimit: duration,
 }
 
-export const SCHEDULE: Schema<Options.ScheduleOptions> = {
-  name: text,
+const RUNS = {
   timeZone: text,
   timeout: duration,
   skipAfter: duration,
@@ -162,12 +168,13 @@ export const SCHEDULE: Schema<Options.ScheduleOptions> = {
   retryDelay: duration,
   retryInterrupted: flag,
   retryUnknown: flag,
-  spread: flag,
   description: text,
   keepRuns: integer,
   finishTimeout: duration,
   replace: flag,
 }
+export const SCHEDULE: Schema<Options.ScheduleOptions> = { name: text, spread: flag, ...RUNS }
+export const SCHEDULES: Schema<Options.ScheduleSetOptions> = { refreshEvery: duration, ...RUNS }
 
 export const HANDOFF: Schema<Options.HandoffOptions> = {
   gracePeriod: duration,

@@ -1,12 +1,11 @@
-import * as timers from 'node:timers'
+import { scheduler } from 'node:timers/promises'
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
 
 import { addon, type NativeBridge } from './addon.js'
 import { ClosedError, type Failure, fromAddon, fromFailure, withOptionNames } from './errors.js'
 import type { Lease } from './lease.js'
 import { type Log, type LogRecord, stackTrace, summarize } from './logger.js'
 
-// Keep the real timers, in case the application's tests install fake ones.
-const { clearInterval, setImmediate, setInterval } = timers
 /** The longest delay that Node's timers support. */
 export const MAX_DELAY = 2 ** 31 - 1
 
@@ -50,7 +49,8 @@ export class Bridge {
   /** The services that haven't ended, by name. */
   readonly services = new Map<string, { name: string; call: (lease: Lease) => Promise<unknown> }>()
   readonly #native: NativeBridge
-  readonly #keepAlive: NodeJS.Timeout
+  /** Keeps the process alive. A timer wouldn't do, because the application's tests may fake it. */
+  readonly #keepAlive: MessagePort
   readonly #handlers = new Map<number, Handler>()
   /** The loss listener of each lease whose work is still running. */
   readonly #leases = new Map<number, (error: Error) => void>()
@@ -59,9 +59,9 @@ export class Bridge {
   constructor(log: Log) {
     this.log = log
     // Node runs up to 1,000 thread-safe calls in a row. Dispatching from them directly would let
-    // busy workers starve timers, signals and I/O.
-    this.#native = translate(() => new addon.Bridge(() => void setImmediate(this.poll)))
-    this.#keepAlive = setInterval(() => undefined, MAX_DELAY)
+    // busy workers starve timers, signals and I/O. Unlike `setImmediate`, `yield` is never faked.
+    this.#native = translate(() => new addon.Bridge(() => void scheduler.yield().then(this.poll)))
+    this.#keepAlive = new MessageChannel().port1.on('message', () => undefined)
     if (running.size === 0) process.on('exit', stopAll)
     running.add(this.#native)
   }
@@ -111,7 +111,7 @@ export class Bridge {
     this.#isClosed = true
     this.poll()
     for (const id of this.#handlers.keys()) this.#takeHandler(id)?.reject(new ClosedError())
-    clearInterval(this.#keepAlive)
+    this.#keepAlive.close()
     this.#stopIfIdle()
   }
 

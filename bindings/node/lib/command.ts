@@ -5,7 +5,7 @@ import { closeSync, openSync } from 'node:fs'
 import { constants } from 'node:os'
 import { dirname, join } from 'node:path'
 
-import { explainMissingPackage, findPrebuiltAddon } from './platform.js'
+import { explainMissingPackage, platformPackages } from './platform.js'
 
 /** A terminal sends these to both processes. Repeating SIGINT would count as a second Ctrl-C. */
 const FROM_TERMINAL: NodeJS.Signals[] = ['SIGINT', 'SIGQUIT', 'SIGWINCH']
@@ -22,6 +22,18 @@ const { execve } = process as {
 }
 if (execve && !isWindows) execve(program, [program, ...args], process.env)
 else runAsChild()
+
+/** Returns the path of the addon in this platform's package. The command is next to it. */
+function findPrebuiltAddon(): string | undefined {
+  for (const name of platformPackages()) {
+    try {
+      return require.resolve(name)
+    } catch {
+      // Try the other C library's package.
+    }
+  }
+  return undefined
+}
 
 function runAsChild(): void {
   const ignored = isWindows || hasTerminal() ? FROM_TERMINAL : []

@@ -3,6 +3,10 @@ import { Bridge } from './bridge.js'
 import { createLog } from './logger.js'
 import { Node } from './node.js'
 import type { ConnectOptions } from './options.js'
+import { trackNode } from './reloads.js'
+
+/** @internal Starts the URL of a test store whose schedules only run on request. */
+export const MANUAL_STORE = 'memory:manual-test-'
 
 /** `pg` verifies the server's certificate for these URLs, but libpq and Coordinator don't. */
 const UNVERIFIED_TLS = /^postgres(ql)?:.*[?&](ssl=true|sslmode=require)(&|$)/
@@ -43,7 +47,20 @@ export async function connect(url: string | URL, options: ConnectOptions): Promi
         bridge.callbacks.set(id, { name: 'the credentials callback', get })
       },
     )
-    return new Node(bridge, identity as Pick<Node, 'id' | 'group'>, options)
+    const skipsDueRuns = settings.url.startsWith(MANUAL_STORE)
+    const node = new Node(bridge, identity as Pick<Node, 'id' | 'group'>, {
+      ...options,
+      skipsDueRuns,
+    })
+    // Tests put several members in one process on purpose. A static name can't be used twice.
+    if (!settings.url.startsWith('memory:') && options.member === undefined) {
+      trackNode(
+        bridge,
+        `${settings.group} ${settings.url.replace(/\/\/.*@|\?.*/g, '')}`,
+        node.closed,
+      )
+    }
+    return node
   } catch (error) {
     bridge.close()
     throw error

@@ -1,8 +1,19 @@
-import { callback, convert, LOCK, optionsAndWork, SEMAPHORE, text, TRY_LOCK } from './arguments.js'
+import {
+  checkWork,
+  convert,
+  expect,
+  integer,
+  LOCK,
+  optionsAndWork,
+  SEMAPHORE,
+  text,
+  TRY_LOCK,
+} from './arguments.js'
 import type { Bridge, Grant } from './bridge.js'
-import { ClosedError, LeaseLostError } from './errors.js'
+import { ClosedError, InvalidError, LeaseLostError } from './errors.js'
 import { Lease, type Work } from './lease.js'
 import type { LockOptions } from './options.js'
+import { PendingLock } from './pending-lock.js'
 
 /** A held lock. */
 export class Lock extends Lease implements AsyncDisposable {
@@ -20,6 +31,39 @@ export class Lock extends Lease implements AsyncDisposable {
   /** Releases the lock at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.release()
+  }
+
+  /** @internal Without this, `using` would throw after the lock is acquired, and leak it. */
+  [Symbol.dispose](): void {
+    // The node logs a loss.
+    this.release().catch(() => undefined)
+  }
+
+  /** @internal `redlock` passes its callback a signal, so `if (signal.aborted)` has to work. */
+  get aborted(): boolean {
+    return this.trustLeft === 0
+  }
+
+  /** @internal What `redlock` users throw if `aborted` is set. */
+  get error(): unknown {
+    try {
+      this.check()
+      return undefined
+    } catch (error) {
+      return error
+    }
+  }
+
+  /** @internal The name in `redlock` 4. Its errors are often ignored, which would leak the lock. */
+  unlock(): Promise<void> {
+    return this.release()
+  }
+
+  /** @internal */
+  extend(): never {
+    throw new InvalidError(
+      'a lock is renewed until you release it; use `check()` instead of `extend()`',
+    )
   }
 
   async #release(): Promise<void> {
@@ -60,24 +104,51 @@ export class MultiLock extends Lock {
 }
 
 interface LockRequest {
-  kind: 'lock' | 'read' | 'write' | { semaphore: { limit: unknown } } | { all: { names: string[] } }
+  kind: 'lock' | 'read' | 'write' | { semaphore: { limit: unknown } } | { all: { names: unknown } }
   name: string
   wait: boolean
 }
 
 /** Acquires a lock, and runs the work in `rest` under it. Without work, returns the lock. */
-export async function acquire(
+export function acquire(bridge: Bridge, request: LockRequest, rest: unknown[]): Promise<unknown> {
+  const acquiring = acquireAndRun(bridge, request, rest)
+  if (rest.some(it => typeof it === 'function')) return acquiring
+  return PendingLock.watch(bridge, () => nameOf(request), acquiring)
+}
+
+function nameOf({ kind, name }: LockRequest): string {
+  return typeof kind !== 'string' && 'all' in kind ? String(kind.all.names) : name
+}
+
+function checkRequest({ kind, name }: LockRequest): void {
+  expect(!Array.isArray(name), 'name', 'a string; for several locks, use `node.locks(names, work)`')
+  text(name, 'name')
+  if (typeof kind === 'string') return
+  if ('semaphore' in kind) {
+    integer(kind.semaphore.limit, 'limit')
+  } else {
+    expect(Array.isArray(kind.all.names), 'names', 'an array of strings')
+    for (const each of kind.all.names) text(each, 'each name')
+  }
+}
+
+async function acquireAndRun(
   bridge: Bridge,
   request: LockRequest,
   rest: unknown[],
 ): Promise<unknown> {
-  text(request.name, 'name')
+  checkRequest(request)
   const [options, work] = optionsAndWork(rest)
+  expect(
+    typeof options !== 'number',
+    'options',
+    'an object such as `{ timeout: 5000 }`; a lock needs no duration, because it is renewed',
+  )
   const isPermit = typeof request.kind !== 'string' && 'semaphore' in request.kind
   const schema = isPermit ? SEMAPHORE : request.wait ? LOCK : TRY_LOCK
   const operation = { acquire: { ...request, is_handle: !work, ...convert(schema, options) } }
   // An undefined callback would otherwise acquire a lock that is never released.
-  if (rest.length > 1) callback(work, 'work')
+  if (work || rest.length > 1) checkWork(work)
   const signal = (options as LockOptions | undefined)?.signal
   const grant = (await bridge.run(operation, signal)) as Grant | null
   if (!grant) return null

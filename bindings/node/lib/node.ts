@@ -6,7 +6,6 @@ import { Lease, type Work } from './lease.js'
 import { acquire, type Lock, type MultiLock, type Permit } from './locks.js'
 import { summarize } from './logger.js'
 import type {
-  ConnectOptions,
   ElectionOptions,
   HandoffOptions,
   ItemOptions,
@@ -14,6 +13,7 @@ import type {
   LockOptions,
   PublishOptions,
   ScheduleOptions,
+  ScheduleSetOptions,
   SemaphoreOptions,
   ShardOptions,
   SubscribeOptions,
@@ -22,8 +22,10 @@ import type {
   WatchOptions,
 } from './options.js'
 import { decodeReport, type Owner, query, type ScheduleReport } from './queries.js'
+import { encodeRows, type ScheduleSource } from './schedule-rows.js'
 import {
   type Callbacks,
+  type Defaults,
   ScheduledRun,
   serve,
   type Service,
@@ -43,7 +45,7 @@ export class Node implements AsyncDisposable {
   /** Resolves when the node has closed, after `close` or `coordinator drain`. Never rejects. */
   readonly closed: Promise<void>
   readonly #bridge: Bridge
-  readonly #options: Pick<ConnectOptions, 'drainTimeout' | 'aroundRun'>
+  readonly #options: Defaults
   #closing?: Promise<void>
   #finalHealth?: Health
 
@@ -51,12 +53,12 @@ export class Node implements AsyncDisposable {
   constructor(
     bridge: Bridge,
     { id, group }: Pick<Node, 'id' | 'group'>,
-    { drainTimeout, aroundRun }: ConnectOptions,
+    { drainTimeout, aroundRun, skipsDueRuns }: Defaults,
   ) {
     this.id = id
     this.group = group
     this.#bridge = bridge
-    this.#options = { drainTimeout, aroundRun }
+    this.#options = { drainTimeout, aroundRun, skipsDueRuns }
     const close = () => this.close().catch(() => undefined)
     this.closed = bridge.run('closing').then(close, close)
   }
@@ -97,9 +99,8 @@ export class Node implements AsyncDisposable {
   ): Promise<T>
   /** Waits for a permit. Release it with `release` or `await using`. */
   semaphore(name: string, limit: number, options?: SemaphoreOptions): Promise<Permit>
-  async semaphore(name: string, limit: number, ...rest: unknown[]): Promise<unknown> {
-    const kind = { semaphore: { limit: args.integer(limit, 'limit') } }
-    return acquire(this.#bridge, { kind, name, wait: true }, rest)
+  semaphore(name: string, limit: number, ...rest: unknown[]): Promise<unknown> {
+    return acquire(this.#bridge, { kind: { semaphore: { limit } }, name, wait: true }, rest)
   }
 
   /** Like `lock`, but allows up to 64 readers while no writer holds the `writeLock`. */
@@ -128,10 +129,8 @@ export class Node implements AsyncDisposable {
   locks<T>(names: readonly string[], options: LockOptions, work: Work<MultiLock, T>): Promise<T>
   /** Waits for several locks. Release them with `release` or `await using`. */
   locks(names: readonly string[], options?: LockOptions): Promise<MultiLock>
-  async locks(names: unknown, ...rest: unknown[]): Promise<unknown> {
-    args.expect(Array.isArray(names), 'names', 'an array of strings')
-    const kind = { all: { names: names.map(name => args.text(name, 'each name')) } }
-    return acquire(this.#bridge, { kind, name: '', wait: true }, rest)
+  locks(names: unknown, ...rest: unknown[]): Promise<unknown> {
+    return acquire(this.#bridge, { kind: { all: { names } }, name: '', wait: true }, rest)
   }
 
   /** Campaigns in an election, and returns an object that says whether this member leads. */
@@ -169,6 +168,29 @@ export class Node implements AsyncDisposable {
       name: args.text((options as ScheduleOptions | undefined)?.name, 'the `name` option'),
     }
     return this.#serve('schedule', schedule, { leaseType: ScheduledRun, work })
+  }
+
+  /**
+   * Runs a schedule for each row that `source` returns, such as one per tenant. Call this on every
+   * member. One of them calls `source` periodically, and they divide the rows among themselves.
+   *
+   * A row's schedule is named `NAME/ROW`. Deleting the row removes that schedule and its history.
+   * If `source` throws, the current schedules keep running.
+   */
+  schedules(name: string, source: ScheduleSource, work: Work<ScheduledRun>): Service
+  /** Runs a schedule for each row, with options such as `retries` and `refreshEvery`. */
+  schedules(
+    name: string,
+    source: ScheduleSource,
+    options: ScheduleSetOptions,
+    work: Work<ScheduledRun>,
+  ): Service
+  schedules(name: string, source: ScheduleSource, ...rest: unknown[]): Service {
+    const [options, work] = args.optionsAndWork(rest)
+    const settings = { name: args.text(name, 'name'), ...args.convert(args.SCHEDULES, options) }
+    args.callback(source, 'source')
+    const listItems = async () => encodeRows(await source())
+    return this.#serve('schedules', settings, { leaseType: ScheduledRun, work, listItems })
   }
 
   /**
@@ -278,6 +300,16 @@ export class Node implements AsyncDisposable {
   /** Resumes a paused schedule at its next due time. */
   async resumeSchedule(name: string): Promise<void> {
     await query(this.#bridge, 'resume_schedule', name)
+  }
+
+  /**
+   * Deletes a schedule and its history, so that it doesn't become overdue. Stop it on every member
+   * first, because a member that still runs it would restore it.
+   *
+   * @throws {InvalidError} If the schedule doesn't exist, has a leader, or runs on this node.
+   */
+  async removeSchedule(name: string): Promise<void> {
+    await query(this.#bridge, 'remove_schedule', name)
   }
 
   /** Returns a schedule's status, next run and history. */

@@ -169,6 +169,12 @@ export interface ScheduleOptions extends ServiceOptions {
   finishTimeout?: number
 }
 
+/** Options for `schedules`, which apply to every row. Durations are in milliseconds. */
+export interface ScheduleSetOptions extends Omit<ScheduleOptions, 'name' | 'spread'> {
+  /** How often to call the source. Defaults to 3 s. */
+  refreshEvery?: number
+}
+
 /** Options for shards, dense shards and items. Durations are in milliseconds. */
 export interface HandoffOptions extends ServiceOptions, StallOptions {
   /** How long to wait for a departed member to return before reassigning its work. */

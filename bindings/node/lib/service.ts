@@ -1,13 +1,20 @@
 import { AsyncResource } from 'node:async_hooks'
 
-import { callback, convert, STOP } from './arguments.js'
+import { checkWork, convert, STOP } from './arguments.js'
 import { type Bridge, type Grant, MAX_DELAY, type Request } from './bridge.js'
 import { ClosedError, InvalidError, TimeoutError } from './errors.js'
 import { Lease, type Work } from './lease.js'
 import { stackTrace, summarize } from './logger.js'
 import type { ConnectOptions, StopOptions } from './options.js'
+import { warnOfStaleService } from './reloads.js'
 
-interface Definition extends Callbacks {
+/** @internal The node's settings that apply to all of its services. */
+export interface Defaults extends Pick<ConnectOptions, 'drainTimeout' | 'aroundRun'> {
+  /** Whether schedules only call their work for manual runs, as in a unit test. */
+  skipsDueRuns: boolean
+}
+
+interface Definition extends Callbacks, Defaults {
   /** Names the service in logs. */
   label: string
   /** Such as `schedule/report`. */
@@ -15,14 +22,13 @@ interface Definition extends Callbacks {
   request: Request
   replaces: boolean
   drainTimeout: number
-  aroundRun?: ConnectOptions['aroundRun']
 }
 
 /** @internal */
 export interface Callbacks {
   leaseType: typeof Lease
   work: unknown
-  listItems?: () => Promise<string[]>
+  listItems?: () => Promise<unknown[]>
 }
 
 /** @internal The part of a request that this file needs. Durations are in seconds. */
@@ -36,6 +42,7 @@ export interface Settings {
 const NOUNS = {
   election: 'election',
   schedule: 'schedule',
+  schedules: 'schedule set',
   shards: 'keyspace',
   dense_shards: 'keyspace',
   items: 'item set',
@@ -49,7 +56,7 @@ export function serve(
   bridge: Bridge,
   kind: ServiceKind,
   settings: Settings,
-  options: Callbacks & Pick<ConnectOptions, 'drainTimeout' | 'aroundRun'>,
+  options: Callbacks & Defaults,
 ): Service {
   const { name, drain_timeout: own, finish_timeout: finish = 0, replace } = settings
   const drain = own === undefined ? (options.drainTimeout ?? 10_000) : 1000 * own
@@ -80,7 +87,7 @@ export class Service implements AsyncDisposable {
   /** @internal */
   constructor(bridge: Bridge, definition: Definition) {
     const { label, name, request, work, listItems } = definition
-    callback(work, 'work')
+    checkWork(work)
     this.#bridge = bridge
     this.#definition = definition
     let end!: (error?: unknown) => void
@@ -93,6 +100,7 @@ export class Service implements AsyncDisposable {
     if (listItems) {
       bridge.callbacks.set(this.#id, { name: `listing ${label}`, get: () => inContext(listItems) })
     }
+    warnOfStaleService(bridge, name)
     const entry = { name, call: (lease: Lease) => this.#call(lease) }
     if (definition.replaces || !bridge.services.has(name)) bridge.services.set(name, entry)
     this.#unlist = () => bridge.services.get(name) === entry && bridge.services.delete(name)
@@ -161,7 +169,8 @@ export class Service implements AsyncDisposable {
   async #run(lease: Lease): Promise<void> {
     let failure
     try {
-      await this.#call(lease)
+      const isDue = lease instanceof ScheduledRun && !lease.manual
+      if (!(isDue && this.#definition.skipsDueRuns)) await this.#call(lease)
     } catch (error) {
       if (!lease.isInterruption(error)) {
         failure = summarize(error)
@@ -191,6 +200,8 @@ function captureContext(): <T>(call: () => T) => T {
 
 /** One attempt at a scheduled job. */
 export class ScheduledRun extends Lease {
+  /** The schedule's name or, in a set, the row's. */
+  readonly name: string
   /** When the run was due, by the store's clock. Retries have the same due time. */
   readonly due: Date
   /** The attempt number, starting at 1. */
@@ -201,7 +212,8 @@ export class ScheduledRun extends Lease {
   /** @internal */
   constructor(bridge: Bridge, grant: Grant) {
     super(bridge, grant)
-    const run = grant as Grant & { due: number; attempt: number; manual: boolean }
+    const run = grant as Grant & { name: string; due: number; attempt: number; manual: boolean }
+    this.name = run.name
     this.due = new Date(run.due)
     this.attempt = run.attempt
     this.manual = run.manual

@@ -1,25 +1,35 @@
 // Helpers for unit tests. They work with any test runner, and with fake timers.
 import { randomUUID } from 'node:crypto'
 
-import { connect } from './connect.js'
+import { connect, MANUAL_STORE } from './connect.js'
 import { InvalidError } from './errors.js'
 import type { Node } from './node.js'
 import type { ConnectOptions } from './options.js'
 import { ScheduledRun } from './service.js'
 
+/** Options for `testUrl` and `testNode`. */
+export interface TestOptions {
+  /**
+   * Whether schedules call their work when it is due, and not only when the test runs them.
+   * Defaults to `false` for `testNode`, and `true` for `testUrl`.
+   */
+  fireSchedules?: boolean
+}
+
 /** Returns the URL of a new, empty memory store. There, `fence` only checks the lease. */
-export function testUrl(): string {
-  return `memory:test-${randomUUID()}`
+export function testUrl({ fireSchedules = true }: TestOptions = {}): string {
+  return (fireSchedules ? 'memory:test-' : MANUAL_STORE) + randomUUID()
 }
 
 /** Connects a node to its own memory store. Close it at the end of the test. */
-export function testNode(options?: Partial<ConnectOptions>): Promise<Node> {
-  return connect(testUrl(), { group: 'test', ...options })
+export function testNode(options?: Partial<ConnectOptions> & TestOptions): Promise<Node> {
+  const { fireSchedules = false, ...rest } = options ?? {}
+  return connect(testUrl({ fireSchedules }), { group: 'test', ...rest })
 }
 
 /**
  * Calls a schedule's callback now, and returns or throws what it does. The callback gets a real
- * lease, and `due` defaults to the current time.
+ * lease, and `due` defaults to the current time. For a row of a set, pass `SET/ROW`.
  */
 export async function runSchedule(
   node: Node,
@@ -27,12 +37,14 @@ export async function runSchedule(
   { due = new Date() }: { due?: Date } = {},
 ): Promise<unknown> {
   const { bridge } = node
-  const service = bridge.services.get(`schedule/${name}`)
+  const [, set = '', row = ''] = /^(.*?)\/(.+)/s.exec(name) ?? []
+  const single = bridge.services.get(`schedule/${name}`)
+  const service = single ?? bridge.services.get(`schedules/${set}`)
   if (!service) throw new InvalidError(`this node has no schedule named \`${name}\``)
   const acquire = { kind: 'lock', name: `test-run/${name}`, wait: true }
   const lock = (await bridge.run({ acquire })) as object
   const grant = { ...lock, due: due.getTime(), attempt: 1, manual: true, service: service.name }
-  const run = new ScheduledRun(bridge, grant as never)
+  const run = new ScheduledRun(bridge, { ...grant, name: single ? name : row } as never)
   try {
     const result = await service.call(run)
     run.check()

@@ -33,7 +33,9 @@ async function useDatabase(t) {
   const { Client } = await import('pg')
   const client = new Client(t.url)
   await client.connect()
-  await client.query(`create table tenants as select 'acme' as id`).finally(() => client.end())
+  await client
+    .query(`create table tenants as select 'acme' as id, '@every 1s' as cron`)
+    .finally(() => client.end())
 }
 
 for (const { name, source, prints, exits } of programs()) {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 
 import { loseLease, runSchedule, testNode, testUrl } from 'coordinator-fleet/testing'
 
-import { firstResult, test } from './support/harness.mjs'
+import { firstResult, test, until } from './support/harness.mjs'
 
 async function setUp(t) {
   const node = await testNode({ logger: { error() {}, warn() {} } })
@@ -45,4 +45,42 @@ test('checkpoints in a transaction work on the memory store', async t => {
     },
   )
   assert.notEqual(testUrl(), testUrl())
+})
+
+test('a test node only runs the schedules that the test asks for', async t => {
+  const [node, runs] = [await setUp(t), []]
+  node.schedule('@every 1s', { name: 'job' }, run => runs.push(run.manual))
+  await until(() =>
+    node.scheduleReport('job').then(
+      it => it.lastSuccess,
+      () => false,
+    ),
+  )
+  await node.runSchedule('job')
+  await until(() => runs.length > 0)
+  assert.deepEqual(runs, [true])
+
+  const firing = await testNode({ fireSchedules: true })
+  t.defer(() => firing.close())
+  await new Promise(resolve => firing.schedule('@every 1s', { name: 'job' }, resolve))
+})
+
+test('a row of a set runs now', async t => {
+  const node = await setUp(t)
+  node.schedules('reports', Array, run => run.name)
+  assert.equal(await runSchedule(node, 'reports/acme'), 'acme')
+})
+
+test('mock timers can be enabled before the import', async t => {
+  const child = t.eval(`
+    import { mock } from 'node:test'
+    mock.timers.enable()
+    const { runSchedule, testNode } = await import('coordinator-fleet/testing')
+    const node = await testNode()
+    const service = node.schedule('@daily', { name: 'job' }, () => 'ran')
+    console.log(await runSchedule(node, 'job'))
+    await service.stop()
+    await node.close()`)
+  assert.equal(await child.exited, 0)
+  assert.ok(child.lines.includes('ran'))
 })

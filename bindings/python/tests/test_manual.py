@@ -13,7 +13,7 @@ import pytest
 from support import ROOT, Process, block_until, setting
 
 TABLES = """
-    create table tenants as select 'acme' as id;
+    create table tenants as select 'acme' as id, '@every 1s' as cron;
     create table accounts as select 42 as id, 5 as due
 """
 

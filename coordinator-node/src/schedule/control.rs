@@ -1,6 +1,7 @@
 //! The operator's API for inspecting and controlling schedules.
 
 pub(super) mod crontabs;
+pub(super) mod sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -267,9 +268,8 @@ impl ScheduleControl {
 
     fn clear(&self) -> Precompiled<'_, Result<(), ScheduleError>> {
         Precompiled::new(async move {
-            let (store, group) = (parts(&self.context)?.0, &self.context.group);
             loop {
-                let fence = FencingToken::new(self.read().await?.1.get() + 1);
+                let fence = self.read().await?.1;
                 if let Some(Holder {
                     owner: leader,
                     unconfirmed,
@@ -284,15 +284,7 @@ impl ScheduleControl {
                     let name = self.name.clone();
                     return Err(ScheduleError::InUse { name, leader });
                 }
-                let cleared = StoredCheckpoint {
-                    fence,
-                    position: None,
-                };
-                // This only fails if a new leader has loaded the record in the meantime.
-                let replaced = store
-                    .replace(group, &self.keyspace(), SHARD, &cleared)
-                    .await;
-                if replaced.map_err(store_error)? {
+                if self.clear_record(fence).await? {
                     break;
                 }
             }
@@ -316,6 +308,19 @@ impl ScheduleControl {
             })
             .await
         })
+    }
+
+    /// Returns `false` if a new leader has loaded the record since it had this fence.
+    async fn clear_record(&self, fence: FencingToken) -> Result<bool, ScheduleError> {
+        let (store, group) = (parts(&self.context)?.0, &self.context.group);
+        let cleared = StoredCheckpoint {
+            fence: FencingToken::new(fence.get() + 1),
+            position: None,
+        };
+        let replaced = store
+            .replace(group, &self.keyspace(), SHARD, &cleared)
+            .await;
+        replaced.map_err(store_error)
     }
 
     fn report_with<'f>(

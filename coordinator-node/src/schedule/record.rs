@@ -52,6 +52,9 @@ pub(super) struct Ledger {
     /// The UTC offset at [`Record::after`], in seconds, according to the writer's tzdata.
     pub(super) offset: Option<i32>,
     pub(super) spread: bool,
+    /// Whether the schedule is removed when its row is deleted from its set.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) in_set: bool,
     /// How many times the writer would retry an interrupted run.
     pub(super) interrupted_retries: u32,
     /// When the next run should have started, allowing for jitter and a failover.

@@ -27,6 +27,8 @@ pub(super) struct Settings {
     pub(super) starts_after: Option<Timestamp>,
     /// Whether the schedule stops once its origin names a successor (J7).
     pub(super) is_replaceable: bool,
+    /// Whether a schedule set has assigned the schedule to this member alone (J5).
+    pub(super) in_set: bool,
 }
 
 impl Default for Settings {
@@ -47,6 +49,7 @@ impl Default for Settings {
             description: None,
             starts_after: None,
             is_replaceable: false,
+            in_set: false,
         }
     }
 }

@@ -54,6 +54,8 @@ pub(super) struct Standby<'a> {
     attempts: Recovery,
     /// The conflicting expression and time zone that were last logged.
     conflict: Option<(String, String)>,
+    /// When the record of a row in a set last had another expression.
+    mismatch_seen: Option<Instant>,
 }
 
 impl<'a> Standby<'a> {
@@ -67,6 +69,7 @@ impl<'a> Standby<'a> {
             has_described: false,
             attempts: recoveries.campaign(scheduler.election.name(), scheduler.definition.ttl),
             conflict: None,
+            mismatch_seen: None,
         }
     }
 
@@ -151,6 +154,7 @@ impl<'a> Standby<'a> {
             // Members with different expressions must not keep overwriting each other's (J5).
             let overdue_at = stored.as_ref().and_then(|it| it.ledger.overdue_at);
             let defers = self.has_rival(stored.as_ref()).await && Some(view.now) < overdue_at;
+            let is_contested = self.is_contested(stored.as_ref());
             let mut plan = scheduler.recover(stored.as_ref(), &view);
             let has_attempt = plan.advance(&view).is_some();
             let must_describe = !std::mem::replace(&mut self.has_described, true)
@@ -196,6 +200,9 @@ impl<'a> Standby<'a> {
             } else if is_early {
                 early = early.map(|(_, frequency)| (again, frequency));
             }
+            if is_contested {
+                deadline = Some(deadline.map_or(again, |at| at.min(again)));
+            }
             slot = tokio::select! {
                 biased;
                 slot = self.wait(deadline, early, &view) => slot,
@@ -203,6 +210,17 @@ impl<'a> Standby<'a> {
                 Some(true) = OptionFuture::from(members.as_mut().map(Members::changed)) => None,
             };
         }
+    }
+
+    /// Returns whether the former owner of an edited row could still store its own expression. It
+    /// stops within a TTL, so the new owner keeps checking until then (J5).
+    fn is_contested(&mut self, stored: Option<&Record>) -> bool {
+        let definition = &self.scheduler.definition;
+        if definition.settings.in_set && stored.is_some_and(|it| !definition.matches(it)) {
+            self.mismatch_seen = Some(Instant::now());
+        }
+        self.mismatch_seen
+            .is_some_and(|at| at.elapsed() < definition.ttl)
     }
 
     /// Waits for `deadline` or a change. Returns sooner, with a slot, if one is free after the time

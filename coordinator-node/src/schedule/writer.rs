@@ -104,6 +104,7 @@ impl<'a> Writer<'a> {
         record.ledger.overdue_at = start.map(|start| later(start, definition.failover()));
         (record.ledger.description).clone_from(&definition.settings.description);
         record.ledger.spread = definition.settings.spread;
+        record.ledger.in_set = definition.settings.in_set;
         record.ledger.interrupted_retries = definition.settings.interrupted_retries();
     }
 
@@ -117,7 +118,8 @@ impl<'a> Writer<'a> {
         self.describe(record);
         record.ledger.revision = self.next_revision();
         record.ledger.writer.clear();
-        if !self.scheduler.is_stopped() {
+        // No member defers to a row's former owner (J5).
+        if !self.scheduler.is_stopped() && !definition.settings.in_set {
             record.ledger.writer.push_str(&definition.instance);
         }
         let position = record.encode(definition.settings.keep_runs)?;

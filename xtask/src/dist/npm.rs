@@ -143,9 +143,11 @@ mod tests {
 
     #[test]
     fn the_main_package_looks_for_every_platforms_package() {
-        let loader = files::read(&source().join("lib/platform.ts")).unwrap();
+        let list = files::read(&source().join("lib/platform.ts")).unwrap();
+        let loader = files::read(&source().join("lib/addon.ts")).unwrap();
         for name in PLATFORMS.iter().map(Platform::npm_package) {
-            assert!(loader.contains(&format!("'{name}'")), "{name}");
+            assert!(list.contains(&format!("'{name}'")), "{name}");
+            assert!(loader.contains(&format!("require('{name}')")), "{name}");
         }
     }
 

@@ -51,13 +51,13 @@ impl Guard {
     }
 
     /// Returns the fields that describe this kind of lease to the host.
-    pub(super) fn describe(&self) -> Value {
+    pub(super) fn describe(&self, name: &str) -> Value {
         match self {
             Self::Lock(_) | Self::Locks(..) | Self::Term(_) => json!({}),
             Self::Permit(permit) => json!({"slot": permit.slot()}),
             Self::Run(run) => {
                 let due = run.due.as_millisecond();
-                json!({"due": due, "attempt": run.attempt, "manual": run.manual})
+                json!({"name": name, "due": due, "attempt": run.attempt, "manual": run.manual})
             }
             Self::Shard(shard) => json!({"id": shard.id().get(), "count": shard.count()}),
             Self::Dense(shard) => json!({"index": shard.index(), "count": shard.count()}),

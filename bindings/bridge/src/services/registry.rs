@@ -18,6 +18,18 @@ pub(crate) struct Entry {
     pub(crate) ended: CancellationToken,
 }
 
+impl Entry {
+    pub(super) fn is_ending(&self) -> bool {
+        self.stopping.is_cancelled() || self.canceled.is_cancelled()
+    }
+
+    pub(super) async fn stop_signal(self: Arc<Self>) {
+        (self.canceled)
+            .run_until_cancelled(self.stopping.cancelled())
+            .await;
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Registry {
     services: Table<Arc<Entry>>,
@@ -48,6 +60,19 @@ impl Registry {
         for service in services {
             self.idle(service.id).await;
         }
+    }
+
+    /// Returns whether no service has this label. Waits for one that only has its lease to release.
+    pub(crate) async fn has_ended(&self, label: &str) -> bool {
+        let mut services = self.services.values();
+        services.retain(|it| it.label == label);
+        for service in services {
+            if !service.is_ending() || self.running(label).is_some() {
+                return false;
+            }
+            service.ended.cancelled().await;
+        }
+        true
     }
 
     pub(super) async fn idle(&self, service: Handle) {

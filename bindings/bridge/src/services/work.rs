@@ -17,17 +17,34 @@ pub(super) struct Worker {
     pub(super) service: Arc<Entry>,
     pub(super) registry: Arc<Registry>,
     pub(super) leases: Arc<Leases>,
+    /// Identifies the work that must not overlap, unless that is a shard or an item.
+    pub(super) label: String,
     pub(super) terms: Terms,
     pub(super) has_warned: AtomicBool,
 }
 
 impl Worker {
+    /// Returns a worker for one row of a schedule set.
+    pub(super) fn named(&self, row: &str) -> Arc<Self> {
+        Arc::new(Self {
+            service: self.service.clone(),
+            registry: self.registry.clone(),
+            leases: self.leases.clone(),
+            label: format!("{}/{row}", self.label),
+            terms: Terms {
+                name: row.into(),
+                ..self.terms.clone()
+            },
+            has_warned: AtomicBool::new(false),
+        })
+    }
+
     /// Asks the host to run the callback, and waits for it to finish.
     pub(super) async fn run(self: Arc<Self>, guard: Guard) -> WorkResult {
         let work = match guard {
             Guard::Shard(_) | Guard::Item(_) => guard.key().to_string(),
             // A dense shard overlaps every shard of another split.
-            _ => self.service.label.clone(),
+            _ => self.label.clone(),
         };
         if let Some(finished) = self.registry.running(&work) {
             // A run or a term can go to another member, but a shard has to wait.

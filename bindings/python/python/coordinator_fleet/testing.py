@@ -54,17 +54,17 @@ class Sandbox:
         """Call a schedule's function now, in this thread, and return or raise what it does.
 
         It gets a real lease, and `due` defaults to the current time. Await the result if the node
-        uses asyncio.
+        uses asyncio. For a row of a set, pass `SET/ROW`.
         """
-        node, service = _find_schedule(name)
+        node, service, row = _find_schedule(name)
         milliseconds = 1000 * (due or datetime.now(timezone.utc)).timestamp()
         fields = {"due": milliseconds, "attempt": 1, "manual": True, "service": service.name}
         request = node.lock(f"test-run/{name}")._request
         if isinstance(node, sync.Node):
             with sync.Lock[sync.Run](node, request, sync.Run) as run:
-                run._fields.update(fields)
+                run._fields.update(fields, name=row)
                 return run._session.call_work(service, run)
-        return _run_async(node, service, request, fields)
+        return _run_async(node, service, request, fields | {"name": row})
 
     def lose_lease(self, name: str) -> None:
         """End the leases of a lock, election, schedule, keyspace or item set, as a takeover would.
@@ -76,11 +76,13 @@ class Sandbox:
             raise Invalid(f"no node holds a lease named `{name}`")
 
 
-def _find_schedule(name: str) -> tuple[_Node, Service]:
+def _find_schedule(name: str) -> tuple[_Node, Service, str]:
+    set_name, _, row = name.partition("/")
     # Earlier tests may have left nodes behind, so prefer the newest.
     for node in reversed(list(nodes.existing)):
-        if (service := node._services.get(f"schedule/{name}")) and isinstance(node, _Node):
-            return node, service
+        for label, run_name in (f"schedule/{name}", name), (f"schedules/{set_name}", row):
+            if run_name and (service := node._services.get(label)) and isinstance(node, _Node):
+                return node, service, run_name
     raise Invalid(f"no schedule is named `{name}`; import the module that declares it")
 
 

@@ -119,10 +119,13 @@ impl<'a> Plan<'a> {
         }
         let old_cron = std::mem::replace(&mut self.record.cron, new.expression().into());
         let old_zone = std::mem::replace(&mut self.record.time_zone, new.time_zone().into());
-        self.warnings.push(format!(
-            "changed from `{old_cron}` ({old_zone}) to `{}` ({})",
-            self.record.cron, self.record.time_zone
-        ));
+        // Editing a row of a set is routine.
+        if !self.definition.settings.in_set {
+            self.warnings.push(format!(
+                "changed from `{old_cron}` ({old_zone}) to `{}` ({})",
+                self.record.cron, self.record.time_zone
+            ));
+        }
         self.move_to(after.max(self.record.after));
     }
 

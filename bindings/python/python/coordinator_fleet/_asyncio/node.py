@@ -11,7 +11,7 @@ from .._core.errors import Closed
 from .._core.leadership import Leadership
 from .._core.locks import LockMethods
 from .._core.protocol import Duration, Voters, encode
-from .._core.services import ServiceMethods
+from .._core.schedule_sets import ScheduleSetMethods
 from .._core.signals import drain_on_sigterm
 from .._core.values import Gap, Leader, Member, Message, Owner, ScheduleReport
 from .leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Node(
-    ServiceMethods[LoopSession, Lease, Run, Shard, DenseShard, Item, Coroutine[Any, Any, Any]],
+    ScheduleSetMethods[LoopSession, Lease, Run, Shard, DenseShard, Item, Coroutine[Any, Any, Any]],
     LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit], Lock[MultiLease]],
 ):
     """A member of a fleet, for asyncio programs. `connect` is an alias.
@@ -37,6 +37,7 @@ class Node(
     _lease_types: ClassVar = {
         "election": Lease,
         "schedule": Run,
+        "schedules": Run,
         "shards": Shard,
         "dense_shards": DenseShard,
         "items": Item,
@@ -177,6 +178,10 @@ class Node(
     async def resume_schedule(self, name: str) -> None:
         """Resume a paused schedule at its next due time."""
         await self._query(queries.resume_schedule(name))
+
+    async def remove_schedule(self, name: str) -> None:
+        """Delete a schedule and its history. Stop it on every member first, or one restores it."""
+        await self._query(queries.remove_schedule(name))
 
     async def schedule_report(self, name: str) -> ScheduleReport:
         """Return a schedule's status, next run and history."""

@@ -120,6 +120,11 @@ class BaseRun(BaseLease[SessionT]):
     """The attributes of a scheduled run."""
 
     @property
+    def name(self) -> str:
+        """The schedule's name or, in a set, the row's."""
+        return str(self._fields["name"])
+
+    @property
     def due(self) -> datetime:
         """When the run was due, in UTC. Retries have the same due time."""
         return to_datetime(self._fields["due"])

@@ -41,6 +41,11 @@ def resume_schedule(name: str) -> Query[None]:
     return encode("query", resume_schedule={"name": name}), _nothing
 
 
+def remove_schedule(name: str) -> Query[None]:
+    """Ask to delete a schedule."""
+    return encode("query", remove_schedule={"name": name}), _nothing
+
+
 def schedule_report(name: str) -> Query[ScheduleReport]:
     """Ask for a schedule's status and history."""
     return encode("query", schedule_report={"name": name}), _report

@@ -11,7 +11,7 @@ from .._core import queries, streams
 from .._core.leadership import Leadership
 from .._core.locks import LockMethods
 from .._core.protocol import Duration, Voters, encode
-from .._core.services import ServiceMethods
+from .._core.schedule_sets import ScheduleSetMethods
 from .._core.values import Gap, Leader, Member, Message, Owner, ScheduleReport
 from ._leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
 from ._lock import Lock
@@ -26,7 +26,7 @@ _creation_locks: dict[int, threading.RLock] = {}
 
 
 class Node(
-    ServiceMethods[ThreadSession, Lease, Run, Shard, DenseShard, Item, Any],
+    ScheduleSetMethods[ThreadSession, Lease, Run, Shard, DenseShard, Item, Any],
     LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit], Lock[MultiLease]],
 ):
     """A member of a fleet, for blocking programs. It is thread-safe.
@@ -42,6 +42,7 @@ class Node(
     _lease_types: ClassVar = {
         "election": Lease,
         "schedule": Run,
+        "schedules": Run,
         "shards": Shard,
         "dense_shards": DenseShard,
         "items": Item,
@@ -167,6 +168,10 @@ class Node(
     def resume_schedule(self, name: str) -> None:
         """Resume a paused schedule at its next due time."""
         self._query(queries.resume_schedule(name))
+
+    def remove_schedule(self, name: str) -> None:
+        """Delete a schedule and its history. Stop it on every member first, or one restores it."""
+        self._query(queries.remove_schedule(name))
 
     def schedule_report(self, name: str) -> ScheduleReport:
         """Return a schedule's status, next run and history."""

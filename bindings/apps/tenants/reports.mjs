@@ -1,0 +1,13 @@
+import { connect } from 'coordinator-fleet'
+import pg from 'pg'
+
+const url = process.env.DATABASE_URL
+const pool = new pg.Pool({ connectionString: url, allowExitOnIdle: true })
+pool.on('error', error => console.error(error.message))
+const node = await connect(url, { group: 'billing' })
+
+const tenants = async () => (await pool.query('select id::text as name, cron from tenants')).rows
+node.schedules('reports', tenants, async run => {
+  console.log(`report for ${run.name} due at ${run.due.toISOString()}`)
+})
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => node.close())

@@ -1,0 +1,31 @@
+import { expect, hasMethods, text } from './arguments.js'
+
+/** One schedule of a set. Other properties are ignored. */
+export interface ScheduleRow {
+  /** Identifies the row, for example by a tenant's ID. Its runs have the same `name`. */
+  name: string
+  /** A cron expression, as for `Node.schedule`. */
+  cron: string
+  /** An IANA time zone. Defaults to the set's `timeZone`. */
+  timeZone?: string | null
+}
+
+/** Returns all of a set's rows. */
+export type ScheduleSource = () => Iterable<ScheduleRow> | PromiseLike<Iterable<ScheduleRow>>
+
+/** @internal Checks the rows. A mistake must not become an empty list, which removes them all. */
+export function encodeRows(rows: unknown): object[] {
+  const isList = typeof rows === 'object' && hasMethods(rows, Symbol.iterator)
+  expect(isList, 'the rows', 'an array of `{ name, cron }` objects')
+  return Array.from(rows as Iterable<unknown>, given => {
+    const row = Object(given) as Record<string, unknown>
+    // Ignoring a column with one of SQL's spellings would run the job at the wrong hour.
+    const zone = row.timeZone ?? row.time_zone ?? row.timezone ?? null
+    return {
+      name: text(row.name, "each row's `name`"),
+      // The bridge reports an empty expression without holding up the other rows.
+      cron: row.cron === null ? '' : text(row.cron, "each row's `cron`"),
+      time_zone: zone === null ? null : text(zone, "each row's `timeZone`"),
+    }
+  })
+}

@@ -1,0 +1,94 @@
+"""The decorator that declares a schedule for each row of a table."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from .errors import Invalid
+from .functions import ServiceDecorator
+from .leadership import TermT
+from .lease import SessionT
+from .protocol import Duration, Fields
+from .services import DenseT, ItemT, ResultT, RunT, ServiceMethods, ShardT
+from .session import Callback
+
+if TYPE_CHECKING:
+    from datetime import tzinfo
+
+Rows = Iterable[Sequence[Any]] | Mapping[str, str]
+
+_EXPECTED = "rows: expected a list of (name, cron) or (name, cron, time_zone)"
+
+
+class ScheduleSetMethods(ServiceMethods[SessionT, TermT, RunT, ShardT, DenseT, ItemT, ResultT]):
+    """Adds schedule sets to the other services."""
+
+    def schedules(
+        self,
+        name: str,
+        rows: Callable[[], Rows | Awaitable[Rows]],
+        *,
+        refresh_every: Duration | None = None,
+        time_zone: str | tzinfo | None = None,
+        timeout: Duration | None = None,
+        skip_after: Duration | None = None,
+        jitter: Duration | None = None,
+        retries: int | None = None,
+        retry_delay: Duration | None = None,
+        retry_interrupted: bool = False,
+        retry_unknown: bool = False,
+        description: str | None = None,
+        keep_runs: int | None = None,
+        finish_timeout: Duration | None = None,
+        replace: bool = False,
+    ) -> ServiceDecorator[RunT, ResultT]:
+        """Run the decorated function on a schedule for each row, such as one per tenant.
+
+        `rows` is a plain or async function that returns `(name, cron)` or `(name, cron, time_zone)`
+        rows, or a dict from names to expressions. One member calls it every `refresh_every` seconds
+        (3 by default). If it raises, the current schedules keep running.
+
+        Each `Run` has its row's `name`, and belongs to the schedule `NAME/ROW`. Deleting the row
+        removes that schedule and its history. The other settings are the same as for `schedule`.
+        """
+        if not callable(rows):
+            raise TypeError("rows must be a function that returns (name, cron) rows")
+        return self._declare(
+            "schedules",
+            Callback(f"`{name}` rows", rows, _encode_rows),
+            name=name,
+            refresh_every=refresh_every,
+            time_zone=time_zone,
+            timeout=timeout,
+            skip_after=skip_after,
+            jitter=jitter,
+            retries=retries,
+            retry_delay=retry_delay,
+            retry_interrupted=retry_interrupted,
+            retry_unknown=retry_unknown,
+            description=description,
+            keep_runs=keep_runs,
+            finish_timeout=finish_timeout,
+            replace=replace,
+        )
+
+
+def _encode_rows(rows: object) -> list[Fields]:
+    return [_encode_row(it) for it in _to_list(rows.items() if isinstance(rows, Mapping) else rows)]
+
+
+def _encode_row(row: object) -> Fields:
+    match values := _to_list(row):
+        case [str(name), str() | None as cron, *zone] if len(zone) <= 1:
+            # The bridge reports an empty expression without holding up the other rows.
+            return {"name": name, "cron": cron or "", "time_zone": zone[0] if zone else None}
+    found = ", ".join(type(it).__name__ for it in values)
+    raise Invalid(f"{_EXPECTED} as strings, but found ({found})")
+
+
+def _to_list(values: object) -> list[object]:
+    # A mistake must not become an empty list, which would remove every schedule.
+    if isinstance(values, str | bytes | Mapping) or not isinstance(values, Iterable):
+        raise Invalid(f"{_EXPECTED}, but found {type(values).__name__}")
+    return list(values)

@@ -1,0 +1,66 @@
+"""A schedule per row, and removing schedules. The Node suite covers the shared native code."""
+
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from coordinator_fleet import Invalid, sync
+from coordinator_fleet.testing import Sandbox
+from support import STORES, block_until, on, until
+
+
+def exists(node, name):
+    try:
+        return bool(node.schedule_report(name))
+    except Invalid:
+        return False
+
+
+@on(*STORES)
+def test_rows_are_added_changed_and_removed(blocking):
+    rows, runs = {"acme": "@yearly"}, []
+    blocking.schedules("reports", rows.copy, refresh_every=0.2)(lambda run: runs.append(run.name))
+    block_until(lambda: exists(blocking, "reports/acme"))
+    rows["acme"] = "@every 1s"
+    block_until(lambda: "acme" in runs)
+    rows.clear()
+    block_until(lambda: not exists(blocking, "reports/acme"))
+
+
+async def test_an_async_source_sets_time_zones(node, blocking):
+    runs = []
+
+    async def rows():
+        return [("tokyo", "0 9 * * *", ZoneInfo("Asia/Tokyo")), ("unset", None)]
+
+    @node.schedules("reports", rows)
+    async def report(run):
+        runs.append(run.name)
+
+    await until(lambda: exists(blocking, "reports/tokyo"))
+    assert (await node.schedule_report("reports/tokyo")).next_run.hour == 0
+    await node.run_schedule("reports/tokyo")
+    await until(lambda: "tokyo" in runs)
+
+
+@pytest.mark.parametrize("rows", [None, "", ["ab"], [(1, "@daily")], [{"name": "a", "cron": "b"}]])
+def test_a_malformed_list_is_reported(blocking, rows):
+    blocking.schedules("reports", lambda: rows)(print)
+    block_until(lambda: "expected a list of (name, cron)" in str(blocking.health().failures))
+
+
+async def test_a_schedule_can_be_removed_once_it_is_stopped(node, blocking):
+    blocking.schedule("@yearly", name="report")(print)
+    await until(lambda: exists(blocking, "report"))
+    with pytest.raises(Invalid, match="stop it on every member"):
+        await node.remove_schedule("report")
+    blocking.stop_service("report")
+    blocking.remove_schedule("report")
+    assert not exists(blocking, "report")
+
+
+def test_the_sandbox_runs_a_row():
+    with Sandbox() as sandbox:
+        node = sync.Node("memory:", group="test")
+        node.schedules("reports", list)(lambda run: run.name)
+        assert sandbox.run_schedule("reports/acme") == "acme"
