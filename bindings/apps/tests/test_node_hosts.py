@@ -165,17 +165,18 @@ def test_a_function_survives_a_freeze_and_a_deploy(postgres, site):
     thawed = len(server.output)
     server.popen.send_signal(signal.SIGCONT)
 
+    # The platform starts the new version, and only signals the old one once that is idle.
     job, request = site.hold("job", "/report"), site.hold("request", "/checkout")
+    site.edit()
+    site.port = free_port()
+    successor = site.run(f"node {FUNCTION}")
+    until(site.is_listening)
     assert site.send("/report").getresponse().status == 200
-    server.popen.terminate()
-    until(lambda: not site.is_listening())
     site.finish_job()
     site.finish_request(request)
     assert job.getresponse().status == 200
-    assert server.wait() == 0 and len(server.find("began")) == 1
-    assert "coordinator" not in server.output[thawed:]
-
-    site.edit()
-    server = site.serve(f"node {FUNCTION}")
+    server.popen.terminate()
+    assert server.wait() == 0 and "coordinator" not in server.output[thawed:]
+    assert not successor.find("began")
     assert site.send("/report").getresponse().status == 200
-    server.expect(r"ended \d+ v2")
+    successor.expect(r"ended \d+ v2")

@@ -99,7 +99,7 @@ def test_a_table_drives_the_fleet(postgres, start, capsys):
 
         # Many rows become due, while one member is redeployed and another crashes.
         busy = range(2, 1001)
-        postgres.query("update tenants set cron = '* * * * *' where id <= 1000")
+        postgres.query("update tenants set cron = '@every 30s' where id <= 1000")
         until(lambda: any(tenant in busy for tenant, _ in fleet.runs()))
         members[0].popen.terminate()
         assert members[0].wait() == 0

@@ -7,6 +7,7 @@ export interface NativeBridge {
   call(call: string): string
   token(lease: number): number
   takeEvents(): { json: string; payloads: Buffer[] }[]
+  unref(): void
   stop(): void
 }
 
@@ -50,7 +51,7 @@ function requireIfPresent(name: string): unknown {
     /* eslint-enable @typescript-eslint/no-require-imports */
   } catch (cause) {
     // Each bundler has its own error for a missing module.
-    if ((cause as { code?: string }).code === 'ERR_DLOPEN_FAILED') {
+    if (/^ERR_(DLOPEN|ACCESS)/.test((cause as { code?: string }).code ?? '')) {
       throw new CoordinatorError(
         `cannot load the native addon from ${name}; install or build coordinator-fleet on this ` +
           `platform (${PLATFORM})`,

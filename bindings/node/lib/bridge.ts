@@ -1,5 +1,4 @@
 import { scheduler } from 'node:timers/promises'
-import { MessageChannel, type MessagePort } from 'node:worker_threads'
 
 import { addon, type NativeBridge } from './addon.js'
 import { ClosedError, type Failure, fromAddon, fromFailure, withOptionNames } from './errors.js'
@@ -49,8 +48,6 @@ export class Bridge {
   /** The services that haven't ended, by name. */
   readonly services = new Map<string, { name: string; call: (lease: Lease) => Promise<unknown> }>()
   readonly #native: NativeBridge
-  /** Keeps the process alive. A timer wouldn't do, because the application's tests may fake it. */
-  readonly #keepAlive: MessagePort
   readonly #handlers = new Map<number, Handler>()
   /** The loss listener of each lease whose work is still running. */
   readonly #leases = new Map<number, (error: Error) => void>()
@@ -61,7 +58,6 @@ export class Bridge {
     // Node runs up to 1,000 thread-safe calls in a row. Dispatching from them directly would let
     // busy workers starve timers, signals and I/O. Unlike `setImmediate`, `yield` is never faked.
     this.#native = translate(() => new addon.Bridge(() => void scheduler.yield().then(this.poll)))
-    this.#keepAlive = new MessageChannel().port1.on('message', () => undefined)
     if (running.size === 0) process.on('exit', stopAll)
     running.add(this.#native)
   }
@@ -111,7 +107,7 @@ export class Bridge {
     this.#isClosed = true
     this.poll()
     for (const id of this.#handlers.keys()) this.#takeHandler(id)?.reject(new ClosedError())
-    this.#keepAlive.close()
+    this.#native.unref()
     this.#stopIfIdle()
   }
 

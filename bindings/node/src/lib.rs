@@ -7,6 +7,9 @@
 )]
 #![allow(missing_docs, reason = "napi generates undocumented functions")]
 
+use std::any::Any;
+use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use napi::bindgen_prelude::{Buffer, Function};
@@ -18,6 +21,9 @@ use napi_derive::napi;
 #[napi]
 pub struct Bridge {
     inner: Arc<coordinator_bridge::Bridge>,
+    /// A thread-safe function that is never called, but keeps the event loop alive. A timer wouldn't
+    /// do, because the application's tests may fake it.
+    keep_alive: Rc<Cell<Option<Box<dyn Any>>>>,
 }
 
 /// An event as JSON, and the payloads of any messages in it.
@@ -29,10 +35,12 @@ pub struct Event {
 
 #[napi]
 impl Bridge {
-    /// Starts the thread. `wake` runs on the event loop when events are ready, and doesn't keep the
-    /// loop alive.
+    /// Starts the thread. `wake` runs on the event loop when events are ready. The loop stays alive
+    /// until `unref`.
     #[napi(constructor, catch_unwind)]
     pub fn new(env: Env, wake: Function<(), ()>) -> Result<Self> {
+        let keep_alive: Box<dyn Any> = Box::new(wake.build_threadsafe_function::<()>().build()?);
+        let keep_alive = Rc::new(Cell::new(Some(keep_alive)));
         let wake = wake.build_threadsafe_function().weak::<true>().build()?;
         let bridge = coordinator_bridge::Bridge::new(move || {
             // This only fails while the environment is shutting down.
@@ -40,12 +48,14 @@ impl Bridge {
         });
         let inner = Arc::new(bridge.map_err(to_js)?);
         // Hooks run in reverse order, so the thread is joined before Node frees `wake`.
-        env.add_env_cleanup_hook(Arc::downgrade(&inner), |bridge| {
+        let resources = (Arc::downgrade(&inner), keep_alive.clone());
+        env.add_env_cleanup_hook(resources, |(bridge, keep_alive)| {
+            keep_alive.take();
             if let Some(bridge) = bridge.upgrade() {
                 bridge.stop();
             }
         })?;
-        Ok(Self { inner })
+        Ok(Self { inner, keep_alive })
     }
 
     /// Starts an operation, and returns its handle.
@@ -78,6 +88,12 @@ impl Bridge {
             payloads: event.payloads.iter().map(|it| it.to_vec().into()).collect(),
         });
         Ok(events.collect())
+    }
+
+    /// Lets the process exit.
+    #[napi(catch_unwind)]
+    pub fn unref(&self) {
+        self.keep_alive.take();
     }
 
     /// Releases every lease and joins the thread.

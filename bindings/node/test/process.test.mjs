@@ -59,9 +59,10 @@ for (const holds of [false, true]) {
     await sleep(2 * SHORT_TTL)
     child.lines.length = 0
     child.kill('SIGCONT')
-    for (const text of ['async runtime stalled', 'membership lost']) {
-      await child.printed(RegExp(`^${holds ? 'warn' : 'info'} ${text}`))
-    }
+    await child.printed(/membership lost/)
+    await child.printed(/^info joined/)
+    const warnings = child.lines.filter(it => it.startsWith('warn'))
+    assert.equal(warnings.length > 0, holds)
   })
 }
 
