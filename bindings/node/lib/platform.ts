@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 
 export const PLATFORM = `${process.platform}-${process.arch}`
 
@@ -26,6 +26,9 @@ export function explainMissingPackage(): string {
 }
 
 function usesMusl(): boolean {
+  // This is the cheapest check, but a glibc system can have musl installed too.
+  if (!existsSync(`/lib/ld-musl-${process.arch === 'x64' ? 'x86_64' : 'aarch64'}.so.1`))
+    return false
   try {
     return readFileSync('/proc/self/maps', 'latin1').includes('/ld-musl-')
   } catch {
