@@ -1,6 +1,10 @@
 """A forked child never uses, releases or keeps alive its parent's leases."""
 
-from support import PROMPTLY, STORES, on
+from collections.abc import Callable
+
+import pytest
+
+from support import PROMPTLY, STORES, Process, on
 
 
 @on("postgres", "sqlite")
@@ -37,3 +41,11 @@ def test_a_child_closes_the_nodes_descriptors_and_keeps_the_users(program):
 @on(*STORES)
 def test_children_of_a_busy_parent_start_their_own_nodes(program):
     assert program("forks", "busy_parent").wait() == 0
+
+
+@pytest.mark.parametrize("api", ["blocking", "asyncio"])
+def test_a_job_can_terminate_its_children(program: Callable[..., Process], api: str) -> None:
+    parent = program("forks", f"{api}_job_with_children")
+    parent.expect("^terminated")
+    parent.popen.terminate()
+    assert parent.wait() == 0

@@ -1,7 +1,6 @@
 """Starting and closing, membership, the bus and credentials."""
 
 import asyncio
-import gc
 import logging
 import os
 import subprocess
@@ -195,11 +194,19 @@ async def test_a_canceled_start_can_be_repeated(url):
 @on("memory", "redis")
 async def test_closed_nodes_leave_no_descriptors_or_tasks(url):
     descriptors, tasks = len(os.listdir("/proc/self/fd")), asyncio.all_tasks()
-    for _ in range(20):
-        async with connect(url, group="test") as node, node.lock("a"):
-            pass
-    gc.collect()
+    kept = []
+    for _ in range(10):
+        async with connect(url, group="test") as node, node.lock("a") as held:
+            kept.append((node, held))
+        with sync.Node(url, group="test", metrics=True) as node, node.lock("a") as held:
+            kept.append((node, held))
     assert len(os.listdir("/proc/self/fd")) < descriptors + 10
+    assert not held.trust_left and "coordinator_ready 0" in node.metrics()
+    for use in (held.check, held.progress):
+        with pytest.raises(LeaseLost, match="released"):
+            use()
+    with pytest.raises(Closed):
+        node.members()
     assert asyncio.all_tasks() == tasks
 
 

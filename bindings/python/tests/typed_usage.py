@@ -12,6 +12,9 @@ async def asyncio_api() -> None:
     async with node.try_lock("a") as held, node.semaphore("b", 2) as permit:
         assert_type(held, Lease | None)
         assert_type(permit, Permit)
+    await node.lock("a")  # type: ignore[misc]
+    with node.lock("a"):  # type: ignore[attr-defined]
+        pass
     async for message in node.subscribe("topic"):
         assert_type(message, Message | Gap)
 
@@ -25,6 +28,11 @@ async def asyncio_api() -> None:
 def blocking_api(node: sync.Node) -> None:
     with node.lock("a") as held:
         assert_type(held, sync.Lease)
+
+    node.lock("a").acquire(blocking=False)  # type: ignore[call-arg]
+    node.lock("a").locked()  # type: ignore[attr-defined]
+    with node.semaphore("a", 2).acquire() as permit:
+        assert_type(permit, sync.Permit)
 
     @node.lock("a")
     def double(number: int) -> int:

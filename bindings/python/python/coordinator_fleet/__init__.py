@@ -5,7 +5,6 @@ Durations are seconds or a `timedelta`. Logs go to the `coordinator_fleet` logge
 debug logs, set its level before the node starts.
 """
 
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 from ._core.errors import (
@@ -84,11 +83,16 @@ if TYPE_CHECKING:
     )
 else:
     # Each API loads on first use, so blocking programs don't pay for importing asyncio.
+    # Bundlers only follow `import` statements, so don't use `import_module`.
     def __getattr__(name):
         if name == "sync":
-            return import_module(".sync", __name__)
+            import coordinator_fleet.sync as sync
+
+            return sync
         if name in __all__:
-            return getattr(import_module("._asyncio", __name__), name)
+            from . import _asyncio
+
+            return getattr(_asyncio, name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__():

@@ -8,8 +8,9 @@ from typing import Any
 
 from . import _asyncio, sync
 from ._core import node as nodes
-from ._core.errors import Invalid
-from ._core.session import Service, Session
+from ._core.errors import Closed, Invalid
+from ._core.protocol import encode
+from ._core.session import Service, Session, running_sessions
 
 __all__ = ["Sandbox"]
 
@@ -43,10 +44,10 @@ class Sandbox:
 
     def __exit__(self, *_: object) -> None:
         nodes.BaseNode._sandbox_url = self._outer_url
+        for session in self._sessions():
+            session.discard()
         for node in list(nodes.existing):
-            session, node._session = node._own_session(), self._outer_sessions.get(node)
-            if session:
-                session.discard()
+            node._session = self._outer_sessions.get(node)
             if node._session and node._session.is_serving:
                 node._start_services(node._session)
 
@@ -59,7 +60,7 @@ class Sandbox:
         node, service = _find_schedule(name)
         milliseconds = 1000 * (due or datetime.now(timezone.utc)).timestamp()
         fields = {"due": milliseconds, "attempt": 1, "manual": True, "service": service.name}
-        request = node.lock(f"test-run/{name}")._request
+        request = encode("acquire", kind="lock", name=f"test-run/{name}", wait=True)
         if isinstance(node, sync.Node):
             with sync.Lock[sync.Run](node, request, sync.Run) as run:
                 run._fields.update(fields)
@@ -71,9 +72,11 @@ class Sandbox:
 
         From this moment, their `token` and `check` raise `LeaseLost`.
         """
-        sessions = filter(None, (node._own_session() for node in list(nodes.existing)))
-        if not sum(_lose(session, name) for session in sessions):
+        if not sum(_lose(session, name) for session in self._sessions()):
             raise Invalid(f"no node holds a lease named `{name}`")
+
+    def _sessions(self) -> list[Session]:
+        return [session for session in running_sessions() if session.url == self.url]
 
 
 def _find_schedule(name: str) -> tuple[_Node, Service]:
@@ -95,7 +98,7 @@ async def _run_async(
 def _lose(session: Session, name: str) -> bool:
     try:
         session.call("lose_lease", name=name)
-    except Invalid:
+    except (Closed, Invalid):
         return False
     session.deliver_losses()
     return True

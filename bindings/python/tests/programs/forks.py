@@ -1,15 +1,19 @@
 """Programs that fork while a node is running."""
 
 import asyncio
+import ctypes
 import gc
+import multiprocessing
 import os
+import signal
 import sys
 import threading
 import traceback
 import warnings
 from contextlib import suppress
+from functools import partial
 
-from coordinator_fleet import Forked, connect, sync
+from coordinator_fleet import Forked, Lease, connect, sync
 
 warnings.filterwarnings("ignore", ".*multi-threaded", DeprecationWarning)
 URL = sys.argv[2]
@@ -124,6 +128,44 @@ def busy_parent():
     done.set()
     for thread in threads:
         thread.join()
+
+
+def terminate_children() -> None:
+    context = multiprocessing.get_context("fork")
+
+    def hang(ready: int) -> None:
+        # No Python code runs between the report and the deadlock, which ignores handled signals.
+        libc, mutex = ctypes.CDLL(None), ctypes.create_string_buffer(128)
+        lock = partial(libc.pthread_mutex_lock, mutex)
+        list(map(partial.__call__, [lock, partial(libc.write, ready, b"x", 1), lock]))
+
+    for waits in [True] + [False] * 10:
+        reader, writer = os.pipe()
+        child = context.Process(target=hang, args=[writer])
+        child.start()
+        if waits:
+            os.read(reader, 1)
+        child.terminate()
+        child.join()
+        assert child.exitcode == -signal.SIGTERM
+    assert signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
+    print("terminated")
+
+
+def blocking_job_with_children() -> None:
+    node.election("leader")(lambda term: terminate_children() or term.wait_for_drain())
+    node.serve()
+
+
+def asyncio_job_with_children() -> None:
+    node = connect(URL, group="test")
+
+    @node.election("leader")
+    async def lead(term: Lease) -> None:
+        terminate_children()
+        await term.wait_for_drain()
+
+    asyncio.run(node.serve())
 
 
 globals()[sys.argv[1]]()

@@ -11,6 +11,7 @@ from typing import Any, ParamSpec, TypeVar
 from .._core import drivers
 from .._core.errors import Closed, LeaseLost
 from .._core.fence import Fencing
+from .._core.functions import check_has_run
 from .._core.lease import (
     BaseDenseShard,
     BaseItem,
@@ -29,6 +30,7 @@ from .session import LoopSession
 
 P = ParamSpec("P")
 T = TypeVar("T")
+SelfT = TypeVar("SelfT", bound="Lease")
 
 
 class Lease(BaseLease[LoopSession]):
@@ -59,7 +61,26 @@ class Lease(BaseLease[LoopSession]):
         """Release a lease from `Lock.acquire`. Raises `LeaseLost` if it was lost first."""
         if self._claim_release():
             with suppress(Closed):  # The shutdown has released it.
-                await self._session.wait(self._start_release())
+                releasing = self._start_release()
+                if self._session.loop is asyncio.get_running_loop():
+                    await self._session.wait(releasing)
+
+    async def __aenter__(self: SelfT) -> SelfT:
+        """Release a lease from `Lock.acquire` at the end of the block. A loss won't cancel it."""
+        self._check_is_handle()
+        if not self.trust_left:
+            await self.release()
+            self.check()
+        return self
+
+    async def __aexit__(
+        self, _type: object, error: BaseException | None, _traceback: object
+    ) -> None:
+        try:
+            await self.release()
+        except LeaseLost:
+            if error is None:
+                raise
 
     async def to_thread(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Like `asyncio.to_thread`, but the node keeps the lease until the thread has finished.
@@ -67,7 +88,9 @@ class Lease(BaseLease[LoopSession]):
         Canceling the task doesn't stop a thread, which could otherwise overlap the next holder.
         """
         self.check()
-        return await self._session.run_in_thread(self, partial(function, *args, **kwargs))
+        result = await self._session.run_in_thread(self, partial(function, *args, **kwargs))
+        check_has_run(function, result, is_async=True)
+        return result
 
     async def fence(self, connection: object) -> None:
         """Make a Postgres or MySQL transaction fail if another process has acquired the lease.

@@ -7,12 +7,14 @@ from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any, Generic, ParamSpec, TypeVar, cast
 
+from .._core.callers import caller_ignores_result, calling_generator
 from .._core.errors import Closed, CoordinatorError
-from .._core.functions import check_kind
-from .._core.locks import BaseLock, calling_generator
+from .._core.functions import check_has_run
+from .._core.lock_state import BaseLock
 from .cancellation import CancelScope
 from .leases import Lease
 from .session import LoopSession
+from .unawaited import Acquisition
 
 HeldT = TypeVar("HeldT", bound=Lease | None, covariant=True)
 P = ParamSpec("P")
@@ -27,14 +29,17 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
     """
 
     async def __aenter__(self) -> HeldT:
-        session = self._node._connected()
+        self._creator = None
+        session = self._node._for_caller()
         session.check_loop()
-        task = asyncio.current_task(session.loop)
+        task = asyncio.current_task()
         if task is None:
             raise RuntimeError("a lock must be acquired inside a task")
         acquiring = session.start(self._request)
         try:
             await session.wait(acquiring)
+            if not acquiring.value and caller_ignores_result(is_async=True):
+                self._reject_unchecked_block()
             if lease := self._open_block(session, acquiring, task, calling_generator()):
                 lease._scope = CancelScope(task)
             return cast(HeldT, lease)
@@ -43,21 +48,24 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
             raise
 
     async def acquire(self) -> HeldT:
-        """Acquire the lock without a block. You must call the lease's `release` afterward.
+        """Acquire the lock without a block. Call `release` on the lease or the lock afterward.
 
         No task is canceled if this lease is lost, so call its `check` between steps.
         """
-        session = self._node._connected()
+        self._creator = None
+        session = self._node._for_caller()
         session.check_loop()
         acquiring = session.start(self._handle_request())
         try:
             await session.wait(acquiring)
-            if lease := self._admit(session, acquiring, _current_task()):
-                lease._is_handle = True
-            return cast(HeldT, lease)
+            return cast(HeldT, self._open_handle(session, acquiring, _current_task()))
         except BaseException:
             session.cancel(acquiring)
             raise
+
+    async def release(self) -> None:
+        """Release the lease that this task got from this object's `acquire`."""
+        await self._handle_of(_current_task()).release()
 
     async def __aexit__(
         self, _type: object, error: BaseException | None, _traceback: object
@@ -82,15 +90,25 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
         self, function: Callable[P, Coroutine[Any, Any, T]]
     ) -> Callable[P, Coroutine[Any, Any, T]]:
         """Decorate a function so that each call holds the lock."""
-        self._check_can_decorate()
-        check_kind(function, is_async=True)
+        self._check_can_decorate(function)
 
         @wraps(function)
         async def locked(*args: P.args, **kwargs: P.kwargs) -> T:
             async with self:
-                return await function(*args, **kwargs)
+                result = await function(*args, **kwargs)
+            check_has_run(function, result, is_async=True)
+            return result
 
         return locked
+
+
+class CheckedLock(Lock[HeldT]):
+    """The lock that a node returns. `Lock.acquire` stays an `async def`, which mocks need."""
+
+    def acquire(self, *args: object, **options: object) -> Acquisition[HeldT]:
+        """Like `Lock.acquire`, but detect a missing `await`."""
+        self._creator = None
+        return self._reject_arguments() if args or options else Acquisition(super().acquire())
 
 
 def _current_task() -> object:

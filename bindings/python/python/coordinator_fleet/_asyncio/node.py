@@ -7,7 +7,6 @@ from collections.abc import Callable, Coroutine, Generator
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from .._core import queries, streams
-from .._core.errors import Closed
 from .._core.leadership import Leadership
 from .._core.locks import LockMethods
 from .._core.protocol import Duration, Voters, encode
@@ -15,7 +14,8 @@ from .._core.services import ServiceMethods
 from .._core.signals import drain_on_sigterm
 from .._core.values import Gap, Leader, Member, Message, Owner, ScheduleReport
 from .leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
-from .lock import Lock
+from .lock import CheckedLock, Lock
+from .loops import LoopNode
 from .session import LoopSession
 from .stream import Stream
 
@@ -24,13 +24,15 @@ if TYPE_CHECKING:
 
 
 class Node(
+    LoopNode,
     ServiceMethods[LoopSession, Lease, Run, Shard, DenseShard, Item, Coroutine[Any, Any, Any]],
     LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit], Lock[MultiLease]],
 ):
     """A member of a fleet, for asyncio programs. `connect` is an alias.
 
     You can create a node and declare its services at module level. Start it with `async with`,
-    `await` or `serve`, and then use it only on that event loop.
+    `await` or `serve`, and then use it only on that event loop. If the loop ends before you close
+    the node, its services stop, and it connects again in each later loop that uses it.
     """
 
     _is_async = True
@@ -53,20 +55,15 @@ class Node(
     ) -> None:
         if isinstance(error, GeneratorExit):
             self.drain()  # A coroutine that is being destroyed can't wait.
-        elif self._session:
-            await self._session.close(log_only=error is not None)
+        else:
+            await self._close(log_only=error is not None)
 
     async def start(self) -> Node:
         """Join the group and start the services, unless the node is already running.
 
         You can start a node again after closing it, or in a forked child.
         """
-        session = self._own_session()
-        if session and session.loop.is_closed():
-            session.retire()
-        self._check_not_closing()
-        if session is None or session.closed.done:
-            session = self._session = LoopSession(self._connect_options(), self._credentials)
+        session = await self._session_to_start()
         session.check_loop()
         try:
             await session.wait(session.connected)
@@ -83,9 +80,14 @@ class Node(
         SIGTERM drains the node unless you have installed your own handler.
         """
         session = self._own_session()
-        if not (session and session.is_draining) or (session.may_restart and session.closed.done):
+        if (
+            session is None
+            or not session.is_draining
+            or session.has_outlived_loop()
+            or (session.may_restart and session.closed.done)
+        ):
             await self.start()
-        session = self._connected()
+        session = self._started()
         session.may_restart = True
         with drain_on_sigterm(session):
             try:
@@ -102,8 +104,7 @@ class Node(
         confirm the releases. The node closes regardless, even if you cancel this call. In a task
         that holds one of the node's leases, this doesn't wait.
         """
-        if self._session:
-            await self._session.close(log_only=False)
+        await self._close(log_only=False)
 
     async def publish(self, topic: str, payload: bytes | str, *, channel: bool = False) -> None:
         """Broadcast a message to the group's subscribers. Text is encoded as UTF-8.
@@ -111,7 +112,7 @@ class Node(
         With `channel`, the topic names a native channel of the store, such as for `NOTIFY`.
         """
         request = encode("publish", topic=topic, channel=channel)
-        await self._connected().run(request, streams.to_bytes(payload))
+        await self._for_caller().run(request, streams.to_bytes(payload))
 
     def subscribe(
         self,
@@ -137,11 +138,11 @@ class Node(
         source = streams.topic(
             topic, after, oldest, others_only=others_only, capacity=capacity, channel=channel
         )
-        return Stream(self._connected(), source)
+        return Stream(self._for_caller(), source)
 
     def watch_members(self) -> Stream[list[Member]]:
         """Return a stream that yields the member list now and after each change."""
-        return Stream(self._connected(), streams.members())
+        return Stream(self._for_caller(), streams.members())
 
     def watch_leader(
         self,
@@ -156,7 +157,7 @@ class Node(
         With `initial`, it starts with `None` if there is no leader. For an election by vote, pass
         the election's `voters` and `ttl`.
         """
-        return Stream(self._connected(), streams.leader(name, voters, initial=initial, ttl=ttl))
+        return Stream(self._for_caller(), streams.leader(name, voters, initial=initial, ttl=ttl))
 
     async def leader_of(self, name: str) -> Owner | None:
         """Ask the store who leads an election. It doesn't know the winner of a vote."""
@@ -193,7 +194,7 @@ class Node(
 
     async def _query(self, query: queries.Query[queries.T]) -> queries.T:
         request, convert = query
-        return convert(await self._connected().run(request))
+        return convert(await self._for_caller().run(request))
 
     def _lead(self, leadership: Leadership[Lease]) -> Callable[[Lease], Any]:
         async def lead(term: Lease) -> None:
@@ -203,26 +204,16 @@ class Node(
         return lead
 
     def _locks(self, request: str) -> Lock[MultiLease]:
-        return Lock(self, request, MultiLease)
+        return CheckedLock(self, request, MultiLease)
 
     def _lock(self, request: str) -> Lock[Lease]:
-        return Lock(self, request, Lease)
+        return CheckedLock(self, request, Lease)
 
     def _try_lock(self, request: str) -> Lock[Lease | None]:
-        return Lock(self, request, Lease, waits=False)
+        return CheckedLock(self, request, Lease, waits=False)
 
     def _semaphore(self, request: str) -> Lock[Permit]:
-        return Lock(self, request, Permit)
-
-    def _connected(self) -> LoopSession:
-        session = self._session
-        if session is None and self._sandbox_url:
-            # The bridge makes requests wait for the connection.
-            session = self._session = LoopSession(self._connect_options(), self._credentials)
-        if session is None or (session.connected.value is None and not self._sandbox_url):
-            raise Closed("the node has not started; use `async with node` or `await node.start()`")
-        session.check_process()
-        return session
+        return CheckedLock(self, request, Permit)
 
 
 connect = Node

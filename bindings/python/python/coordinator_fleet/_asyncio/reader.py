@@ -9,26 +9,27 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from .._core.threads import spawn
+from .._native import Bridge
 
 
 class Reader:
-    """Calls a function on the loop whenever a socket is readable.
+    """Calls a function on the loop whenever a bridge's socket is readable.
 
     The default loop on Windows has no `add_reader`, so a thread waits for the socket there. A task
     wouldn't do, because `asyncio.run` cancels every task before the node has drained.
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, descriptor: int, callback: Callable[[], None]
+        self, loop: asyncio.AbstractEventLoop, bridge: Bridge, callback: Callable[[], None]
     ) -> None:
-        self._loop, self._descriptor, self._callback = loop, descriptor, callback
+        self._loop, self._descriptor, self._callback = loop, bridge.fileno(), callback
         self._is_closed = False
         self._handled: threading.Semaphore | None = None
         try:
-            loop.add_reader(descriptor, callback)
+            loop.add_reader(self._descriptor, callback)
         except NotImplementedError:
             handled = self._handled = threading.Semaphore(0)
-            spawn("events", lambda: self._relay(handled))
+            spawn("events", lambda: self._relay(bridge, handled))
 
     def close(self) -> None:
         """Stop watching. The socket must be readable from now on, so that the thread wakes up."""
@@ -38,7 +39,7 @@ class Reader:
         elif not self._loop.is_closed():
             self._loop.remove_reader(self._descriptor)
 
-    def _relay(self, handled: threading.Semaphore) -> None:
+    def _relay(self, bridge: Bridge, handled: threading.Semaphore) -> None:
         def call() -> None:
             try:
                 if not self._is_closed:
@@ -48,7 +49,7 @@ class Reader:
 
         with suppress(RuntimeError):  # The loop has closed.
             while not self._is_closed:
-                select.select([self._descriptor], [], [])
+                select.select([bridge], [], [])
                 self._loop.call_soon_threadsafe(call)
                 # The socket stays readable until the callback has run.
                 handled.acquire()

@@ -9,13 +9,16 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import AsyncExitStack, nullcontext, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from .._core.errors import Invalid
+from .._core.functions import check_work_has_run
+from .._core.lock_state import BaseLock
 from .._core.operation import Operation
 from .._core.protocol import Fields
 from .._core.session import Callback, Service, Session
 from .._core.threads import closing_connections, spawn
+from .._native import Bridge
 from .cancellation import CancelScope
 from .reader import Reader
 
@@ -33,17 +36,33 @@ class LoopSession(Session):
 
     def __init__(self, options: Fields, credentials: Callback | None) -> None:
         self.loop = asyncio.get_running_loop()
+        # Whether the application still regards the node as started, and whether its loop is ending.
+        self.is_wanted, self._has_lost_loop = True, False
         self._tasks: set[asyncio.Task[None]] = set()
         self._postponed: dict[Lease, BaseException | None] = {}
         super().__init__(options, credentials)
-        self._reader = Reader(self.loop, self.bridge.fileno(), self.dispatch)
+        self._reader = Reader(self.loop, cast(Bridge, self.bridge), self.dispatch)
         self._spawn(self._close_with_loop(), "node")
 
     def check_loop(self) -> None:
         """Raise unless the caller is in the process and event loop that started the node."""
         self.check_process()
         if asyncio.get_running_loop() is not self.loop and not self.is_stopped:
-            raise Invalid("the node was started on a different event loop")
+            raise Invalid(
+                "the node was started on a different event loop, which is still open; create a "
+                "node for each loop, or share a `coordinator_fleet.sync.Node` between threads"
+            )
+
+    def has_outlived_loop(self) -> bool:
+        """Return whether the loop ended before anything asked the node to close."""
+        self.retire_if_orphaned()
+        return self._has_lost_loop and self.is_wanted
+
+    def retire_if_orphaned(self) -> None:
+        """Stop if the loop was closed without canceling its tasks."""
+        if self.loop.is_closed():
+            self._has_lost_loop |= not self.is_draining
+            self.retire()
 
     async def wait(self, operation: Operation) -> Any:
         """Return an operation's result. Canceling the wait leaves the operation running."""
@@ -89,6 +108,7 @@ class LoopSession(Session):
         except asyncio.CancelledError:
             # `asyncio.run` cancels every task, and waits for them before it closes the loop.
             if not self.is_inherited:
+                self._has_lost_loop = not self.is_draining
                 self.drain()
                 await self.wait(self.closed)
             raise
@@ -105,11 +125,14 @@ class LoopSession(Session):
         lease.check()
         hook: Any = service.around_run(lease) if service.around_run else nullcontext()
         async with AsyncExitStack() as stack:
-            if hasattr(hook, "__aenter__"):
+            # Every lock has an `__aenter__`, if only to report a mistake.
+            if hook._node._is_async if isinstance(hook, BaseLock) else hasattr(hook, "__aenter__"):
                 await stack.enter_async_context(hook)
             else:
                 stack.enter_context(hook)
-            return await service.work(lease)
+            result = await service.work(lease)
+            check_work_has_run(service.work, result, is_async=True)
+            return result
 
     async def run_in_thread(self, lease: Lease, function: Callable[[], T]) -> T:
         """Call a function in a new thread, and postpone the lease's release until it returns."""
@@ -146,9 +169,8 @@ class LoopSession(Session):
 
     def deliver_losses(self) -> None:
         """Cancel the tasks, on the loop's own thread."""
-        with suppress(RuntimeError):
-            if asyncio.get_running_loop() is self.loop:
-                self.dispatch()
+        if running_loop() is self.loop:
+            self.dispatch()
 
     def _on_thread_done(self, lease: Lease, complete: Callable[[], None]) -> None:
         lease._threads -= 1
@@ -201,6 +223,14 @@ class LoopSession(Session):
         # A loop that is still running belongs to a daemon thread, and isn't safe to touch.
         if not self.loop.is_running():
             self.retire()
+
+
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    """Return this thread's event loop, if one is running."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
 
 
 def _resolve(future: asyncio.Future[None]) -> None:

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from contextlib import AsyncContextDecorator, ContextDecorator
+from types import AsyncGeneratorType, CodeType, GeneratorType
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
+
+from .misuse import Deferred
 
 LeaseT = TypeVar("LeaseT")
 ResultT = TypeVar("ResultT")
@@ -19,6 +23,26 @@ class ServiceDecorator(Protocol[LeaseT, ResultT]):
         """Declare the function. Any parameters after its lease must have defaults."""
 
 
+class Declaration(Deferred):
+    """The `ServiceDecorator` that the node's methods return."""
+
+    def __init__(
+        self, method: str, declare: Callable[[Any], Any], creator: CodeType | None
+    ) -> None:
+        self._method, self._declare, self._creator = method, declare, creator
+
+    def __call__(self, work: Any) -> Any:
+        self._creator = None
+        return self._declare(work)
+
+    def _explain(self, problem: str) -> str:
+        call = f"node.{self._method}(...)"
+        message = f"`{call}` {problem}; write `@{call}` above the function that it should run"
+        if self._method == "election":
+            return f"{message}, or keep `leader = node.leadership(name)` and check `if leader:`"
+        return message
+
+
 def check_kind(function: Callable[..., Any], *, is_async: bool) -> None:
     """Raise `TypeError` unless calling the function, and awaiting it if `is_async`, runs it."""
     import inspect  # Slow to import.
@@ -27,8 +51,7 @@ def check_kind(function: Callable[..., Any], *, is_async: bool) -> None:
         raise TypeError(f"expected a function, not {type(function).__name__}")
     forms = (function, type(function).__call__)
     name = _name(function)
-    if any(inspect.isgeneratorfunction(it) or inspect.isasyncgenfunction(it) for it in forms):
-        raise TypeError(f"`{name}` must not be a generator")
+    _check_not_generator(function)
     if any(map(inspect.iscoroutinefunction, forms)) == is_async:
         return
     if is_async:
@@ -50,12 +73,36 @@ def check_accepts_lease(function: Callable[..., Any]) -> None:
         pass  # Some built-in functions have no signature.
 
 
-def check_not_coroutine(function: Callable[..., Any], result: object) -> None:
-    """Detect an `async def` that a lambda or decorator hid from `check_kind`."""
+def check_has_run(function: Callable[..., Any], result: object, *, is_async: bool) -> None:
+    """Detect a coroutine or generator that a lambda or decorator hid from `check_kind`."""
     if isinstance(result, Coroutine):
         result.close()
+        advice = "`await` it instead" if is_async else "for asyncio, use coordinator_fleet.connect"
+        raise TypeError(f"`{_name(function)}` returned a coroutine; {advice}")
+    if isinstance(
+        result, (GeneratorType, AsyncGeneratorType, ContextDecorator, AsyncContextDecorator)
+    ):
+        import inspect
+
+        # A function may also do its work, and then return a generator of the results.
+        _check_not_generator(inspect.unwrap(function))
+
+
+def check_work_has_run(work: Callable[..., Any], result: object, *, is_async: bool) -> None:
+    """Like `check_has_run`, for a service's function, whose result nothing would iterate over."""
+    check_has_run(work, result, is_async=is_async)
+    if isinstance(result, GeneratorType | AsyncGeneratorType):
+        raise TypeError(f"`{_name(work)}` returned a generator; loop over it instead")
+
+
+def _check_not_generator(function: Callable[..., Any]) -> None:
+    import inspect
+
+    forms = (function, type(function).__call__)
+    if any(inspect.isgeneratorfunction(it) or inspect.isasyncgenfunction(it) for it in forms):
         raise TypeError(
-            f"`{_name(function)}` returned a coroutine; for asyncio, use coordinator_fleet.connect"
+            f"`{_name(function)}` must not be a generator, because its body would run without the "
+            "lease; to lock a generator, put a `with` block inside it"
         )
 
 

@@ -21,8 +21,9 @@ SessionT = TypeVar("SessionT", bound=Session)
 class BaseLease(Generic[SessionT]):
     """The lease methods that return immediately. Any thread may call them."""
 
-    # Whether the lease came from `acquire`, and whether it has been released since.
-    _is_handle = _is_released = False
+    # For a lease from `acquire`, a weak reference to the object that the application received.
+    _user: object = None
+    _is_released = False
 
     def __init__(self, session: SessionT, fields: Fields) -> None:
         self._session = session
@@ -91,10 +92,13 @@ class BaseLease(Generic[SessionT]):
         finally:
             session.forget(self._handle)
 
+    def _check_is_handle(self) -> None:
+        if self._user is None:
+            raise Invalid("only a lease from `acquire` can be released; leave its block instead")
+
     def _claim_release(self) -> bool:
         """Return whether this is the first call to `release`."""
-        if not self._is_handle:
-            raise Invalid("only a lease from `acquire` can be released; leave its block instead")
+        self._check_is_handle()
         was_released, self._is_released = self._is_released, True
         return not was_released
 

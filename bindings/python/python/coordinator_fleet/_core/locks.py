@@ -1,31 +1,46 @@
-"""The node's lock methods, and the state of a lock's context manager."""
+"""The node's lock methods."""
 
 from __future__ import annotations
 
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
-from typing import Any, Generic, TypeVar
+from collections.abc import Callable, Iterable
+from functools import wraps
+from typing import Any, Generic, TypeVar, cast
 
 from .errors import Invalid
-from .lease import BaseLease, SessionT
-from .node import BaseNode
-from .operation import Operation
-from .protocol import Duration, decode, encode
+from .misuse import HOW_TO_WAIT
+from .protocol import Duration, encode
 
-LeaseT = TypeVar("LeaseT", bound=BaseLease[Any])
+MethodT = TypeVar("MethodT", bound=Callable[..., Any])
 LockT = TypeVar("LockT")
 TryLockT = TypeVar("TryLockT")
 SemaphoreT = TypeVar("SemaphoreT")
 MultiLockT = TypeVar("MultiLockT")
 
-# `CO_GENERATOR | CO_ASYNC_GENERATOR`, without the slow import of `inspect`.
-_GENERATOR_FLAGS = 0x20 | 0x200
+
+def _creates_lock(method: MethodT) -> MethodT:
+    """Record where a lock was created, and explain the options that other libraries have."""
+
+    @wraps(method)
+    def create(*args: object, **options: object) -> object:
+        try:
+            lock = method(*args, **options)
+        except TypeError as error:
+            if options.keys() & {"blocking", "blocking_timeout", "retry_count", "retry_delay"}:
+                raise TypeError(f"{error}; {HOW_TO_WAIT}") from None
+            raise
+        caller = sys._getframe().f_back
+        lock._method, lock._creator = method.__name__, caller and caller.f_code
+        return lock
+
+    return cast(MethodT, create)
 
 
 class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT, MultiLockT]):
     """Creates locks. Nothing is acquired until you enter one."""
 
+    @_creates_lock
     def lock(
         self,
         name: str,
@@ -49,6 +64,7 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT, MultiLockT]):
         """
         return self._lock(_acquire("lock", name, timeout, ttl, stall_limit, survive_restarts))
 
+    @_creates_lock
     def try_lock(
         self,
         name: str,
@@ -59,12 +75,14 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT, MultiLockT]):
     ) -> TryLockT:
         """Like `lock`, but the context manager yields `None` if the lock is held.
 
-        The block runs either way, so check the value.
+        The block runs either way, so check the value. A block without `as` can't, so it raises
+        `TypeError` if the lock is held.
         """
         return self._try_lock(
             _acquire("lock", name, None, ttl, stall_limit, survive_restarts, wait=False)
         )
 
+    @_creates_lock
     def semaphore(
         self,
         name: str,
@@ -86,6 +104,7 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT, MultiLockT]):
         request = _acquire(kind, name, *options, allow_other_limits=allow_other_limits)
         return self._semaphore(request)
 
+    @_creates_lock
     def read_lock(
         self,
         name: str,
@@ -98,6 +117,7 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT, MultiLockT]):
         """Like `lock`, but allows up to 64 readers while no process holds the `write_lock`."""
         return self._lock(_acquire("read", name, timeout, ttl, stall_limit, survive_restarts))
 
+    @_creates_lock
     def write_lock(
         self,
         name: str,
@@ -110,6 +130,7 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT, MultiLockT]):
         """Like `lock`, but also excludes holders of the `read_lock`. It is slower to acquire."""
         return self._lock(_acquire("write", name, timeout, ttl, stall_limit, survive_restarts))
 
+    @_creates_lock
     def locks(
         self,
         names: Iterable[str],
@@ -150,7 +171,7 @@ def _acquire(
     survive_restarts: bool,
     *,
     wait: bool = True,
-    allow_other_limits: bool = False,
+    **options: object,
 ) -> str:
     return encode(
         "acquire",
@@ -161,72 +182,5 @@ def _acquire(
         ttl=ttl,
         stall_limit=stall_limit,
         survive_restarts=survive_restarts,
-        allow_other_limits=allow_other_limits,
+        **options,
     )
-
-
-def calling_generator() -> object:
-    """Return the frame of the generator that is entering or exiting a lock, if there is one.
-
-    A generator can move between threads or tasks, as FastAPI's dependencies do, and several can
-    interleave in one. Only its frame identifies its block.
-    """
-    frame = sys._getframe(1).f_back
-    while frame and frame.f_globals.get("__name__") == "contextlib":  # Look past an exit stack.
-        frame = frame.f_back
-    return frame if frame and frame.f_code.co_flags & _GENERATOR_FLAGS else None
-
-
-class BaseLock(Generic[SessionT, LeaseT]):
-    """Tracks a lock's open blocks, so that tasks or threads can share one lock object."""
-
-    def __init__(
-        self,
-        node: BaseNode[SessionT],
-        request: str,
-        lease_type: type[LeaseT],
-        *,
-        waits: bool = True,
-    ) -> None:
-        self._node = node
-        self._request = request
-        self._lease_type = lease_type
-        self._waits = waits
-        self._blocks: list[tuple[object, object, LeaseT | None]] = []
-
-    def _handle_request(self) -> str:
-        return encode("acquire", **decode(self._request)["acquire"], is_handle=True)
-
-    def _admit(self, session: SessionT, acquired: Operation, owner: object) -> LeaseT | None:
-        if not acquired.value:
-            return None
-        lease = self._lease_type(session, acquired.value)
-        lease._owner = owner
-        session.admit(lease)
-        return lease
-
-    def _open_block(
-        self, session: SessionT, acquired: Operation, owner: object, generator: object
-    ) -> LeaseT | None:
-        lease = self._admit(session, acquired, owner)
-        self._blocks.append((generator or owner, owner, lease))
-        return lease
-
-    def _close_block(self, owner: object, generator: object) -> LeaseT | None:
-        blocks = self._blocks.copy()
-        # Frameworks may enter and exit a block in different tasks or threads.
-        if len(blocks) != 1:
-            own = [block for block in blocks if block[0] is (generator or owner)]
-            # An exit stack can also be closed outside the generator that filled it.
-            blocks = own or [block for block in blocks if block[1] is owner]
-        if not blocks:
-            raise RuntimeError(
-                "a shared lock must be exited by the task or thread that entered it; "
-                "call `node.lock` or `node.semaphore` for each use instead of sharing the result"
-            )
-        self._blocks.remove(blocks[-1])
-        return blocks[-1][2]
-
-    def _check_can_decorate(self) -> None:
-        if not self._waits:
-            raise TypeError("try_lock cannot be a decorator; use lock(name, timeout=0)")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import threading
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Generic
@@ -10,7 +12,7 @@ from weakref import WeakKeyDictionary
 from .errors import Closed, Invalid
 from .lease import SessionT
 from .protocol import Duration, Fields, encode, validate
-from .session import Callback, Hook, Service, Session
+from .session import Callback, Hook, Service, Session, open_sessions
 from .values import Failure, Health, Member
 
 if TYPE_CHECKING:
@@ -21,10 +23,18 @@ Login = str | tuple[str, str]
 # Every node, oldest first, for the testing module.
 existing: WeakKeyDictionary[BaseNode[Any], None] = WeakKeyDictionary()
 
+_creation_locks: dict[int, threading.RLock] = {}
+
+
+def creation_lock() -> threading.RLock:
+    """Guard the creation of sessions. Each process has its own, as a fork can copy a held lock."""
+    return _creation_locks.setdefault(os.getpid(), threading.RLock())
+
 
 class BaseNode(ABC, Generic[SessionT]):
     """Holds the settings and services, which outlive any one session."""
 
+    _is_async: ClassVar[bool]
     _sandbox_url: ClassVar[str | None] = None
 
     def __init__(
@@ -47,6 +57,7 @@ class BaseNode(ABC, Generic[SessionT]):
         abandon_after: Duration | None = None,
         metrics: bool = False,
         around_run: Hook | None = None,
+        replace: bool = False,
     ) -> None:
         """Configure a node without connecting. Durations are seconds or a `timedelta`.
 
@@ -76,6 +87,8 @@ class BaseNode(ABC, Generic[SessionT]):
             metrics: Whether to collect metrics for the `metrics` method.
             around_run: A function that takes a service's lease, and returns a context manager to
                 enter around its work. With asyncio, the context manager can be asynchronous.
+            replace: Whether connecting closes this process's earlier nodes that have the same URL,
+                group and `member`. It also sets `replace` on every service. Use this in a notebook.
         """
         if around_run is not None and not callable(around_run):
             raise TypeError("around_run must be a function that returns a context manager")
@@ -105,6 +118,7 @@ class BaseNode(ABC, Generic[SessionT]):
         )
         self._services: dict[str, Service] = {}
         self._around_run = around_run
+        self._replaces = replace
         self._session: SessionT | None = None
         existing[self] = None
 
@@ -155,6 +169,23 @@ class BaseNode(ABC, Generic[SessionT]):
     @abstractmethod
     def _connected(self) -> SessionT:
         """Return a session that has joined the group."""
+
+    def _for_caller(self) -> SessionT:
+        """Like `_connected`, for a request that the caller will wait for."""
+        return self._connected()
+
+    def _drain_replaced(self) -> list[Session]:
+        """Drain the nodes that this one replaces. Wait for them, as they have its member name."""
+        if not self._replaces or self._sandbox_url:
+            return []
+        with creation_lock():
+            own = self._own_session()
+            if own and not own.closed.done:
+                return []
+            replaced = open_sessions(self._connect_options())
+        for session in replaced:
+            session.drain()
+        return replaced
 
     def _connect_options(self) -> Fields:
         url = BaseNode._sandbox_url

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
 from .errors import Invalid
-from .functions import ServiceDecorator, check_accepts_lease, check_kind
+from .functions import Declaration, ServiceDecorator, check_accepts_lease, check_kind
 from .leadership import Leadership, TermT
 from .lease import BaseLease, SessionT
 from .node import BaseNode
@@ -29,7 +30,6 @@ class ServiceMethods(
 ):
     """Declares services, either before or after the node starts."""
 
-    _is_async: ClassVar[bool]
     _default_concurrency: ClassVar[int | None] = None
     _lease_types: ClassVar[Mapping[str, type[BaseLease[Any]]]]
 
@@ -43,6 +43,7 @@ class ServiceMethods(
         stall_limit: Duration | None = None,
         survive_restarts: bool = False,
         voters: Voters | None = None,
+        replace: bool = False,
     ) -> ServiceDecorator[TermT, ResultT]:
         """Run the decorated function with a `Lease` each time this node becomes the leader.
 
@@ -61,6 +62,8 @@ class ServiceMethods(
             voters: Elects the leader by voting over the bus. Pass the members' static names, or
                 "live" to also take a lease. "urgent" can elect two leaders during a partition.
                 Every member must use the same value.
+            replace: Whether to drain this process's service of the same kind and name, and take its
+                place. Use this in code that is reloaded.
         """
         return self._declare(
             "election",
@@ -71,6 +74,7 @@ class ServiceMethods(
             stall_limit=stall_limit,
             survive_restarts=survive_restarts,
             voters=encode_voters(voters),
+            replace=replace,
         )
 
     def leadership(
@@ -81,6 +85,7 @@ class ServiceMethods(
         priority: int | None = None,
         survive_restarts: bool = False,
         voters: Voters | None = None,
+        replace: bool = False,
     ) -> Leadership[TermT]:
         """Campaign in an election, and return an object that is true while this node leads.
 
@@ -88,7 +93,12 @@ class ServiceMethods(
         """
         leadership: Leadership[TermT] = Leadership()
         decorate: Any = self.election(
-            name, ttl=ttl, priority=priority, survive_restarts=survive_restarts, voters=voters
+            name,
+            ttl=ttl,
+            priority=priority,
+            survive_restarts=survive_restarts,
+            voters=voters,
+            replace=replace,
         )
         decorate(self._lead(leadership))
         return leadership
@@ -114,6 +124,7 @@ class ServiceMethods(
         description: str | None = None,
         keep_runs: int | None = None,
         finish_timeout: Duration | None = None,
+        replace: bool = False,
     ) -> ServiceDecorator[RunT, ResultT]:
         """Run the decorated function with a `Run` on one member each time it is due.
 
@@ -137,6 +148,8 @@ class ServiceMethods(
             keep_runs: The length of the history, from 1 to 250. Defaults to 50.
             finish_timeout: How long a run may continue during a shutdown before it is asked to
                 drain. The node's drain timeout starts after that. Defaults to 0.
+            replace: Whether to drain this process's service of the same kind and name, and take its
+                place. Use this in code that is reloaded.
         """
         return self._declare(
             "schedule",
@@ -154,6 +167,7 @@ class ServiceMethods(
             description=description,
             keep_runs=keep_runs,
             finish_timeout=finish_timeout,
+            replace=replace,
         )
 
     def shards(
@@ -165,6 +179,7 @@ class ServiceMethods(
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
         concurrency: int | None = None,
+        replace: bool = False,
     ) -> ServiceDecorator[ShardT, ResultT]:
         """Run the decorated function with each `Shard` that this node owns.
 
@@ -181,6 +196,8 @@ class ServiceMethods(
             concurrency: How many of the shards' threads may be active at once. A thread that waits
                 in `every` or `wait_for_drain` isn't active, and closes its Django connections.
                 Unlimited by default, and 8 in the Django app. It doesn't apply to asyncio.
+            replace: Whether to drain this process's service of the same kind and name, and take its
+                place. Use this in code that is reloaded.
         """
         return self._declare(
             "shards",
@@ -190,6 +207,7 @@ class ServiceMethods(
             grace_period=grace_period,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
+            replace=replace,
         )
 
     def dense_shards(
@@ -199,6 +217,7 @@ class ServiceMethods(
         grace_period: Duration | None = None,
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
+        replace: bool = False,
     ) -> ServiceDecorator[DenseT, ResultT]:
         """Run the decorated function on every member, as shard `index` of `count`.
 
@@ -211,6 +230,7 @@ class ServiceMethods(
             grace_period=grace_period,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
+            replace=replace,
         )
 
     def items(
@@ -223,6 +243,7 @@ class ServiceMethods(
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
         concurrency: int | None = None,
+        replace: bool = False,
     ) -> ServiceDecorator[ItemT, ResultT]:
         """Run the decorated function with each `Item` that this node owns.
 
@@ -240,6 +261,7 @@ class ServiceMethods(
             grace_period=grace_period,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
+            replace=replace,
         )
 
     def _declare(
@@ -247,6 +269,7 @@ class ServiceMethods(
         kind: str,
         callback: Callback | None = None,
         concurrency: int | None = None,
+        replace: bool = False,
         **options: object,
     ) -> ServiceDecorator[Any, ResultT]:
         request = validate(encode("serve", **{kind: options}))
@@ -262,17 +285,37 @@ class ServiceMethods(
             check_kind(work, is_async=self._is_async)
             check_accepts_lease(work)
             lease_type, hook = self._lease_types[kind], self._around_run
-            self._add_service(Service(name, request, lease_type, work, callback, hook, concurrency))
+            self._add_service(
+                Service(
+                    name,
+                    request,
+                    lease_type,
+                    work,
+                    callback,
+                    hook,
+                    concurrency,
+                    replace or self._replaces,
+                )
+            )
             return work
 
-        return decorate
+        caller = sys._getframe(1).f_back
+        return Declaration(kind, decorate, caller.f_code if caller else None)
 
     def _add_service(self, service: Service) -> None:
         session = self._own_session()
-        if session and session.is_draining:
+        if session and session.is_draining and not (service.replaces and session.closed.done):
             raise exception(CLOSED)
-        if self._services.setdefault(service.name, service) is not service:
-            raise Invalid(f"service `{service.name}` is already declared on this node")
+        if service.replaces:
+            self._services[service.name] = service
+            if session:
+                # The bridge starts the new service once this one has ended.
+                session.stop_services([service.name])
+        elif self._services.setdefault(service.name, service) is not service:
+            raise Invalid(
+                f"service `{service.name}` is already declared on this node; use another name, or "
+                "pass `replace=True` to reload it"
+            )
         if session and session.is_serving:
             session.serve(service)
 

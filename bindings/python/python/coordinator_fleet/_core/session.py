@@ -14,6 +14,8 @@ from .._native import Bridge, BridgeError
 from .errors import Closed, CoordinatorError, Forked, LeaseLost
 from .operation import Operation
 from .protocol import CLOSED, Fields, decode, describe, encode, exception, translate
+from .reloaders import is_reloader
+from .stopped import StoppedBridge
 
 if TYPE_CHECKING:
     from .lease import BaseLease
@@ -44,6 +46,7 @@ class Service(NamedTuple):
     names: Callback | None
     around_run: Hook | None
     concurrency: int | None
+    replaces: bool = False
 
 
 class _Serving(Operation):
@@ -75,14 +78,16 @@ class Session(ABC):
         self.failures: dict[str, str] = {}
         self.interrupted, self.closed = Operation(), Operation()
         self.is_serving = self.is_draining = self.is_stopped = self.may_restart = False
-        self._is_retired = False
+        self.url: str = options["url"]
+        self._identity = {name: options[name] for name in ("url", "group", "member")}
+        self._is_retired = self._has_reported_twin = False
         self._pid = os.getpid()
         self._credentials = credentials
         self._pending: dict[int, Operation] = {}
         self._services: dict[str, _Serving] = {}
         self._events: deque[tuple[str, list[bytes]]] = deque()
         try:
-            self.bridge = Bridge()
+            self.bridge: Bridge | StoppedBridge = Bridge()
         except BridgeError as error:
             raise translate(error) from None
         debug, info = map(self._logger.isEnabledFor, (logging.DEBUG, logging.INFO))
@@ -134,6 +139,7 @@ class Session(ABC):
         if not self.is_draining and self._services.setdefault(service.name, serving) is serving:
             serving.add_callback(lambda: self._on_service_ended(serving))
             self.start(service.request, operation=serving)
+            self._resolve_duplicates(service)
 
     def stop_services(self, names: list[str]) -> list[Operation]:
         """Drain some services. Each operation completes when its work stops or runs out of time."""
@@ -219,11 +225,36 @@ class Session(ABC):
         """Handle the queued events. This also tells the bridge that Python is responsive."""
         if self.is_inherited:
             return
+        if self._services and not self.is_draining and is_reloader():
+            self._close_for_reloader()
         # If Ctrl-C interrupts this loop, the next call handles the remaining events.
         self._events.extend(self.bridge.take_events())
         while self._events:
             text, payloads = self._events.popleft()
             self._handle(decode(text), payloads)
+
+    def _resolve_duplicates(self, service: Service) -> None:
+        for twin in set(open_sessions(self._identity)) - {self}:
+            if service.replaces:
+                with suppress(Closed):
+                    twin.stop_services([service.name])
+            elif service.name in twin._services and not self._has_reported_twin:
+                self._has_reported_twin = True
+                self.log(
+                    "warn",
+                    "an earlier node in this process still runs `%s`, possibly with old code; "
+                    "create the node with `replace=True` to close the earlier one, or give each "
+                    "node a `member` name if you want both",
+                    service.name,
+                )
+
+    def _close_for_reloader(self) -> None:
+        self.drain()
+        self.log(
+            "warn",
+            "closing the node in the development server's reloader, which never loads your "
+            "edits; start the node in the process that serves requests, if you don't already",
+        )
 
     def _handle(self, event: Fields, payloads: list[bytes]) -> None:
         match event["type"]:
@@ -284,8 +315,12 @@ class Session(ABC):
         if not self._is_retired or self.leases or self.is_stopped or self.is_inherited:
             return
         self.is_stopped = True
+        # The bridge's descriptors close with its last reference, so keep one while we watch them.
+        bridge = self.bridge
         try:
-            self.bridge.stop()
+            if isinstance(bridge, Bridge):
+                bridge.stop()
+                self.bridge = StoppedBridge(bridge)
         finally:
             _running.discard(self)
             for operation in self._pending.copy().values():
@@ -325,6 +360,12 @@ class Session(ABC):
 def running_sessions() -> list[Session]:
     """Return this process's sessions that haven't stopped."""
     return [session for session in _running.copy() if not session.is_inherited]
+
+
+def open_sessions(options: Fields) -> list[Session]:
+    """Return the sessions that have the same URL, group and member name, and aren't closing."""
+    same = (it for it in running_sessions() if it._identity.items() <= options.items())
+    return [session for session in same if not session.is_draining]
 
 
 @atexit.register

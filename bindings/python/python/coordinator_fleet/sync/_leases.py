@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
+from typing import Any, TypeVar
 
 from .._core import drivers
-from .._core.errors import Closed, Timeout
+from .._core.errors import Closed, LeaseLost, Timeout
 from .._core.fence import Fencing
 from .._core.lease import (
     BaseDenseShard,
@@ -22,6 +22,8 @@ from .._core.lease import (
 )
 from .._core.protocol import Duration
 from ._session import ThreadSession
+
+SelfT = TypeVar("SelfT", bound="Lease")
 
 
 class Lease(BaseLease[ThreadSession]):
@@ -51,6 +53,21 @@ class Lease(BaseLease[ThreadSession]):
         if self._claim_release():
             with suppress(Closed):  # The shutdown has released it.
                 self._session.wait(self._start_release())
+
+    def __enter__(self: SelfT) -> SelfT:
+        """Release a lease from `Lock.acquire` at the end of the block."""
+        self._check_is_handle()
+        if not self.trust_left:
+            self.release()
+            self.check()
+        return self
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        try:
+            self.release()
+        except LeaseLost:
+            if error is None:
+                raise
 
     def fence(self, connection: object) -> None:
         """Make a Postgres or MySQL transaction fail if another process has acquired the lease.

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import wraps
 from threading import current_thread
-from typing import Generic, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Generic, ParamSpec, TypeVar, cast
 
+from .._core.callers import caller_ignores_result, calling_generator
 from .._core.errors import Closed, CoordinatorError
-from .._core.functions import check_kind, check_not_coroutine
-from .._core.locks import BaseLock, calling_generator
+from .._core.functions import check_has_run
+from .._core.lock_state import BaseLock
 from .._core.operation import Operation
 from ._leases import Lease
 from ._session import ThreadSession
@@ -27,9 +28,12 @@ class Lock(BaseLock[ThreadSession, Lease], Generic[HeldT]):
     """
 
     def __enter__(self) -> HeldT:
+        self._creator = None
         session, acquiring = self._node._connected(), Operation()
         try:
             session.wait(session.start_short(self._request, acquiring))
+            if not acquiring.value and caller_ignores_result(is_async=False):
+                self._reject_unchecked_block()
             lease = self._open_block(session, acquiring, current_thread(), calling_generator())
             return cast(HeldT, lease)
         except BaseException:
@@ -37,16 +41,26 @@ class Lock(BaseLock[ThreadSession, Lease], Generic[HeldT]):
             raise
 
     def acquire(self) -> HeldT:
-        """Acquire the lock without a block. You must call the lease's `release` afterward."""
+        """Acquire the lock without a block. Call `release` on the lease or the lock afterward."""
+        self._creator = None
         session, acquiring = self._node._connected(), Operation()
         try:
             session.wait(session.start_short(self._handle_request(), acquiring))
-            if lease := self._admit(session, acquiring, current_thread()):
-                lease._is_handle = True
-            return cast(HeldT, lease)
+            return cast(HeldT, self._open_handle(session, acquiring, current_thread()))
         except BaseException:
             session.cancel(acquiring)
             raise
+
+    if not TYPE_CHECKING:
+        _acquire = acquire
+
+        @wraps(_acquire)
+        def acquire(self, *args: object, **options: object) -> HeldT:
+            return self._reject_arguments() if args or options else self._acquire()
+
+    def release(self) -> None:
+        """Release the lease that this thread got from this object's `acquire`."""
+        self._handle_of(current_thread()).release()
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         lease = self._close_block(current_thread(), calling_generator())
@@ -65,14 +79,13 @@ class Lock(BaseLock[ThreadSession, Lease], Generic[HeldT]):
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """Decorate a function so that each call holds the lock."""
-        self._check_can_decorate()
-        check_kind(function, is_async=False)
+        self._check_can_decorate(function)
 
         @wraps(function)
         def locked(*args: P.args, **kwargs: P.kwargs) -> T:
             with self:
                 result = function(*args, **kwargs)
-            check_not_coroutine(function, result)
+            check_has_run(function, result, is_async=False)
             return result
 
         return locked

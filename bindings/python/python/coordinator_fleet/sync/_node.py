@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -10,6 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from .._core import queries, streams
 from .._core.leadership import Leadership
 from .._core.locks import LockMethods
+from .._core.node import creation_lock
 from .._core.protocol import Duration, Voters, encode
 from .._core.services import ServiceMethods
 from .._core.values import Gap, Leader, Member, Message, Owner, ScheduleReport
@@ -20,9 +20,6 @@ from ._stream import Stream
 
 if TYPE_CHECKING:
     from datetime import datetime
-
-# Guards the creation of sessions. It is per process, because a child can inherit a locked one.
-_creation_locks: dict[int, threading.RLock] = {}
 
 
 class Node(
@@ -209,7 +206,10 @@ class Node(
         return session if session and session.connected.value else self._connect(reopen=False)
 
     def _connect(self, *, reopen: bool) -> ThreadSession:
-        with _creation_locks.setdefault(os.getpid(), threading.RLock()):
+        for replaced in self._drain_replaced() if reopen or not self._own_session() else ():
+            if isinstance(replaced, ThreadSession):
+                replaced.close(log_only=True)
+        with creation_lock():
             session = self._own_session()
             if session is None or (reopen and session.closed.done):
                 session = self._session = ThreadSession(self._connect_options(), self._credentials)

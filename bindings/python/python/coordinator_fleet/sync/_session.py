@@ -9,13 +9,13 @@ from functools import cache
 from typing import Any
 
 from .._core.errors import Closed, Invalid, Timeout
-from .._core.functions import check_not_coroutine
+from .._core.functions import check_work_has_run
 from .._core.lease import BaseLease
 from .._core.operation import Operation
 from .._core.protocol import Duration, Fields, decode, encode, translate
 from .._core.session import Callback, Service, Session, running_sessions
 from .._core.threads import close_idle_connections, closing_connections, spawn
-from .._native import BridgeError
+from .._native import Bridge, BridgeError
 from . import _host
 from ._turns import Turns
 
@@ -102,7 +102,7 @@ class ThreadSession(Session):
         lease.check()
         with service.around_run(lease) if service.around_run else nullcontext():
             result = service.work(lease)
-            check_not_coroutine(service.work, result)
+            check_work_has_run(service.work, result, is_async=False)
             return result
 
     @contextmanager
@@ -128,9 +128,12 @@ class ThreadSession(Session):
 
     def _listen(self) -> None:
         self._listener = threading.get_ident()
-        wait_for_events = _host.waiter_for(self.bridge.fileno())
+        waiter_for = cache(_host.waiter_for)
         while not self.is_stopped and not self.is_inherited:
-            wait_for_events()
+            # This reference keeps the descriptor open if another thread stops the session.
+            if isinstance(bridge := self.bridge, Bridge):
+                waiter_for(bridge.fileno())()
+            del bridge
             self.dispatch()
         self._listener = None
 

@@ -1,0 +1,198 @@
+"""A call that looks as if it takes a lock either does, or fails with the right call."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, ExitStack, contextmanager
+from typing import Any
+
+import pytest
+
+from coordinator_fleet import Invalid, Node, connect, sync
+from coordinator_fleet.testing import Sandbox
+
+CALLS = {
+    "lock": lambda node: node.lock("a", timeout=0),
+    "try_lock": lambda node: node.try_lock("a"),
+    "semaphore": lambda node: node.semaphore("a", 2),
+    "read_lock": lambda node: node.read_lock("a"),
+    "write_lock": lambda node: node.write_lock("a"),
+    "locks": lambda node: node.locks(["a"]),
+    "election": lambda node: node.election("a"),
+    "schedule": lambda node: node.schedule("@daily", name="a"),
+}
+
+
+@pytest.fixture(params=[connect, sync.Node], ids=["asyncio", "blocking"])
+def either(request: pytest.FixtureRequest) -> Any:
+    return request.param("memory:", group="test")
+
+
+def is_free(node: sync.Node) -> bool:
+    with node.try_lock("a") as held:
+        return held is not None
+
+
+@pytest.mark.parametrize("method", CALLS)
+async def test_a_lock_or_decorator_cannot_be_tested_or_awaited(either: Any, method: str) -> None:
+    right_call = rf"write `(async with |with |@)node\.{method}\("
+    with pytest.raises(TypeError, match=right_call):
+        bool(CALLS[method](either))
+    with pytest.raises(TypeError, match=right_call):
+        await CALLS[method](either)
+
+
+def test_a_discarded_lock_or_decorator_warns(either: Any) -> None:
+    with pytest.warns(RuntimeWarning, match="never used") as warned:
+        either.lock("a")
+        _ = either.try_lock("a") is None
+        either.schedule("@daily", name="a")
+        stored_for_later = CALLS["lock"](either)
+        del stored_for_later
+    assert [it.filename for it in warned] == [__file__] * 3
+
+
+async def test_the_wrong_with_statement_shows_the_right_one(node: Any, blocking: Any) -> None:
+    with pytest.raises(TypeError, match=r"write `async with node\.lock"), node.lock("a"):
+        pass
+    with pytest.raises(TypeError, match=r"write `with node\.lock"):
+        async with blocking.lock("a"):
+            pass
+    with pytest.raises(TypeError, match="leadership"), blocking.election("a"):
+        pass
+
+
+def test_a_block_that_cannot_check_try_lock_runs_only_with_the_lock(blocking: sync.Node) -> None:
+    with blocking.try_lock("a"), ExitStack() as stack:
+        with pytest.raises(TypeError, match="`if held:`"), blocking.try_lock("a"):
+            pytest.fail("the block ran without the lock")
+        with pytest.raises(TypeError, match="`if held:`"):
+            stack.enter_context(blocking.try_lock("a"))
+        assert stack.enter_context(blocking.try_lock("a")) is None
+        assert not is_free(blocking)
+
+
+async def test_an_async_block_that_cannot_check_try_lock_does_too(node: Node) -> None:
+    async with node.try_lock("a"), AsyncExitStack() as stack:
+        # The interpreter rewrites code that runs often.
+        for _ in range(20):
+            with pytest.raises(TypeError, match="`if held:`"):
+                async with node.try_lock("a"):
+                    pytest.fail("the block ran without the lock")
+            async with node.try_lock("a") as held:
+                assert held is None
+        with pytest.raises(TypeError, match="`if held:`"):
+            await stack.enter_async_context(node.try_lock("a"))
+        assert await asyncio.create_task(stack.enter_async_context(node.try_lock("a"))) is None
+
+
+async def test_acquire_must_be_awaited(node: Any) -> None:
+    with pytest.raises(TypeError, match=r"await lock\.acquire"):
+        bool(node.try_lock("a").acquire())
+    with pytest.raises(TypeError, match=r"await lock\.acquire"):
+        async with node.lock("a").acquire():
+            pass
+    held = await asyncio.create_task(node.lock("a").acquire())
+    with pytest.raises(asyncio.TimeoutError):
+        await asyncio.wait_for(node.lock("a").acquire(), 0.01)
+    await held.release()
+
+
+def test_a_lock_releases_only_what_this_thread_acquired(blocking: sync.Node) -> None:
+    lock = blocking.lock("a")
+    lock.acquire()
+    with ThreadPoolExecutor() as pool, pytest.raises(Invalid, match=r"`held\.release"):
+        pool.submit(lock.release).result()
+    assert not is_free(blocking)
+    lock.release()
+    assert is_free(blocking)
+
+
+async def test_a_lock_releases_only_what_this_task_acquired(
+    node: Node, blocking: sync.Node
+) -> None:
+    lock = node.lock("a")
+    await lock.acquire()
+    with pytest.raises(Invalid, match=r"`await held\.release"):
+        await asyncio.create_task(lock.release())
+    assert not is_free(blocking)
+    await lock.release()
+    assert is_free(blocking)
+
+
+async def test_an_acquired_lease_is_a_context_manager(
+    node: Node, blocking: sync.Node, caplog: pytest.LogCaptureFixture
+) -> None:
+    with blocking.lock("a").acquire():
+        assert not is_free(blocking)
+    async with await node.lock("a", timeout=0).acquire():
+        assert not is_free(blocking)
+    assert is_free(blocking) and "discarded" not in caplog.text
+
+
+def test_a_discarded_lease_is_reported_and_kept(
+    blocking: sync.Node, caplog: pytest.LogCaptureFixture
+) -> None:
+    blocking.try_lock("a").acquire()
+    assert "`acquire()` was discarded" in caplog.text
+    assert not is_free(blocking)
+    [leaked] = blocking._connected().leases.values()
+    leaked.release()
+
+
+@pytest.mark.parametrize(
+    ("message", "call"),
+    [
+        ("try_lock", lambda node: node.lock("a").acquire(blocking=False)),
+        ("try_lock", lambda node: node.lock("a").acquire(False)),
+        ("timeout=seconds", lambda node: node.lock("a", blocking_timeout=5)),
+        ("renews", lambda node: node.lock("a").extend(5)),
+        ("held.check", lambda node: node.lock("a").owned()),
+        ("as held", lambda node: node.lock("a").token),
+    ],
+)
+def test_redis_py_habits_are_explained(either: Any, message: str, call: Callable[..., Any]) -> None:
+    with pytest.raises((TypeError, AttributeError), match=message):
+        call(either)
+
+
+def test_a_lock_must_decorate_work_before_it_is_declared() -> None:
+    node = sync.Node("memory:", group="test")
+    with pytest.raises(TypeError, match="below the decorator"):
+
+        @node.lock("a")
+        @node.schedule("@daily", name="job")
+        def job(_: sync.Run) -> None: ...
+
+
+def test_a_hidden_generator_does_not_escape_its_lock(blocking: sync.Node) -> None:
+    @blocking.lock("a")
+    @contextmanager
+    def transaction() -> Iterator[None]:
+        yield
+
+    with pytest.raises(TypeError, match="`with` block inside"), transaction():
+        pytest.fail("the block ran without the lock")
+    assert list(blocking.lock("a")(lambda: (row for row in [1]))()) == [1]
+
+
+async def test_work_that_was_returned_instead_of_run_is_an_error(coordinator: Sandbox) -> None:
+    node, blocking = connect("memory:", group="test"), sync.Node("memory:", group="test")
+
+    async def forgetful(_: object = None) -> object:
+        return asyncio.sleep(0)
+
+    async def steps() -> AsyncIterator[None]:
+        yield
+
+    with pytest.raises(TypeError, match="`await` it"):
+        await node.lock("a")(forgetful)()
+    with pytest.raises(TypeError, match="`await` it"):
+        async with node.lock("a") as held:
+            await held.to_thread(forgetful)
+    node.schedule("@daily", name="coroutine")(forgetful)
+    with pytest.raises(TypeError, match="`await` it"):
+        await coordinator.run_schedule("coroutine")
+    blocking.schedule("@daily", name="generator")(lambda _: steps())
+    with pytest.raises(TypeError, match="returned a generator"):
+        coordinator.run_schedule("generator")
