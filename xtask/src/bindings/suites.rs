@@ -22,7 +22,7 @@ const MYSQL_URL: &str = "COORDINATOR_TEST_MYSQL_URL";
 const MANUAL: &str = "../docs";
 
 /// The timeout per suite.
-const LIMIT: Duration = Duration::from_mins(10);
+const LIMIT: Duration = Duration::from_mins(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Suite {

@@ -208,6 +208,7 @@ def _stop_services_at_exit() -> None:
         with suppress(Closed):
             request = encode("stop_services", only=None)
             for session, stopping in [(it, it.start(request)) for it in sessions]:
+                session.log("info", "the program is exiting; waiting for its services to stop")
                 session.wait(stopping)
 
     _host.before_executors_stop(stop_services)
