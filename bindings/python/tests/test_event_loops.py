@@ -2,17 +2,21 @@
 
 import asyncio
 import threading
+import warnings
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, closing
 from typing import Any
 
 import pytest
-from fastapi import FastAPI
-from fastapi.testclient import TestClient
 
 from coordinator_fleet import Closed, Lease, Node, Run, connect
 from coordinator_fleet.testing import Sandbox
 from support import DEADLINE, block_until, on, soon
+
+with warnings.catch_warnings():
+    warnings.simplefilter("ignore")  # FastAPI imports deprecated modules of its dependencies.
+    from fastapi import FastAPI
+    from fastapi.testclient import TestClient
 
 
 class LoopWithoutReaders(asyncio.SelectorEventLoop):

@@ -7,6 +7,8 @@ debug logs, set its level before the node starts.
 
 from typing import TYPE_CHECKING
 
+# Register our exit handler now, so that the application's later ones can still use their nodes.
+from ._core import session as _session  # noqa: F401
 from ._core.errors import (
     BadCheckpoint,
     Closed,

@@ -12,7 +12,7 @@ node = Node(sys.argv[2], group="test")
 
 @node.election("leader")
 def lead(term: Lease) -> None:
-    print("parent leads" if is_parent else "child leads")
+    print("parent leads" if is_parent else "child leads", flush=True)
     term.wait_for_drain()
 
 

@@ -6,11 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
-from .._core import drivers
 from .._core.errors import Closed, LeaseLost
-from .._core.fence import Fencing
 from .._core.functions import check_has_run
 from .._core.lease import (
     BaseDenseShard,
@@ -27,6 +25,9 @@ from .._core.operation import Operation
 from .._core.protocol import Duration
 from .cancellation import CancelScope
 from .session import LoopSession
+
+if TYPE_CHECKING:
+    from .._core.fence import Fencing
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -111,8 +112,10 @@ class Lease(BaseLease[LoopSession]):
         return postponed
 
     async def _fence(self, connection: object, action: object) -> Fencing:
+        from .._core import drivers, fence  # Many programs never need these.
+
         self._session.check_loop()
-        fencing = Fencing(self, connection, drivers.find_async(connection), action)
+        fencing = fence.Fencing(self, connection, drivers.find_async(connection), action)
         try:
             for driver, statement in fencing:
                 try:

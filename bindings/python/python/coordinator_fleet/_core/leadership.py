@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from .lease import BaseLease
+if TYPE_CHECKING:
+    from .lease import BaseLease
 
-TermT = TypeVar("TermT", bound=BaseLease[Any])
+TermT = TypeVar("TermT", bound="BaseLease[Any]")
 
 
 class Leadership(Generic[TermT]):

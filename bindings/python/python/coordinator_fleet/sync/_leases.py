@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from .._core import drivers
 from .._core.errors import Closed, LeaseLost, Timeout
-from .._core.fence import Fencing
 from .._core.lease import (
     BaseDenseShard,
     BaseItem,
@@ -21,12 +19,15 @@ from .._core.lease import (
     encode_position,
 )
 from .._core.protocol import Duration
-from ._session import ThreadSession
+
+if TYPE_CHECKING:
+    from .._core.fence import Fencing
+    from ._session import ThreadSession  # noqa: F401
 
 SelfT = TypeVar("SelfT", bound="Lease")
 
 
-class Lease(BaseLease[ThreadSession]):
+class Lease(BaseLease["ThreadSession"]):
     """A held lock or a term of leadership, which the node renews in the background.
 
     A thread can't be canceled, so call `check` or read `token` between steps. Once the lease is
@@ -79,7 +80,9 @@ class Lease(BaseLease[ThreadSession]):
         self._fence(connection, "fence")
 
     def _fence(self, connection: object, action: object) -> Fencing:
-        fencing = Fencing(self, connection, drivers.find(connection), action)
+        from .._core import drivers, fence  # Many programs never need these.
+
+        fencing = fence.Fencing(self, connection, drivers.find(connection), action)
         for driver, statement in fencing:
             try:
                 fencing.succeed(driver.run(statement))
@@ -118,25 +121,25 @@ class _Checkpointed(Lease):
             self.save(position)
 
 
-class MultiLease(Lease, BaseMultiLease[ThreadSession]):
+class MultiLease(Lease, BaseMultiLease["ThreadSession"]):
     """A lease on several locks. `token` belongs to the name that sorts first."""
 
 
-class DenseShard(Lease, BaseDenseShard[ThreadSession]):
+class DenseShard(Lease, BaseDenseShard["ThreadSession"]):
     """A lease on this member's share of a keyspace that has one shard per member."""
 
 
-class Permit(Lease, BasePermit[ThreadSession]):
+class Permit(Lease, BasePermit["ThreadSession"]):
     """A lease on one of a semaphore's slots."""
 
 
-class Run(Lease, BaseRun[ThreadSession]):
+class Run(Lease, BaseRun["ThreadSession"]):
     """One attempt at a scheduled job. If it sees the drain signal, it counts as interrupted."""
 
 
-class Shard(_Checkpointed, BaseShard[ThreadSession]):
+class Shard(_Checkpointed, BaseShard["ThreadSession"]):
     """A lease on one shard of a keyspace, with a checkpoint."""
 
 
-class Item(_Checkpointed, BaseItem[ThreadSession]):
+class Item(_Checkpointed, BaseItem["ThreadSession"]):
     """A lease on one named item, with a checkpoint."""

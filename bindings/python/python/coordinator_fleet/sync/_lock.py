@@ -13,14 +13,16 @@ from .._core.functions import check_has_run
 from .._core.lock_state import BaseLock
 from .._core.operation import Operation
 from ._leases import Lease
-from ._session import ThreadSession
+
+if TYPE_CHECKING:
+    from ._session import ThreadSession  # noqa: F401
 
 HeldT = TypeVar("HeldT", bound=Lease | None, covariant=True)
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class Lock(BaseLock[ThreadSession, Lease], Generic[HeldT]):
+class Lock(BaseLock["ThreadSession", Lease], Generic[HeldT]):
     """Holds a lease during a `with` block, or during each call to a decorated function.
 
     If the lease is lost, the block keeps running until it uses the lease or ends, which raises

@@ -15,15 +15,16 @@ from .._core.services import ServiceMethods
 from .._core.values import Gap, Leader, Member, Message, Owner, ScheduleReport
 from ._leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
 from ._lock import Lock
-from ._session import ThreadSession
 from ._stream import Stream
 
 if TYPE_CHECKING:
     from datetime import datetime
 
+    from ._session import ThreadSession
+
 
 class Node(
-    ServiceMethods[ThreadSession, Lease, Run, Shard, DenseShard, Item, Any],
+    ServiceMethods["ThreadSession", Lease, Run, Shard, DenseShard, Item, Any],
     LockMethods[Lock[Lease], Lock[Lease | None], Lock[Permit], Lock[MultiLease]],
 ):
     """A member of a fleet, for blocking programs. It is thread-safe.
@@ -206,6 +207,8 @@ class Node(
         return session if session and session.connected.value else self._connect(reopen=False)
 
     def _connect(self, *, reopen: bool) -> ThreadSession:
+        from ._session import ThreadSession  # Many processes create a node and never use it.
+
         for replaced in self._drain_replaced() if reopen or not self._own_session() else ():
             if isinstance(replaced, ThreadSession):
                 replaced.close(log_only=True)

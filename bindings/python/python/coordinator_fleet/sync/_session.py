@@ -6,7 +6,7 @@ import threading
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._core.errors import Closed, Invalid, Timeout
 from .._core.functions import check_work_has_run
@@ -17,7 +17,9 @@ from .._core.session import Callback, Service, Session, running_sessions
 from .._core.threads import close_idle_connections, closing_connections, spawn
 from .._native import Bridge, BridgeError
 from . import _host
-from ._turns import Turns
+
+if TYPE_CHECKING:
+    from ._turns import Turns
 
 _EXIT_POLL_INTERVAL = 0.02
 
@@ -149,6 +151,8 @@ class ThreadSession(Session):
         lease._owner = threading.current_thread()
         try:
             if limit := service.concurrency:
+                from ._turns import Turns
+
                 turns = self._turns.setdefault((service.name, limit), Turns(service.name, limit))
                 turns.take(lease)
                 self._active[lease] = turns

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from .._core.errors import Closed
 from .._core.protocol import Duration
 from .._core.streams import BaseStream, Source, T
-from ._session import ThreadSession
+
+if TYPE_CHECKING:
+    from ._session import ThreadSession
 
 
-class Stream(BaseStream[ThreadSession, T]):
+class Stream(BaseStream["ThreadSession", T]):
     """An iterator and context manager that ends when it or its node is closed.
 
     Read it from one thread at a time. Any thread may close it.
