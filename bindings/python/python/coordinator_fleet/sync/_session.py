@@ -6,18 +6,20 @@ import threading
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._core.errors import Closed, Invalid, Timeout
-from .._core.functions import check_not_coroutine
+from .._core.functions import check_work_has_run
 from .._core.lease import BaseLease
 from .._core.operation import Operation
 from .._core.protocol import Duration, Fields, decode, encode, translate
 from .._core.session import Callback, Service, Session, running_sessions
 from .._core.threads import close_idle_connections, closing_connections, spawn
-from .._native import BridgeError
+from .._native import Bridge, BridgeError
 from . import _host
-from ._turns import Turns
+
+if TYPE_CHECKING:
+    from ._turns import Turns
 
 _EXIT_POLL_INTERVAL = 0.02
 
@@ -102,7 +104,7 @@ class ThreadSession(Session):
         lease.check()
         with service.around_run(lease) if service.around_run else nullcontext():
             result = service.work(lease)
-            check_not_coroutine(service.work, result)
+            check_work_has_run(service.work, result, is_async=False)
             return result
 
     @contextmanager
@@ -128,9 +130,12 @@ class ThreadSession(Session):
 
     def _listen(self) -> None:
         self._listener = threading.get_ident()
-        wait_for_events = _host.waiter_for(self.bridge.fileno())
+        waiter_for = cache(_host.waiter_for)
         while not self.is_stopped and not self.is_inherited:
-            wait_for_events()
+            # This reference keeps the descriptor open if another thread stops the session.
+            if isinstance(bridge := self.bridge, Bridge):
+                waiter_for(bridge.fileno())()
+            del bridge
             self.dispatch()
         self._listener = None
 
@@ -146,6 +151,8 @@ class ThreadSession(Session):
         lease._owner = threading.current_thread()
         try:
             if limit := service.concurrency:
+                from ._turns import Turns
+
                 turns = self._turns.setdefault((service.name, limit), Turns(service.name, limit))
                 turns.take(lease)
                 self._active[lease] = turns
@@ -205,6 +212,7 @@ def _stop_services_at_exit() -> None:
         with suppress(Closed):
             request = encode("stop_services", only=None)
             for session, stopping in [(it, it.start(request)) for it in sessions]:
+                session.log("info", "the program is exiting; waiting for its services to stop")
                 session.wait(stopping)
 
     _host.before_executors_stop(stop_services)
