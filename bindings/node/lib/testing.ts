@@ -11,7 +11,7 @@ import { ScheduledRun } from './service.js'
 export interface TestOptions {
   /**
    * Whether schedules call their work when it is due, and not only when the test runs them.
-   * Defaults to `false` for `testNode`, and `true` for `testUrl`.
+   * Defaults to `true`. Most unit tests should turn it off.
    */
   fireSchedules?: boolean
 }
@@ -23,7 +23,7 @@ export function testUrl({ fireSchedules = true }: TestOptions = {}): string {
 
 /** Connects a node to its own memory store. Close it at the end of the test. */
 export function testNode(options?: Partial<ConnectOptions> & TestOptions): Promise<Node> {
-  const { fireSchedules = false, ...rest } = options ?? {}
+  const { fireSchedules = true, ...rest } = options ?? {}
   return connect(testUrl({ fireSchedules }), { group: 'test', ...rest })
 }
 

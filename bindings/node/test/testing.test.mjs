@@ -6,7 +6,7 @@ import { loseLease, runSchedule, testNode, testUrl } from 'coordinator-fleet/tes
 import { firstResult, test, until } from './support/harness.mjs'
 
 async function setUp(t) {
-  const node = await testNode({ logger: { error() {}, warn() {} } })
+  const node = await testNode({ fireSchedules: false, logger: { error() {}, warn() {} } })
   t.defer(() => node.close())
   return node
 }
@@ -47,7 +47,7 @@ test('checkpoints in a transaction work on the memory store', async t => {
   assert.notEqual(testUrl(), testUrl())
 })
 
-test('a test node only runs the schedules that the test asks for', async t => {
+test('with fireSchedules off, only the schedules that the test asks for run', async t => {
   const [node, runs] = [await setUp(t), []]
   node.schedule('@every 1s', { name: 'job' }, run => runs.push(run.manual))
   await until(() =>
@@ -60,7 +60,7 @@ test('a test node only runs the schedules that the test asks for', async t => {
   await until(() => runs.length > 0)
   assert.deepEqual(runs, [true])
 
-  const firing = await testNode({ fireSchedules: true })
+  const firing = await testNode()
   t.defer(() => firing.close())
   await new Promise(resolve => firing.schedule('@every 1s', { name: 'job' }, resolve))
 })
