@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Parses a duration such as `500ms`, `90s`, `1h30m` or `7d`.
 ///
 /// Returns `None` if the text is malformed, a number has no unit, or the total overflows.
-pub fn parse_duration(text: &str) -> Option<Duration> {
+pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     let (mut rest, mut total) = (text, 0_u64);
     loop {
         let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);

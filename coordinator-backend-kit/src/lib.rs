@@ -86,15 +86,18 @@ mod poll_once;
 mod precompiled;
 #[cfg(any(test, fuzzing))]
 pub mod properties;
+mod query;
 #[cfg(feature = "records")]
 mod records;
 mod runtime_shutdown;
 mod safe_name;
+mod security;
 mod store_adapter;
 mod store_error;
 mod subscribers;
 #[cfg(feature = "tls")]
 mod tls;
+mod tls_settings;
 mod turns;
 mod virtual_time;
 mod waiters;
@@ -145,7 +148,6 @@ pub mod __private {
     #[cfg(feature = "clockless")]
     pub use crate::clockless::full::StoreFull;
     pub use crate::closer::{Closable, Closer, InUse, Sharing};
-    pub use crate::duration::parse_duration;
     pub use crate::fetch_queue::FetchQueue;
     pub use crate::keyed_queues::KeyedQueues;
     pub use crate::lenient_timeout::timeout_without_progress;
@@ -155,12 +157,18 @@ pub mod __private {
     pub use crate::pacing::Pacing;
     pub use crate::poll_once::poll_once;
     pub use crate::precompiled::Precompiled;
+    pub use crate::query::{
+        FromParameter, POOL_PARAMETERS, Parameter, Query, UrlError, UrlResult, leniently_decoded,
+    };
     pub use crate::runtime_shutdown::RuntimeShutdown;
+    pub use crate::security::{
+        SecurityReport, record_protection, reject_or_warn, security_report, strict_or_warn,
+    };
     #[cfg(feature = "tls")]
     pub use crate::tls::{
-        NoCryptoProvider, TlsVerification, crypto_provider, server_verifier, trust_extra_roots,
-        verifier_with_roots, warn_that_sqlx_lacks_tls,
+        NoCryptoProvider, crypto_provider, trust_extra_roots, warn_that_sqlx_lacks_tls,
     };
+    pub use crate::tls_settings::{CommonName, TlsData, TlsMode, TlsSettings};
     pub use crate::turns::Turns;
     pub use crate::virtual_time::is_time_virtual;
 

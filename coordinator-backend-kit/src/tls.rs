@@ -1,4 +1,4 @@
-//! Loads PEM certificates and keys for rustls.
+//! Builds the rustls configuration for every store.
 
 #[cfg(feature = "ring")]
 mod builtin;
@@ -8,18 +8,23 @@ mod x509;
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use coordinator_core::__private::excerpt;
+use coordinator_core::BoxError;
 use rustls::client::WantsClientCert;
-use rustls::pki_types::pem::PemObject as _;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
 pub use provider::{NoCryptoProvider, crypto_provider};
-pub use verifier::{TlsVerification, server_verifier, verifier_with_roots};
 use x509::CertificateFields;
+
+use crate::security::warn_once;
+use crate::tls_settings::{TlsData, TlsSettings};
 
 /// A file's role in a TLS configuration. Backends use it to mention the right setting in errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,21 +51,56 @@ pub struct TlsFileError {
 }
 
 impl TlsFile {
-    fn error(self, path: &Path, reason: impl Display) -> TlsFileError {
+    fn error(self, data: &TlsData, reason: impl Display) -> TlsFileError {
         TlsFileError {
             file: self,
-            path: path.to_owned(),
+            path: data.path().to_owned(),
             reason: reason.to_string(),
+        }
+    }
+
+    /// The parser's own errors can quote a key.
+    fn unreadable(self, data: &TlsData, error: &pem::Error) -> TlsFileError {
+        match (error, self) {
+            (pem::Error::Io(error), _) => self.error(data, error),
+            (_, Self::Key) => self.error(data, "it is not an unencrypted key in PEM format"),
+            (_, Self::Roots | Self::Certificate) => self.error(data, "it is not in PEM format"),
         }
     }
 }
 
-static EXTRA_ROOTS: OnceLock<RootCertStore> = OnceLock::new();
+type Certificates = Vec<CertificateDer<'static>>;
+type Builder = ConfigBuilder<ClientConfig, WantsClientCert>;
+
+const NO_CERTIFICATES: &str = "the file contains no certificates";
+
+static EXTRA_ROOTS: OnceLock<Certificates> = OnceLock::new();
+
+impl TlsSettings {
+    /// Builds a configuration from the current files. An unusable file is a [`TlsFileError`].
+    pub fn client_config(&self) -> Result<ClientConfig, BoxError> {
+        let provider = crypto_provider()?;
+        self.client_config_with(self.verifier(&provider)?, provider)
+    }
+
+    /// Like [`Self::client_config`], for a caller that caches the verifier or has its own provider.
+    pub fn client_config_with(
+        &self,
+        verifier: Arc<dyn ServerCertVerifier>,
+        provider: Arc<CryptoProvider>,
+    ) -> Result<ClientConfig, BoxError> {
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
+        Ok(with_identity(builder, self.identity.as_ref())?)
+    }
+}
 
 /// Trusts the certificates in a file wherever the system trust store is used. Only the first
 /// successful call has an effect.
 pub fn trust_extra_roots(path: &Path) -> Result<(), TlsFileError> {
-    let roots = root_certificates(Some(path))?;
+    let roots = add_roots(&mut RootCertStore::empty(), &TlsData::File(path.into()))?;
     EXTRA_ROOTS.get_or_init(|| roots);
     Ok(())
 }
@@ -69,14 +109,11 @@ pub fn trust_extra_roots(path: &Path) -> Result<(), TlsFileError> {
 /// result is empty only if the system trust store has no usable certificates.
 pub fn root_certificates(path: Option<&Path>) -> Result<RootCertStore, TlsFileError> {
     let mut store = RootCertStore::empty();
-    let Some(path) = path else {
+    if let Some(path) = path {
+        add_roots(&mut store, &TlsData::File(path.into()))?;
+    } else {
         store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        store.extend(EXTRA_ROOTS.get().iter().flat_map(|it| it.roots.clone()));
-        return Ok(store);
-    };
-    for certificate in certificates(TlsFile::Roots, path)? {
-        let added = store.add(certificate);
-        added.map_err(|error| TlsFile::Roots.error(path, error))?;
+        store.add_parsable_certificates(EXTRA_ROOTS.get().cloned().unwrap_or_default());
     }
     Ok(store)
 }
@@ -86,21 +123,43 @@ pub fn with_client_certificate(
     builder: ConfigBuilder<ClientConfig, WantsClientCert>,
     files: Option<&(PathBuf, PathBuf)>,
 ) -> Result<ClientConfig, TlsFileError> {
-    let Some((certificate, key)) = files else {
+    let files = files.map(|(chain, key)| (TlsData::File(chain.into()), TlsData::File(key.into())));
+    with_identity(builder, files.as_ref())
+}
+
+/// Warns once per process. Call it when a server accepts TLS but sqlx was built without it, because
+/// sqlx's default mode then silently connects in plaintext.
+pub fn warn_that_sqlx_lacks_tls() {
+    warn_once(
+        "sqlx was built without TLS, so any sqlx connections that your application opens are unencrypted",
+        "enable one of sqlx's `tls-*` features (Coordinator's own connections use TLS)",
+    );
+}
+
+fn with_identity(
+    builder: Builder,
+    identity: Option<&(TlsData, TlsData)>,
+) -> Result<ClientConfig, TlsFileError> {
+    let Some((certificate, key)) = identity else {
         return Ok(builder.with_no_client_auth());
     };
     let chain = certificates(TlsFile::Certificate, certificate)?;
-    let secret = PrivateKeyDer::from_pem_file(key);
-    let secret = secret.map_err(|error| TlsFile::Key.error(key, error))?;
+    let own = chain.first();
+    let own = own.ok_or_else(|| TlsFile::Certificate.error(certificate, NO_CERTIFICATES))?;
+    let secret = match key {
+        TlsData::File(path) => PrivateKeyDer::from_pem_file(path),
+        TlsData::Pem(text) => PrivateKeyDer::from_pem_slice(text.as_bytes()),
+        TlsData::Der(items) => items.concat().try_into().or(Err(pem::Error::NoItemsFound)),
+    };
+    let secret = secret.map_err(|error| TlsFile::Key.unreadable(key, &error))?;
+    // rustls's own check rejects X.509 v1 certificates, which `openssl x509 -req` often issues.
+    let Some(Ok(certified)) = CertificateFields::parse(own).map(|it| it.public_key()) else {
+        let config = builder.with_client_auth_cert(chain, secret);
+        return config.map_err(|error| TlsFile::Certificate.error(certificate, error));
+    };
     let keys = builder.crypto_provider().key_provider;
     let secret = keys.load_private_key(secret);
     let secret = secret.map_err(|error| TlsFile::Key.error(key, error))?;
-    // rustls's own check rejects X.509 v1 certificates, which `openssl x509 -req` often issues.
-    let fields = chain.first().and_then(|own| CertificateFields::parse(own));
-    let fields =
-        fields.ok_or_else(|| TlsFile::Certificate.error(certificate, "malformed certificate"))?;
-    let certified = fields.public_key();
-    let certified = certified.map_err(|error| TlsFile::Certificate.error(certificate, error))?;
     if secret.public_key().is_some_and(|key| *key != *certified) {
         return Err(TlsFile::Key.error(key, "the key does not match the certificate"));
     }
@@ -108,23 +167,22 @@ pub fn with_client_certificate(
     Ok(builder.with_client_cert_resolver(Arc::new(identity)))
 }
 
-/// Warns once per process. Call it when a server accepts TLS but sqlx was built without it, because
-/// sqlx's default mode then silently connects in plaintext.
-pub fn warn_that_sqlx_lacks_tls() {
-    static WARNING: Once = Once::new();
-    WARNING.call_once(|| {
-        tracing::warn!(
-            "sqlx was built without TLS, so any sqlx connections that your application opens are \
-             unencrypted; enable one of sqlx's `tls-*` features (Coordinator's own connections use TLS)"
-        );
-    });
-}
-
-fn certificates(file: TlsFile, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let found: Vec<_> = found.map_err(|error| file.error(path, error))?;
-    if found.is_empty() {
-        return Err(file.error(path, "the file contains no certificates"));
+/// Returns the certificates that it added. Fails if the store is still empty.
+fn add_roots(store: &mut RootCertStore, data: &TlsData) -> Result<Certificates, TlsFileError> {
+    let found = certificates(TlsFile::Roots, data)?;
+    let added = found.iter().try_for_each(|it| store.add(it.clone()));
+    added.map_err(|error| TlsFile::Roots.error(data, error))?;
+    if store.is_empty() {
+        return Err(TlsFile::Roots.error(data, NO_CERTIFICATES));
     }
     Ok(found)
+}
+
+fn certificates(file: TlsFile, data: &TlsData) -> Result<Certificates, TlsFileError> {
+    let found = match data {
+        TlsData::File(path) => CertificateDer::pem_file_iter(path).and_then(Iterator::collect),
+        TlsData::Pem(text) => CertificateDer::pem_slice_iter(text.as_bytes()).collect(),
+        TlsData::Der(items) => Ok(items.iter().cloned().map(Into::into).collect()),
+    };
+    found.map_err(|error| file.unreadable(data, &error))
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
-use coordinator_backend_kit::__private::{TlsVerification, crypto_provider, verifier_with_roots};
+use coordinator_backend_kit::__private::crypto_provider;
 use coordinator_backend_kit::{root_certificates, with_client_certificate};
 use coordinator_servers::{Folder, Tool};
 use rustls::crypto::CryptoProvider;
@@ -53,12 +53,10 @@ impl Identity {
     fn connect(&self, server: CryptoProvider) -> (Connection, Connection) {
         let roots = root_certificates(Some(&self.files.0)).unwrap();
         let ours = crypto_provider().unwrap();
-        let verifier = verifier_with_roots(roots.clone(), TlsVerification::Full, &ours);
         let client = ClientConfig::builder_with_provider(ours)
             .with_safe_default_protocol_versions()
             .unwrap()
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
+            .with_root_certificates(roots.clone());
         let client = with_client_certificate(client, Some(&self.files)).unwrap();
 
         let verifier =

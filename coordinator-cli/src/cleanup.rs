@@ -4,7 +4,7 @@
 //! default could delete messages they still need, so the CLI only cleans up if its URL configures
 //! retention (U14).
 
-use coordinator_core::end_of_login;
+use coordinator_node::postgres::__private::split_parameters;
 use coordinator_node::postgres::{self, PostgresConfig};
 use coordinator_node::redis::{self, RedisConfig};
 
@@ -33,33 +33,7 @@ pub(crate) fn redis_config(url: &str) -> Result<RedisConfig, redis::ConnectError
 
 /// Returns whether a URL or `key=value` connection string sets any of these parameters.
 fn sets_any(url: &str, names: &[&str]) -> bool {
-    let Some((_, rest)) = url.split_once("://") else {
-        return keywords(url).any(|name| names.contains(&name));
-    };
-    let after_login = &rest[end_of_login(rest).unwrap_or(0)..];
-    let query = after_login.split_once('?').unwrap_or_default().1;
-    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    pairs.any(|(name, _)| names.contains(&name))
-}
-
-/// Iterates over the keys in a libpq connection string, handling quoted and escaped values.
-fn keywords(mut text: &str) -> impl Iterator<Item = &str> {
-    std::iter::from_fn(move || {
-        let (key, rest) = text.split_once('=')?;
-        let rest = rest.trim_start();
-        let quoted = rest.strip_prefix('\'');
-        let mut letters = quoted.unwrap_or(rest).chars();
-        while let Some(letter) = letters.next() {
-            match letter {
-                '\\' => _ = letters.next(),
-                '\'' if quoted.is_some() => break,
-                _ if quoted.is_none() && letter.is_whitespace() => break,
-                _ => {}
-            }
-        }
-        text = letters.as_str();
-        Some(key.trim())
-    })
+    split_parameters(url).is_ok_and(|(_, query)| names.iter().any(|name| query.has(name)))
 }
 
 #[cfg(test)]

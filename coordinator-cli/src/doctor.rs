@@ -11,6 +11,7 @@ mod mysql;
 mod postgres;
 mod redis;
 mod report;
+mod security;
 mod sqlite;
 
 use std::io::{ErrorKind, Write as _, stdout};
@@ -32,6 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 
 const DETAILS: &str = "Checks:
   All stores  Version, privileges, max_ttl, quarantine, store guarantees,
+              encryption, security settings that aren't applied,
               settings that contradict `store lossless on`, group members,
               connected processes (not MySQL or Kubernetes)
   Postgres    Single primary, pooler, schema, synchronous standbys, latency,
@@ -126,6 +128,7 @@ impl Doctor {
                     );
             }
         }
+        security::examine(&mut report, &url);
         let text = if self.json {
             serde_json::to_string_pretty(&report)?
         } else {

@@ -69,6 +69,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    #[cfg(feature = "mysql")]
+    coordinator_node::mysql::__private::prefer_tls_relay();
     let outcome = exec::run_as_helper().unwrap_or_else(|| run(shell::parse()));
     log::flush();
     outcome.unwrap_or_else(|error| {
@@ -84,12 +86,14 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     log::start(match &command {
         Command::Exec(options) => options.log_filter(),
         Command::Cron(options) => options.log_filter(),
+        // The report includes the security warnings.
+        Command::Doctor(_) => "coordinator::=info,coordinator_postgres::schema=warn",
         // Hide library warnings, which would garble tables and the live view. The exceptions are
         // only logged while connecting.
         _ => {
             "coordinator::=info,coordinator_postgres::schema=warn,\
              coordinator_postgres::read_only=warn,coordinator_redis::read_only=warn,\
-             coordinator_mysql::read_only=warn"
+             coordinator_mysql::read_only=warn,coordinator_backend_kit::security=warn"
         }
     });
     if matches!(command, Command::Exec(_) | Command::Cron(_)) {

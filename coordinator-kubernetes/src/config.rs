@@ -4,16 +4,13 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::parse_duration;
+use coordinator_backend_kit::__private::{Parameter, Query, UrlResult};
 use coordinator_core::__private::excerpt;
 use coordinator_core::trust::MIN_TTL;
 use coordinator_core::{Group, Key, percent_decoded};
 use http::Uri;
 
 use crate::error::ConnectError;
-
-const PARAMETERS: &str = "`kubeconfig`, `context`, `server`, `prefix`, `max_ttl`, \
-    `trust_empty_store`, `cleanup`, `migrate`, `checkpoint_rate` and `shared_lease`";
 
 /// Configuration for a Kubernetes backend. See the [crate documentation](crate) for an example.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +29,7 @@ pub struct KubernetesConfig {
     pub(crate) trust_empty_store: bool,
     pub(crate) cleanup: bool,
     pub(crate) migrate: bool,
+    pub(crate) tls_strict: bool,
     checkpoint_rate: u32,
     pub(crate) shared_leases: Vec<(Key, String)>,
 }
@@ -57,6 +55,7 @@ impl KubernetesConfig {
             trust_empty_store: false,
             cleanup: true,
             migrate: true,
+            tls_strict: false,
             checkpoint_rate: 20,
             shared_leases: Vec::new(),
         }
@@ -65,7 +64,7 @@ impl KubernetesConfig {
     /// Parses a URL such as `kubernetes:` or `kubernetes:billing?max_ttl=1m`, where `billing` is
     /// the namespace. The parameters have the same names as this type's methods.
     pub fn from_url(url: &str) -> Result<Self, ConnectError> {
-        let config = Self::parse(url).map_err(ConnectError::BadUrl)?;
+        let config = Self::parse(url).map_err(|it| ConnectError::BadUrl(it.to_string()))?;
         config.check()?;
         Ok(config)
     }
@@ -92,6 +91,13 @@ impl KubernetesConfig {
     /// Overrides the API server's `https://` URL, like `kubectl --server`. Use this for a tunnel.
     pub fn server(mut self, url: impl Into<String>) -> Self {
         self.server = Some(url.into());
+        self
+    }
+
+    /// Rejects a kubeconfig that has credentials or a CA for an `http://` server, or a CA together with
+    /// `insecure-skip-tls-verify`. By default, these only cause a warning.
+    pub fn tls_strict(mut self, strict: bool) -> Self {
+        self.tls_strict = strict;
         self
     }
 
@@ -166,7 +172,7 @@ impl KubernetesConfig {
         self.trust_empty_store
     }
 
-    fn parse(url: &str) -> Result<Self, String> {
+    fn parse(url: &str) -> UrlResult<Self> {
         let rest = url
             .strip_prefix("kubernetes:")
             .ok_or("it must start with `kubernetes:`")?;
@@ -176,55 +182,37 @@ impl KubernetesConfig {
             return Err(
                 "use `kubernetes:NAMESPACE?PARAMETERS`; the address and credentials come \
                         from the kubeconfig or the pod"
-                    .to_owned(),
+                    .into(),
             );
         }
         let mut config = Self::new();
         config.namespace = (!namespace.is_empty()).then(|| namespace.to_owned());
-        query
-            .split('&')
-            .filter(|it| !it.is_empty())
-            .try_fold(config, Self::with_parameter)
+        config.with_parameters(Query::parse(query))
     }
 
-    fn with_parameter(self, parameter: &str) -> Result<Self, String> {
-        let (name, raw) = parameter
-            .split_once('=')
-            .ok_or("parameters must have the form `name=value`")?;
-        let needs = |what: &str| format!("`{}` must be {what}", excerpt(name));
-        let decode = |raw: &str| {
-            let text = percent_decoded(raw).filter(|it| !it.is_empty());
-            text.ok_or_else(|| needs("nonempty, with `%` escaped as `%25`"))
+    fn with_parameters(mut self, mut query: Query) -> UrlResult<Self> {
+        let nonempty = |it: &Parameter| match it.value.as_str() {
+            "" => Err(it.expected("a nonempty value")),
+            value => Ok(value.to_owned()),
         };
-        let flag = || raw.parse().map_err(|_| needs("`true` or `false`"));
-        let number = || raw.parse::<u32>().map_err(|_| needs("a positive integer"));
-        Ok(match name {
-            "kubeconfig" => self.kubeconfig(decode(raw)?),
-            "context" => self.context(decode(raw)?),
-            "server" => self.server(decode(raw)?),
-            "prefix" => self.prefix(decode(raw)?),
-            "max_ttl" => {
-                self.max_ttl(parse_duration(raw).ok_or_else(|| needs("a duration such as `30s`"))?)
-            }
-            // The spelling that the other backends use.
-            "max_ttl_seconds" => self.max_ttl(Duration::from_secs(number()?.into())),
-            "trust_empty_store" => self.trust_empty_store(flag()?),
-            "cleanup" => self.cleanup(flag()?),
-            "migrate" => self.migrate(flag()?),
-            "checkpoint_rate" => self.checkpoint_rate(number()?),
-            "shared_lease" => {
-                let malformed = || needs("`GROUP/ELECTION:LEASE`");
-                let (group, rest) = raw.split_once('/').ok_or_else(malformed)?;
-                let (election, lease) = rest.rsplit_once(':').ok_or_else(malformed)?;
-                self.shared_lease(decode(group)?, &decode(election)?, decode(lease)?)
-            }
-            _ => {
-                let name = excerpt(name);
-                return Err(format!(
-                    "unknown parameter `{name}`; the parameters are {PARAMETERS}"
-                ));
-            }
-        })
+        self.kubeconfig = query.take_with(&["kubeconfig"], nonempty)?.map(Into::into);
+        self.context = query.take_with(&["context"], nonempty)?;
+        self.server = query.take("server")?;
+        self.max_ttl = query.take_max_ttl()?;
+        query.set("prefix", &mut self.prefix)?;
+        query.set("trust_empty_store", &mut self.trust_empty_store)?;
+        query.set("cleanup", &mut self.cleanup)?;
+        query.set("migrate", &mut self.migrate)?;
+        query.set("checkpoint_rate", &mut self.checkpoint_rate)?;
+        query.set("tls_strict", &mut self.tls_strict)?;
+        for it in query.take_all(&["shared_lease"])? {
+            let parts = split_shared_lease(it.encoded());
+            let [group, election, lease] =
+                parts.ok_or_else(|| it.expected("`GROUP/ELECTION:LEASE`"))?;
+            self = self.shared_lease(group, &election, lease);
+        }
+        query.finish(&[], "kubernetes")?;
+        Ok(self)
     }
 
     pub(crate) fn check(&self) -> Result<(), ConnectError> {
@@ -281,6 +269,14 @@ impl KubernetesConfig {
         }
         Ok(())
     }
+}
+
+/// Splits before decoding, so that a name can contain an escaped separator.
+fn split_shared_lease(encoded: &str) -> Option<[String; 3]> {
+    let (group, rest) = encoded.split_once('/')?;
+    let (election, lease) = rest.rsplit_once(':')?;
+    let decode = |text| percent_decoded(text).filter(|it| !it.is_empty());
+    Some([decode(group)?, decode(election)?, decode(lease)?])
 }
 
 /// Checks that a setting is a DNS label, which makes it safe in paths, names and selectors.

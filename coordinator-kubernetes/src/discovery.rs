@@ -27,6 +27,7 @@ pub(crate) struct Cluster {
     path: Option<PathBuf>,
     /// `None` when using the pod's service account.
     context: Option<String>,
+    is_strict: bool,
 }
 
 impl Cluster {
@@ -43,11 +44,14 @@ impl Cluster {
         let server = settings
             .server_uri()?
             .unwrap_or_else(|| config.cluster_url.clone());
+        transport::check_security(&config, &server, settings.tls_strict)
+            .map_err(ConnectError::BadKubeconfig)?;
         Ok(Self {
             config,
             server,
             path,
             context,
+            is_strict: settings.tls_strict,
         })
     }
 
@@ -56,11 +60,12 @@ impl Cluster {
         authority.rsplit('@').next().unwrap_or_default()
     }
 
-    /// Rereads the kubeconfig, unless it is unreadable or now points at another cluster.
+    /// Rereads the kubeconfig, unless it is unusable or now points at another cluster.
     pub(crate) fn reload(&mut self) {
         if self.context.is_some()
             && let Ok((config, _)) = load(self.path.as_ref(), self.context.clone())
             && config.cluster_url == self.config.cluster_url
+            && transport::check_security(&config, &self.server, self.is_strict).is_ok()
         {
             self.config = config;
         }

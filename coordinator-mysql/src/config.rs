@@ -6,10 +6,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::parse_duration;
+use coordinator_backend_kit::__private::{
+    FromParameter as _, POOL_PARAMETERS, Query, TlsMode, UrlResult,
+};
 use coordinator_backend_kit::{CredentialProvider, Credentials};
+use coordinator_core::BoxError;
 use coordinator_core::trust::MIN_TTL;
-use coordinator_core::{BoxError, percent_decoded};
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 
 use crate::error::ConnectError;
@@ -40,8 +42,7 @@ pub struct MySqlConfig {
     pub(crate) connect_timeout: Duration,
     pub(crate) credentials: Option<CredentialProvider>,
     pub(crate) password_file: Option<PathBuf>,
-    #[cfg(feature = "_tls")]
-    pub(crate) forces_relay: bool,
+    pub(crate) tls_strict: bool,
 }
 
 impl MySqlConfig {
@@ -63,8 +64,7 @@ impl MySqlConfig {
             connect_timeout: Duration::from_secs(10),
             credentials: None,
             password_file: None,
-            #[cfg(feature = "_tls")]
-            forces_relay: false,
+            tls_strict: false,
         }
     }
 
@@ -93,24 +93,8 @@ impl MySqlConfig {
              characters percent-encoded",
             )
         })?);
-        let (mut tls, mut follows_password) = (TlsParameters::default(), false);
-        for parameter in query.split_terminator('&') {
-            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            let value = percent_decoded(value).ok_or("has invalid percent-encoding");
-            let set = value.and_then(|value| config.set(name, &value, &mut tls));
-            config = set.map_err(|problem| {
-                // The name may be the rest of the password.
-                if follows_password {
-                    bad(&format!(
-                        "a parameter after `password` {problem}; write `&` in a password as `%26`"
-                    ))
-                } else {
-                    bad(&format!("parameter `{name:.40}` {problem}"))
-                }
-            })?;
-            follows_password |= name == "password";
-        }
-        config.options = config.options.ssl_mode(tls.mode().map_err(bad)?);
+        let applied = config.apply(Query::parse(query));
+        applied.map_err(|error| bad(&error.to_string()))?;
         config.check()?;
         Ok(config)
     }
@@ -199,50 +183,28 @@ impl MySqlConfig {
         self
     }
 
-    fn set(
-        mut self,
-        name: &str,
-        value: &str,
-        tls: &mut TlsParameters,
-    ) -> Result<Self, &'static str> {
-        let flag = value.parse::<bool>().or(Err("must be `true` or `false`"));
-        let seconds = value.parse().ok().map(Duration::from_secs);
-        let duration = parse_duration(value).ok_or("must be a duration, such as `500ms` or `10s`");
-        let least_mode = dialects::least_mode(name, value).transpose()?;
-        tls.foreign.extend(least_mode);
-        match dialects::canonical(name) {
-            "prefix" => value.clone_into(&mut self.prefix),
-            "max_ttl" => self.max_ttl = Some(duration?),
-            "max_ttl_seconds" => self.max_ttl = Some(seconds.ok_or("must be an integer")?),
-            "trust_empty_store" => self.trust_empty_store = flag?,
-            "migrate" => self.migrate = flag?,
-            "cleanup" => self.cleanup = flag?,
-            "poll_interval" => self.poll_interval = duration?,
-            "max_connections" => {
-                self.max_connections = value.parse().or(Err("must be an integer"))?;
-            }
-            "connect_timeout" => self.connect_timeout = seconds.map_or(duration, Ok)?,
-            "password_file" => self.password_file = Some(value.into()),
-            "socket" => self.options = self.options.socket(value),
-            "user" => self.options = self.options.username(value),
-            "password" => self.options = self.options.password(value),
-            "ssl-mode" => tls.explicit = Some(dialects::mode(value)?),
-            "ssl-ca" => {
-                (tls.has_ca, tls.implied) = (true, Some(MySqlSslMode::VerifyIdentity));
-                self.options = self.options.ssl_ca(value);
-            }
-            "ssl-cert" => self.options = self.options.ssl_client_cert(value),
-            "ssl-key" => self.options = self.options.ssl_client_key(value),
-            "enable-cleartext-plugin" => {
-                tls.implied = flag?
-                    .then_some(MySqlSslMode::VerifyIdentity)
-                    .or(tls.implied);
-                self.options = self.options.enable_cleartext_plugin(flag?);
-            }
-            _ if least_mode.is_some() || dialects::IGNORED.contains(&name) => {}
-            _ => return Err("is unknown; see docs/mysql.md for the supported parameters"),
-        }
-        Ok(self)
+    /// Trusts only `ssl-ca` if it is set, as the `mysql` client does, and otherwise makes `verify_ca` check
+    /// the host name. By default, the system's CAs are trusted too, with a warning.
+    ///
+    /// This needs one of the TLS features, and a loopback port even with the `tls` feature.
+    pub fn tls_strict(mut self, strict: bool) -> Self {
+        self.tls_strict = strict;
+        self
+    }
+
+    fn apply(&mut self, mut query: Query) -> UrlResult {
+        self.max_ttl = query.take_max_ttl()?;
+        self.password_file = query.take("password_file")?;
+        query.set("prefix", &mut self.prefix)?;
+        query.set("trust_empty_store", &mut self.trust_empty_store)?;
+        query.set("migrate", &mut self.migrate)?;
+        query.set("cleanup", &mut self.cleanup)?;
+        query.set("poll_interval", &mut self.poll_interval)?;
+        query.set("max_connections", &mut self.max_connections)?;
+        query.set("connect_timeout", &mut self.connect_timeout)?;
+        query.set("tls_strict", &mut self.tls_strict)?;
+        self.options = take_options(self.options.clone(), &mut query)?;
+        query.finish(&[POOL_PARAMETERS, dialects::IGNORED], "mysql")
     }
 
     pub(crate) fn check(&self) -> Result<(), ConnectError> {
@@ -261,6 +223,8 @@ impl MySqlConfig {
             "connect_timeout must be between 1ms and 24h".to_owned()
         } else if !(2..=1024).contains(&self.max_connections) {
             "max_connections must be between 2 and 1024".to_owned()
+        } else if self.tls_strict && !cfg!(feature = "_tls") {
+            "tls_strict needs the `rustls` feature".to_owned()
         } else {
             return Ok(());
         };
@@ -279,37 +243,41 @@ impl MySqlConfig {
     }
 }
 
-/// What a URL's parameters say about the TLS mode.
-#[derive(Default)]
-struct TlsParameters {
-    /// The last `ssl-mode`, which overrides an implied mode.
-    explicit: Option<MySqlSslMode>,
-    implied: Option<MySqlSslMode>,
-    /// The modes that other libraries' parameters ask for. They never weaken the result.
-    foreign: Vec<MySqlSslMode>,
-    has_ca: bool,
-}
-
-impl TlsParameters {
-    fn mode(self) -> Result<MySqlSslMode, &'static str> {
-        let all = self
-            .foreign
-            .into_iter()
-            .chain(self.explicit.or(self.implied));
-        let mode = all.max_by_key(|it| dialects::strictness(*it));
-        let mode = mode.unwrap_or_default();
-        if self.has_ca && !matches!(mode, MySqlSslMode::VerifyCa | MySqlSslMode::VerifyIdentity) {
-            return Err("this `ssl-mode` ignores `ssl-ca`; use `verify_identity`");
-        }
-        Ok(mode)
+/// Takes the parameters that belong in sqlx's options.
+fn take_options(
+    mut options: MySqlConnectOptions,
+    query: &mut Query,
+) -> UrlResult<MySqlConnectOptions> {
+    let least = dialects::take_least_mode(query)?;
+    query.rename(dialects::ALIASES);
+    let has_ca = query.has("ssl-ca");
+    let mut implies_verification = has_ca;
+    for it in query.take_all(&["enable-cleartext-plugin"])? {
+        implies_verification |= bool::parse(&it)?;
+        options = options.enable_cleartext_plugin(bool::parse(&it)?);
     }
-}
-
-/// Makes the backend add TLS itself even if sqlx supports it, so that one build can test both.
-#[cfg(feature = "_tls")]
-pub fn force_tls_relay(mut config: MySqlConfig) -> MySqlConfig {
-    config.forces_relay = true;
-    config
+    for it in query.take_all(&[
+        "socket", "user", "password", "ssl-ca", "ssl-cert", "ssl-key",
+    ])? {
+        options = match it.name {
+            "socket" => options.socket(it.value),
+            "user" => options.username(&it.value),
+            "password" => options.password(&it.value),
+            "ssl-ca" => options.ssl_ca(it.value),
+            "ssl-cert" => options.ssl_client_cert(it.value),
+            _ => options.ssl_client_key(it.value),
+        };
+    }
+    let implied = implies_verification.then_some(TlsMode::VerifyFull);
+    let mode = match query.take("ssl-mode")?.or(implied).max(least) {
+        Some(TlsMode::VerifyFull) => MySqlSslMode::VerifyIdentity,
+        Some(TlsMode::VerifyCa) => MySqlSslMode::VerifyCa,
+        _ if has_ca => return Err("this `ssl-mode` ignores `ssl-ca`; use `verify_identity`".into()),
+        Some(TlsMode::Require) => MySqlSslMode::Required,
+        Some(TlsMode::Prefer) | None => MySqlSslMode::Preferred,
+        Some(TlsMode::Disable) => MySqlSslMode::Disabled,
+    };
+    Ok(options.ssl_mode(mode))
 }
 
 pub(crate) fn is_valid_prefix(prefix: &str) -> bool {

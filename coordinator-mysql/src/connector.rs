@@ -1,9 +1,10 @@
 //! Opens connections with the current credentials (P22).
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::LoginBackoff;
+use coordinator_backend_kit::__private::{LoginBackoff, TlsMode, record_protection};
 use coordinator_backend_kit::{Credentials, LoginRefused, Mutex, lenient_timeout};
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::{ConnectOptions as _, MySqlConnection};
@@ -38,6 +39,8 @@ pub(crate) struct Connector {
     /// A read-only server or a missing privilege doesn't need the backoff of a refused login, which
     /// would delay the recovery.
     unusable: Mutex<Option<(ConnectError, Instant)>>,
+    /// Whether the last connection succeeded with sqlx's own TLS, so there is no need to try the relay.
+    skips_relay: AtomicBool,
 }
 
 impl Connector {
@@ -47,6 +50,7 @@ impl Connector {
             server: Mutex::default(),
             logins: LoginBackoff::default(),
             unusable: Mutex::default(),
+            skips_relay: AtomicBool::new(false),
         }
     }
 
@@ -155,13 +159,20 @@ impl Connector {
         }
     }
 
-    #[cfg_attr(not(feature = "_tls"), allow(clippy::unused_self, reason = "no TLS"))]
     async fn dial(&self, options: &MySqlConnectOptions) -> sqlx::Result<MySqlConnection> {
+        let tls = crate::tls::settings(options, self.config.tls_strict);
+        let uses_tls = tls.mode != TlsMode::Disable;
         #[cfg(feature = "_tls")]
-        if crate::relay::is_needed(options, self.config.forces_relay) {
-            return Box::pin(crate::relay::connect(options)).await;
+        if uses_tls && !self.skips_relay.load(Ordering::Relaxed) {
+            let relayed = Box::pin(crate::relay::try_connect(options, &tls, &self.config));
+            if let Some(connected) = relayed.await {
+                return connected;
+            }
         }
-        options.connect().await
+        record_protection(tls.mode, "the system's CAs and any configured CA");
+        let connected = options.connect().await;
+        (self.skips_relay).store(uses_tls && connected.is_ok(), Ordering::Relaxed);
+        connected
     }
 
     fn explain(&self, error: &sqlx::Error, user: &str) -> ConnectError {
@@ -186,6 +197,9 @@ impl Connector {
         let reason = match error {
             _ if needs_encryption(error) => NEEDS_ENCRYPTION.to_owned(),
             sqlx::Error::Configuration(cause) => cause.to_string(),
+            sqlx::Error::InvalidArgument(cause) => {
+                format!("{cause}; check `ssl-ca`, `ssl-cert` and `ssl-key`")
+            }
             sqlx::Error::Tls(cause) => format!(
                 "TLS failed: {cause}; check `ssl-mode` and \
              the `rustls` feature"

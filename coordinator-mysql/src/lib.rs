@@ -64,6 +64,7 @@ mod settings;
 mod statement;
 mod successor;
 mod task;
+mod tls;
 
 pub use backend::MySqlBackend;
 pub use config::MySqlConfig;
@@ -78,9 +79,9 @@ pub mod __private {
     pub use coordinator_backend_kit::__private::Closer;
 
     pub use crate::backend::{closer, diagnose, replication_risks};
-    #[cfg(feature = "_tls")]
-    pub use crate::config::force_tls_relay;
     pub use crate::diagnosis::Diagnosis;
+    #[cfg(feature = "_tls")]
+    pub use crate::relay::prefer_tls_relay;
     pub use crate::replication::ReplicationRisk;
 
     /// Marks a process that does no work, so its `max_ttl` never extends a quarantine.

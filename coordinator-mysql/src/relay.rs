@@ -13,14 +13,17 @@ mod settings;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use coordinator_backend_kit::__private::{TlsMode, TlsSettings};
 use coordinator_backend_kit::lenient_timeout;
-use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
+use sqlx::mysql::MySqlConnectOptions;
 use sqlx::{ConnectOptions as _, MySqlConnection};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::net::{TcpListener, TcpStream};
 
 use self::settings::Settings;
+use crate::config::MySqlConfig;
 use crate::connection::send_now;
 use crate::statement::STATEMENT_TIMEOUT;
 
@@ -54,25 +57,55 @@ impl Drop for Upstream {
     }
 }
 
-/// Returns whether these options ask for TLS that we can't leave to sqlx.
-pub(crate) fn is_needed(options: &MySqlConnectOptions, is_forced: bool) -> bool {
-    let is_usable = match options.get_ssl_mode() {
-        MySqlSslMode::Disabled => return false,
-        // sqlx wouldn't use the provider that the application has installed.
-        MySqlSslMode::Preferred | MySqlSslMode::Required => {
-            cfg!(feature = "tls")
-                || !cfg!(feature = "rustls-no-provider") && sqlx_core::net::tls::available()
-        }
-        // With the application's features, sqlx may not trust the system's roots. Its `verify_ca`
-        // also installs a process-wide provider, or panics if there are two to choose from.
-        MySqlSslMode::VerifyCa | MySqlSslMode::VerifyIdentity => cfg!(feature = "tls"),
-    };
-    is_forced || !is_usable
+static IS_PREFERRED: AtomicBool = AtomicBool::new(!cfg!(feature = "tls"));
+
+/// Makes this process use the relay even with the `tls` feature, which otherwise promises sqlx's verifier.
+/// The command and the packages have no sqlx pools of their own, and only keep sqlx's TLS as a fallback.
+pub fn prefer_tls_relay() {
+    IS_PREFERRED.store(true, Ordering::Relaxed);
 }
 
-/// Connects as sqlx would if it supported TLS, and reports the same errors.
-pub(crate) async fn connect(options: &MySqlConnectOptions) -> sqlx::Result<MySqlConnection> {
-    let settings = Settings::of(options);
+/// Connects through the relay, or returns `None` to leave the connection to sqlx. Where past releases used
+/// sqlx's TLS, it still takes over if the relay can't work.
+pub(crate) async fn try_connect(
+    options: &MySqlConnectOptions,
+    tls: &TlsSettings,
+    config: &MySqlConfig,
+) -> Option<sqlx::Result<MySqlConnection>> {
+    // With the application's features, sqlx may not trust the system's roots or use the installed
+    // provider. Its `verify_ca` also installs a process-wide provider, or panics if there are two.
+    let has_application_tls = !cfg!(any(feature = "tls", feature = "rustls-no-provider"))
+        && sqlx_core::net::tls::available()
+        && tls.mode < TlsMode::VerifyCa;
+    let has_fallback = !config.tls_strict && (cfg!(feature = "tls") || has_application_tls);
+    let is_preferred = IS_PREFERRED.load(Ordering::Relaxed);
+    if has_fallback && !(is_preferred && has_loopback(config.connect_timeout / 10).await) {
+        return None;
+    }
+    let connected = connect(options, tls).await;
+    // The application's TLS library may support algorithms that ring doesn't.
+    let is_unsupported = match &connected {
+        Err(sqlx::Error::Io(error)) => error.kind() == io::ErrorKind::InvalidData,
+        other => matches!(other, Err(sqlx::Error::InvalidArgument(_))),
+    };
+    (!(has_fallback && has_application_tls && is_unsupported)).then_some(connected)
+}
+
+/// A sandbox can forbid loopback ports, or drop their packets.
+async fn has_loopback(within: Duration) -> bool {
+    let probe = async {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        TcpStream::connect(listener.local_addr()?).await
+    };
+    matches!(lenient_timeout(within, probe).await, Ok(Ok(_)))
+}
+
+/// Connects as sqlx would if it supported TLS. An unusable file is an `InvalidArgument`.
+async fn connect(
+    options: &MySqlConnectOptions,
+    tls: &TlsSettings,
+) -> sqlx::Result<MySqlConnection> {
+    let settings = Settings::of(options, tls);
     // Keep the port until sqlx has connected, so that no other process can take it over. Bind it
     // first, because the server blocks a host after too many abandoned handshakes.
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
@@ -95,7 +128,7 @@ pub(crate) async fn connect(options: &MySqlConnectOptions) -> sqlx::Result<MySql
 /// Explains a failure that would otherwise look like the server's. A sandbox can forbid such ports.
 fn without_loopback(error: &io::Error) -> sqlx::Error {
     let text = format!(
-        "cannot open a port on 127.0.0.1, which TLS needs unless you enable the `tls` feature: {error}"
+        "cannot open a port on 127.0.0.1, which TLS needs with `tls_strict` or without the `tls` feature: {error}"
     );
     io::Error::other(text).into()
 }

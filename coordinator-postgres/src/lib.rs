@@ -224,6 +224,7 @@ pub use transaction::PgTx;
 #[doc(hidden)]
 pub mod __private {
     use crate::PostgresConfig;
+    pub use crate::session::split_parameters;
 
     /// Uses a schema of version 3 or later without migrating it, so that an operator can manage a fleet that
     /// hasn't been upgraded. The backend can't renew leases on version 3.

@@ -41,7 +41,7 @@ pub(crate) use startup::SessionOptions;
 pub(crate) use target::Target;
 #[cfg(any(test, fuzzing))]
 pub(crate) use url::ConnectionParams;
-pub(crate) use url::parse_key_value_pairs;
+pub use url::split_parameters;
 
 use crate::query::{Param, typed};
 use crate::store_error::{StoreError, classify, is_from_standby};

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::parse_duration;
+use coordinator_backend_kit::__private::{FromParameter as _, Query, UrlResult};
 use coordinator_backend_kit::{CredentialProvider, Credentials};
-use coordinator_core::__private::unquotable_query;
 use coordinator_core::BoxError;
 use coordinator_core::trust::MAX_TTL;
 
@@ -73,8 +72,8 @@ pub struct RedisConfig {
     /// default. Set `ca` to a PEM file to trust instead of the system roots, and `cert` and `key`
     /// to send a client certificate. `tls_verify=ca` skips the hostname check, and
     /// `tls_verify=none` accepts any certificate. To trust a self-signed certificate, set `ca` to a
-    /// copy of it. The certificate must not have expired, and its hostname is checked only if it
-    /// has subject alternative names.
+    /// copy of it. If it has no subject alternative names, a different hostname only causes a
+    /// warning, unless you set `tls_strict=true`.
     ///
     /// Use `password_file` and `sentinel_password_file` to read passwords from files. All files are
     /// reloaded for each new connection.
@@ -225,61 +224,47 @@ impl RedisConfig {
     }
 
     /// Moves settings from the URL's query string into their fields.
-    pub(crate) fn with_url_parameters(self) -> Result<Self, ConnectError> {
+    pub(crate) fn with_url_parameters(mut self) -> Result<Self, ConnectError> {
         endpoint::check_delimiters(&self.url)?;
-        let reason = unquotable_query(&self.url);
-        self.take_parameters()
-            .map_err(|error| reason.map_or(error, ConnectError::bad_url))
+        let url = std::mem::take(&mut self.url);
+        let (base, query) = url.split_once('?').unwrap_or((&url, ""));
+        let mut query = Query::parse(query);
+        let taken = self.take_parameters(&mut query);
+        taken.map_err(|error| ConnectError::in_url(&url, error))?;
+        self.url = match query.join("&").as_str() {
+            "" => base.to_owned(),
+            rest => format!("{base}?{rest}"),
+        };
+        Ok(self)
     }
 
-    fn take_parameters(mut self) -> Result<Self, ConnectError> {
-        let url = std::mem::take(&mut self.url);
-        let (base, parameters) = url.split_once('?').unwrap_or((&url, ""));
-        let mut config = self;
-        base.clone_into(&mut config.url);
-        let (mut begin, mut has_password) = ('?', false);
-        for parameter in parameters.split('&').filter(|text| !text.is_empty()) {
-            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            match name {
-                "client" => {
-                    let bad = |()| {
-                        ConnectError::bad_setting("client", value, "expected `redis` or `fred`")
-                    };
-                    config.client = value.parse().map_err(bad)?;
-                }
-                "namespace" => value.clone_into(&mut config.namespace),
-                "accept_eviction" => config.accept_eviction = Some(value.to_owned()),
-                "max_ttl_seconds" => {
-                    config.max_ttl = Duration::from_secs(parsed("max_ttl_seconds", value)?);
-                    config.max_ttl_is_set = true;
-                }
-                "trust_empty_store" => {
-                    config.trust_empty_store = parsed("trust_empty_store", value)?;
-                }
-                "durable" => config.durable = parsed("durable", value)?,
-                "retention_seconds" => {
-                    config.retention = Duration::from_secs(parsed("retention_seconds", value)?);
-                }
-                "retention" => config.retention = duration("retention", value)?,
-                "max_ttl" => config = config.max_ttl(duration("max_ttl", value)?),
-                "connect_timeout" => config.connect_timeout = connect_timeout(value)?,
-                // There is no schema to migrate.
-                "migrate" => _ = parsed::<bool>("migrate", value)?,
-                "cleanup" => config.cleanup = parsed("cleanup", value)?,
-                "log_entries" => config.log_entries = parsed("log_entries", value)?,
-                "sharded" => config.sharded = parsed("sharded", value)?,
-                "listen_bytes" => config.listen_bytes = parsed("listen_bytes", value)?,
-                // Leave these for `Endpoint::parse`.
-                known if endpoint::handles(known) => {
-                    has_password |= known.contains("pass");
-                    config.url.push(begin);
-                    config.url.push_str(parameter);
-                    begin = '&';
-                }
-                other => return Err(endpoint::unknown(other, has_password)),
+    fn take_parameters(&mut self, query: &mut Query) -> UrlResult {
+        for it in query.take_all(&["client"])? {
+            self.client = (it.value.parse()).map_err(|()| it.expected("`redis` or `fred`"))?;
+        }
+        if let Some(max_ttl) = query.take_max_ttl()? {
+            (self.max_ttl, self.max_ttl_is_set) = (max_ttl, true);
+        }
+        for it in query.take_all(&["retention", "retention_seconds"])? {
+            self.retention = Duration::parse(&it)?;
+        }
+        for it in query.take_all(&["connect_timeout"])? {
+            self.connect_timeout = Duration::parse(&it)?;
+            if self.connect_timeout.is_zero() || self.connect_timeout > Duration::from_hours(24) {
+                return Err(it.expected("a duration between `1ms` and `24h`"));
             }
         }
-        Ok(config)
+        self.accept_eviction = (query.take("accept_eviction")?).or(self.accept_eviction.take());
+        query.set("namespace", &mut self.namespace)?;
+        query.set("trust_empty_store", &mut self.trust_empty_store)?;
+        query.set("durable", &mut self.durable)?;
+        query.set("cleanup", &mut self.cleanup)?;
+        query.set("log_entries", &mut self.log_entries)?;
+        query.set("sharded", &mut self.sharded)?;
+        query.set("listen_bytes", &mut self.listen_bytes)?;
+        // There is no schema to migrate.
+        query.take::<bool>("migrate")?;
+        endpoint::check_names(query)
     }
 
     /// Sets an async function that supplies credentials for each new connection, such as an IAM
@@ -406,35 +391,13 @@ impl From<&str> for RedisConfig {
     }
 }
 
-fn duration(setting: &'static str, given: &str) -> Result<Duration, ConnectError> {
-    let wanted = "expected a duration such as `30s`, `90m` or `72h`";
-    parse_duration(given).ok_or_else(|| ConnectError::bad_setting(setting, given, wanted))
-}
-
-/// Parses a duration, or a number of seconds as on Postgres and MySQL.
-fn connect_timeout(given: &str) -> Result<Duration, ConnectError> {
-    let timeout = parse_duration(given).or_else(|| given.parse().ok().map(Duration::from_secs));
-    let valid = timeout.filter(|it| !it.is_zero() && *it <= Duration::from_hours(24));
-    let wanted = "expected a duration between `1ms` and `24h`";
-    valid.ok_or_else(|| ConnectError::bad_setting("connect_timeout", given, wanted))
-}
-
-fn parsed<T: std::str::FromStr>(setting: &'static str, given: &str) -> Result<T, ConnectError> {
-    let wanted = match std::any::type_name::<T>() {
-        "bool" => "expected `true` or `false`",
-        _ => "expected a non-negative integer",
-    };
-    let bad = |_| ConnectError::bad_setting(setting, given, wanted);
-    given.parse().map_err(bad)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn url_parameters_are_applied_and_validated() {
-        let url = "redis://h:1/2?namespace=a&max_ttl_seconds=7&trust_empty_store=true";
+        let url = "redis://h:1/2?namespace=%61&max_ttl_seconds=7&trust_empty_store=true";
         let config = RedisConfig::from_url(url).unwrap();
         assert_eq!(
             (config.url.as_str(), config.namespace.as_str()),

@@ -14,22 +14,26 @@ mod dialects;
 use std::fmt;
 use std::path::PathBuf;
 
-use coordinator_core::__private::unquotable_query;
+use coordinator_backend_kit::__private::TlsMode::{Require, VerifyCa, VerifyFull};
+use coordinator_backend_kit::__private::{
+    FromParameter, Query, TlsSettings, UrlError, UrlResult, reject_or_warn,
+};
 use coordinator_core::{has_stray_question_mark, percent_decoded};
 
-use self::dialects::Meaning;
+use self::dialects::{ALIASES, IGNORED, SWITCHES, VERIFICATION};
 use crate::error::ConnectError;
 
 const SERVER_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 
 /// The URL parameters handled here. `RedisConfig` handles the rest.
-const PARAMETERS: [&str; 12] = [
+const PARAMETERS: &[&str] = &[
     "sentinel_user",
     "sentinel_password",
     "sentinel_password_file",
     "password_file",
     "tls_verify",
+    "tls_strict",
     "user",
     "pass",
     "db",
@@ -44,7 +48,7 @@ const PARAMETERS: [&str; 12] = [
 pub(crate) struct Endpoint {
     pub(crate) topology: Topology,
     /// `None` if TLS is disabled.
-    pub(crate) tls: Option<TlsOptions>,
+    pub(crate) tls: Option<TlsSettings>,
     /// The addresses of the servers, Sentinels or cluster nodes. Never empty.
     pub(crate) hosts: Vec<Host>,
     /// Credentials for the data servers.
@@ -93,26 +97,6 @@ impl fmt::Display for Host {
     }
 }
 
-/// The TLS settings from a URL.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(feature = "_tls"), allow(dead_code, reason = "unused without TLS"))]
-pub(crate) struct TlsOptions {
-    /// The CA file. If `None`, the system roots are used.
-    pub(crate) ca: Option<PathBuf>,
-    /// The client certificate and its key.
-    pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
-    pub(crate) verify: Verify,
-}
-
-/// The values of `tls_verify`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Verify {
-    #[default]
-    Full,
-    Ca,
-    None,
-}
-
 /// A username and password. `Debug` omits the password.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Login {
@@ -132,17 +116,20 @@ impl Endpoint {
     /// Parses a URL. Errors never quote text that could contain a password.
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
         let (scheme, rest) = url.split_once("://").ok_or_else(|| {
-            bad("missing scheme; expected `redis://user:password@host:port/database`")
+            ConnectError::bad_url(
+                "missing scheme; expected `redis://user:password@host:port/database`",
+            )
         })?;
         check_delimiters(url)?;
-        Self::read(scheme, rest).map_err(|error| unquotable_query(url).map_or(error, bad))
+        Self::read(scheme, rest).map_err(|error| ConnectError::in_url(url, error))
     }
 
-    fn read(scheme: &str, rest: &str) -> Result<Self, ConnectError> {
+    fn read(scheme: &str, rest: &str) -> UrlResult<Self> {
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let query = Query::parse(query)?;
+        let query = &mut Query::parse(query);
+        check_names(query)?;
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let login = Login::parse(login, &query)?;
+        let login = Login::parse(login, query)?;
         let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
         let path = decoded(path)?;
         // Valkey uses the same protocol but has its own URL schemes.
@@ -150,13 +137,11 @@ impl Endpoint {
         let is_rediss = like_redis.starts_with("rediss");
         let prefix = if is_rediss { "rediss" } else { "redis" };
         let kind = like_redis.strip_prefix(prefix).unwrap_or(&like_redis);
-        let tls = is_rediss || kind == "+tls" || query.enables_tls;
+        let is_socket = matches!(kind, "unix" | "+unix") && hosts.is_empty();
         let mut port = SERVER_PORT;
         let (topology, database) = match kind {
-            "" | "+tls" => (Topology::Server, path),
-            "unix" | "+unix" if hosts.is_empty() => {
-                return Self::socket(&path, login, &query);
-            }
+            "" | "+tls" => (Topology::Server, path.as_str()),
+            _ if is_socket => (Topology::Server, ""),
             "-sentinel" | "+sentinel" => {
                 port = SENTINEL_PORT;
                 let (name, database) = path.split_once('/').unwrap_or((&path, ""));
@@ -164,25 +149,27 @@ impl Endpoint {
                     return Err(bad("missing Sentinel master name; expected \
                          `redis-sentinel://host:26379,host:26379/name`"));
                 }
-                let login = query.login("sentinel_user", "sentinel_password");
+                let user = first(query, "sentinel_user")?;
+                let login = Login::of(user, first(query, "sentinel_password")?);
                 let name = name.to_owned();
-                (Topology::Sentinel { name, login }, database.to_owned())
+                (Topology::Sentinel { name, login }, database)
             }
-            "-cluster" | "+cluster" => (Topology::Cluster, path),
+            "-cluster" | "+cluster" => (Topology::Cluster, path.as_str()),
             _ => {
                 return Err(bad(&format!(
                     "unknown scheme `{scheme}://`; expected `redis://host:port`"
                 )));
             }
         };
-        if query
-            .get("protocol")
-            .is_some_and(|name| !name.ends_with('3'))
-        {
+        if first::<String>(query, "protocol")?.is_some_and(|name| !name.ends_with('3')) {
             tracing::warn!("ignoring the `protocol` URL parameter; RESP3 is always used");
         }
-        let hosts: Result<Vec<Host>, _> = hosts.split(',').map(|text| host(text, port)).collect();
-        let database = number(query.get("db").unwrap_or(&database))?;
+        let hosts = if is_socket {
+            Ok(vec![Host::Unix(format!("/{path}").into())])
+        } else {
+            hosts.split(',').map(|text| host(text, port)).collect()
+        };
+        let database = number(first::<String>(query, "db")?.as_deref().unwrap_or(database))?;
         if topology == Topology::Cluster && database != 0 {
             return Err(bad(
                 "only database 0 is supported in a cluster; use `namespace` to separate \
@@ -191,41 +178,27 @@ impl Endpoint {
         }
         Ok(Self {
             topology,
-            tls: query.tls_options(tls)?,
+            tls: take_tls(query, is_rediss || kind == "+tls", is_socket)?,
             hosts: hosts?,
             login,
-            password_files: query.password_files(),
+            password_files: PasswordFiles {
+                server: first(query, "password_file")?,
+                sentinel: first(query, "sentinel_password_file")?,
+            },
             database,
-        })
-    }
-
-    fn socket(path: &str, login: Login, query: &Query<'_>) -> Result<Self, ConnectError> {
-        if query.enables_tls {
-            return Err(bad(
-                "TLS is not available on a Unix socket; remove `ssl` and `tls`",
-            ));
-        }
-        Ok(Self {
-            topology: Topology::Server,
-            tls: query.tls_options(false)?,
-            hosts: vec![Host::Unix(PathBuf::from(format!("/{path}")))],
-            login,
-            password_files: query.password_files(),
-            database: number(query.get("db").unwrap_or_default())?,
         })
     }
 }
 
 impl Login {
     /// Parses `user:password`, falling back to the `user` and `pass` parameters for missing parts.
-    fn parse(text: &str, query: &Query<'_>) -> Result<Self, ConnectError> {
-        let parameter = |name| query.get(name).map(str::to_owned);
+    fn parse(text: &str, query: &mut Query) -> UrlResult<Self> {
         let (user, password) = match text.split_once(':') {
             Some((user, password)) => (user, Some(decoded(password)?)),
-            None => (text, parameter("pass")),
+            None => (text, first(query, "pass")?),
         };
         let user = Some(decoded(user)?).filter(|user| !user.is_empty());
-        Ok(Self::of(user.or_else(|| parameter("user")), password))
+        Ok(Self::of(user.or(first(query, "user")?), password))
     }
 
     /// Defaults the password to an empty string if there is a username. Otherwise the client would
@@ -239,139 +212,73 @@ impl Login {
     }
 }
 
-/// Returns whether [`Endpoint::parse`] accepts a parameter.
-pub(crate) fn handles(name: &str) -> bool {
-    PARAMETERS.contains(&name) || dialects::is_known(name)
+/// Translates other clients' names, and rejects any that [`Endpoint::parse`] doesn't accept.
+pub(crate) fn check_names(query: &mut Query) -> UrlResult {
+    query.rename(ALIASES);
+    query.finish(&[PARAMETERS, IGNORED, SWITCHES, VERIFICATION], "redis")
 }
 
-/// A URL's parameters, translated to our names.
-#[derive(Default)]
-struct Query<'a> {
-    pairs: Vec<(&'a str, String)>,
-    enables_tls: bool,
-    /// Whether another client's parameter only makes sense with TLS.
-    expects_tls: bool,
+/// Takes a parameter. Unlike elsewhere, the first value applies if it is repeated.
+fn first<T: FromParameter>(query: &mut Query, name: &'static str) -> UrlResult<Option<T>> {
+    query.take_all(&[name])?.first().map(T::parse).transpose()
 }
 
-impl<'a> Query<'a> {
-    fn parse(text: &'a str) -> Result<Self, ConnectError> {
-        let (mut query, mut has_password) = (Self::default(), false);
-        for parameter in text.split('&').filter(|text| !text.is_empty()) {
-            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            if !handles(name) {
-                return Err(unknown(name, has_password));
-            }
-            has_password |= name.contains("pass");
-            query.add(name, decoded(value)?)?;
-        }
-        Ok(query)
+fn take_tls(
+    query: &mut Query,
+    mut uses_tls: bool,
+    is_socket: bool,
+) -> UrlResult<Option<TlsSettings>> {
+    let is_strict = query.take("tls_strict")?.unwrap_or(false);
+    let ignore = |problem, fix| reject_or_warn(is_strict, problem, fix).map_err(UrlError::Other);
+    if is_socket && std::mem::take(&mut uses_tls) {
+        ignore("`rediss` is ignored on a Unix socket", "use `redis+unix`")?;
     }
-
-    fn add(&mut self, name: &'a str, value: String) -> Result<(), ConnectError> {
-        if PARAMETERS.contains(&name) {
-            self.pairs.push((name, value));
-            return Ok(());
-        }
-        match dialects::meaning(name, &value)? {
-            Meaning::Ignored => {}
-            Meaning::Alias(ours) => self.pairs.push((ours, value)),
-            Meaning::Tls => self.enables_tls = true,
-            Meaning::Verify(level) => {
-                self.expects_tls = true;
-                self.pairs.push(("tls_verify", level.to_owned()));
-            }
-        }
-        Ok(())
+    for switch in query.take_all(SWITCHES)? {
+        uses_tls |= bool::parse(&switch)?;
     }
-
-    fn get(&self, name: &str) -> Option<&str> {
-        let mut pairs = self.pairs.iter();
-        let found = pairs.find(|(known, _)| *known == name);
-        found.map(|(_, value)| value.as_str())
+    let mut modes = Vec::new();
+    for it in query.take_all(VERIFICATION)? {
+        modes.extend(dialects::verification(&it)?);
     }
-
-    fn login(&self, user: &str, password: &str) -> Login {
-        Login::of(
-            self.get(user).map(str::to_owned),
-            self.get(password).map(str::to_owned),
-        )
+    let has_foreign_mode = !modes.is_empty();
+    for it in query.take_all(&["tls_verify"])? {
+        modes.push(it.one_of(&[("full", VerifyFull), ("ca", VerifyCa), ("none", Require)])?);
     }
-
-    fn password_files(&self) -> PasswordFiles {
-        PasswordFiles {
-            server: self.get("password_file").map(PathBuf::from),
-            sentinel: self.get("sentinel_password_file").map(PathBuf::from),
-        }
+    let mode = modes.first().copied().unwrap_or(VerifyFull);
+    if has_foreign_mode && modes.iter().any(|it| *it != mode) {
+        return Err("the TLS parameters contradict each other; keep only `tls_verify`".into());
+    } else if modes.iter().any(|it| *it > mode) {
+        ignore("a second `tls_verify` is ignored", "keep only one")?;
     }
-
-    fn tls_options(&self, tls: bool) -> Result<Option<TlsOptions>, ConnectError> {
-        let file = |name| self.get(name).map(PathBuf::from);
-        let client_certificate = match (file("cert"), file("key")) {
-            (Some(certificate), Some(key)) => Some((certificate, key)),
-            (None, None) => None,
-            _ => return Err(bad("`cert` and `key` must be set together")),
-        };
-        let ca = file("ca");
-        let verify = match self.get("tls_verify") {
-            None | Some("full") => Verify::Full,
-            Some("ca") => Verify::Ca,
-            Some("none") => Verify::None,
-            Some(other) => {
-                return Err(ConnectError::bad_setting(
-                    "tls_verify",
-                    other,
-                    "expected `full`, `ca` or `none`",
-                ));
-            }
-        };
-        let mut levels = self.pairs.iter().filter(|(name, _)| *name == "tls_verify");
-        if self.expects_tls && levels.any(|(_, level)| Some(&**level) != self.get("tls_verify")) {
-            return Err(bad(
-                "the TLS parameters contradict each other; keep only `tls_verify`",
-            ));
+    let files = [
+        first(query, "ca")?,
+        first(query, "cert")?,
+        first(query, "key")?,
+    ];
+    let settings = TlsSettings::from_files(mode, files, is_strict);
+    let settings = settings.ok_or("`cert` and `key` must be set together")?;
+    Err(UrlError::from(match uses_tls {
+        true if is_socket => "TLS is not available on a Unix socket; remove `ssl` and `tls`",
+        // Without a hostname check, the system roots would accept anyone's publicly issued certificate.
+        true if mode == VerifyCa && settings.roots.is_none() => {
+            "`tls_verify=ca` requires `ca=` with the path to your CA certificate"
         }
-        // Without a hostname check, the system roots would accept anyone's publicly issued
-        // certificate.
-        if tls && verify == Verify::Ca && ca.is_none() {
-            return Err(bad(
-                "`tls_verify=ca` requires `ca=` with the path to your CA certificate",
-            ));
+        false if has_foreign_mode || settings != TlsSettings::default() => {
+            "`ca`, `cert`, `key` and `tls_verify` require TLS; use `rediss` instead of `redis`, or \
+             remove them"
         }
-        let options = TlsOptions {
-            ca,
-            client_certificate,
-            verify,
-        };
-        match tls {
-            true => Ok(Some(options)),
-            false if options == TlsOptions::default() && !self.expects_tls => Ok(None),
-            false => Err(bad(
-                "`ca`, `cert`, `key` and `tls_verify` require TLS; use `rediss` instead of \
-                 `redis`, or remove them",
-            )),
-        }
-    }
+        _ => return Ok(uses_tls.then_some(settings)),
+    }))
 }
 
-fn bad(reason: &str) -> ConnectError {
-    ConnectError::bad_url(reason)
-}
-
-/// Builds the error for an unknown parameter.
-pub(crate) fn unknown(name: &str, follows_password: bool) -> ConnectError {
-    if follows_password {
-        // The unknown name may be the rest of the password, so do not quote it.
-        return bad(
-            "unknown parameter after a password; if the password contains `&`, encode it as \
-             `%26`",
-        );
-    }
-    bad(&format!("unknown parameter `{name}`"))
+fn bad(reason: &str) -> UrlError {
+    reason.into()
 }
 
 /// Rejects URLs in which part of the password would be parsed as a host or parameter, since that
 /// part could then leak through error messages or DNS queries.
 pub(crate) fn check_delimiters(url: &str) -> Result<(), ConnectError> {
+    let bad = ConnectError::bad_url;
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let (place, _) = rest.split_once('?').unwrap_or((rest, ""));
     let is_connection_string = has_password_option(place);
@@ -403,7 +310,7 @@ fn is_allowed_in_hosts(character: char) -> bool {
     !character.is_ascii() || character.is_ascii_alphanumeric() || "-._:,[]%".contains(character)
 }
 
-fn number(text: &str) -> Result<i64, ConnectError> {
+fn number(text: &str) -> UrlResult<i64> {
     if text.is_empty() {
         return Ok(0);
     }
@@ -414,7 +321,7 @@ fn number(text: &str) -> Result<i64, ConnectError> {
 }
 
 /// Parses `host`, `host:port`, `[v6]` or `[v6]:port`.
-fn host(text: &str, port: u16) -> Result<Host, ConnectError> {
+fn host(text: &str, port: u16) -> UrlResult<Host> {
     let (name, given) = match text.strip_prefix('[').and_then(|text| text.split_once(']')) {
         Some((name, "")) => (name, None),
         Some((name, rest)) => (name, rest.strip_prefix(':').or(Some(""))),
@@ -433,7 +340,7 @@ fn host(text: &str, port: u16) -> Result<Host, ConnectError> {
     Ok(Host::Tcp(decoded(name)?, port))
 }
 
-fn decoded(text: &str) -> Result<String, ConnectError> {
+fn decoded(text: &str) -> UrlResult<String> {
     let wrong = || bad("invalid percent-encoding; encode a literal `%` as `%25`");
     percent_decoded(text).ok_or_else(wrong)
 }

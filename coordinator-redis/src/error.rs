@@ -3,8 +3,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::UrlError;
 use coordinator_backend_kit::LoginRefused;
-use coordinator_core::__private::excerpt;
+use coordinator_core::__private::{excerpt, unquotable_query};
 use coordinator_core::{BoxError, with_causes, without_passwords};
 
 /// An error from connecting to Redis.
@@ -222,6 +223,14 @@ impl ConnectError {
     pub(crate) fn bad_url(reason: &str) -> Self {
         let reason = excerpt(reason).into_owned();
         Self::BadUrl { reason }
+    }
+
+    /// Converts a mistake in `url`, without quoting anything that could be part of its password.
+    pub(crate) fn in_url(url: &str, error: UrlError) -> Self {
+        match unquotable_query(url).map_or(error, UrlError::from) {
+            UrlError::Value(setting, given, wanted) => Self::bad_setting(setting, given, wanted),
+            UrlError::Other(reason) => Self::bad_url(&reason),
+        }
     }
 
     pub(crate) fn bad_setting(

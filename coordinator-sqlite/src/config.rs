@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::{
-    Closer, Precompiled, inspect_records, parse_duration, read_only_records,
+    Closer, POOL_PARAMETERS, Precompiled, Query, UrlResult, inspect_records, read_only_records,
 };
 use coordinator_backend_kit::{RecordBackend, StoreError};
 use coordinator_core::__private::excerpt;
@@ -16,16 +16,7 @@ use crate::database::Database;
 use crate::ownership::{create_database, sibling};
 
 /// URL parameters that tune the connections of other libraries.
-const IGNORED: [&str; 8] = [
-    "connection_limit",
-    "pool",
-    "pool_timeout",
-    "socket_timeout",
-    "timeout",
-    "busy_timeout",
-    "check_same_thread",
-    "cache",
-];
+const IGNORED: &[&str] = &["busy_timeout", "check_same_thread", "cache"];
 
 /// Configuration for a SQLite backend. See the [crate documentation](crate) for an example.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,31 +110,28 @@ impl SqliteConfig {
             Some(_) | None => &path,
         };
         let mut config = Self::new(path);
-        for parameter in query.split_terminator('&') {
-            config.set(parameter).ok_or(BadUrl(
-                "invalid SQLite URL; the parameters are `max_ttl` (a duration such as `30s`), \
-                 `max_ttl_seconds` (an integer), `takeover` (`evidence` or `wait-out`) and \
-                 `fast_death` (`true` or `false`)",
-            ))?;
-        }
+        config.apply(Query::parse(query)).or(Err(BadUrl(
+            "invalid SQLite URL; the parameters are `max_ttl` (a duration such as `30s`), \
+             `max_ttl_seconds` (an integer), `takeover` (`evidence` or `wait-out`) and \
+             `fast_death` (`true` or `false`)",
+        )))?;
         Ok(config)
     }
 
-    fn set(&mut self, parameter: &str) -> Option<()> {
-        match parameter.split_once('=')? {
-            ("max_ttl_seconds", value) => self.max_ttl = Duration::from_secs(value.parse().ok()?),
-            ("max_ttl", value) => self.max_ttl = parse_duration(value)?,
-            ("takeover", "evidence") => self.fast_takeover = true,
-            ("takeover", "wait-out") => self.fast_takeover = false,
-            ("fast_death", value) => self.fast_death = value.parse().ok()?,
-            // The backend can tell a new file from a lost one, and always does the rest.
-            ("trust_empty_store", "true" | "false")
-            | ("migrate" | "cleanup", "true")
-            | ("mode", "rwc") => {}
-            (name, _) if IGNORED.contains(&name) => {}
-            _ => return None,
+    fn apply(&mut self, mut query: Query) -> UrlResult {
+        self.max_ttl = query.take_max_ttl()?.unwrap_or(self.max_ttl);
+        for takeover in query.take_all(&["takeover"])? {
+            self.fast_takeover = takeover.one_of(&[("evidence", true), ("wait-out", false)])?;
         }
-        Some(())
+        query.set("fast_death", &mut self.fast_death)?;
+        // The backend has no connection, can tell a new file from a lost one, and always does the rest.
+        query.take::<bool>("tls_strict")?;
+        query.take::<bool>("trust_empty_store")?;
+        query.take_with(&["mode"], |it| it.one_of(&[("rwc", ())]))?;
+        if [query.take("migrate")?, query.take("cleanup")?].contains(&Some(false)) {
+            return Err("`migrate` and `cleanup` can't be turned off".into());
+        }
+        query.finish(&[POOL_PARAMETERS, IGNORED], "sqlite")
     }
 
     /// Sets the maximum TTL, which is also the length of the quarantine if the file is replaced.

@@ -178,6 +178,7 @@ Usage: cargo xtask <command> [arguments]
                            packages          The `packages` command
                            publish           `cargo publish --dry-run`, as in a release
                            hosts             The `hosts --run` command
+                           tls               Compare TLS verdicts with psql, mysql, redis-cli and kubectl
                            beside            The `beside` command
                            platforms         The `platforms` command
                            lints             Clippy with fewer features, and the `docs` command

@@ -57,6 +57,7 @@ impl Connection {
         options: Connect,
         (callbacks, owner): (Arc<Callbacks>, Handle),
     ) -> Result<Value, Error> {
+        coordinator_node::mysql::__private::prefer_tls_relay();
         if let Some(Err(error)) = options.extra_roots.as_deref().map(trust_extra_roots) {
             warn!("ignoring the extra certificates: {error}");
         }

@@ -1,6 +1,5 @@
 //! Verifies a server's certificate.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -14,84 +13,68 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
 use super::x509::CertificateFields;
-use super::{TlsFile, TlsFileError, certificates, root_certificates};
+use super::{EXTRA_ROOTS, TlsFile, TlsFileError, add_roots, root_certificates};
+use crate::security::{record_protection, strict_or_warn};
+use crate::tls_settings::{CommonName, TlsData, TlsMode, TlsSettings};
 
-/// How strictly to verify a server's certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub enum TlsVerification {
-    /// The certificate must be trusted, and valid for the host name.
-    #[default]
-    Full,
-    /// The certificate must be trusted. The host name is not checked.
-    Ca,
-    /// Any certificate is accepted. The connection is encrypted, but anyone on the network path can
-    /// impersonate the server.
-    None,
-}
-
-/// Creates a verifier that trusts the certificates in `roots`, or the system trust store if `roots`
-/// is `None`.
-///
-/// A server certificate that appears in `roots` is *pinned*. It needs no issuer and may be a CA or
-/// X.509 v1 certificate, like those from `openssl req -x509`. It must be within its validity
-/// period. The host name is checked only if the certificate has subject alternative names, because
-/// anyone with a trusted root's key could issue a certificate for any name.
-///
-/// # Errors
-/// Fails if the file is unreadable or contains no certificates, or if the system trust store is
-/// empty.
-pub fn server_verifier(
-    roots: Option<&Path>,
-    verification: TlsVerification,
-    provider: &CryptoProvider,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsFileError> {
-    let mut verifier = Verifier {
-        verification,
-        roots: RootCertStore::empty(),
-        pinned: Vec::new(),
-        algorithms: provider.signature_verification_algorithms,
-    };
-    match (verification, roots) {
-        (TlsVerification::None, _) => {}
-        (TlsVerification::Full | TlsVerification::Ca, Some(path)) => {
-            verifier.pinned = certificates(TlsFile::Roots, path)?;
-            for root in &verifier.pinned {
-                let added = verifier.roots.add(root.clone());
-                added.map_err(|error| TlsFile::Roots.error(path, error))?;
+impl TlsSettings {
+    /// Creates a verifier from the current files. Fails if one is unusable, or if nothing is trusted.
+    pub fn verifier(
+        &self,
+        provider: &CryptoProvider,
+    ) -> Result<Arc<dyn ServerCertVerifier>, TlsFileError> {
+        let (mut roots, mut pinned, mut sources) = (RootCertStore::empty(), vec![], vec![]);
+        if self.mode >= TlsMode::VerifyCa {
+            if self.roots.is_none() || self.keeps_system_roots {
+                roots = root_certificates(None)?;
+                pinned = EXTRA_ROOTS.get().cloned().unwrap_or_default();
+                sources.push("the system's CAs");
             }
-        }
-        (TlsVerification::Full | TlsVerification::Ca, None) => {
-            verifier.roots = root_certificates(None)?;
-            if verifier.roots.is_empty() {
+            if let Some(data) = &self.roots {
+                pinned.extend(add_roots(&mut roots, data)?);
+                sources.push("the configured CA");
+            } else if roots.is_empty() {
                 let reason = "this system has no root certificates; specify a CA file";
-                return Err(TlsFile::Roots.error(Path::new("system"), reason));
+                return Err(TlsFile::Roots.error(&TlsData::File("system".into()), reason));
             }
         }
+        Ok(Arc::new(Verifier {
+            mode: self.mode,
+            common_name: self.common_name,
+            roots,
+            pinned,
+            sources: sources.join(" and "),
+            algorithms: provider.signature_verification_algorithms,
+        }))
     }
-    Ok(Arc::new(verifier))
-}
-
-/// Creates a verifier that trusts exactly these roots, and pins no certificates.
-pub fn verifier_with_roots(
-    roots: RootCertStore,
-    verification: TlsVerification,
-    provider: &CryptoProvider,
-) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Verifier {
-        verification,
-        roots,
-        pinned: Vec::new(),
-        algorithms: provider.signature_verification_algorithms,
-    })
 }
 
 #[derive(Debug)]
 struct Verifier {
-    verification: TlsVerification,
+    mode: TlsMode,
+    common_name: CommonName,
     roots: RootCertStore,
     pinned: Vec<CertificateDer<'static>>,
+    /// Describes `roots`.
+    sources: String,
     algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    /// Returns how much was verified.
+    fn check_common_name(&self, pinned: &CertificateFields, host: &str) -> Result<TlsMode, Error> {
+        if self.common_name != CommonName::Unsupported && pinned.has_common_name(host) {
+            return Ok(TlsMode::VerifyFull);
+        }
+        // This warning needs a handshake, because a self-signed certificate's file looks like any CA's.
+        let problem =
+            "the server's pinned certificate is accepted, although it is for another host name";
+        let is_strict = self.common_name != CommonName::ShouldMatch;
+        if strict_or_warn(is_strict, problem, "reject it, after you have reissued it") {
+            return Err(CertificateError::NotValidForName.into());
+        }
+        Ok(TlsMode::VerifyCa)
+    }
 }
 
 impl ServerCertVerifier for Verifier {
@@ -103,31 +86,23 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.verification == TlsVerification::None {
-            return Ok(ServerCertVerified::assertion());
+        let mut verified = self.mode.max(TlsMode::Require);
+        let pinned = self.pinned.iter().find(|it| *it == certificate);
+        let pinned = pinned.and_then(|it| CertificateFields::parse(it));
+        if let Some(pinned) = &pinned {
+            pinned.check_validity(now)?;
+        } else if self.mode >= TlsMode::VerifyCa {
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            let (roots, all) = (&self.roots, self.algorithms.all);
+            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
         }
-        let needs_name = if self.pinned.contains(certificate) {
-            let fields = CertificateFields::parse(certificate);
-            let fields = fields.ok_or(CertificateError::BadEncoding)?;
-            fields.check_validity(now)?;
-            fields.has_alternative_names()
-        } else {
-            let (parsed, all) = (
-                ParsedCertificate::try_from(certificate)?,
-                self.algorithms.all,
-            );
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &self.roots,
-                intermediates,
-                now,
-                all,
-            )?;
-            true
-        };
-        if needs_name && self.verification == TlsVerification::Full {
-            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+        if self.mode == TlsMode::VerifyFull {
+            match pinned.filter(|it| !it.has_alternative_names()) {
+                Some(pinned) => verified = self.check_common_name(&pinned, &name.to_str())?,
+                None => verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?,
+            }
         }
+        record_protection(verified, &self.sources);
         Ok(ServerCertVerified::assertion())
     }
 

@@ -3,6 +3,7 @@
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use x509_cert::der::oid::AssociatedOid;
+use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::der::{Decode, Encode, EncodeValue};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::{Certificate, TbsCertificate, Version};
@@ -22,6 +23,16 @@ impl CertificateFields {
     pub(super) fn has_alternative_names(&self) -> bool {
         let mut extensions = self.0.extensions.iter().flatten();
         extensions.any(|extension| extension.extn_id == SubjectAltName::OID)
+    }
+
+    /// Compares the first common name as libpq does. A leading `*` stands for one label.
+    pub(super) fn has_common_name(&self, host: &str) -> bool {
+        let mut attributes = self.0.subject.0.iter().flat_map(|it| it.0.iter());
+        let name = attributes.find(|it| it.oid == COMMON_NAME);
+        let is = |text: &str| {
+            name.is_some_and(|it| it.value.value().eq_ignore_ascii_case(text.as_bytes()))
+        };
+        is(host) || (host.split_once('.')).is_some_and(|(_, domain)| is(&format!("*.{domain}")))
     }
 
     /// Returns the encoded `SubjectPublicKeyInfo`.

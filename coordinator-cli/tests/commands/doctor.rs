@@ -4,4 +4,5 @@ mod fixture;
 mod postgres;
 mod redis;
 mod replication;
+mod security;
 mod sqlite;

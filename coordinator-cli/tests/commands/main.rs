@@ -19,4 +19,5 @@ mod postgres;
 #[cfg(all(feature = "kubernetes", feature = "mysql"))]
 mod heavy {
     mod optional_stores;
+    mod tls_parity;
 }

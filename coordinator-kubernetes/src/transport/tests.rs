@@ -1,14 +1,18 @@
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coordinator_backend_kit::__private::crypto_provider;
 use coordinator_servers::Folder;
 use http::Request;
 use rcgen::{CertifiedKey, KeyPair, generate_simple_self_signed};
-use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
@@ -178,15 +182,49 @@ async fn a_proxy_is_asked_for_a_tunnel_with_its_login() {
     let mut config = serve(&certificate(), None).await;
     let server = config.cluster_url.authority().unwrap().to_string();
     let (address, listener) = listen().await;
-    config.proxy_url = Some(format!("http://user:pass@{address}").parse().unwrap());
+    config.proxy_url = Some(format!("http://us%65r:p%40ss@{address}").parse().unwrap());
     let proxy = async {
         let (mut client, _) = listener.accept().await.unwrap();
         let head = read_head(&mut client).await;
         assert!(head.starts_with(&format!("CONNECT {server} ")), "{head}");
-        assert!(head.contains(&format!("Basic {}", STANDARD.encode("user:pass"))));
+        assert!(head.contains(&format!("Basic {}", STANDARD.encode("user:p@ss"))));
         client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
         let mut server = TcpStream::connect(&server).await.unwrap();
         copy_bidirectional(&mut client, &mut server).await.ok();
     };
     assert!(tokio::join!(works(&config), proxy).0);
+}
+
+#[tokio::test]
+async fn a_socks_proxy_gets_the_login_if_it_wants_one() {
+    const ANONYMOUS: u8 = 0;
+    const PASSWORD: u8 = 2;
+    const LOGIN: [u8; 11] = *b"\x01\x04user\x04p@ss";
+    for method in [PASSWORD, ANONYMOUS] {
+        let mut config = serve(&certificate(), None).await;
+        let server = config.cluster_url.authority().unwrap().to_string();
+        let (address, listener) = listen().await;
+        config.proxy_url = Some(format!("socks5://user:p%40ss@{address}").parse().unwrap());
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                let (mut offer, mut login, mut request) = ([0; 3], [0; LOGIN.len()], [0; 10]);
+                client.read_exact(&mut offer).await.unwrap();
+                if offer != [5, 1, method] {
+                    client.write_all(&[5, 0xff]).await.unwrap();
+                    continue;
+                }
+                client.write_all(&[5, method]).await.unwrap();
+                if method == PASSWORD {
+                    client.read_exact(&mut login).await.unwrap();
+                    assert_eq!(login, LOGIN);
+                    client.write_all(&[1, 0]).await.unwrap();
+                }
+                client.read_exact(&mut request).await.unwrap();
+                client.write_all(b"\x05\0\0\x01\0\0\0\0\0\0").await.unwrap();
+                let mut server = TcpStream::connect(&server).await.unwrap();
+                copy_bidirectional(&mut client, &mut server).await.ok();
+            }
+        });
+        assert!(works(&config).await, "method {method}");
+    }
 }

@@ -1,7 +1,8 @@
 //! The URL schemes and parameters of other libraries, so that an application's `DATABASE_URL` works
 //! unchanged.
 
-use sqlx::mysql::MySqlSslMode::{self, Disabled, Preferred, Required, VerifyCa, VerifyIdentity};
+use coordinator_backend_kit::__private::TlsMode::{self, Disable, Prefer, Require, VerifyFull};
+use coordinator_backend_kit::__private::{FromParameter as _, Query, UrlResult};
 
 const SCHEMES: [&str; 5] = ["mysql", "mariadb", "mysql2", "mysqlgis", "trilogy"];
 
@@ -20,19 +21,9 @@ const DRIVERS: [&str; 7] = [
 /// login or TLS.
 pub(super) const IGNORED: &[&str] = &[
     // sqlx.
-    "charset",
     "collation",
-    "timezone",
     "time-zone",
-    "statement-cache-capacity",
-    // Prisma.
-    "connection_limit",
-    "pool_timeout",
-    "socket_timeout",
-    "statement_cache_size",
-    "max_connection_lifetime",
-    "max_idle_connection_lifetime",
-    // SQLAlchemy, its drivers and Django.
+    // SQLAlchemy and its drivers.
     "read_timeout",
     "write_timeout",
     "use_unicode",
@@ -41,20 +32,6 @@ pub(super) const IGNORED: &[&str] = &[
     "autocommit",
     "init_command",
     "sql_mode",
-    "conn_max_age",
-    "conn_health_checks",
-    // Rails, Ecto and Doctrine.
-    "pool",
-    "checkout_timeout",
-    "reaping_frequency",
-    "idle_timeout",
-    "prepared_statements",
-    "advisory_locks",
-    "reconnect",
-    "encoding",
-    "timeout",
-    "pool_size",
-    "serverVersion",
     // Go.
     "parseTime",
     "loc",
@@ -93,69 +70,56 @@ pub(super) fn after_scheme(url: &str) -> Result<&str, &'static str> {
     }
 }
 
-/// Returns our name for a parameter.
-pub(super) fn canonical(name: &str) -> &str {
-    match name {
-        "username" => "user",
-        "unix_socket" | "socketPath" => "socket",
-        "sslmode" => "ssl-mode",
-        "sslca" | "ssl_ca" | "sslrootcert" => "ssl-ca",
-        "sslcert" | "ssl_cert" => "ssl-cert",
-        "sslkey" | "ssl_key" => "ssl-key",
-        "enable_cleartext_plugin" | "allowCleartextPasswords" => "enable-cleartext-plugin",
-        other => other,
-    }
-}
+/// Other names for our parameters.
+pub(super) const ALIASES: &[(&str, &str)] = &[
+    ("username", "user"),
+    ("unix_socket", "socket"),
+    ("socketPath", "socket"),
+    ("sslmode", "ssl-mode"),
+    ("sslca", "ssl-ca"),
+    ("ssl_ca", "ssl-ca"),
+    ("sslrootcert", "ssl-ca"),
+    ("sslcert", "ssl-cert"),
+    ("ssl_cert", "ssl-cert"),
+    ("sslkey", "ssl-key"),
+    ("ssl_key", "ssl-key"),
+    ("enable_cleartext_plugin", "enable-cleartext-plugin"),
+    ("allowCleartextPasswords", "enable-cleartext-plugin"),
+];
 
-/// Parses a TLS mode in MySQL's or libpq's spelling.
-pub(super) fn mode(value: &str) -> Result<MySqlSslMode, &'static str> {
-    match value.to_ascii_lowercase().replace('-', "_").as_str() {
-        "disabled" | "disable" => Ok(Disabled),
-        "preferred" | "prefer" => Ok(Preferred),
-        "required" | "require" | "skip_verify" => Ok(Required),
-        "verify_ca" => Ok(VerifyCa),
-        "verify_identity" | "verify_full" => Ok(VerifyIdentity),
-        _ => Err("must be `disabled`, `preferred`, `required`, `verify_ca` or `verify_identity`"),
-    }
-}
+/// Boolean parameters, with the modes that `true` and `false` ask for.
+const SWITCHES: [(&str, TlsMode, TlsMode); 7] = [
+    ("useSSL", Require, Disable),
+    ("requireSSL", Require, Prefer),
+    ("ssl_disabled", Disable, Prefer),
+    ("ssl_check_hostname", VerifyFull, Require),
+    // `verify_ca` wouldn't do, because it accepts any public certificate.
+    ("ssl_verify_cert", VerifyFull, Prefer),
+    ("ssl_verify_identity", VerifyFull, Prefer),
+    ("verifyServerCertificate", VerifyFull, Prefer),
+];
 
-/// Returns the weakest TLS mode that satisfies another library's parameter, or `None` if the
-/// parameter isn't about that.
-pub(super) fn least_mode(name: &str, value: &str) -> Option<Result<MySqlSslMode, &'static str>> {
-    let switch = |on, off| match value.to_ascii_lowercase().as_str() {
-        "true" | "1" => Ok(on),
-        "false" | "0" => Ok(off),
-        _ => Err("must be `true` or `false`"),
-    };
-    Some(match (name, value.replace(' ', "").as_str()) {
-        ("ssl", r#"{"rejectUnauthorized":true}"#) | ("sslaccept", "strict") => Ok(VerifyIdentity),
-        // In Python, naming a client certificate turns TLS on.
-        ("ssl", r#"{"rejectUnauthorized":false}"#)
-        | ("sslaccept", "accept_invalid_certs")
-        | ("ssl_cert" | "ssl_key", _) => Ok(Required),
-        ("sslaccept", _) => Err("must be `strict` or `accept_invalid_certs`"),
-        ("ssl", _) => switch(Required, Disabled).or_else(|_| mode(value)),
-        // Go's driver verifies the server.
-        ("tls", _) => switch(VerifyIdentity, Disabled).or_else(|_| mode(value)),
-        ("ssl_mode" | "sslMode", _) => mode(value),
-        ("useSSL", _) => switch(Required, Disabled),
-        ("requireSSL", _) => switch(Required, Preferred),
-        ("ssl_disabled", _) => switch(Disabled, Preferred),
-        ("ssl_check_hostname", _) => switch(VerifyIdentity, Required),
-        // `verify_ca` wouldn't do, because it accepts any public certificate.
-        ("ssl_verify_cert" | "ssl_verify_identity" | "verifyServerCertificate", _) => {
-            switch(VerifyIdentity, Preferred)
+/// Takes other libraries' TLS parameters, and returns the weakest mode that satisfies them all.
+pub(super) fn take_least_mode(query: &mut Query) -> UrlResult<Option<TlsMode>> {
+    // In Python, naming a client certificate turns TLS on.
+    let mut least = (query.has("ssl_cert") || query.has("ssl_key")).then_some(Require);
+    for (name, on, off) in SWITCHES {
+        for it in query.take_all(&[name])? {
+            least = least.max(Some(if bool::parse(&it)? { on } else { off }));
         }
-        _ => return None,
-    })
-}
-
-pub(super) fn strictness(mode: MySqlSslMode) -> u8 {
-    match mode {
-        Disabled => 0,
-        Preferred => 1,
-        Required => 2,
-        VerifyCa => 3,
-        VerifyIdentity => 4,
     }
+    for mut it in query.take_all(&["ssl", "tls", "sslaccept", "ssl_mode", "sslMode"])? {
+        it.value.retain(|letter| letter != ' ');
+        least = least.max(Some(match (it.name, it.value.as_str(), bool::parse(&it)) {
+            // Go's driver verifies the server.
+            ("ssl", r#"{"rejectUnauthorized":true}"#, _) | ("tls", _, Ok(true)) => VerifyFull,
+            ("ssl", r#"{"rejectUnauthorized":false}"#, _) | ("ssl", _, Ok(true)) => Require,
+            ("ssl" | "tls", _, Ok(false)) => Disable,
+            ("sslaccept", ..) => {
+                it.one_of(&[("strict", VerifyFull), ("accept_invalid_certs", Require)])?
+            }
+            _ => TlsMode::parse(&it)?,
+        }));
+    }
+    Ok(least)
 }

@@ -2,8 +2,7 @@
 
 use std::io;
 
-use coordinator_backend_kit::__private::warn_that_sqlx_lacks_tls;
-use sqlx::mysql::MySqlSslMode;
+use coordinator_backend_kit::__private::{TlsMode, record_protection, warn_that_sqlx_lacks_tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -37,7 +36,7 @@ pub(super) async fn relay(
         return Ok(server);
     }
     let uses_tls = offers_tls(&greeting.payload);
-    if !uses_tls && !matches!(settings.options.get_ssl_mode(), MySqlSslMode::Preferred) {
+    if !uses_tls && settings.tls.mode != TlsMode::Prefer {
         return Err(sqlx::Error::Tls("server does not support TLS".into()));
     }
     let without = |plugin| greeting.payload.strip_suffix(plugin);
@@ -49,6 +48,7 @@ pub(super) async fn relay(
     let mut response = Packet::read(client).await?;
     response.payload = with_user(&response.payload, secret, settings.options.get_username())?;
     if !uses_tls {
+        record_protection(TlsMode::Disable, "");
         response.write(&mut server).await?;
         return Ok(server);
     }
@@ -176,7 +176,8 @@ mod tests {
             let _sqlx = is_allowed.then_some(sqlx);
 
             let mut near: Stream = Box::new(near);
-            let outcome = authenticate(&mut client, &mut near, &Settings::of(&options)).await;
+            let tls = crate::tls::settings(&options, false);
+            let outcome = authenticate(&mut client, &mut near, &Settings::of(&options, &tls)).await;
             assert_eq!(outcome.is_ok(), is_allowed);
             drop(near);
             let sent = Packet::read(&mut server).await.ok().map(|it| it.payload);

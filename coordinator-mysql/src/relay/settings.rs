@@ -1,15 +1,14 @@
 //! Reads the settings that the relay needs from sqlx's options.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::{fs, io};
 
-use coordinator_backend_kit::__private::{TlsVerification, crypto_provider, verifier_with_roots};
-use coordinator_backend_kit::root_certificates;
-use coordinator_core::{BoxError, percent_decoded};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use coordinator_backend_kit::__private::{TlsMode, TlsSettings};
+use coordinator_backend_kit::TlsFileError;
+use coordinator_core::percent_decoded;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use sqlx::ConnectOptions as _;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use tokio::task::spawn_blocking;
@@ -20,27 +19,15 @@ pub(super) struct Settings<'a> {
     pub(super) allows_cleartext: bool,
     /// The name to verify instead of the host.
     server_name: Option<String>,
-    files: Files,
-}
-
-/// Each is either `file: PATH` or PEM text.
-#[derive(Clone)]
-struct Files {
-    ca: Option<String>,
-    certificate: Option<String>,
-    key: Option<String>,
+    pub(super) tls: &'a TlsSettings,
 }
 
 impl<'a> Settings<'a> {
     /// sqlx has no getters for these settings, but includes them in its URL and `Debug` output.
-    pub(super) fn of(options: &'a MySqlConnectOptions) -> Self {
+    pub(super) fn of(options: &'a MySqlConnectOptions, tls: &'a TlsSettings) -> Self {
         // `to_url_lossy` panics on a host or user name that would need escaping.
         let plain = options.clone().host("host").username("user");
         let url = plain.to_url_lossy();
-        let parameter = |name: &str| {
-            let found = url.query_pairs().find(|(it, _)| it == name);
-            found.map(|(_, value)| value.into_owned())
-        };
         let without_cleartext = plain.clone().enable_cleartext_plugin(false);
         let debug = format!("{plain:?}");
         Self {
@@ -48,11 +35,7 @@ impl<'a> Settings<'a> {
             password: url.password().and_then(percent_decoded),
             allows_cleartext: debug != format!("{without_cleartext:?}"),
             server_name: server_name(&debug),
-            files: Files {
-                ca: parameter("ssl-ca"),
-                certificate: parameter("ssl-cert"),
-                key: parameter("ssl-key"),
-            },
+            tls,
         }
     }
 
@@ -60,7 +43,7 @@ impl<'a> Settings<'a> {
     /// because a socket path can't be unset.
     pub(super) fn for_relay(&self, relay: SocketAddr, user: &str) -> MySqlConnectOptions {
         // Over TLS, the relay sends a cleartext password itself, or sqlx would warn of a leak.
-        let is_tls_optional = matches!(self.options.get_ssl_mode(), MySqlSslMode::Preferred);
+        let is_tls_optional = self.tls.mode == TlsMode::Prefer;
         let mut local = MySqlConnectOptions::new()
             .host(&relay.ip().to_string())
             .port(relay.port())
@@ -78,23 +61,18 @@ impl<'a> Settings<'a> {
 
     /// Loads the current certificates, which may have been rotated.
     pub(super) async fn tls(&self) -> sqlx::Result<(Arc<ClientConfig>, ServerName<'static>)> {
-        let verification = match self.options.get_ssl_mode() {
-            MySqlSslMode::VerifyIdentity => TlsVerification::Full,
-            MySqlSslMode::VerifyCa => TlsVerification::Ca,
-            MySqlSslMode::Disabled | MySqlSslMode::Preferred | MySqlSslMode::Required => {
-                TlsVerification::None
-            }
-        };
-        let files = self.files.clone();
+        let tls = self.tls.clone();
         // The application may be saturating the blocking pool, so only use it to read files.
-        let loaded = if matches!(verification, TlsVerification::None) && files.key.is_none() {
-            Ok(files.load(verification))
+        let loaded = if tls.reads_files() {
+            spawn_blocking(move || tls.client_config()).await
         } else {
-            spawn_blocking(move || files.load(verification)).await
+            Ok(tls.client_config())
         };
         let config = loaded.map_err(io::Error::from)?.map_err(|error| {
-            let unreadable = error.downcast::<io::Error>();
-            unreadable.map_or_else(sqlx::Error::Tls, |error| sqlx::Error::Io(*error))
+            let unusable = error.downcast::<TlsFileError>();
+            unusable.map_or_else(sqlx::Error::Tls, |it| {
+                sqlx::Error::InvalidArgument(it.to_string())
+            })
         })?;
         let name = self
             .server_name
@@ -112,52 +90,6 @@ fn server_name(debug: &str) -> Option<String> {
     Some(rest.split_once('"')?.0.to_owned())
 }
 
-impl Files {
-    fn load(&self, verification: TlsVerification) -> Result<ClientConfig, BoxError> {
-        let provider = crypto_provider()?;
-        let roots = match verification {
-            TlsVerification::None => RootCertStore::empty(),
-            _ => self.roots()?,
-        };
-        let verifier = verifier_with_roots(roots, verification, &provider);
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
-        match (&self.certificate, &self.key) {
-            (Some(certificate), Some(key)) => {
-                let key = PrivateKeyDer::from_pem_slice(&read(key)?);
-                let key = key.or(Err("`ssl-key` is not an unencrypted key in PEM format"))?;
-                Ok(builder.with_client_auth_cert(certificates("ssl-cert", certificate)?, key)?)
-            }
-            (None, None) => Ok(builder.with_no_client_auth()),
-            (Some(_), None) | (None, Some(_)) => {
-                Err("`ssl-cert` and `ssl-key` must be set together".into())
-            }
-        }
-    }
-
-    fn roots(&self) -> Result<RootCertStore, BoxError> {
-        let mut roots = root_certificates(None)?;
-        if let Some(ca) = &self.ca {
-            for certificate in certificates("ssl-ca", ca)? {
-                roots.add(certificate)?;
-            }
-        }
-        Ok(roots)
-    }
-}
-
-fn certificates(name: &str, input: &str) -> Result<Vec<CertificateDer<'static>>, BoxError> {
-    let parsed: Result<_, _> = CertificateDer::pem_slice_iter(&read(input)?).collect();
-    parsed.map_err(|_| format!("`{name}` is not in PEM format").into())
-}
-
-fn read(input: &str) -> io::Result<Vec<u8>> {
-    let path = input.strip_prefix("file: ");
-    path.map_or_else(|| Ok(input.into()), fs::read)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,7 +99,10 @@ mod tests {
         let field = r#"tls_sni_servername: Some("db.example.com")"#;
         assert_eq!(server_name(field).as_deref(), Some("db.example.com"));
         let options = MySqlConnectOptions::new().password(field);
-        assert_eq!(Settings::of(&options).server_name, None);
+        assert_eq!(
+            Settings::of(&options, &TlsSettings::default()).server_name,
+            None
+        );
     }
 
     #[test]
@@ -175,14 +110,11 @@ mod tests {
         let options = MySqlConnectOptions::new()
             .host("::1")
             .username("a/b@c")
-            .password("p%40 @:/ü")
-            .ssl_ca("/a b/ca+.pem")
-            .ssl_client_key_from_pem("-----BEGIN\nA+b=\n");
-        let settings = Settings::of(&options);
+            .password("p%40 @:/ü");
+        let tls = TlsSettings::default();
+        let settings = Settings::of(&options, &tls);
         assert_eq!(settings.password.as_deref(), Some("p%40 @:/ü"));
-        assert_eq!(settings.files.ca.as_deref(), Some("file: /a b/ca+.pem"));
-        assert_eq!(settings.files.key.as_deref(), Some("-----BEGIN\nA+b=\n"));
-        assert!(settings.files.certificate.is_none() && !settings.allows_cleartext);
-        assert!(Settings::of(&options.enable_cleartext_plugin(true)).allows_cleartext);
+        assert!(!settings.allows_cleartext);
+        assert!(Settings::of(&options.enable_cleartext_plugin(true), &tls).allows_cleartext);
     }
 }

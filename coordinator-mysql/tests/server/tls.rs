@@ -4,7 +4,7 @@ use std::convert::identity;
 use std::fs;
 
 use coordinator_core::Backend;
-use coordinator_mysql::__private::{diagnose, force_tls_relay};
+use coordinator_mysql::__private::diagnose;
 use coordinator_mysql::{ConnectError, MySqlBackend, MySqlConfig};
 use coordinator_servers::{Folder, MySql};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -14,6 +14,11 @@ use crate::connecting::failure;
 use crate::sandbox::{Sandbox, TTL, connect, private_server, take, until};
 
 const SESSIONS: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = '$'";
+
+/// Strict settings use the relay even with the `tls` feature.
+fn force_tls_relay(config: MySqlConfig) -> MySqlConfig {
+    config.tls_strict(true)
+}
 
 /// Returns the paths of a new CA, and of a certificate and key that it issued for 127.0.0.1.
 fn certificates(folder: &Folder, name: &str) -> [String; 3] {
@@ -97,7 +102,7 @@ async fn verifies(
         ),
         (
             config(&format!("ssl-ca={ca}.missing")),
-            "cannot read `ssl-ca`",
+            "`ssl-ca`, `ssl-cert`",
         ),
         (by_name(&format!("ssl-ca={ca}")), "not valid for name"),
     ] {

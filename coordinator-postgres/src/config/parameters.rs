@@ -2,170 +2,94 @@
 
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::parse_duration;
-use coordinator_core::__private::{split_scheme, unquotable_query};
-use coordinator_core::{end_of_login, percent_decoded, without_passwords};
+use coordinator_backend_kit::__private::{FromParameter, Parameter, Query, UrlError, UrlResult};
+use coordinator_core::__private::unquotable_query;
 
 use super::{Cursors, Leases, PostgresConfig, Spill, Takeover};
 use crate::error::ConnectError;
-use crate::session::parse_key_value_pairs;
+use crate::session::split_parameters;
 
 impl PostgresConfig {
     /// Applies Coordinator's parameters and removes them from the URL.
-    pub(super) fn read(self) -> Result<Self, ConnectError> {
-        let reason = unquotable_query(&self.url).map(str::to_owned);
-        self.take_parameters()
-            .map_err(|error| reason.map_or(error, |reason| ConnectError::BadUrl { reason }))
-    }
-
-    fn take_parameters(mut self) -> Result<Self, ConnectError> {
-        let url = std::mem::take(&mut self.url);
-        // These two are also libpq parameters. For compatibility, a value set in code takes
-        // precedence.
-        let unset = Self::new("");
-        let has_timeout = self.connect_timeout != unset.connect_timeout;
-        let has_name = self.application_name != unset.application_name;
-        let mut takes = |name: &str, value: &str| match name {
-            "connect_timeout" if has_timeout => Ok(false),
-            "application_name" if has_name => Ok(false),
-            _ => self.set_parameter(name, value),
-        };
-        let Some(rest) = split_scheme(&url).map(|(scheme, _)| scheme.len() + 3) else {
-            // Syntax errors are reported when connecting.
-            let pairs = parse_key_value_pairs(&url).unwrap_or_default();
-            let mut kept = Vec::new();
-            for (name, value) in &pairs {
-                if !takes(name, value)? {
-                    let value = value.replace('\\', "\\\\").replace('\'', "\\'");
-                    kept.push(format!("{name}='{value}'"));
-                }
-            }
-            self.url = match (pairs.is_empty(), kept.is_empty()) {
-                (true, _) => url,
-                // Only our parameters were given, so default to the local server.
-                (false, true) => "postgres://".to_owned(),
-                (false, false) => kept.join(" "),
-            };
+    pub(super) fn read(mut self) -> Result<Self, ConnectError> {
+        let url = self.url.clone();
+        // Syntax errors are reported when connecting.
+        let Ok((address, mut query)) = split_parameters(&url) else {
             return Ok(self);
         };
-        // Skip the credentials, because a password may contain `?`.
-        let rest = rest + end_of_login(&url[rest..]).unwrap_or_default();
-        let Some(question) = url[rest..].find('?').map(|at| rest + at) else {
-            self.url = url;
-            return Ok(self);
-        };
-        let (address, parameters) = (&url[..question], &url[question + 1..]);
-        let mut kept = Vec::new();
-        for pair in parameters.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let value = percent_decoded(value).unwrap_or_else(|| value.to_owned());
-            if !takes(name, &value)? {
-                kept.push(pair);
-            }
+        if let Err(error) = self.take_parameters(&mut query) {
+            return Err(match unquotable_query(&url).map_or(error, UrlError::from) {
+                UrlError::Value(setting, given, wanted) => ConnectError::BadSetting {
+                    setting,
+                    given: format!("`{given}`"),
+                    wanted,
+                },
+                UrlError::Other(reason) => ConnectError::BadUrl { reason },
+            });
         }
-        self.url = if kept.is_empty() {
-            address.to_owned()
-        } else {
-            format!("{address}?{}", kept.join("&"))
+        self.url = match (address, query.join("&").as_str()) {
+            // If only our parameters were given, default to the local server.
+            (_, "") => address.unwrap_or("postgres://").to_owned(),
+            (Some(address), rest) => format!("{address}?{rest}"),
+            (None, _) => query.join(" "),
         };
         Ok(self)
     }
 
-    /// Applies a parameter, or returns `false` if it isn't one of ours.
-    fn set_parameter(&mut self, name: &str, value: &str) -> Result<bool, ConnectError> {
-        let boolean = |setting| choose(setting, value, &[("true", true), ("false", false)]);
-        match name {
-            "schema" => value.clone_into(&mut self.schema),
-            "application_name" => value.clone_into(&mut self.application_name),
-            "leases" => {
-                let all = [("advisory", Leases::Advisory), ("row", Leases::Row)];
-                self.leases = choose("leases", value, &all)?;
-            }
-            "takeover" => {
-                let all = [
-                    ("evidence", Takeover::Evidence),
-                    ("wait-out", Takeover::WaitOut),
-                    ("immediate", Takeover::Immediate),
-                ];
-                self.takeover = choose("takeover", value, &all)?;
-            }
-            "spill" => {
-                let all = [
-                    ("overflow", Spill::Overflow),
-                    ("always", Spill::Always),
-                    ("never", Spill::Never),
-                ];
-                self.spill = choose("spill", value, &all)?;
-            }
-            "cursors" => {
-                let all = [
-                    ("watermark", Cursors::Watermark),
-                    ("counter", Cursors::Counter),
-                ];
-                self.cursors = choose("cursors", value, &all)?;
-            }
-            "retention" => {
-                self.retention = positive_duration("retention", value)?;
-                self.retention_is_set = true;
-            }
-            "cleanup" => self.cleanup = boolean("cleanup")?,
-            "migrate" => self.migrate = boolean("migrate")?,
-            "trust_empty_store" => self.trust_empty_store = boolean("trust_empty_store")?,
-            "quarantine_new_schema" => {
-                self.quarantine_new_schema = boolean("quarantine_new_schema")?;
-            }
-            "fast_death" => self.fast_death = boolean("fast_death")?,
-            "evict_writers" => self.evict_writers = boolean("evict_writers")?,
-            "direct" => self.direct = Some(boolean("direct")?),
-            "max_ttl_seconds" => self.max_ttl = seconds("max_ttl_seconds", value)?,
-            "max_ttl" => self.max_ttl = positive_duration("max_ttl", value)?,
-            "connect_timeout" => {
-                let within =
-                    parse_duration(value).map_or_else(|| seconds("connect_timeout", value), Ok)?;
-                self.connect_timeout = if within.is_zero() {
-                    Duration::MAX
-                } else {
-                    within
-                };
-            }
-            _ => return Ok(false),
+    fn take_parameters(&mut self, query: &mut Query) -> UrlResult {
+        // These two are also libpq parameters. For compatibility, a value set in code takes
+        // precedence.
+        let unset = Self::new("");
+        if self.application_name == unset.application_name {
+            query.set("application_name", &mut self.application_name)?;
         }
-        Ok(true)
+        if self.connect_timeout == unset.connect_timeout {
+            query.set("connect_timeout", &mut self.connect_timeout)?;
+            if self.connect_timeout.is_zero() {
+                self.connect_timeout = Duration::MAX;
+            }
+        }
+        for it in query.take_all(&["leases"])? {
+            self.leases = it.one_of(&[("advisory", Leases::Advisory), ("row", Leases::Row)])?;
+        }
+        for it in query.take_all(&["takeover"])? {
+            self.takeover = it.one_of(&[
+                ("evidence", Takeover::Evidence),
+                ("wait-out", Takeover::WaitOut),
+                ("immediate", Takeover::Immediate),
+            ])?;
+        }
+        for it in query.take_all(&["spill"])? {
+            self.spill = it.one_of(&[
+                ("overflow", Spill::Overflow),
+                ("always", Spill::Always),
+                ("never", Spill::Never),
+            ])?;
+        }
+        for it in query.take_all(&["cursors"])? {
+            self.cursors = it.one_of(&[
+                ("watermark", Cursors::Watermark),
+                ("counter", Cursors::Counter),
+            ])?;
+        }
+        if let Some(retention) = query.take_with(&["retention"], positive_duration)? {
+            (self.retention, self.retention_is_set) = (retention, true);
+        }
+        self.max_ttl = query.take_max_ttl()?.unwrap_or(self.max_ttl);
+        self.direct = query.take("direct")?.or(self.direct);
+        query.set("schema", &mut self.schema)?;
+        query.set("cleanup", &mut self.cleanup)?;
+        query.set("migrate", &mut self.migrate)?;
+        query.set("trust_empty_store", &mut self.trust_empty_store)?;
+        query.set("quarantine_new_schema", &mut self.quarantine_new_schema)?;
+        query.set("fast_death", &mut self.fast_death)?;
+        query.set("evict_writers", &mut self.evict_writers)
     }
 }
 
-fn seconds(setting: &'static str, given: &str) -> Result<Duration, ConnectError> {
-    let seconds = given.parse().map_err(|_| ConnectError::BadSetting {
-        setting,
-        given: format!("`{}`", without_passwords(given)),
-        wanted: "expected a whole number of seconds".to_owned(),
-    });
-    seconds.map(Duration::from_secs)
-}
-
-fn positive_duration(setting: &'static str, given: &str) -> Result<Duration, ConnectError> {
-    let duration = parse_duration(given).filter(|duration| !duration.is_zero());
-    duration.ok_or_else(|| ConnectError::BadSetting {
-        setting,
-        given: format!("`{}`", without_passwords(given)),
-        wanted: "expected a positive duration with a unit, such as `90m`, `72h` or `7d`".to_owned(),
-    })
-}
-
-fn choose<T: Copy>(
-    setting: &'static str,
-    given: &str,
-    all: &[(&'static str, T)],
-) -> Result<T, ConnectError> {
-    let chosen = all.iter().find(|(word, _)| *word == given);
-    chosen.map(|(_, value)| *value).ok_or_else(|| {
-        let words: Vec<_> = all.iter().map(|(word, _)| format!("`{word}`")).collect();
-        ConnectError::BadSetting {
-            setting,
-            given: format!("`{}`", without_passwords(given)),
-            wanted: format!("expected one of {}", words.join(", ")),
-        }
-    })
+fn positive_duration(parameter: &Parameter) -> UrlResult<Duration> {
+    let duration = Some(Duration::parse(parameter)?).filter(|it| !it.is_zero());
+    duration.ok_or_else(|| parameter.expected("a positive duration, such as `72h`"))
 }
 
 #[cfg(test)]

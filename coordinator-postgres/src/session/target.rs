@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::{Closer, LoginBackoff};
+use coordinator_backend_kit::__private::{Closer, LoginBackoff, TlsMode, record_protection};
 use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::with_causes;
 use tokio::runtime::Handle;
@@ -24,7 +24,7 @@ use super::race::race;
 use super::socket::{ConnectedSocket, HostAddress};
 use super::startup::{CHECK_INTERVAL, SessionOptions, startup_options};
 #[cfg(feature = "_tls")]
-use super::tls::Tls;
+use super::tls;
 use super::url::ConnectionParams;
 use super::{Session, passwords};
 use crate::error::ConnectError;
@@ -90,7 +90,7 @@ impl Target {
         // Report unusable certificate files even if the server is down.
         #[cfg(feature = "_tls")]
         if params.config.get_ssl_mode() != SslMode::Disable {
-            Tls::new(&params.config, &params.tls_options)?;
+            tls::load(&params.tls)?;
         }
         #[cfg(not(feature = "_tls"))]
         no_tls(&mut params)?;
@@ -365,25 +365,30 @@ impl Target {
         let shared = (self.orphans.clone(), self.closer.track());
         #[cfg(feature = "_tls")]
         if uses_tls {
-            let connector = self.current_tls().await?.connector(address);
+            let connector = tls::Connector::new(self.current_tls().await?, address, is_direct);
+            let is_encrypted = connector.was_used.clone();
             let connected = config.connect_raw(stream, connector).await;
             let connected = connected.map_err(refused)?;
+            if !is_encrypted.load(Ordering::Relaxed) {
+                record_protection(TlsMode::Disable, "");
+            }
             let pid = backend_pid(&connected.0).await;
             return Ok(Session::start(connected, (id, pid), handle, shared));
         }
         let connected = config.connect_raw(stream, NoTls).await.map_err(refused)?;
+        record_protection(TlsMode::Disable, "");
         let pid = backend_pid(&connected.0).await;
         Ok(Session::start(connected, (id, pid), handle, shared))
     }
 
     /// Reads the certificates and the key again, because they may have been rotated (P22).
     #[cfg(feature = "_tls")]
-    async fn current_tls(&self) -> Result<Tls, ConnectError> {
-        let (config, options) = (self.params.config.clone(), self.params.tls_options.clone());
-        if !options.verifies_certificate && options.client_certificate.is_none() {
-            return Tls::new(&config, &options);
+    async fn current_tls(&self) -> Result<rustls::ClientConfig, ConnectError> {
+        let settings = self.params.tls.clone();
+        if !settings.reads_files() {
+            return tls::load(&settings);
         }
-        read_files(move || Tls::new(&config, &options)).await?
+        read_files(move || tls::load(&settings)).await?
     }
 }
 

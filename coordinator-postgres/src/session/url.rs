@@ -1,20 +1,25 @@
 //! Parses connection parameters, as a URL or as `key=value` pairs, in the same way as libpq.
 
 mod dialects;
+mod security;
 
 use std::env;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use coordinator_core::__private::{excerpt, unquotable_query};
-use coordinator_core::{end_of_login, percent_decoded, without_passwords};
+use coordinator_backend_kit::__private::{
+    POOL_PARAMETERS, Query, TlsSettings, UrlError, UrlResult, leniently_decoded,
+};
+use coordinator_core::__private::{split_scheme, unquotable_query};
+use coordinator_core::end_of_login;
 use tokio_postgres::Config;
-use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 
 use super::socket::HostAddress;
 use crate::error::ConnectError;
 
 const PORT: u16 = 5432;
+
+const SYNTAX: &str = "expected `postgres://user@host/database` or `host=… dbname=…`";
 
 /// Socket directories to try if no host is given: the Debian and Red Hat location, then the
 /// Postgres default.
@@ -22,7 +27,7 @@ const SOCKET_DIRECTORIES: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 
 /// libpq parameters that are accepted but ignored here. We manage keepalives and host order
 /// ourselves.
-const IGNORED: [&str; 17] = [
+const IGNORED: &[&str] = &[
     "connect_timeout",
     "fallback_application_name",
     "application_name",
@@ -38,33 +43,6 @@ const IGNORED: [&str; 17] = [
     "sslsni",
     "krbsrvname",
     "gsslib",
-    "gssencmode",
-    "statement-cache-capacity",
-];
-
-/// Parameters that we don't support and can't safely ignore.
-const UNSUPPORTED: [&str; 10] = [
-    "sslidentity",
-    "service",
-    "sslcrl",
-    "sslcrldir",
-    "sslpassword",
-    "sslcertmode",
-    "ssl_min_protocol_version",
-    "ssl_max_protocol_version",
-    "requirepeer",
-    "require_auth",
-];
-
-/// Each `sslmode` and its meaning, from the weakest to the strictest.
-const MODES: [(&str, &str); 7] = [
-    ("disable", "disable"),
-    ("allow", "prefer"),
-    ("prefer", "prefer"),
-    ("require", "require"),
-    ("no-verify", "require"),
-    ("verify-ca", "verify-ca"),
-    ("verify-full", "verify-full"),
 ];
 
 /// The server's address and our credentials.
@@ -77,227 +55,129 @@ pub(crate) struct ConnectionParams {
     /// Overrides `PGPASSFILE` and `~/.pgpass`.
     pub(crate) password_file: Option<PathBuf>,
     #[cfg_attr(not(feature = "_tls"), allow(dead_code, reason = "only used with TLS"))]
-    pub(crate) tls_options: TlsOptions,
-}
-
-/// TLS settings. All paths refer to PEM files.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct TlsOptions {
-    /// Whether to verify the server's certificate, as with `sslmode=verify-ca` or `verify-full`.
-    pub(crate) verifies_certificate: bool,
-    /// Whether the certificate must match the hostname.
-    pub(crate) verifies_host_name: bool,
-    /// The trusted root certificates, or `None` to use the system's.
-    pub(crate) root_certificates: Option<PathBuf>,
-    /// The client certificate and its key.
-    pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
+    pub(crate) tls: TlsSettings,
 }
 
 impl ConnectionParams {
     /// Parses a connection string. Errors never quote anything before the `?`, since that part may
     /// include a password.
     pub(crate) fn read(given: &str) -> Result<Self, ConnectError> {
-        let url = dialects::after_scheme(given)?;
-        let is_word = |text: &str| {
-            text.trim()
-                .chars()
-                .all(|character| character.is_ascii_lowercase() || character == '_')
+        let bad = |error: UrlError| ConnectError::BadUrl {
+            reason: error.to_string(),
         };
-        let pairs = match url {
-            Some(rest) => parse_url(rest)?,
-            None if given.split_once('=').is_some_and(|(name, _)| is_word(name)) => {
-                parse_key_value_pairs(given)?
-            }
-            None => {
-                return Err(bad(
-                    "expected `postgres://user@host/database` or `host=… dbname=…`",
-                ));
-            }
-        };
-        let mut reader = ParamsReader::default();
-        for (name, value) in &pairs {
-            let result = reader.set(name, value);
-            result.map_err(|error| unquotable_query(given).map_or(error, bad))?;
+        let (address, query) = split_parameters(given).map_err(bad)?;
+        let location = address.map(Location::parse).transpose().map_err(bad)?;
+        Self::new(location.unwrap_or_default(), query)
+            .map_err(|error| bad(unquotable_query(given).map_or(error, UrlError::from)))
+    }
+
+    fn new(mut location: Location, mut query: Query) -> UrlResult<Self> {
+        let mut config = Config::new();
+        location.apply(&mut query)?;
+        let host_addresses = location.host_addresses()?;
+        if let Some(user) = location.user.or_else(|| env::var("PGUSER").ok()) {
+            config.user(user);
         }
-        reader.finish()
+        if let Some(password) = location.password {
+            config.password(password);
+        }
+        if let Some(database) = location.database {
+            config.dbname(database);
+        }
+        if let Some(options) = dialects::take_options(&mut query)? {
+            config.options(options);
+        }
+        // Validated but ignored, because we always need a primary.
+        let roles = ["any", "read-write", "primary", "read-only"].map(|word| (word, ()));
+        query.take_with(&["target_session_attrs"], |it| it.one_of(&roles))?;
+        let password_file = query.take("passfile")?;
+        let uses_tcp = (host_addresses.iter()).any(|it| matches!(it, HostAddress::Tcp { .. }));
+        let tls = security::take(&mut query, &mut config, uses_tcp)?;
+        query.finish(&[IGNORED, POOL_PARAMETERS, dialects::IGNORED], "postgres")?;
+        Ok(Self {
+            config,
+            host_addresses,
+            password_file,
+            tls,
+        })
     }
 }
 
-/// Collects the parameters.
+/// The settings that a URL can have either before its `?` or as parameters.
 #[derive(Default)]
-struct ParamsReader {
-    config: Config,
-    /// Whether a `password` parameter has been seen. Unknown parameters after it are left out of
-    /// errors, because they may be part of the password.
-    has_password: bool,
-    mode: Option<&'static str>,
-    /// The strictest mode that another library's parameters ask for.
-    foreign_mode: Option<&'static str>,
-    /// Settings in sqlx's syntax, which add to `options`.
-    server_options: Vec<String>,
+struct Location {
+    user: Option<String>,
+    password: Option<String>,
+    database: Option<String>,
     hosts: Vec<String>,
     addresses: Vec<String>,
     ports: Vec<String>,
-    tls_options: TlsOptions,
-    trusts_system_roots: bool,
-    certificate: Option<PathBuf>,
-    key: Option<PathBuf>,
-    passwords: Option<PathBuf>,
+    /// Whether the scheme names one of SQLAlchemy's drivers.
+    has_driver: bool,
 }
 
-impl ParamsReader {
-    fn set(&mut self, name: &str, value: &str) -> Result<(), ConnectError> {
-        let list = || value.split(',').map(str::to_owned).collect();
-        match name {
-            // The server would echo the password in its error message.
-            "dbname" | "user" if value.contains("password=") => {
-                return Err(bad(format!(
-                    "`{name}` contains `password=`: start the parameters with `?`, and separate them with `&`"
-                )));
-            }
-            "user" => drop(self.config.user(value)),
-            "password" | LOGIN_PASSWORD => {
-                self.config.password(value);
-                self.has_password |= name != LOGIN_PASSWORD;
-            }
-            "dbname" => drop(self.config.dbname(value)),
-            "options" => drop(self.config.options(value)),
-            // A password in the hostname would leak into logs and DNS queries.
-            "host" if value.contains([';', '=']) && !value.starts_with('/') => {
-                return Err(bad(
-                    "a host cannot contain `;` or `=`; separate parameters with spaces, as \
-                     in `host=… user=… password=…`",
-                ));
-            }
-            "host" => self.hosts = list(),
-            "hostaddr" => self.addresses = list(),
-            "port" => self.ports = list(),
-            "passfile" => self.passwords = Some(value.into()),
-            "sslmode" | "ssl-mode" => {
-                self.mode = Some(one_of("sslmode", &dialects::normalized(value), &MODES)?);
-            }
-            // `ssl=true` is the JDBC syntax. It never downgrades `verify-ca` or `verify-full`.
-            "ssl" if value == "true" => {
-                let verifying = self.mode.filter(|mode| mode.starts_with("verify"));
-                self.mode = verifying.or(Some("require"));
-            }
-            "gssencmode" if value == "require" => {
-                return Err(bad(
-                    "`gssencmode=require` is not supported; use `sslmode` for encryption",
-                ));
-            }
-            "sslrootcert" | "ssl-root-cert" | "ssl-ca" if value == "system" => {
-                self.trusts_system_roots = true;
-            }
-            "sslrootcert" | "ssl-root-cert" | "ssl-ca" => {
-                self.tls_options.root_certificates = Some(value.into());
-            }
-            "sslcert" | "ssl-cert" => self.certificate = Some(value.into()),
-            "sslkey" | "ssl-key" => self.key = Some(value.into()),
-            "sslnegotiation" => {
-                let all = [
-                    ("postgres", SslNegotiation::Postgres),
-                    ("direct", SslNegotiation::Direct),
-                ];
-                self.config.ssl_negotiation(one_of(name, value, &all)?);
-            }
-            "channel_binding" => {
-                let all = [
-                    ("disable", ChannelBinding::Disable),
-                    ("prefer", ChannelBinding::Prefer),
-                    ("require", ChannelBinding::Require),
-                ];
-                self.config.channel_binding(one_of(name, value, &all)?);
-            }
-            // Validated but ignored, because we always need a primary.
-            "target_session_attrs" => {
-                let all = ["any", "read-write", "primary", "read-only"].map(|word| (word, ()));
-                one_of(name, value, &all)?;
-            }
-            known if IGNORED.contains(&known) => {}
-            known if UNSUPPORTED.contains(&known) => {
-                return Err(bad(format!("`{known}` is not supported; remove it")));
-            }
-            other => self.set_foreign(other, value)?,
+impl Location {
+    /// Parses `postgres://user:password@host:port,host:port/database`.
+    fn parse(address: &str) -> UrlResult<Self> {
+        let (scheme, rest) = split_scheme(address).ok_or(SYNTAX)?;
+        if !dialects::is_postgres(scheme)? {
+            return Err(SYNTAX.into());
         }
-        Ok(())
-    }
-
-    /// Applies a parameter that libpq doesn't have.
-    fn set_foreign(&mut self, name: &str, value: &str) -> Result<(), ConnectError> {
-        if let Some(mode) = dialects::tls_mode(name, value)? {
-            self.foreign_mode = dialects::stricter(self.foreign_mode, Some(mode));
-        } else if let Some(option) = dialects::server_option(name, value) {
-            self.server_options.push(option);
-        } else if !dialects::IGNORED.contains(&name) {
-            return Err(if self.has_password {
-                bad(
-                    "unknown parameter after the password; escape `&` in a password as \
-                     `%26`, and quote a password that contains spaces",
-                )
-            } else {
-                bad(format!("unknown parameter `{}`", excerpt(name)))
-            });
-        }
-        Ok(())
-    }
-
-    fn finish(mut self) -> Result<ConnectionParams, ConnectError> {
-        let host_addresses = self.host_addresses()?;
-        if !self.server_options.is_empty() {
-            let own = self.config.get_options().map(str::to_owned);
-            let all: Vec<_> = own.into_iter().chain(self.server_options).collect();
-            self.config.options(all.join(" "));
-        }
-        self.mode = dialects::stricter(self.mode, self.foreign_mode);
-        if self.trusts_system_roots {
-            // Anyone can get a publicly trusted certificate for their own domain, so the hostname
-            // must be checked.
-            if let Some(mode) = self.mode.filter(|mode| *mode != "verify-full") {
-                return Err(bad(format!(
-                    "`sslrootcert=system` requires `sslmode=verify-full`, not `{mode}`"
-                )));
-            }
-            self.mode = Some("verify-full");
-        }
-        // Also check the hostname when falling back to the system roots.
-        if self.mode == Some("verify-ca") && self.tls_options.root_certificates.is_none() {
-            self.mode = Some("verify-full");
-        }
-        self.tls_options.verifies_host_name = self.mode == Some("verify-full");
-        self.tls_options.verifies_certificate = self.tls_options.verifies_host_name
-            || self.mode == Some("verify-ca")
-            || self.tls_options.root_certificates.is_some();
-        self.tls_options.client_certificate = match (self.certificate, self.key) {
-            (None, None) => None,
-            (Some(certificate), Some(key)) => Some((certificate, key)),
-            _ => {
-                return Err(bad(
-                    "`sslcert` and `sslkey` must be set together; for the server's CA \
-                     certificate, use `sslrootcert`",
-                ));
-            }
-        };
-        self.config.ssl_mode(match self.mode {
-            _ if self.tls_options.verifies_certificate => SslMode::Require,
-            Some("disable") => SslMode::Disable,
-            Some("require") => SslMode::Require,
-            _ => SslMode::Prefer,
-        });
-        if self.config.get_user().is_none()
-            && let Ok(user) = env::var("PGUSER")
-        {
-            self.config.user(user);
-        }
-        Ok(ConnectionParams {
-            config: self.config,
-            host_addresses,
-            password_file: self.passwords,
-            tls_options: self.tls_options,
+        let (login, rest) =
+            end_of_login(rest).map_or(("", rest), |at| (&rest[..at], &rest[at + 1..]));
+        let (user, password) = login.split_once(':').unzip();
+        let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let (hosts, ports): (Vec<_>, Vec<_>) = hosts.split(',').map(host_and_port).unzip();
+        // In a malformed URL, a port may be part of a password, so check it even if it is overridden.
+        ports.iter().try_for_each(|text| port(text).map(drop))?;
+        let hosts: Vec<_> = hosts.into_iter().map(leniently_decoded).collect();
+        let nonempty = |text: &str| (!text.is_empty()).then(|| leniently_decoded(text));
+        Ok(Self {
+            user: nonempty(user.unwrap_or(login)),
+            password: password.map(leniently_decoded),
+            database: nonempty(database),
+            hosts: list(&hosts.join(",")),
+            addresses: Vec::new(),
+            ports: ports.into_iter().map(str::to_owned).collect(),
+            has_driver: scheme.contains('+'),
         })
     }
 
-    fn host_addresses(&self) -> Result<Vec<HostAddress>, ConnectError> {
+    fn apply(&mut self, query: &mut Query) -> UrlResult {
+        for (name, setting) in [("user", &mut self.user), ("dbname", &mut self.database)] {
+            *setting = query.take(name)?.or(setting.take());
+            // The server would echo the password in its error message.
+            if setting.as_ref().is_some_and(|it| it.contains("password=")) {
+                return Err(UrlError::Other(format!(
+                    "`{name}` contains `password=`: start the parameters with `?`, and separate them with `&`"
+                )));
+            }
+        }
+        self.password = query.take("password")?.or(self.password.take());
+        for (name, setting) in [("hostaddr", &mut self.addresses), ("port", &mut self.ports)] {
+            if let Some(text) = query.take::<String>(name)? {
+                *setting = list(&text);
+            }
+        }
+        let hosts = query.take_all(&["host"])?;
+        if self.addresses.is_empty()
+            && let Some(listed) = dialects::host_list(&hosts, &self.ports, self.has_driver)
+        {
+            (self.hosts, self.ports) = listed.into_iter().unzip();
+        } else if let Some(last) = hosts.last() {
+            self.hosts = list(&last.value);
+        }
+        // A password in the hostname would leak into logs and DNS queries.
+        if (self.hosts.iter()).any(|it| it.contains([';', '=']) && !it.starts_with('/')) {
+            return Err(UrlError::from(
+                "a host cannot contain `;` or `=`; separate parameters with spaces, as in \
+                 `host=… user=… password=…`",
+            ));
+        }
+        Ok(())
+    }
+
+    fn host_addresses(&self) -> UrlResult<Vec<HostAddress>> {
         let ports: Result<Vec<u16>, _> = self.ports.iter().map(|text| port(text)).collect();
         let ports = ports?;
         let port = |index: usize| match ports.as_slice() {
@@ -348,78 +228,27 @@ fn socket_in(directory: &Path, port: u16) -> PathBuf {
     directory.join(format!(".s.PGSQL.{port}"))
 }
 
-fn bad(reason: impl Into<String>) -> ConnectError {
-    let reason = reason.into();
-    ConnectError::BadUrl { reason }
+fn list(text: &str) -> Vec<String> {
+    text.split(',').map(str::to_owned).collect()
 }
 
-fn port(text: &str) -> Result<u16, ConnectError> {
-    let wrong = |_| bad("the port must be a number from 0 to 65535");
+fn port(text: &str) -> UrlResult<u16> {
     if text.is_empty() {
         return Ok(PORT);
     }
-    u16::from_str(text).map_err(wrong)
+    u16::from_str(text).map_err(|_| "the port must be a number from 0 to 65535".into())
 }
 
-fn one_of<T: Copy>(name: &str, given: &str, all: &[(&str, T)]) -> Result<T, ConnectError> {
-    let found = all.iter().find(|(word, _)| *word == given);
-    found.map(|(_, value)| *value).ok_or_else(|| {
-        let words: Vec<_> = all.iter().map(|(word, _)| format!("`{word}`")).collect();
-        bad(format!(
-            "invalid {name} `{}`: expected one of {}",
-            without_passwords(given),
-            words.join(", ")
-        ))
-    })
-}
-
-/// The internal parameter name for a password in the URL's `user:password@` part.
-const LOGIN_PASSWORD: &str = "userinfo password";
-
-pub(crate) type Pairs = Vec<(String, String)>;
-
-/// Parses `user:password@host:port,host:port/database?name=value&name=value`.
-fn parse_url(rest: &str) -> Result<Pairs, ConnectError> {
-    // Treat an invalid escape literally because passwords often contain an unescaped `%`.
-    let decoded = |text: &str| percent_decoded(text).unwrap_or_else(|| text.to_owned());
-    let (login, rest) = match end_of_login(rest) {
-        Some(end) => (Some(&rest[..end]), &rest[end + 1..]),
-        None => (None, rest),
+/// Returns the part of a URL before its parameters, or `None` for a `key=value` string, and the parameters.
+pub fn split_parameters(given: &str) -> UrlResult<(Option<&str>, Query)> {
+    let Some((_, rest)) = split_scheme(given) else {
+        return Ok((None, parse_key_value_pairs(given)?));
     };
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
-    let mut pairs = Pairs::new();
-    let mut add = |name: &str, value| pairs.push((name.to_owned(), value));
-    if let Some(login) = login {
-        let (user, password) = match login.split_once(':') {
-            Some((user, password)) => (user, Some(password)),
-            None => (login, None),
-        };
-        if !user.is_empty() {
-            add("user", decoded(user));
-        }
-        if let Some(password) = password {
-            add(LOGIN_PASSWORD, decoded(password));
-        }
-    }
-    if !hosts.is_empty() {
-        let hosts: Vec<_> = hosts.split(',').map(host_and_port).collect();
-        let names: Vec<_> = hosts.iter().map(|(name, _)| decoded(name)).collect();
-        add("host", names.join(","));
-        // Validate the ports now. In a malformed URL they may be part of a password, which must not
-        // reach an error message.
-        let ports: Result<Vec<_>, _> = hosts.iter().map(|(_, text)| port(text)).collect();
-        let ports: Vec<_> = ports?.iter().map(u16::to_string).collect();
-        add("port", ports.join(","));
-    }
-    if !database.is_empty() {
-        add("dbname", decoded(database));
-    }
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        add(&decoded(name), decoded(value));
-    }
-    Ok(pairs)
+    // Skip the credentials, because a password may contain `?`.
+    let tail = &rest[end_of_login(rest).unwrap_or_default()..];
+    let (location, query) = tail.split_once('?').unwrap_or((tail, ""));
+    let address = &given[..given.len() - tail.len() + location.len()];
+    Ok((Some(address), Query::parse(query).lenient()))
 }
 
 /// Splits `host:port`, where an IPv6 address is enclosed in brackets.
@@ -431,13 +260,17 @@ fn host_and_port(text: &str) -> (&str, &str) {
 }
 
 /// Parses `name = value name='a value' …`, where a backslash escapes quotes and backslashes.
-pub(crate) fn parse_key_value_pairs(text: &str) -> Result<Pairs, ConnectError> {
-    let mut pairs = Pairs::new();
+fn parse_key_value_pairs(text: &str) -> UrlResult<Query> {
+    let (first, _) = text.split_once('=').ok_or(SYNTAX)?;
+    if (first.trim()).contains(|it: char| !it.is_ascii_lowercase() && it != '_') {
+        return Err(SYNTAX.into());
+    }
+    let mut pairs = Query::default();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let (name, after) = rest
             .split_once('=')
-            .ok_or_else(|| bad("missing `=` after a parameter name"))?;
+            .ok_or("missing `=` after a parameter name")?;
         let mut chars = after.trim_start().char_indices().peekable();
         let is_quoted = chars.next_if(|(_, character)| *character == '\'').is_some();
         let (mut value, mut end) = (String::new(), None);
@@ -456,9 +289,11 @@ pub(crate) fn parse_key_value_pairs(text: &str) -> Result<Pairs, ConnectError> {
             }
         }
         if is_quoted && end.is_none() {
-            return Err(bad("unterminated quoted value"));
+            return Err("unterminated quoted value".into());
         }
-        pairs.push((name.trim_end().to_owned(), value));
+        let escaped = value.replace('\\', r"\\").replace('\'', r"\'");
+        let name = name.trim_end();
+        pairs.push(name, value, &format!("{name}='{escaped}'"));
         rest = end.map_or("", |end| after.trim_start()[end..].trim_start());
     }
     Ok(pairs)
@@ -466,6 +301,9 @@ pub(crate) fn parse_key_value_pairs(text: &str) -> Result<Pairs, ConnectError> {
 
 #[cfg(test)]
 mod tests {
+    use coordinator_backend_kit::__private::{CommonName, TlsData, TlsMode};
+    use tokio_postgres::config::SslMode;
+
     use super::*;
 
     fn tcp(name: &str, port: u16) -> HostAddress {
@@ -574,7 +412,7 @@ mod tests {
             port: PORT,
         };
         assert_eq!(read.host_addresses, [address]);
-        assert!(read.tls_options.verifies_certificate && read.tls_options.verifies_host_name);
+        assert_eq!(read.tls.mode, TlsMode::VerifyFull);
         Ok(())
     }
 
@@ -582,23 +420,21 @@ mod tests {
     fn tls_parameters_determine_verification() -> Result<(), ConnectError> {
         let tls_options = |parameters: &str| {
             let read = ConnectionParams::read(&format!("postgres://h/db?{parameters}"))?;
-            Ok::<_, ConnectError>((read.config.get_ssl_mode(), read.tls_options))
+            Ok::<_, ConnectError>((read.config.get_ssl_mode(), read.tls))
         };
         let (mode, found) =
             tls_options("sslmode=verify-ca&sslrootcert=%2Fa%20b&sslcert=c&sslkey=k")?;
-        let wanted = TlsOptions {
-            verifies_certificate: true,
-            verifies_host_name: false,
-            root_certificates: Some("/a b".into()),
-            client_certificate: Some(("c".into(), "k".into())),
+        let file = |path: &str| TlsData::File(path.into());
+        let wanted = TlsSettings {
+            mode: TlsMode::VerifyCa,
+            roots: Some(file("/a b")),
+            keeps_system_roots: false,
+            common_name: CommonName::ShouldMatch,
+            identity: Some((file("c"), file("k"))),
         };
         assert_eq!((mode, found), (SslMode::Require, wanted));
         let (_, system) = tls_options("sslrootcert=system")?;
-        assert!(
-            system.verifies_certificate
-                && system.verifies_host_name
-                && system.root_certificates.is_none()
-        );
+        assert_eq!((system.mode, system.roots), (TlsMode::VerifyFull, None));
         assert_eq!(tls_options("sslmode=no-verify")?.0, SslMode::Require);
         assert_eq!(tls_options("sslmode=disable")?.0, SslMode::Disable);
         for (wrong, expected) in [
@@ -644,7 +480,7 @@ mod tests {
     fn security_options_are_never_silently_ignored() -> Result<(), ConnectError> {
         let read = |query| ConnectionParams::read(&format!("postgres://me:x@h/db?{query}"));
         for query in ["sslmode=verify-ca", "sslmode=verify-full&ssl=true"] {
-            assert!(read(query)?.tls_options.verifies_host_name, "{query}");
+            assert_eq!(read(query)?.tls.mode, TlsMode::VerifyFull, "{query}");
         }
         assert!(read("gssencmode=require").is_err());
         read("gssencmode=prefer").map(drop)

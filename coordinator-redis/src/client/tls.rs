@@ -4,26 +4,25 @@
 
 use std::sync::{Arc, OnceLock};
 
-use coordinator_backend_kit::__private::{TlsVerification, crypto_provider, server_verifier};
-use coordinator_backend_kit::{TlsFile, TlsFileError, with_client_certificate};
+use coordinator_backend_kit::__private::{TlsMode, TlsSettings, crypto_provider};
+use coordinator_backend_kit::{TlsFile, TlsFileError};
+use coordinator_core::BoxError;
 use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::CryptoProvider;
 
-use crate::endpoint::{TlsOptions, Verify};
 use crate::error::ConnectError;
 
 /// Builds TLS configurations for an endpoint.
 pub(super) struct TlsSource {
-    options: TlsOptions,
+    options: TlsSettings,
     /// Caches the verifier when there is no `ca` file, because parsing the system roots is
     /// expensive.
     fixed_verifier: OnceLock<Arc<dyn ServerCertVerifier>>,
 }
 
 impl TlsSource {
-    pub(super) fn new(options: TlsOptions) -> Self {
-        if options.verify == Verify::None {
+    pub(super) fn new(options: TlsSettings) -> Self {
+        if options.mode == TlsMode::Require {
             tracing::warn!(
                 "`tls_verify=none`: anyone on the network path can impersonate the Redis server"
             );
@@ -36,35 +35,21 @@ impl TlsSource {
 
     /// Builds a configuration from the current files. Performs blocking I/O.
     pub(super) fn load(&self) -> Result<Arc<ClientConfig>, ConnectError> {
-        let provider =
-            crypto_provider().map_err(|error| ConnectError::bad_setting("rediss", "TLS", error))?;
-        let verifier = self.verifier(&provider).map_err(bad_file)?;
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| ConnectError::bad_setting("rediss", "TLS", error))?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
-        let config = with_client_certificate(builder, self.options.client_certificate.as_ref());
-        config.map(Arc::new).map_err(bad_file)
+        let config = self.build().map_err(|error| match error.downcast() {
+            Ok(error) => bad_file(*error),
+            Err(error) => ConnectError::bad_setting("rediss", "TLS", error),
+        });
+        config.map(Arc::new)
     }
 
-    fn verifier(
-        &self,
-        provider: &CryptoProvider,
-    ) -> Result<Arc<dyn ServerCertVerifier>, TlsFileError> {
-        if let Some(verifier) = self.fixed_verifier.get() {
-            return Ok(verifier.clone());
-        }
-        let verification = match self.options.verify {
-            Verify::Full => TlsVerification::Full,
-            Verify::Ca => TlsVerification::Ca,
-            Verify::None => TlsVerification::None,
-        };
-        let verifier = server_verifier(self.options.ca.as_deref(), verification, provider)?;
-        if self.options.ca.is_none() {
+    fn build(&self) -> Result<ClientConfig, BoxError> {
+        let provider = crypto_provider()?;
+        let cached = self.fixed_verifier.get().cloned();
+        let verifier = cached.map_or_else(|| self.options.verifier(&provider), Ok)?;
+        if self.options.roots.is_none() {
             self.fixed_verifier.get_or_init(|| verifier.clone());
         }
-        Ok(verifier)
+        self.options.client_config_with(verifier, provider)
     }
 }
 

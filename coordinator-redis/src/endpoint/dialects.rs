@@ -1,10 +1,10 @@
 //! The URL parameters of other clients, so that an application's `REDIS_URL` works unchanged.
 
-use crate::error::ConnectError;
+use coordinator_backend_kit::__private::{FromParameter as _, Parameter, TlsMode, UrlResult};
 
 /// Parameters that tune another client's pool or replies. None of them affects the address, the
 /// login or TLS.
-const IGNORED: &[&str] = &[
+pub(super) const IGNORED: &[&str] = &[
     // redis-py.
     "socket_timeout",
     "socket_connect_timeout",
@@ -32,7 +32,7 @@ const IGNORED: &[&str] = &[
 ];
 
 /// Other names for our parameters.
-const ALIASES: [(&str, &str); 10] = [
+pub(super) const ALIASES: &[(&str, &str)] = &[
     ("username", "user"),
     ("password", "pass"),
     ("database", "db"),
@@ -45,52 +45,25 @@ const ALIASES: [(&str, &str); 10] = [
     ("sslkey", "key"),
 ];
 
-/// Parameters whose values are translated too.
-const TLS: [&str; 6] = [
-    "ssl",
-    "tls",
+/// Parameters that turn TLS on, whatever the scheme.
+pub(super) const SWITCHES: &[&str] = &["ssl", "tls"];
+
+/// Parameters that correspond to `tls_verify`.
+pub(super) const VERIFICATION: &[&str] = &[
     "ssl_cert_reqs",
     "ssl_check_hostname",
     "skip_verify",
     "insecure",
 ];
 
-/// What another client's parameter means to us.
-pub(super) enum Meaning {
-    Ignored,
-    /// The same as our parameter with this name.
-    Alias(&'static str),
-    /// Use TLS, whatever the scheme.
-    Tls,
-    /// The same as `tls_verify` with this value.
-    Verify(&'static str),
-}
-
-pub(super) fn is_known(name: &str) -> bool {
-    IGNORED.contains(&name) || TLS.contains(&name) || alias(name).is_some()
-}
-
-/// Translates a parameter for which [`is_known`] holds.
-pub(super) fn meaning(name: &str, value: &str) -> Result<Meaning, ConnectError> {
-    let Some(&name) = TLS.iter().find(|known| **known == name) else {
-        return Ok(alias(name).map_or(Meaning::Ignored, Meaning::Alias));
-    };
-    let invalid = |wanted| Err(ConnectError::bad_setting(name, value, wanted));
-    Ok(match (name, value.to_ascii_lowercase().as_str()) {
-        ("ssl_cert_reqs", "none" | "cert_none") | ("skip_verify" | "insecure", "true" | "1") => {
-            Meaning::Verify("none")
-        }
-        ("ssl_cert_reqs", "required" | "cert_required" | "optional" | "cert_optional")
-        | ("ssl_check_hostname", "true" | "1") => Meaning::Verify("full"),
-        ("ssl_cert_reqs", _) => return invalid("expected `required`, `optional` or `none`"),
-        ("ssl" | "tls", "true" | "1") => Meaning::Tls,
-        // These never weaken what the scheme or another parameter asks for.
-        (_, "false" | "0") => Meaning::Ignored,
-        _ => return invalid("expected `true` or `false`"),
-    })
-}
-
-fn alias(name: &str) -> Option<&'static str> {
-    let found = ALIASES.iter().find(|(theirs, _)| *theirs == name);
-    found.map(|(_, ours)| *ours)
+/// Translates one of [`VERIFICATION`]. `false` never changes what another parameter asks for.
+pub(super) fn verification(parameter: &Parameter) -> UrlResult<Option<TlsMode>> {
+    let value = parameter.value.to_ascii_lowercase();
+    match (parameter.name, value.trim_start_matches("cert_")) {
+        ("ssl_cert_reqs", "none") => Ok(Some(TlsMode::Require)),
+        ("ssl_cert_reqs", "required" | "optional") => Ok(Some(TlsMode::VerifyFull)),
+        ("ssl_cert_reqs", _) => Err(parameter.expected("`required`, `optional` or `none`")),
+        ("ssl_check_hostname", _) => Ok(bool::parse(parameter)?.then_some(TlsMode::VerifyFull)),
+        _ => Ok(bool::parse(parameter)?.then_some(TlsMode::Require)),
+    }
 }

@@ -1,3 +1,5 @@
+use coordinator_backend_kit::__private::TlsData;
+
 use super::*;
 use crate::config::RedisConfig;
 
@@ -24,7 +26,7 @@ fn server_urls_are_parsed() {
     assert_eq!(parsed, plain);
     let parsed = Endpoint::parse("rediss://me:a%40b%3A@[::1]:7,h2,h3:1/5").unwrap();
     let full = Endpoint {
-        tls: Some(TlsOptions::default()),
+        tls: Some(TlsSettings::default()),
         hosts: vec![tcp("::1", 7), tcp("h2", 6379), tcp("h3", 1)],
         login: login(Some("me"), Some("a@b:")),
         database: 5,
@@ -67,12 +69,9 @@ fn parameters_fill_in_missing_credentials() {
 #[test]
 fn tls_parameters_are_parsed_and_validated() {
     let parsed = Endpoint::parse("rediss://h?ca=/a%20b&cert=c&key=k").unwrap();
-    let files = TlsOptions {
-        ca: Some("/a b".into()),
-        client_certificate: Some(("c".into(), "k".into())),
-        verify: Verify::Full,
-    };
-    assert_eq!(parsed.tls, Some(files));
+    let (tls, file) = (parsed.tls.unwrap(), |path: &str| TlsData::File(path.into()));
+    assert_eq!((tls.mode, tls.roots), (VerifyFull, Some(file("/a b"))));
+    assert_eq!(tls.identity, Some((file("c"), file("k"))));
     for wrong in [
         "redis://h?ca=a",
         "redis://h?tls_verify=none",

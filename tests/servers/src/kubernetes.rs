@@ -31,6 +31,7 @@ const ROLE: &str = r#"{"metadata": {"name": "leases"}, "rules": [{
 #[derive(Debug)]
 pub struct Kubernetes {
     programs: KubernetesPrograms,
+    flags: Vec<String>,
     /// etcd, followed by the API server unless it has crashed.
     components: Mutex<Vec<KubernetesComponent>>,
     port: Port,
@@ -44,8 +45,14 @@ pub struct Kubernetes {
 impl Kubernetes {
     /// Starts a control plane and waits until [`Self::url`] works.
     pub fn start(programs: &KubernetesPrograms) -> Result<Self, Error> {
+        Self::start_with(programs, Vec::new())
+    }
+
+    /// Like [`Self::start`], with more flags for the API server.
+    pub fn start_with(programs: &KubernetesPrograms, flags: Vec<String>) -> Result<Self, Error> {
         let server = Self {
             programs: programs.clone(),
+            flags,
             components: Mutex::default(),
             port: Port::free()?,
             etcd_port: Port::free()?,
@@ -211,6 +218,7 @@ impl Kubernetes {
             "--authorization-mode=RBAC",
             "--profiling=false",
         ]);
+        command.args(&self.flags);
         let api_server = KubernetesComponent::start("kube-apiserver", command, &self.folder)?;
         self.components().push(api_server);
         self.wait_for(&self.admin_token, "/readyz")

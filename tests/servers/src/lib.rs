@@ -71,6 +71,10 @@ pub const MYSQL_BIN: &str = "COORDINATOR_TEST_MYSQL_BIN";
 /// Environment variable with the directory that contains `kube-apiserver` and `kube-scheduler`.
 pub const KUBERNETES_BIN: &str = "COORDINATOR_TEST_KUBERNETES_BIN";
 
+/// Environment variable that lists the directories with Oracle's `mysql` and with `kubectl`, like `PATH`. If
+/// it is set, the table of TLS verdicts is also checked against each store's own client.
+pub const CLIENTS_PATH: &str = "COORDINATOR_TEST_CLIENTS_PATH";
+
 /// Environment variable with a comma-separated list of required dependencies. If one is missing,
 /// the tests that need it fail instead of being skipped.
 ///

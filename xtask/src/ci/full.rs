@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
-use coordinator_servers::MYSQL_BIN;
+use coordinator_servers::{CLIENTS_PATH, MYSQL_BIN};
 
 use super::{demo, lints, versions};
 use crate::background::Background;
 use crate::error::Error;
 use crate::process::{self, cargo};
-use crate::provision::{mysql, rust};
+use crate::provision::{conda, mysql, rust};
 use crate::report::Steps;
 use crate::{
     audit, beside, bindings, dist, docs, features, hosts, models, packages, platforms,
@@ -17,7 +17,7 @@ use crate::{
 
 type Part = (&'static str, fn(&mut Steps));
 
-const PARTS: [Part; 21] = [
+const PARTS: [Part; 22] = [
     ("required", required),
     ("extended", extended),
     ("newcomer", as_a_newcomer),
@@ -31,6 +31,7 @@ const PARTS: [Part; 21] = [
     ("packages", packaged),
     ("publish", rehearse_publishing),
     ("hosts", in_host_applications),
+    ("tls", beside_native_clients),
     ("beside", beside_a_release),
     ("platforms", on_other_platforms),
     ("lints", other_lints),
@@ -162,6 +163,16 @@ fn rehearse_publishing(steps: &mut Steps) {
 fn in_host_applications(steps: &mut Steps) {
     steps.step("run host applications", || {
         hosts::run(&["--run".to_owned()])
+    });
+}
+
+fn beside_native_clients(steps: &mut Steps) {
+    steps.step("TLS compared with the native clients", || {
+        let otherwise = format!("set {CLIENTS_PATH} and run `cargo xtask test --extended tls_parity`");
+        let mysql = conda::provide("mysql-client", "mysql-client=8.4", "mysql", &otherwise)?;
+        let kubectl = conda::provide("kubectl", "kubernetes-client=1.34", "kubectl", &otherwise)?;
+        let path = format!("{}:{}", mysql.display(), kubectl.display());
+        process::run(cargo(["xtask", "test", "--extended", "tls_parity"]).env(CLIENTS_PATH, path))
     });
 }
 

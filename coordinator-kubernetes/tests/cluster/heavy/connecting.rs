@@ -54,7 +54,7 @@ fn a_bad_url_is_explained() {
         ("kubernetes://me:hunter2@host", "kubeconfig"),
         ("kubernetes:Shop", "lowercase"),
         ("kubernetes:?token=hunter2", "unknown parameter `token`"),
-        ("kubernetes:?cleanup", "name=value"),
+        ("kubernetes:?cleanup", "`true` or `false`"),
         ("kubernetes:?cleanup=no", "`true` or `false`"),
         ("kubernetes:?kubeconfig=", "nonempty"),
         ("kubernetes:?context=%zz", "%25"),

@@ -1,10 +1,10 @@
 //! The URL schemes and parameters of other libraries, so that an application's `DATABASE_URL` works
 //! unchanged.
 
+use coordinator_backend_kit::__private::{
+    Parameter, Query, UrlError, UrlResult, leniently_decoded,
+};
 use coordinator_core::__private::excerpt;
-
-use super::{MODES, bad, one_of};
-use crate::error::ConnectError;
 
 const SCHEMES: [&str; 4] = ["postgres", "postgresql", "postgis", "pgsql"];
 
@@ -23,33 +23,12 @@ const DRIVERS: [&str; 7] = [
 /// login or TLS.
 pub(super) const IGNORED: &[&str] = &[
     // Prisma. We detect poolers ourselves.
-    "connection_limit",
     "pgbouncer",
-    "pool_timeout",
-    "socket_timeout",
-    "statement_cache_size",
-    "max_connection_lifetime",
-    "max_idle_connection_lifetime",
-    // SQLAlchemy, asyncpg and Django.
+    // SQLAlchemy and asyncpg.
     "prepared_statement_cache_size",
     "prepare_threshold",
     "command_timeout",
-    "timeout",
     "async_fallback",
-    "conn_max_age",
-    "conn_health_checks",
-    // Rails, Ecto and Doctrine.
-    "pool",
-    "checkout_timeout",
-    "reaping_frequency",
-    "idle_timeout",
-    "prepared_statements",
-    "advisory_locks",
-    "reconnect",
-    "encoding",
-    "pool_size",
-    "serverVersion",
-    "charset",
     // pgx and lib/pq.
     "pool_max_conns",
     "pool_min_conns",
@@ -70,83 +49,78 @@ pub(super) const IGNORED: &[&str] = &[
     "search_path",
     "schema_search_path",
     "currentSchema",
-    "timezone",
     "TimeZone",
 ];
 
-/// Returns the text after `://`, or `None` if `given` isn't a Postgres URL.
-pub(super) fn after_scheme(given: &str) -> Result<Option<&str>, ConnectError> {
-    let Some((scheme, rest)) = given.split_once("://") else {
-        return Ok(None);
-    };
+/// Returns whether a scheme stands for Postgres. Fails if it names an unknown driver.
+pub(super) fn is_postgres(scheme: &str) -> UrlResult<bool> {
     match scheme.split_once('+') {
         Some((base, driver)) if SCHEMES.contains(&base) && !DRIVERS.contains(&driver) => {
-            Err(bad(format!(
+            Err(UrlError::Other(format!(
                 "unknown driver `+{}` in the scheme; use `postgres://`, and `sslmode` for TLS",
                 excerpt(driver)
             )))
         }
-        Some((base, _)) => Ok(SCHEMES.contains(&base).then_some(rest)),
-        None => Ok(SCHEMES.contains(&scheme).then_some(rest)),
+        split => Ok(SCHEMES.contains(&split.map_or(scheme, |(base, _)| base))),
     }
 }
 
-/// Returns the `sslmode` that a parameter asks for, or `None` if it doesn't ask for one.
-pub(super) fn tls_mode(name: &str, value: &str) -> Result<Option<&'static str>, ConnectError> {
-    const SWITCH: [(&str, &str); 4] = [
-        ("true", "require"),
-        ("1", "require"),
-        ("false", "disable"),
-        ("0", "disable"),
-    ];
-    const ACCEPT: [(&str, &str); 2] = [
-        ("strict", "verify-full"),
-        ("accept_invalid_certs", "prefer"),
-    ];
-    let all = match name {
-        "ssl" | "tls" => [&SWITCH[..], &MODES].concat(),
-        "ssl_mode" | "sslMode" => MODES.to_vec(),
-        "requiressl" => vec![("1", "require"), ("0", "prefer")],
-        "sslaccept" => return one_of(name, value, &ACCEPT).map(Some),
-        _ => return Ok(None),
+/// Takes `options`, and appends sqlx's `options[name]=value` as `-c name=value`.
+pub(super) fn take_options(query: &mut Query) -> UrlResult<Option<String>> {
+    let mut all = Vec::from_iter(query.take_with(&["options"], |it| Ok(with_spaces(it)))?);
+    for it in query.take_if(|name| name.starts_with("options[") && name.ends_with(']')) {
+        let setting = &it.name["options[".len()..it.name.len() - 1];
+        let escaped = format!("{setting}={}", it.value).replace('\\', r"\\");
+        all.push("-c ".to_owned() + &escaped.replace(char::is_whitespace, r"\ "));
+    }
+    Ok((!all.is_empty()).then(|| all.join(" ")))
+}
+
+/// SQLAlchemy writes a space as `+`, but libpq takes that literally, as in `-cTimeZone=GMT+3`. It can
+/// only be a space if it stands between arguments.
+fn with_spaces(options: &Parameter) -> String {
+    let text = options.encoded();
+    let separates = text.starts_with("-c+") || text.starts_with('-') && text.contains("+-");
+    if separates && !options.value.contains(' ') {
+        return leniently_decoded(&text.replace('+', " "));
+    }
+    options.value.clone()
+}
+
+/// Returns the hosts and ports in SQLAlchemy's `host=a:5432&host=b:5433`. Returns `None` if nothing
+/// shows that the URL is SQLAlchemy's, because libpq lets the last `host` override the others, which may
+/// be unrelated servers.
+pub(super) fn host_list(
+    hosts: &[Parameter],
+    ports: &[String],
+    has_driver: bool,
+) -> Option<Vec<(String, String)>> {
+    let with_port = |it: &Parameter| {
+        let (host, port) = it.value.rsplit_once(':')?;
+        // An IPv6 address or a socket's directory can contain `:`.
+        let is_whole =
+            host.contains(':') && !host.ends_with(']') || host.starts_with('/') && hosts.len() == 1;
+        let host = host.trim_matches(['[', ']']);
+        (!is_whole && port.parse::<u16>().is_ok()).then(|| (host.to_owned(), port.to_owned()))
     };
-    one_of(name, &normalized(value), &all).map(Some)
-}
-
-/// Converts a mode such as `VERIFY_FULL` or `required` to libpq's spelling.
-pub(super) fn normalized(mode: &str) -> String {
-    let lower = mode.to_ascii_lowercase().replace('_', "-");
-    match lower.as_str() {
-        "disabled" => "disable".to_owned(),
-        "preferred" => "prefer".to_owned(),
-        "required" => "require".to_owned(),
-        "verify-identity" => "verify-full".to_owned(),
-        _ => lower,
+    let port = ports.first().cloned().unwrap_or_default();
+    let entry = |it: &Parameter| with_port(it).unwrap_or_else(|| (it.value.clone(), port.clone()));
+    let mut list: Vec<_> = hosts.iter().map(entry).collect();
+    if with_port(hosts.last()?).is_none() {
+        // Past releases only use this host, so try it first.
+        list.rotate_right(1);
     }
-}
-
-/// Returns the stricter of two modes, so that one spelling never weakens another.
-pub(super) fn stricter(a: Option<&'static str>, b: Option<&'static str>) -> Option<&'static str> {
-    let strictness = |mode: &&str| MODES.iter().position(|(name, _)| name == mode);
-    a.into_iter().chain(b).max_by_key(strictness)
-}
-
-/// Converts sqlx's `options[name]=value` to libpq's `-c name=value`.
-pub(super) fn server_option(name: &str, value: &str) -> Option<String> {
-    let setting = name.strip_prefix("options[")?.strip_suffix(']')?;
-    let escaped = format!("{setting}={value}").replace('\\', r"\\");
-    Some(format!(
-        "-c {}",
-        escaped.replace(char::is_whitespace, r"\ ")
-    ))
+    let is_list = has_driver && hosts.len() > 1 || hosts.iter().any(|it| with_port(it).is_some());
+    (is_list && !hosts.iter().any(|it| it.value.contains(','))).then_some(list)
 }
 
 #[cfg(test)]
 mod tests {
+    use coordinator_backend_kit::__private::TlsMode;
     use tokio_postgres::config::SslMode;
 
     use super::super::ConnectionParams;
-    use super::*;
+    use crate::error::ConnectError;
 
     fn read(query: &str) -> Result<ConnectionParams, ConnectError> {
         ConnectionParams::read(&format!("postgresql+asyncpg://h/db?{query}"))
@@ -169,7 +143,7 @@ mod tests {
             let read = read(query)?;
             let found = (
                 read.config.get_ssl_mode(),
-                read.tls_options.verifies_host_name,
+                read.tls.mode == TlsMode::VerifyFull,
             );
             assert_eq!(found, (mode, verifies), "{query}");
         }
@@ -182,6 +156,40 @@ mod tests {
         ] {
             assert!(read(query).is_err(), "{query}");
         }
+        Ok(())
+    }
+
+    #[test]
+    fn a_plus_in_options_is_a_space_only_if_it_separates_arguments() -> Result<(), ConnectError> {
+        for (given, meant) in [
+            ("-c+search_path%3Dapp", "-c search_path=app"),
+            ("-ca%3D1+-c+b%3DGMT%2B3", "-ca=1 -c b=GMT+3"),
+            ("-cTimeZone=GMT+3", "-cTimeZone=GMT+3"),
+            ("-c%20a=+-1", "-c a=+-1"),
+        ] {
+            let read = read(&format!("options={given}"))?;
+            assert_eq!(read.config.get_options(), Some(meant));
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn repeated_hosts_are_a_list_only_in_a_sqlalchemy_url() -> Result<(), ConnectError> {
+        for (url, hosts) in [
+            ("postgresql:///db?host=a:1&host=b%3A2", "a:1 b:2"),
+            ("postgresql:///db?host=a:1", "a:1"),
+            ("postgresql:///db?host=a&host=b:2", "a:5432 b:2"),
+            ("postgresql+psycopg:///db?host=a&host=b&port=1", "b:1 a:1"),
+            ("postgresql+psycopg://h:1/db?host=a,b", "a:1 b:1"),
+            ("postgresql://h:1/db?host=a&host=b", "b:1"),
+            ("host=a host=b", "b:5432"),
+        ] {
+            let found = ConnectionParams::read(url)?.host_addresses;
+            let found: Vec<_> = found.iter().map(ToString::to_string).collect();
+            assert_eq!(found.join(" "), hosts, "{url}");
+        }
+        let bracketed = read("host=[::1]:7")?.host_addresses;
+        assert_eq!(read("host=::1&port=7")?.host_addresses, bracketed);
         Ok(())
     }
 

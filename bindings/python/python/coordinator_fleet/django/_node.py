@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import sys
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -13,9 +14,7 @@ from django.db import connections
 from .._core.errors import Invalid
 from .._core.protocol import Fields
 from ..sync import Node
-
-_POSTGRES_OPTIONS = ("sslmode", "sslrootcert", "sslcert", "sslkey", "target_session_attrs")
-_MYSQL_FILES = ("ca", "cert", "key")
+from ._security import for_mysql, for_postgres
 
 
 class _DjangoNode(Node):
@@ -37,13 +36,16 @@ def from_settings() -> Node:
     if "group" not in options:
         raise ImproperlyConfigured('set COORDINATOR = {"group": "NAME"} to name your fleet')
     alias = options.pop("database", "default")
+    url, is_strict = options.pop("url", None), bool(options.pop("tls_strict", False))
+    if url and is_strict:
+        raise ImproperlyConfigured("COORDINATOR has a `url`, so put `tls_strict=true` in that URL")
     try:
-        return _DjangoNode(options.pop("url", None) or _url_of(alias), **options)
+        return _DjangoNode(url or _url_of(alias, is_strict=is_strict), **options)
     except (Invalid, TypeError) as error:
         raise ImproperlyConfigured(f"the COORDINATOR setting is invalid: {error}") from None
 
 
-def _url_of(alias: str) -> str:
+def _url_of(alias: str, *, is_strict: bool) -> str:
     if alias not in connections:
         raise Invalid(f"database: DATABASES has no entry `{alias}`")
     vendor, database = connections[alias].vendor, connections[alias].settings_dict
@@ -54,15 +56,25 @@ def _url_of(alias: str) -> str:
         is_temporary = name == ":memory:" or "mode=memory" in name
         return "memory:django" if is_temporary else f"sqlite:{quote(name)}.coordinator"
     if vendor == "postgresql" and "service" not in options:
-        query = {name: options[name] for name in _POSTGRES_OPTIONS if name in options}
-        return _server_url("postgres", "host", database, query)
-    if vendor == "mysql" and "read_default_file" not in options:
-        files = options.get("ssl") or {}
-        query = {f"ssl-{name}": files[name] for name in _MYSQL_FILES if name in files}
-        if mode := options.get("ssl_mode") or ("required" if files else None):
-            query["ssl-mode"] = mode
-        return _server_url("mysql", "socket", database, query)
-    raise Invalid(f"cannot derive a URL from the database `{alias}`; set `url`")
+        scheme, socket = "postgres", "host"
+        query, ignored = for_postgres(options)
+    elif vendor == "mysql" and "read_default_file" not in options:
+        scheme, socket = "mysql", "socket"
+        driver = connections[alias].Database.__name__
+        query, ignored = for_mysql(options, is_pymysql=driver == "pymysql")
+    else:
+        raise Invalid(f"cannot derive a URL from the database `{alias}`; set `url`")
+    if ignored:
+        problem = (
+            f"the node doesn't apply these security options of the database `{alias}`: "
+            f"{', '.join(ignored)}; set `url` in COORDINATOR to choose the node's settings"
+        )
+        if is_strict:
+            raise Invalid(problem)
+        logging.getLogger("coordinator_fleet").warning(problem)
+    if is_strict:
+        query["tls_strict"] = "true"
+    return _server_url(scheme, socket, database, query)
 
 
 def _server_url(scheme: str, socket: str, database: dict[str, Any], query: dict[str, Any]) -> str:

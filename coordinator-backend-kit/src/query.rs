@@ -1,0 +1,337 @@
+//! Parses the parameters in a store's URL.
+//!
+//! A backend takes the parameters that it knows, and then calls [`Query::finish`] to reject the rest.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use coordinator_core::{percent_decoded, without_passwords};
+
+use crate::duration::parse_duration;
+
+/// Parameters that tune the pool or statements of another library, on any SQL database. None of them
+/// affects the address, the login or TLS.
+pub const POOL_PARAMETERS: &[&str] = &[
+    // sqlx and Prisma.
+    "statement-cache-capacity",
+    "connection_limit",
+    "pool_timeout",
+    "socket_timeout",
+    "statement_cache_size",
+    "max_connection_lifetime",
+    "max_idle_connection_lifetime",
+    // Django.
+    "conn_max_age",
+    "conn_health_checks",
+    // Rails, Ecto and Doctrine.
+    "pool",
+    "checkout_timeout",
+    "reaping_frequency",
+    "idle_timeout",
+    "prepared_statements",
+    "advisory_locks",
+    "reconnect",
+    "encoding",
+    "timeout",
+    "timezone",
+    "pool_size",
+    "serverVersion",
+    "charset",
+];
+
+/// A mistake in a URL. It never contains a password.
+#[derive(Debug, thiserror::Error)]
+pub enum UrlError {
+    /// A parameter's name, its value, and what was expected instead.
+    #[error("invalid {0} `{1}`: {2}")]
+    Value(&'static str, String, String),
+    /// Any other mistake.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<&str> for UrlError {
+    fn from(reason: &str) -> Self {
+        Self::Other(reason.to_owned())
+    }
+}
+
+/// The result of parsing part of a URL.
+pub type UrlResult<T = ()> = Result<T, UrlError>;
+
+/// The parameters that haven't been taken yet, in order.
+#[derive(Default)]
+#[allow(missing_debug_implementations, reason = "contains passwords")]
+pub struct Query(Vec<Parameter<String>>);
+
+/// One parameter.
+#[allow(missing_debug_implementations, reason = "may be a password")]
+pub struct Parameter<Name = &'static str> {
+    /// The decoded name.
+    pub name: Name,
+    /// The decoded value.
+    pub value: String,
+    /// The name and value as they were written.
+    pub source: String,
+    is_malformed: bool,
+    /// Whether this may be the rest of a password with an unescaped separator.
+    follows_password: bool,
+}
+
+impl Query {
+    /// Parses the text after `?`. A value with an invalid escape fails when it is taken.
+    pub fn parse(text: &str) -> Self {
+        let mut query = Self::default();
+        for source in text.split('&').filter(|it| !it.is_empty()) {
+            let (name, value) = source.split_once('=').unwrap_or((source, ""));
+            let added = query.push(&leniently_decoded(name), leniently_decoded(value), source);
+            added.is_malformed = percent_decoded(value).is_none();
+        }
+        query
+    }
+
+    /// Takes values with invalid escapes literally.
+    pub fn lenient(mut self) -> Self {
+        for parameter in &mut self.0 {
+            parameter.is_malformed = false;
+        }
+        self
+    }
+
+    /// Appends a parameter that is already decoded.
+    pub fn push(&mut self, name: &str, value: String, source: &str) -> &mut Parameter<String> {
+        let follows_password = self.0.last().is_some_and(|last| {
+            last.follows_password || last.name == "pass" || last.name.ends_with("password")
+        });
+        let index = self.0.len();
+        self.0.push(Parameter {
+            name: name.to_owned(),
+            value,
+            source: source.to_owned(),
+            is_malformed: false,
+            follows_password,
+        });
+        &mut self.0[index]
+    }
+
+    /// Returns whether a parameter is present.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|it| it.name == name)
+    }
+
+    /// Returns the remaining parameters as they were written.
+    pub fn join(&self, separator: &str) -> String {
+        let sources: Vec<_> = self.0.iter().map(|it| it.source.as_str()).collect();
+        sources.join(separator)
+    }
+
+    /// Replaces the first name of each pair with the second.
+    pub fn rename(&mut self, aliases: &[(&str, &str)]) {
+        for parameter in &mut self.0 {
+            if let Some((_, ours)) = aliases.iter().find(|it| it.0 == parameter.name) {
+                (*ours).clone_into(&mut parameter.name);
+            }
+        }
+    }
+
+    /// Removes and returns the parameters whose names match.
+    pub fn take_if(&mut self, matches: impl Fn(&str) -> bool) -> Vec<Parameter<String>> {
+        self.0.extract_if(.., |it| matches(&it.name)).collect()
+    }
+
+    /// Removes and returns every parameter with one of these names, in order.
+    pub fn take_all(&mut self, names: &[&'static str]) -> UrlResult<Vec<Parameter>> {
+        let mut taken = Vec::new();
+        for found in self.take_if(|name| names.contains(&name)) {
+            if found.is_malformed {
+                return Err("invalid percent-encoding; write a literal `%` as `%25`".into());
+            }
+            let name = names.iter().find(|name| **name == found.name);
+            taken.extend(name.map(|&name| Parameter {
+                name,
+                value: found.value,
+                source: found.source,
+                is_malformed: false,
+                follows_password: found.follows_password,
+            }));
+        }
+        Ok(taken)
+    }
+
+    /// Takes a parameter with a custom parser. If it is repeated, the last value applies.
+    pub fn take_with<T>(
+        &mut self,
+        names: &[&'static str],
+        parse: impl Fn(&Parameter) -> UrlResult<T>,
+    ) -> UrlResult<Option<T>> {
+        let all = self.take_all(names)?;
+        all.iter().try_fold(None, |_, it| parse(it).map(Some))
+    }
+
+    /// Takes a parameter. If it is repeated, the last value applies.
+    pub fn take<T: FromParameter>(&mut self, name: &'static str) -> UrlResult<Option<T>> {
+        self.take_with(&[name], T::parse)
+    }
+
+    /// Takes a parameter, and overwrites `setting` if it is present.
+    pub fn set<T: FromParameter>(&mut self, name: &'static str, setting: &mut T) -> UrlResult {
+        if let Some(value) = self.take(name)? {
+            *setting = value;
+        }
+        Ok(())
+    }
+
+    /// Takes `max_ttl`, which every store also accepts in seconds.
+    pub fn take_max_ttl(&mut self) -> UrlResult<Option<Duration>> {
+        self.take_with(&["max_ttl", "max_ttl_seconds"], Duration::parse)
+    }
+
+    /// Fails if a parameter is left that isn't in one of the `ignored` lists. `page` is the manual's
+    /// page for the store.
+    pub fn finish(&self, ignored: &[&[&str]], page: &str) -> UrlResult {
+        let ignored = ignored.concat();
+        match self.0.iter().find(|it| !ignored.contains(&&*it.name)) {
+            None => Ok(()),
+            Some(unknown) if unknown.follows_password => Err(UrlError::from(
+                "unknown parameter after the password; write `&` in a password as `%26`, or quote \
+                 the password in a `key=value` string",
+            )),
+            Some(unknown) => Err(UrlError::Other(format!(
+                "unknown parameter `{}`; see docs/{page}.md for the supported parameters",
+                without_passwords(&unknown.name)
+            ))),
+        }
+    }
+}
+
+impl Parameter {
+    /// Returns the value before decoding.
+    pub fn encoded(&self) -> &str {
+        self.source.split_once('=').unwrap_or_default().1
+    }
+
+    /// Returns the meaning of the word that the value equals.
+    pub fn one_of<T: Copy>(&self, words: &[(&str, T)]) -> UrlResult<T> {
+        let found = words.iter().find(|(word, _)| *word == self.value);
+        found.map(|(_, meaning)| *meaning).ok_or_else(|| {
+            let words: Vec<_> = words.iter().map(|(word, _)| *word).collect();
+            self.expected(&format!("one of `{}`", words.join("`, `")))
+        })
+    }
+
+    /// Returns the error for an invalid value.
+    pub fn expected(&self, what: &str) -> UrlError {
+        let shown = if self.follows_password {
+            "***"
+        } else {
+            &self.value
+        };
+        // If a `&` was mistyped, the value includes later parameters.
+        UrlError::Value(
+            self.name,
+            without_passwords(shown),
+            format!("expected {what}"),
+        )
+    }
+}
+
+/// A type that a parameter can have.
+pub trait FromParameter: Sized {
+    /// Parses the parameter's value.
+    fn parse(parameter: &Parameter) -> UrlResult<Self>;
+}
+
+impl FromParameter for String {
+    fn parse(parameter: &Parameter) -> UrlResult<Self> {
+        Ok(parameter.value.clone())
+    }
+}
+
+impl FromParameter for PathBuf {
+    fn parse(parameter: &Parameter) -> UrlResult<Self> {
+        Ok(Self::from(&parameter.value))
+    }
+}
+
+impl FromParameter for bool {
+    fn parse(parameter: &Parameter) -> UrlResult<Self> {
+        match parameter.value.to_ascii_lowercase().as_str() {
+            "true" | "1" => Ok(true),
+            "false" | "0" => Ok(false),
+            _ => Err(parameter.expected("`true` or `false`")),
+        }
+    }
+}
+
+/// A duration needs a unit, unless the parameter's name includes it. `connect_timeout` can have either
+/// form, because libpq defines it in seconds.
+impl FromParameter for Duration {
+    fn parse(parameter: &Parameter) -> UrlResult<Self> {
+        let seconds = u64::parse(parameter).map(Self::from_secs);
+        let name = parameter.name;
+        if name.ends_with("_seconds") || name == "connect_timeout" && seconds.is_ok() {
+            return seconds;
+        }
+        parse_duration(&parameter.value)
+            .ok_or_else(|| parameter.expected("a duration such as `500ms`, `30s` or `72h`"))
+    }
+}
+
+macro_rules! integers {
+    ($($integer:ty),*) => {$(
+        impl FromParameter for $integer {
+            fn parse(parameter: &Parameter) -> UrlResult<Self> {
+                parameter.value.parse().map_err(|_| parameter.expected("a non-negative integer"))
+            }
+        }
+    )*};
+}
+
+integers!(u32, u64, usize);
+
+/// Percent-decodes `text`, or returns it unchanged if it has an invalid escape, as passwords often do.
+pub fn leniently_decoded(text: &str) -> String {
+    percent_decoded(text).unwrap_or_else(|| text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_decoded_and_the_last_one_applies() -> UrlResult {
+        let mut query = Query::parse("a=0&&%61=Tru%65&max_ttl=1m&b=x+%26&max_ttl_seconds=5&c=%");
+        assert_eq!(query.take("a")?, Some(true));
+        assert_eq!(query.take_max_ttl()?, Some(Duration::from_secs(5)));
+        assert_eq!(query.join("&"), "b=x+%26&c=%");
+        assert_eq!(query.take("b")?, Some("x+&".to_owned()));
+        query.finish(&[&["c"]], "")?;
+        assert!(query.finish(&[], "").is_err());
+        assert!(query.take::<String>("c").is_err());
+        assert_eq!(
+            Query::parse("c=%").lenient().take("c")?,
+            Some("%".to_owned())
+        );
+        assert!(Query::parse("a=maybe&a=true").take::<bool>("a").is_err());
+        Ok(())
+    }
+
+    #[test]
+    fn errors_never_show_part_of_a_password() {
+        for text in [
+            "password=SECRET%",
+            "password=a&SECRET",
+            "password=a&flag=SECRET",
+            "password=a&flag=true&SECRET=1",
+            "flag=true;password=SECRET",
+            "password%3DSECRET",
+        ] {
+            let mut query = Query::parse(text);
+            let outcome = query
+                .take::<String>("password")
+                .and(query.take::<bool>("flag"));
+            let error = outcome.and(query.finish(&[], "")).unwrap_err();
+            assert!(!format!("{error:?}").contains("SECRET"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Translates a kubeconfig's TLS settings into the kit's.
+
+use std::sync::Arc;
+
+use coordinator_backend_kit::__private::{
+    CommonName, TlsData, TlsMode, TlsSettings, crypto_provider, record_protection, reject_or_warn,
+};
+use coordinator_core::BoxError;
+use http::Uri;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use kube::Config;
+use rustls::ClientConfig;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::ServerName;
+use tokio::task::spawn_blocking;
+
+use crate::identity::Identity;
+
+#[derive(Clone)]
+pub(super) struct Tls {
+    config: Arc<ClientConfig>,
+    server_name: Option<ServerName<'static>>,
+    /// The settings with a pod's `ca.crt`, which the cluster can rotate.
+    reloadable: Option<TlsSettings>,
+}
+
+impl Tls {
+    pub(super) fn new(config: &Config, identity: Option<Identity>) -> Result<Self, BoxError> {
+        // The application's own kube clients panic if rustls has two providers to choose from.
+        #[cfg(feature = "tls")]
+        #[allow(deprecated, reason = "in rustls 0.23.48 and later")]
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let installed = CryptoProvider::get_default().cloned();
+        let provider = installed.map_or_else(crypto_provider, Ok)?;
+        let uses_tls = is_https(&config.cluster_url) || config.proxy_url.iter().any(is_https);
+        let verifies = uses_tls && !config.accept_invalid_certs;
+        let settings = TlsSettings {
+            mode: if verifies {
+                TlsMode::VerifyFull
+            } else {
+                TlsMode::Require
+            },
+            roots: config.root_cert.clone().map(TlsData::Der),
+            keeps_system_roots: false,
+            common_name: CommonName::Unsupported,
+            identity: identity.map(|Identity { chain, key, .. }| {
+                let chain = TlsData::Der(chain.iter().map(|it| it.to_vec()).collect());
+                (chain, TlsData::Der(vec![key.secret_der().to_vec()]))
+            }),
+        };
+        let verifier = settings.verifier(&provider);
+        let verifier = verifier.map_err(|it| format!("`certificate-authority`: {}", it.reason))?;
+        let client = settings.client_config_with(verifier, provider);
+        let client = client.map_err(|it| format!("the client certificate is invalid: {it}"))?;
+        let name = config.tls_server_name.clone().map(ServerName::try_from);
+        let roots = config.root_cert_file.clone().map(TlsData::File);
+        Ok(Self {
+            config: Arc::new(client),
+            server_name: name.transpose().or(Err("`tls-server-name` is invalid"))?,
+            reloadable: (verifies && roots.is_some()).then_some(TlsSettings { roots, ..settings }),
+        })
+    }
+
+    /// Rereads the CA file. If that fails, the roots that were loaded at startup stay in use.
+    pub(super) async fn reloaded(mut self) -> Self {
+        let Some(settings) = self.reloadable.clone() else {
+            return self;
+        };
+        let provider = self.config.crypto_provider().clone();
+        match spawn_blocking(move || settings.verifier(&provider)).await {
+            Ok(Ok(verifier)) => {
+                let config = Arc::make_mut(&mut self.config);
+                config.dangerous().set_certificate_verifier(verifier);
+            }
+            Ok(Err(error)) => tracing::warn!(%error, "cannot reload the cluster's CA certificate"),
+            // The runtime is shutting down.
+            Err(_) => {}
+        }
+        self
+    }
+
+    pub(super) fn over<C>(&self, connector: C) -> HttpsConnector<C> {
+        let config = ClientConfig::clone(&self.config);
+        let builder = HttpsConnectorBuilder::new().with_tls_config(config);
+        let mut builder = builder.https_or_http();
+        if let Some(name) = self.server_name.clone() {
+            builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name));
+        }
+        builder.enable_http1().wrap_connector(connector)
+    }
+}
+
+/// Reports the settings with which `kubectl` would be more careful. Fails if `is_strict`.
+pub(crate) fn check_security(config: &Config, server: &Uri, is_strict: bool) -> Result<(), String> {
+    let (user, has_ca) = (&config.auth_info, config.root_cert.is_some());
+    if is_https(server) {
+        if has_ca && config.accept_invalid_certs {
+            let problem = "`insecure-skip-tls-verify` overrides `certificate-authority`";
+            reject_or_warn(is_strict, problem, "remove one from the kubeconfig")?;
+        }
+        return Ok(());
+    }
+    record_protection(TlsMode::Disable, "");
+    let has_secret = user.token.is_some() || user.token_file.is_some() || user.password.is_some();
+    let problem = if has_secret || user.exec.is_some() || user.auth_provider.is_some() {
+        "the kubeconfig's credentials go unencrypted to an `http://` server"
+    } else if has_ca || user.client_key.is_some() || user.client_key_data.is_some() {
+        "the kubeconfig's certificates are ignored for an `http://` server"
+    } else {
+        return Ok(());
+    };
+    reject_or_warn(is_strict, problem, "use `https://`, or remove them")
+}
+
+fn is_https(url: &Uri) -> bool {
+    url.scheme_str() == Some("https")
+}

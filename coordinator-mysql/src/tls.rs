@@ -1,0 +1,82 @@
+//! Translates sqlx's TLS options into the kit's settings.
+
+use coordinator_backend_kit::__private::{TlsData, TlsMode, TlsSettings, strict_or_warn};
+use sqlx::ConnectOptions as _;
+use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
+
+/// Returns the settings, and warns where they trust more than the `mysql` client would.
+pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSettings {
+    let [roots, certificate, key] = files(options);
+    let strictly = |problem, effect| strict_or_warn(is_strict, problem, effect);
+    let mut mode = match options.get_ssl_mode() {
+        MySqlSslMode::Disabled => TlsMode::Disable,
+        MySqlSslMode::Preferred => TlsMode::Prefer,
+        MySqlSslMode::Required => TlsMode::Require,
+        MySqlSslMode::VerifyCa => TlsMode::VerifyCa,
+        MySqlSslMode::VerifyIdentity => TlsMode::VerifyFull,
+    };
+    let is_unverified = matches!(mode, TlsMode::Prefer | TlsMode::Require);
+    if roots.is_some() && is_unverified && strictly("this `ssl-mode` ignores `ssl-ca`", "apply it")
+    {
+        mode = TlsMode::VerifyCa;
+    }
+    let problem = "`verify_ca` without `ssl-ca` accepts a public CA's certificate for any host";
+    if roots.is_none() && mode == TlsMode::VerifyCa && strictly(problem, "check the host name") {
+        mode = TlsMode::VerifyFull;
+    }
+    let problem = "the system's CAs are trusted in addition to `ssl-ca`";
+    let uses_roots = roots.is_some() && mode >= TlsMode::VerifyCa;
+    TlsSettings {
+        mode,
+        roots,
+        keeps_system_roots: uses_roots && !strictly(problem, "trust only `ssl-ca`"),
+        // As in the `mysql` client, one file can hold both the certificate and its key.
+        identity: certificate.clone().or(key.clone()).zip(key.or(certificate)),
+        ..TlsSettings::default()
+    }
+}
+
+/// sqlx has no getters for these settings, but includes them in its URL.
+fn files(options: &MySqlConnectOptions) -> [Option<TlsData>; 3] {
+    // `to_url_lossy` panics on a host or user name that would need escaping.
+    let url = options.clone().host("host").username("user").to_url_lossy();
+    ["ssl-ca", "ssl-cert", "ssl-key"].map(|name| {
+        let (_, value) = url.query_pairs().find(|(it, _)| it == name)?;
+        Some(match value.strip_prefix("file: ") {
+            Some(path) => TlsData::File(path.into()),
+            None => TlsData::Pem(value.into_owned()),
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinator_backend_kit::__private::security_report;
+
+    use super::*;
+
+    #[test]
+    fn finds_files_and_inline_data() {
+        let options = MySqlConnectOptions::new()
+            .host("::1")
+            .ssl_ca("/a b/ca+.pem")
+            .ssl_client_key_from_pem("-----BEGIN\nA+b=\n");
+        let ca = TlsData::File("/a b/ca+.pem".into());
+        let key = TlsData::Pem("-----BEGIN\nA+b=\n".into());
+        assert_eq!(files(&options), [Some(ca), None, Some(key)]);
+    }
+
+    /// A URL can't have this combination.
+    #[test]
+    fn a_ca_that_the_mode_ignores_is_applied_or_reported() {
+        let options = MySqlConnectOptions::new().ssl_ca("ca.pem");
+        assert_eq!(settings(&options, true).mode, TlsMode::VerifyCa);
+        assert_eq!(settings(&options, false).mode, TlsMode::Prefer);
+        assert!(
+            security_report()
+                .warnings
+                .keys()
+                .any(|it| it.contains("ignores `ssl-ca`"))
+        );
+    }
+}
