@@ -168,7 +168,8 @@ fn in_host_applications(steps: &mut Steps) {
 
 fn beside_native_clients(steps: &mut Steps) {
     steps.step("TLS compared with the native clients", || {
-        let otherwise = format!("set {CLIENTS_PATH} and run `cargo xtask test --extended tls_parity`");
+        let otherwise =
+            format!("set {CLIENTS_PATH} and run `cargo xtask test --extended tls_parity`");
         let mysql = conda::provide("mysql-client", "mysql-client=8.4", "mysql", &otherwise)?;
         let kubectl = conda::provide("kubectl", "kubernetes-client=1.34", "kubectl", &otherwise)?;
         let path = format!("{}:{}", mysql.display(), kubectl.display());

@@ -5,7 +5,9 @@ use std::fs;
 use std::process::Command;
 
 use coordinator_servers::skip::found;
-use coordinator_servers::{Kubernetes, KubernetesPrograms, MySql, Redis, RedisProgram, Stop, find_program};
+use coordinator_servers::{
+    Kubernetes, KubernetesPrograms, MySql, Redis, RedisProgram, Stop, find_program,
+};
 
 use super::certificates::{ALL, Certificates};
 use super::verdicts::check;
@@ -34,7 +36,9 @@ fn postgres() {
                 let rules = "local all all md5\nhostssl all all all md5 clientcert=verify-ca";
                 server.write("pg_hba.conf", rules).unwrap();
             }
-            server.set(&[("ssl", "on"), ("ssl_ca_file", "ca.crt")]).unwrap();
+            server
+                .set(&[("ssl", "on"), ("ssl_ca_file", "ca.crt")])
+                .unwrap();
             server.start_again().unwrap();
         }
         server.url()
@@ -52,8 +56,13 @@ fn postgres() {
 
 #[test]
 fn mysql() {
-    let client = ["mariadb", "mysql"].iter().find_map(|it| find_program(it, &[]));
-    let client = MySql::find().ok().and(client).ok_or("cannot find MySQL's server and client");
+    let client = ["mariadb", "mysql"]
+        .iter()
+        .find_map(|it| find_program(it, &[]));
+    let client = MySql::find()
+        .ok()
+        .and(client)
+        .ok_or("cannot find MySQL's server and client");
     let Some((files, client)) = for_loopback().zip(found("mysql", client)) else {
         return;
     };
@@ -64,10 +73,17 @@ fn mysql() {
         }
     };
     let start = |flags: &[&str]| MySql::start(&[MySql::NO_FLUSH, flags].concat()).unwrap();
-    let flags = [("ca", "ca.crt"), ("cert", "server.crt"), ("key", "server.key")];
+    let flags = [
+        ("ca", "ca.crt"),
+        ("cert", "server.crt"),
+        ("key", "server.key"),
+    ];
     let [ca, cert, key] = flags.map(|(flag, file)| format!("--ssl-{flag}={}", files.path(file)));
     install("issued");
-    let (plain, server) = (start(&["--loose-skip-ssl", "--tls-version="]), start(&[&ca, &cert, &key]));
+    let (plain, server) = (
+        start(&["--loose-skip-ssl", "--tls-version="]),
+        start(&[&ca, &cert, &key]),
+    );
     let serve = |name: &str| {
         if name == "plain" {
             return plain.url();
@@ -77,7 +93,13 @@ fn mysql() {
         server.start_again().unwrap();
         if name == "mutual" {
             let arguments = mysql_arguments(&server.url(), "ALTER USER admin REQUIRE X509");
-            assert!(Command::new(&client).args(arguments).status().unwrap().success());
+            assert!(
+                Command::new(&client)
+                    .args(arguments)
+                    .status()
+                    .unwrap()
+                    .success()
+            );
         }
         server.url()
     };
@@ -108,7 +130,8 @@ fn mysql_arguments(url: &str, sql: &str) -> Vec<String> {
 
 #[test]
 fn redis() {
-    let Some((files, program)) = for_loopback().zip(found("redis-bin", RedisProgram::find())) else {
+    let Some((files, program)) = for_loopback().zip(found("redis-bin", RedisProgram::find()))
+    else {
         return;
     };
     let serve = |name: &str| {
@@ -117,7 +140,10 @@ fn redis() {
             ("tls-cert-file", certificate.as_str()),
             ("tls-key-file", &key),
             ("tls-ca-cert-file", &files.path("ca.crt")),
-            ("tls-auth-clients", if name == "mutual" { "yes" } else { "no" }),
+            (
+                "tls-auth-clients",
+                if name == "mutual" { "yes" } else { "no" },
+            ),
         ];
         Redis::start(&program, &settings).unwrap()
     };
@@ -134,7 +160,10 @@ fn redis() {
         };
         let flags = case.files(["--cacert ", "--cert ", "--key "]).join(" ");
         let mut client = Command::new("redis-cli");
-        client.args(flags.split_whitespace()).args(flag).args(["-e", "-u", &url, "PING"]);
+        client
+            .args(flags.split_whitespace())
+            .args(flag)
+            .args(["-e", "-u", &url, "PING"]);
         let query = case.files(["ca=", "cert=", "key="]).join("&");
         (format!("{url}?tls_verify={verify}&{query}"), client)
     });
@@ -150,13 +179,22 @@ fn kubernetes() {
     let mut flags = vec![format!("--client-ca-file={}", files.path("ca.crt"))];
     for (name, ..) in ALL {
         let path = files.path(name);
-        flags.push(format!("--tls-sni-cert-key={path}.crt,{path}.key:{name}.test"));
+        flags.push(format!(
+            "--tls-sni-cert-key={path}.crt,{path}.key:{name}.test"
+        ));
     }
     let server = Kubernetes::start_with(&programs, flags).unwrap();
     let usual = fs::read_to_string(server.kubeconfig()).unwrap();
-    let token = usual.split(['{', '}']).find(|it| it.starts_with("token:")).unwrap();
+    let token = usual
+        .split(['{', '}'])
+        .find(|it| it.starts_with("token:"))
+        .unwrap();
     check("kubernetes", &files, str::to_owned, |name, case| {
-        let settings = case.files(["certificate-authority: ", "client-certificate: ", "client-key: "]);
+        let settings = case.files([
+            "certificate-authority: ",
+            "client-certificate: ",
+            "client-key: ",
+        ]);
         // The `mutual` cases have no CA. An invalid token keeps a request from being anonymous.
         let (cluster, user) = match name.as_str() {
             "mutual" => (String::new(), format!("token: x, {}", settings.join(", "))),

@@ -23,7 +23,11 @@ impl Case {
     pub(super) fn files(&self, prefixes: [&str; 3]) -> Vec<String> {
         let files = [("ca", "crt"), ("client", "crt"), ("client", "key")];
         let files = prefixes.into_iter().zip(files);
-        files.filter_map(|(prefix, (name, kind))| Some(format!("{prefix}{}.{kind}", self.get(name)?))).collect()
+        files
+            .filter_map(|(prefix, (name, kind))| {
+                Some(format!("{prefix}{}.{kind}", self.get(name)?))
+            })
+            .collect()
     }
 }
 

@@ -28,9 +28,12 @@ pub(super) fn check<S>(
             let title = format!("{store} {} {} {:?}", case.server, case.mode, case.settings);
             println!("{title}: {}", found.each_ref().map(|it| it.0).join("/"));
             for (index, (verdict, output)) in found.into_iter().enumerate() {
-                let (client, expected) = (["native", "default", "strict"][index], case.verdicts[index]);
+                let (client, expected) =
+                    (["native", "default", "strict"][index], case.verdicts[index]);
                 if ![expected, NOT_RUN].contains(&verdict) {
-                    wrong.push(format!("{title}, {client}: `{verdict}`, not `{expected}`: {output}"));
+                    wrong.push(format!(
+                        "{title}, {client}: `{verdict}`, not `{expected}`: {output}"
+                    ));
                 }
             }
         }
@@ -67,7 +70,9 @@ impl Trial<'_> {
         let report: Value = serde_json::from_str(&text).expect(&text);
         let found = |check: &str, levels: &[&str]| -> Vec<&str> {
             let all = report["findings"].as_array().unwrap().iter();
-            let all = all.filter(|it| it["check"] == check && levels.iter().any(|level| it["level"] == *level));
+            let all = all.filter(|it| {
+                it["check"] == check && levels.iter().any(|level| it["level"] == *level)
+            });
             all.map(|it| it["found"].as_str().unwrap()).collect()
         };
         if report["reached"] == false {
@@ -75,7 +80,10 @@ impl Trial<'_> {
             let is_unrelated = error.contains("unknown parameter");
             return (if is_unrelated { "error" } else { "no" }, error);
         }
-        let (protection, warnings) = (found("tls", &["ok", "note"]).concat(), found("tls", &["warning"]));
+        let (protection, warnings) = (
+            found("tls", &["ok", "note"]).concat(),
+            found("tls", &["warning"]),
+        );
         if !self.is_accurate(&protection) {
             return ("yes, but misreported", protection);
         }
@@ -100,7 +108,11 @@ impl Trial<'_> {
 
     fn run(&self, mut command: Command) -> (bool, String) {
         let path = [CLIENTS_PATH, "PATH"].into_iter().flat_map(env::var);
-        let variables = self.case.settings.iter().filter(|it| it.0.starts_with("PG"));
+        let variables = self
+            .case
+            .settings
+            .iter()
+            .filter(|it| it.0.starts_with("PG"));
         command
             .current_dir(self.files.folder())
             .env_clear()
