@@ -19,7 +19,8 @@ pub(super) const ALL: [(&str, Option<&str>, &str, &[&str]); 16] = [
     ("system", None, "system", &[CA]),
     ("issued", Some("ca"), "HOST", &[LEAF, NAMED]),
     ("mutual", Some("ca"), "HOST", &[LEAF, NAMED]),
-    ("expired", Some("ca"), "HOST", &[LEAF, NAMED]),
+    // `new` reissues this one with the CA and past dates.
+    ("expired", None, "HOST", &[LEAF, NAMED]),
     ("misnamed", Some("ca"), "elsewhere", &[LEAF, MISNAMED]),
     ("public", Some("system"), "HOST", &[LEAF, NAMED]),
     ("public-misnamed", Some("system"), "x", &[LEAF, MISNAMED]),

@@ -63,7 +63,9 @@ fn mysql() {
         .ok()
         .and(client)
         .ok_or("cannot find MySQL's server and client");
-    let Some((files, client)) = for_loopback().zip(found("mysql", client)) else {
+    // `mysql` never compares an IP address with a common name.
+    let files = Certificates::new(|_| "DNS:localhost".to_owned());
+    let Some((files, client)) = files.zip(found("mysql", client)) else {
         return;
     };
     let install = |name: &str| {
@@ -104,6 +106,7 @@ fn mysql() {
         server.url()
     };
     check("mysql", &files, serve, |url, case| {
+        let url = &url.replace("127.0.0.1", "localhost");
         let mut query = case.files(["ssl-ca=", "ssl-cert=", "ssl-key="]);
         let mode = match case.mode {
             "disable" => Some("DISABLED"),
@@ -114,7 +117,9 @@ fn mysql() {
         };
         query.extend(mode.map(|it| format!("ssl-mode={it}")));
         let mut mysql = Command::new("mysql");
-        mysql.args(mysql_arguments(url, "SELECT 1"));
+        mysql
+            .args(mysql_arguments(url, "SELECT 1"))
+            .arg("--protocol=TCP");
         mysql.args(query.iter().map(|it| format!("--{it}")));
         (format!("{url}?{}", query.join("&")), mysql)
     });

@@ -90,7 +90,7 @@ impl Trial<'_> {
         if warnings.is_empty() {
             return ("yes", protection);
         }
-        let log = run("migrate");
+        let log = run("store");
         let is_logged = warnings.iter().all(|it| log.matches(it).count() == 1);
         (if is_logged { "warn" } else { "not logged once" }, log)
     }
