@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::{LoginBackoff, TlsMode, record_protection};
+use coordinator_backend_kit::__private::{Closer, LoginBackoff, TlsMode, record_protection};
 use coordinator_backend_kit::{Credentials, LoginRefused, Mutex, lenient_timeout};
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::{ConnectOptions as _, MySqlConnection};
@@ -41,16 +41,19 @@ pub(crate) struct Connector {
     unusable: Mutex<Option<(ConnectError, Instant)>>,
     /// Whether the last connection succeeded with sqlx's own TLS, so there is no need to try the relay.
     skips_relay: AtomicBool,
+    #[cfg_attr(not(feature = "_tls"), allow(dead_code, reason = "for the relay"))]
+    closer: Closer,
 }
 
 impl Connector {
-    pub(crate) fn new(config: MySqlConfig) -> Self {
+    pub(crate) fn new(config: MySqlConfig, closer: Closer) -> Self {
         Self {
             config,
             server: Mutex::default(),
             logins: LoginBackoff::default(),
             unusable: Mutex::default(),
             skips_relay: AtomicBool::new(false),
+            closer,
         }
     }
 
@@ -164,8 +167,8 @@ impl Connector {
         let uses_tls = tls.mode != TlsMode::Disable;
         #[cfg(feature = "_tls")]
         if uses_tls && !self.skips_relay.load(Ordering::Relaxed) {
-            let relayed = Box::pin(crate::relay::try_connect(options, &tls, &self.config));
-            if let Some(connected) = relayed.await {
+            let relayed = crate::relay::try_connect(options, &tls, &self.config, &self.closer);
+            if let Some(connected) = Box::pin(relayed).await {
                 return connected;
             }
         }

@@ -80,8 +80,10 @@ type Caller = oneshot::Sender<StoreResult<Response>>;
 
 impl Pool {
     pub(crate) fn new(config: MySqlConfig) -> Arc<Self> {
+        let spawner = Spawner::new();
+        let closer = spawner.closer.clone();
         let pool = Arc::new(Self {
-            spawner: Spawner::new(),
+            spawner,
             affinity: Affinity::default(),
             idle: Mutex::default(),
             retired_at: Mutex::default(),
@@ -90,7 +92,7 @@ impl Pool {
             slow_login: Semaphore::new(1),
             patient_login: Semaphore::new(1),
             pace: Pace::default(),
-            connector: Connector::new(config),
+            connector: Connector::new(config, closer),
         });
         let weak = Arc::downgrade(&pool);
         pool.spawner.on_each_runtime(move |runtime, _| {

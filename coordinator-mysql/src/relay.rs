@@ -15,7 +15,7 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::{TlsMode, TlsSettings};
+use coordinator_backend_kit::__private::{Closer, InUse, TlsMode, TlsSettings};
 use coordinator_backend_kit::lenient_timeout;
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx::{ConnectOptions as _, MySqlConnection};
@@ -71,6 +71,7 @@ pub(crate) async fn try_connect(
     options: &MySqlConnectOptions,
     tls: &TlsSettings,
     config: &MySqlConfig,
+    closer: &Closer,
 ) -> Option<sqlx::Result<MySqlConnection>> {
     // With the application's features, sqlx may not trust the system's roots or use the installed
     // provider. Its `verify_ca` also installs a process-wide provider, or panics if there are two.
@@ -82,7 +83,7 @@ pub(crate) async fn try_connect(
     if has_fallback && !(is_preferred && has_loopback(config.connect_timeout / 10).await) {
         return None;
     }
-    let connected = connect(options, tls).await;
+    let connected = connect(options, tls, closer).await;
     // The application's TLS library may support algorithms that ring doesn't.
     let is_unsupported = match &connected {
         Err(sqlx::Error::Io(error)) => error.kind() == io::ErrorKind::InvalidData,
@@ -104,6 +105,7 @@ async fn has_loopback(within: Duration) -> bool {
 async fn connect(
     options: &MySqlConnectOptions,
     tls: &TlsSettings,
+    closer: &Closer,
 ) -> sqlx::Result<MySqlConnection> {
     let settings = Settings::of(options, tls);
     // Keep the port until sqlx has connected, so that no other process can take it over. Bind it
@@ -117,7 +119,7 @@ async fn connect(
         let (mut client, _) = listener.accept().await?;
         client.set_nodelay(true)?;
         let server = login::relay(&mut client, server, &settings, &secret).await?;
-        drop(tokio::spawn(forward(client, server)));
+        drop(tokio::spawn(forward(client, server, closer.track())));
         Ok(())
     };
     // Poll the relay first. If it fails, sqlx would only report that the connection closed.
@@ -148,8 +150,9 @@ async fn dial(options: &MySqlConnectOptions) -> io::Result<Stream> {
     Ok(Box::new(stream))
 }
 
-/// Copies bytes until either side closes its connection, and then closes the other.
-async fn forward(mut client: TcpStream, stream: Stream) {
+/// Copies bytes until either side closes its connection, and then closes the other. Closing the backend
+/// waits for this, so that the server gets `COM_QUIT` even if the process then ends with a signal.
+async fn forward(mut client: TcpStream, stream: Stream, _in_use: InUse) {
     let is_idle = AtomicBool::new(false);
     let mut server = Upstream { stream, is_idle };
     let (mut from_client, mut to_client) = client.split();
