@@ -40,6 +40,7 @@ def derive(monkeypatch):
         ("pymysql", {"ssl_cert": "c"}, "ssl-mode=required&ssl-cert=c&ssl-key=c"),
         ("pymysql", {"ssl_ca": "a", "ssl_disabled": True}, ""),
         ("MySQLdb", {"ssl": {"ca": "a"}}, f"ssl-mode=verify_ca&{CA}"),
+        ("MySQLdb", {"ssl": {"ca": "a"}, "ssl_mode": "VERIFY_CA"}, "ssl-mode=VERIFY_CA&ssl-ca=a"),
         ("MySQLdb", {"ssl_mode": "DISABLED"}, "ssl-mode=DISABLED"),
         ("MySQLdb", {"charset": "utf8mb4"}, ""),
     ],
@@ -61,6 +62,7 @@ def test_supported_options_are_applied(derive, caplog, driver, options, query):
         ("pymysql", {"ssl_cert": "c", "ssl_key_password": "hunter2"}, "ssl password"),
         ("MySQLdb", {"ssl": {"capath": "a", "cipher": "b"}}, "ssl capath, ssl cipher"),
         ("MySQLdb", {"ssl": {"ca": "a"}, "ssl_mode": "REQUIRED"}, "ssl ca"),
+        ("MySQLdb", {"ssl": '{"passphrase":"hunter2"}'}, "ssl given as a string"),
     ],
 )
 def test_other_options_are_reported(derive, caplog, driver, options, name):
@@ -68,3 +70,9 @@ def test_other_options_are_reported(derive, caplog, driver, options, name):
     assert name in caplog.text and "hunter2" not in caplog.text
     with pytest.raises(ImproperlyConfigured, match=name):
         derive(driver, options, tls_strict=True)
+
+
+@pytest.mark.parametrize(("user", "login"), [("app", "app@"), (None, "")])
+def test_none_means_that_a_setting_is_absent(user, login):
+    database = {"USER": user, "PASSWORD": None, "NAME": "db", "HOST": None, "PORT": None}
+    assert _node._server_url("postgres", "host", database, {}) == f"postgres://{login}localhost/db"

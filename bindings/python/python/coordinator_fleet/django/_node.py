@@ -78,10 +78,9 @@ def _url_of(alias: str, *, is_strict: bool) -> str:
 
 
 def _server_url(scheme: str, socket: str, database: dict[str, Any], query: dict[str, Any]) -> str:
-    user, password, name = (
-        quote(str(database[it]), safe="") for it in ("USER", "PASSWORD", "NAME")
-    )
-    host, port = database["HOST"], database["PORT"]
+    user, password = (quote(str(database[it] or ""), safe="") for it in ("USER", "PASSWORD"))
+    name = quote(str(database["NAME"]), safe="")
+    host, port = database["HOST"] or "", database["PORT"]
     if host.startswith("/"):
         host, query = "", {socket: host, **query}
     address = (f"[{host}]" if ":" in host else host or "localhost") + (f":{port}" if port else "")

@@ -37,8 +37,8 @@ def for_mysql(options: dict[str, Any], *, is_pymysql: bool) -> tuple[dict[str, A
     query = {"ssl-mode": mode} if ssl or options.get("ssl_mode") else {}
     if "ca" in ssl and mode.lower().startswith("verify"):
         query["ssl-ca"] = ssl.pop("ca")
-        if "capath" not in ssl:
-            # Django's connections trust no other CA.
+        # Django's connections trust no other CA. With `ssl_mode`, past releases did, so only warn.
+        if "capath" not in ssl and not options.get("ssl_mode"):
             query["tls_strict"] = "true"
     if "cert" in ssl and "password" not in ssl:
         certificate = ssl.pop("cert")
@@ -62,6 +62,9 @@ def _mysql_ssl(options: dict[str, Any]) -> dict[str, Any]:
         # These replace `ssl`, and verify only what they ask for.
         implied = {"verify_mode": True} if "check_hostname" in flat else {}
         return {"verify_mode": False, "check_hostname": False} | flat | implied
+    if isinstance(ssl, str):
+        # This comes from a URL's `?ssl=...`. mysqlclient accepts it, but doesn't parse it.
+        return {"verify_mode": False, "given as a string": True}
     if not isinstance(ssl, Mapping):
         raise Invalid("cannot derive a URL from an `ssl` option that isn't a dict; set `url`")
     given = {name: value for name, value in ssl.items() if value not in (None, "")}
