@@ -221,7 +221,8 @@ impl Parameter {
 
     /// Returns the error for an invalid value.
     pub fn expected(&self, what: &str) -> UrlError {
-        let shown = if self.follows_password {
+        // Node's drivers take TLS options as JSON, which can include a key and its passphrase.
+        let shown = if self.follows_password || self.value.starts_with('{') {
             "***"
         } else {
             &self.value
@@ -325,6 +326,7 @@ mod tests {
             "password=a&flag=true&SECRET=1",
             "flag=true;password=SECRET",
             "password%3DSECRET",
+            r#"flag={"passphrase":"SECRET"}"#,
         ] {
             let mut query = Query::parse(text);
             let outcome = query

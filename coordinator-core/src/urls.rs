@@ -174,8 +174,13 @@ fn password_in(text: &str) -> Option<usize> {
         let words = ["pass", "pwd", "auth", "secret", "%"];
         name.is_some_and(|name| words.iter().any(|word| name.contains(word)))
     };
-    let mut signs = lower.match_indices('=');
-    let (at, _) = signs.find(|(at, _)| is_password(&lower[..*at]))?;
+    // Node's drivers take TLS options as JSON.
+    let is_secret_json = |after: &str| {
+        (after.starts_with("={") || after.starts_with("=%7b"))
+            && (after.contains("pass") || after.contains("key"))
+    };
+    let mut signs = lower.match_indices('=').map(|(at, _)| at);
+    let at = signs.find(|&at| is_password(&lower[..at]) || is_secret_json(&lower[at..]))?;
     Some(at + 1)
 }
 
@@ -230,6 +235,8 @@ mod tests {
                 "postgres://h?pass%77ord=secret",
                 "postgres://h?pass%77ord=***",
             ),
+            (r#"mysql://h?ssl={"passphrase":"s"}"#, "mysql://h?ssl=***"),
+            ("mysql://h?ssl=%7B%22key%22:%22s%22%7D", "mysql://h?ssl=***"),
             ("redis://h?auth=secret", "redis://h?auth=***"),
             (
                 "postgres://h/db?user=a&pwd=secret",
