@@ -49,6 +49,9 @@ impl fmt::Debug for Credentials {
 type Fetch = Pin<Box<dyn Future<Output = Result<Credentials, BoxError>> + Send>>;
 
 /// An async function that a backend calls to get the credentials for each new connection.
+///
+/// If the function is slow, Coordinator's backends try its previous result in the meantime, and
+/// only wait for the function if the server refuses that.
 #[derive(Clone)]
 pub struct CredentialProvider(Arc<dyn Fn() -> Fetch + Send + Sync>);
 

@@ -1,6 +1,6 @@
 //! A timeout that tolerates a blocked runtime.
 
-use std::future::Future;
+use std::future::{Future, pending};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -28,6 +28,11 @@ pub async fn lenient_timeout<T>(
         }
     }
     Err(TimedOut)
+}
+
+/// Sleeps in a way that lets a runtime that was blocked read its sockets first.
+pub async fn lenient_sleep(duration: Duration) {
+    lenient_timeout(duration, pending::<()>()).await.ok();
 }
 
 /// Like [`lenient_timeout`], but starts over for as long as `progress` keeps changing. Use it for a

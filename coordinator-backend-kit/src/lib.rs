@@ -68,6 +68,7 @@ mod bus_checks;
 #[cfg(feature = "clockless")]
 pub mod clockless;
 mod closer;
+mod credential_source;
 mod credentials;
 mod dial;
 mod duration;
@@ -90,6 +91,7 @@ pub mod properties;
 mod records;
 mod runtime_shutdown;
 mod safe_name;
+mod silence;
 mod store_adapter;
 mod store_error;
 mod subscribers;
@@ -145,10 +147,11 @@ pub mod __private {
     #[cfg(feature = "clockless")]
     pub use crate::clockless::full::StoreFull;
     pub use crate::closer::{Closable, Closer, InUse, Sharing};
+    pub use crate::credential_source::{CredentialSource, Login};
     pub use crate::duration::parse_duration;
     pub use crate::fetch_queue::FetchQueue;
     pub use crate::keyed_queues::KeyedQueues;
-    pub use crate::lenient_timeout::timeout_without_progress;
+    pub use crate::lenient_timeout::{lenient_sleep, timeout_without_progress};
     pub use crate::login_backoff::LoginBackoff;
     pub use crate::max_ttl::{check_max_ttl, check_raise};
     pub use crate::new_quarantine::NewQuarantine;
@@ -156,6 +159,7 @@ pub mod __private {
     pub use crate::poll_once::poll_once;
     pub use crate::precompiled::Precompiled;
     pub use crate::runtime_shutdown::RuntimeShutdown;
+    pub use crate::silence::{GRACE, PATIENCE, PROBE_INTERVAL, Patience, Redial};
     #[cfg(feature = "tls")]
     pub use crate::tls::{
         NoCryptoProvider, TlsVerification, crypto_provider, server_verifier, trust_extra_roots,

@@ -141,13 +141,13 @@ impl Api {
         request: Request<Body>,
     ) -> Option<Result<Response<Body>, BoxError>> {
         let is_write = request.method() != Method::GET;
-        let (patience, sent_at) = (lane.patience(is_write), Instant::now());
+        let (deadlines, sent_at) = (lane.deadlines(is_write), Instant::now());
         let sent = self
             .connection
-            .send_unless_lost(request, patience, || self.probe());
+            .send_unless_lost(request, deadlines, || self.probe());
         let response = sent.await;
         // A request that was given up also raises the patience, in case it was only slow.
-        lane.record(is_write, sent_at.elapsed().min(patience.fail_after));
+        lane.record(is_write, sent_at.elapsed().min(deadlines.fail_after));
         response
     }
 

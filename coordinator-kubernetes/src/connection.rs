@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::{Closer, Precompiled};
+use coordinator_backend_kit::__private::{Closer, PATIENCE, Precompiled};
 use coordinator_backend_kit::Mutex;
 use coordinator_core::BoxError;
 use http::{Request, Response, StatusCode};
-use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use kube::client::Body;
 use tokio::runtime::Handle;
@@ -18,17 +17,14 @@ use tokio::time::{Instant, timeout};
 use tracing::Instrument as _;
 
 use crate::config::KubernetesConfig;
+use crate::credentials::{Certificate, Credentials, RELOAD_INTERVAL};
 use crate::discovery::Cluster;
 use crate::error::{ConnectError, from_transport, unavailable};
-use crate::silence::{Patience, Silence};
+use crate::silence::{Deadlines, Silence};
 
 const SERVER: &str = "the Kubernetes API server";
-/// Limits how often a credential plugin runs while authentication is failing.
-const REBUILD_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a request waits for a new client before it uses the old one.
 const REBUILD_WAIT: Duration = Duration::from_millis(250);
-/// How long the server must be silent before the pooled connections are presumed dead.
-const SILENCE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Connection {
     /// Describes the server in errors.
@@ -52,7 +48,7 @@ impl Connection {
         Precompiled::new(async move {
             let open = move || {
                 let (cluster, not_before) = (Cluster::discover(&config)?, Instant::now());
-                let mut connection = Self::with_client(cluster.client()?);
+                let mut connection = Self::new(Session::open(&cluster, None)?);
                 connection.server = format!("{SERVER} at {}", cluster.address());
                 let rebuilder = Arc::new(tokio::sync::Mutex::new(Rebuilder {
                     cluster,
@@ -70,9 +66,13 @@ impl Connection {
     }
 
     pub(crate) fn with_client(client: Client) -> Self {
+        Self::new(Session::start(client).into())
+    }
+
+    fn new(session: Arc<Session>) -> Self {
         Self {
             server: SERVER.to_owned(),
-            current: Arc::new(Mutex::new(Session::start(client))),
+            current: Arc::new(Mutex::new(session)),
             rebuilder: None,
             silence: Silence::default(),
             closer: Closer::default(),
@@ -106,7 +106,7 @@ impl Connection {
     pub(crate) async fn send_unless_lost<F: Future<Output = bool>>(
         &self,
         request: Request<Body>,
-        patience: Patience,
+        deadlines: Deadlines,
         probe: impl Fn() -> F,
     ) -> Option<Result<Response<Body>, BoxError>> {
         let session = match self.usable_session().await {
@@ -115,7 +115,7 @@ impl Connection {
         };
         let lost = self
             .silence
-            .until_lost(patience, || session.discard_pool(), probe);
+            .until_lost(deadlines, || session.discard_pool(), probe);
         tokio::select! {
             biased;
             response = self.send_with(&session, request) => Some(response),
@@ -127,10 +127,8 @@ impl Connection {
         if let Some(rebuilder) = self.rebuilder.clone().filter(|_| self.closer.is_closed()) {
             // This client's connection ends with the request.
             let rebuilder = rebuilder.lock_owned().await;
-            let client = spawn_blocking(move || rebuilder.cluster.client()).await;
-            return Ok(Session::start(
-                client.map_err(unavailable)?.map_err(unavailable)?,
-            ));
+            let session = spawn_blocking(move || Session::open(&rebuilder.cluster, None)).await;
+            return session.map_err(unavailable)?.map_err(unavailable);
         }
         if self.session().running.is_closed() {
             self.rebuild().await;
@@ -156,7 +154,7 @@ impl Connection {
         let response = response.map_err(|error| from_transport(&error, &self.server))?;
         session.responses.fetch_add(1, Ordering::Relaxed);
         if response.status() == StatusCode::UNAUTHORIZED {
-            session.is_stale.store(true, Ordering::Relaxed);
+            session.is_refused.store(true, Ordering::Relaxed);
         }
         Ok(response)
     }
@@ -185,17 +183,20 @@ impl Connection {
         }
         let rebuild = move || {
             rebuilder.cluster.reload();
-            match rebuilder.cluster.client() {
-                Ok(client) => *current.lock() = Session::start(client),
+            let is_refused = session.is_refused.load(Ordering::Relaxed);
+            let kept = session.credentials.clone().filter(|_| !is_refused);
+            match Session::open(&rebuilder.cluster, kept) {
+                Ok(next) => *current.lock() = next,
                 Err(error) => {
                     // Keep using the old client until it fails again.
                     session.is_stale.store(false, Ordering::Relaxed);
+                    session.is_refused.store(false, Ordering::Relaxed);
                     if !session.has_warned.swap(true, Ordering::Relaxed) {
                         tracing::warn!(%error, "cannot reload the Kubernetes credentials");
                     }
                 }
             }
-            rebuilder.not_before = Instant::now() + REBUILD_INTERVAL;
+            rebuilder.not_before = Instant::now() + RELOAD_INTERVAL;
         };
         self.runtime().spawn_blocking(rebuild).await.ok();
     }
@@ -209,15 +210,19 @@ async fn disconnect(
 ) {
     let rebuilder = rebuilder.lock_owned().await;
     if let Ok(Ok(client)) = spawn_blocking(move || rebuilder.cluster.anonymous_client()).await {
-        *current.lock() = Session::start(client);
+        *current.lock() = Session::start(client).into();
     }
 }
 
 /// One client, with its credentials and connection pool.
 struct Session {
     client: Client,
+    credentials: Option<Credentials>,
+    /// The plugin's certificate when the client was built. Unlike a token, it can't be swapped.
+    certificate: Option<Arc<Certificate>>,
     responses: AtomicU64,
     is_stale: AtomicBool,
+    is_refused: AtomicBool,
     has_warned: AtomicBool,
     /// The runtime that created the client, or received it from the application.
     home: Handle,
@@ -226,17 +231,29 @@ struct Session {
 }
 
 impl Session {
-    fn start(client: Client) -> Arc<Self> {
+    /// Builds a client, and loads its credentials unless they are `kept`. This call is blocking.
+    fn open(cluster: &Cluster, kept: Option<Credentials>) -> Result<Arc<Self>, ConnectError> {
+        let credentials = kept.map_or_else(|| cluster.credentials(), Ok)?;
+        let certificate = credentials.certificate();
+        let mut session = Self::start(cluster.client(credentials.clone())?);
+        (session.credentials, session.certificate) = (Some(credentials), certificate);
+        Ok(session.into())
+    }
+
+    fn start(client: Client) -> Self {
         let (running, dropped) = oneshot::channel();
         tokio::spawn(dropped);
-        Arc::new(Self {
+        Self {
             client,
+            credentials: None,
+            certificate: None,
             responses: 0.into(),
             is_stale: false.into(),
+            is_refused: false.into(),
             has_warned: false.into(),
             home: Handle::current(),
             running,
-        })
+        }
     }
 
     async fn send(
@@ -253,7 +270,7 @@ impl Session {
     }
 
     /// A client that has never had a response has no idle connections, so an outage doesn't keep
-    /// running the credential plugin.
+    /// rebuilding it.
     fn discard_pool(&self) {
         if self.responses.load(Ordering::Relaxed) > 0 {
             self.is_stale.store(true, Ordering::Relaxed);
@@ -263,10 +280,8 @@ impl Session {
     fn needs_rebuild(&self) -> bool {
         self.is_stale.load(Ordering::Relaxed)
             || self.running.is_closed()
-            || self
-                .client
-                .valid_until()
-                .is_some_and(|it| it <= Timestamp::now())
+            || self.is_refused.load(Ordering::Relaxed)
+            || self.credentials.as_ref().and_then(Credentials::certificate) != self.certificate
     }
 }
 
@@ -281,7 +296,7 @@ struct InFlight<'a> {
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         if self.session.responses.load(Ordering::Relaxed) == self.responses
-            && self.sent_at.elapsed() >= SILENCE
+            && self.sent_at.elapsed() >= PATIENCE
         {
             self.session.discard_pool();
         }

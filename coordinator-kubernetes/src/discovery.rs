@@ -5,15 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, io};
 
-use http::{HeaderValue, Uri};
+use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
-use kube::client::AuthError;
 use kube::config::{Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
-use secrecy::ExposeSecret as _;
 
 use crate::config::KubernetesConfig;
-use crate::error::{ConnectError, login_refused};
+use crate::credentials::Credentials;
+use crate::error::ConnectError;
 use crate::transport;
 
 /// Shorter than the kit's request timeout, so that an unsent write isn't reported as indeterminate.
@@ -66,29 +65,24 @@ impl Cluster {
         }
     }
 
-    /// Builds a client, which reads the token file or runs the credential plugin.
-    pub(crate) fn client(&self) -> Result<Client, ConnectError> {
-        // kube panics if an inline token isn't a valid header value.
-        if let Some(token) = &self.config.auth_info.token
-            && let Err(error) = HeaderValue::from_str(token.expose_secret())
-        {
-            let error = AuthError::InvalidBearerToken(error);
-            return Err(ConnectError::LoginRefused(login_refused(&error)));
-        }
+    /// Reads the token file or runs the credential plugin.
+    pub(crate) fn credentials(&self) -> Result<Credentials, ConnectError> {
+        Credentials::load(&self.config)
+    }
+
+    pub(crate) fn client(&self, credentials: Credentials) -> Result<Client, ConnectError> {
         let mut config = self.config.clone();
         config.cluster_url = self.server.clone();
         config.connect_timeout = Some(CONNECT_TIMEOUT);
-        transport::client(&config).map_err(|error| match error.downcast_ref() {
-            Some(kube::Error::Auth(error)) => ConnectError::LoginRefused(login_refused(error)),
-            _ => ConnectError::BadKubeconfig(error.to_string()),
-        })
+        transport::client(&config, credentials)
+            .map_err(|error| ConnectError::BadKubeconfig(error.to_string()))
     }
 
-    /// Returns a client without running a credential plugin.
+    /// Returns a client without any credentials.
     pub(crate) fn anonymous_client(&self) -> Result<Client, ConnectError> {
         let mut cluster = self.clone();
         cluster.config.auth_info = kube::config::AuthInfo::default();
-        cluster.client()
+        cluster.client(Credentials::default())
     }
 }
 

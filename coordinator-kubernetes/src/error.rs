@@ -135,7 +135,10 @@ pub(crate) fn login_refused(error: &AuthError) -> LoginRefused {
         AuthError::InvalidBearerToken(_) => {
             "the token contains a control character; remove any trailing newline".to_owned()
         }
-        AuthError::AuthExecParse(_) => {
+        AuthError::ReadTokenFile(cause, path) => {
+            format!("cannot read the token file `{}`: {cause}", path.display())
+        }
+        AuthError::AuthExecParse(_) | AuthError::ExecPluginFailed => {
             "the kubeconfig's credential plugin did not print an ExecCredential".to_owned()
         }
         other => other.to_string(),

@@ -2,18 +2,17 @@
 //! inside its own TLS setup. All calls are blocking.
 
 use std::fs;
-use std::process::{Command, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coordinator_core::BoxError;
 use k8s_openapi::jiff::Timestamp;
-use kube::client::AuthError;
-use kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode, Kubeconfig};
+use kube::config::AuthInfo;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use secrecy::ExposeSecret;
-use serde_json::{Value, json};
+
+use crate::credentials::Certificate;
 
 /// A client certificate and its key.
 pub(crate) struct Identity {
@@ -23,11 +22,14 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// A plugin is only asked for a certificate if the user has no token or password.
-    pub(crate) fn load(user: &AuthInfo, has_token: bool) -> Result<Option<Self>, BoxError> {
-        if let Some(plugin) = user.exec.as_ref().filter(|_| !has_token)
-            && let Some(identity) = Self::from_plugin(plugin)?
-        {
+    /// A certificate that a plugin has `issued` takes precedence.
+    pub(crate) fn load(
+        user: &AuthInfo,
+        issued: Option<&Certificate>,
+    ) -> Result<Option<Self>, BoxError> {
+        if let Some(issued) = issued {
+            let mut identity = Self::parse(issued.chain.as_bytes(), issued.key.as_bytes())?;
+            identity.expires_at = issued.expires_at;
             return Ok(Some(identity));
         }
         let chain = user.client_certificate_data.as_deref();
@@ -44,17 +46,6 @@ impl Identity {
                 Err("`client-certificate` and `client-key` must be set together".into())
             }
         }
-    }
-
-    fn from_plugin(plugin: &ExecConfig) -> Result<Option<Self>, BoxError> {
-        let status = run(plugin).map_err(kube::Error::Auth)?;
-        let field = |name: &str| status[name].as_str();
-        let Some((chain, key)) = field("clientCertificateData").zip(field("clientKeyData")) else {
-            return Ok(None);
-        };
-        let mut identity = Self::parse(chain.as_bytes(), key.as_bytes())?;
-        identity.expires_at = field("expirationTimestamp").map(str::parse).transpose()?;
-        Ok(Some(identity))
     }
 
     /// The parser's errors can quote the key, so they are omitted.
@@ -82,36 +73,4 @@ fn read(name: &str, data: Option<&str>, path: Option<&str>) -> Result<Option<Vec
     };
     let open = |path| fs::read(path).map_err(|error| format!("cannot read `{name}`: {error}"));
     data.map(decode).or_else(|| path.map(open)).transpose()
-}
-
-/// Runs a credential plugin, and returns the `status` of the `ExecCredential` that it prints.
-fn run(plugin: &ExecConfig) -> Result<Value, AuthError> {
-    let program = plugin.command.as_ref().ok_or(AuthError::MissingCommand)?;
-    let mut command = Command::new(program);
-    command.args(plugin.args.iter().flatten());
-    let variables = plugin.env.iter().flatten();
-    command.envs(variables.filter_map(|it| it.get("name").zip(it.get("value"))));
-    let interactive = plugin.interactive_mode != Some(ExecInteractiveMode::Never);
-    if interactive {
-        command.stdin(Stdio::inherit()).stderr(Stdio::inherit());
-    }
-    let mut spec = json!({ "interactive": interactive });
-    if plugin.provide_cluster_info {
-        spec["cluster"] = json!(plugin.cluster);
-    }
-    let request =
-        json!({ "apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec });
-    command.env("KUBERNETES_EXEC_INFO", request.to_string());
-    for name in plugin.drop_env.iter().flatten() {
-        command.env_remove(name);
-    }
-    let out = command.output().map_err(AuthError::AuthExecStart)?;
-    if !out.status.success() {
-        let (cmd, status) = (program.clone(), out.status);
-        return Err(AuthError::AuthExecRun { cmd, status, out });
-    }
-    // Plugins print JSON or YAML. The kubeconfig parser reads both, and keeps unknown fields.
-    let printed = Kubeconfig::from_yaml(&String::from_utf8_lossy(&out.stdout));
-    let status = printed.ok().and_then(|mut it| it.other.remove("status"));
-    status.ok_or(AuthError::ExecPluginFailed)
 }

@@ -2,21 +2,20 @@
 
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Patience;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::BoxError;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::unavailable;
-use crate::silence::Patience;
+use crate::silence::Deadlines;
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 /// An API server can be configured to throttle every request until it is ready. Renewals must
 /// resume as quickly after that as after any other outage (T6).
 const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_mins(1);
-/// How long a request can go unanswered before its connection is suspect.
-const MIN_PATIENCE: Duration = Duration::from_secs(1);
 /// A write gets more time than a read, because failing it makes its outcome unknown, and an admission
 /// webhook only delays writes. In total, it gets about as long as a renewal with the default TTL.
 const WRITE_ALLOWANCE: Duration = Duration::from_millis(2_200);
@@ -47,7 +46,8 @@ pub(crate) struct Lane {
     permits: Semaphore,
     paused_until: Mutex<Instant>,
     max_pause: Duration,
-    /// How long the latest read and the latest write took.
+    /// How long the latest read and the latest write took. A lane's requests are alike, so these
+    /// predict the next ones.
     latest: Mutex<[Duration; 2]>,
 }
 
@@ -80,9 +80,9 @@ impl Lane {
     }
 
     /// Adapts to a slow server, so that its requests aren't mistaken for lost ones (T8).
-    pub(crate) fn patience(&self, is_write: bool) -> Patience {
-        let probe_after = MIN_PATIENCE.max(self.latest.lock()[usize::from(is_write)] * 2);
-        Patience {
+    pub(crate) fn deadlines(&self, is_write: bool) -> Deadlines {
+        let probe_after = Patience::after(self.latest.lock()[usize::from(is_write)]).limit();
+        Deadlines {
             probe_after,
             fail_after: probe_after + WRITE_ALLOWANCE * u32::from(is_write),
         }

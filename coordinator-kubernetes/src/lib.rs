@@ -45,6 +45,7 @@ mod api;
 mod backend;
 mod config;
 mod connection;
+mod credentials;
 mod discovery;
 mod error;
 mod freed;

@@ -32,6 +32,7 @@ use tokio::task::spawn_blocking;
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceBuilder, ServiceExt as _, service_fn};
 
+use crate::credentials::Credentials;
 use crate::identity::Identity;
 
 /// Opens a byte stream to the API server, either directly or through a proxy.
@@ -39,9 +40,8 @@ type Dialer = BoxCloneSyncService<Uri, MaybeHttpsStream<TokioIo<TcpStream>>, Box
 
 /// Builds a client that never retries, because a write that got a 503 or 504 may have been applied.
 /// This call is blocking.
-pub(crate) fn client(config: &Config) -> Result<Client, BoxError> {
-    let authorization = config.auth_layer()?;
-    let identity = Identity::load(&config.auth_info, authorization.is_some())?;
+pub(crate) fn client(config: &Config, credentials: Credentials) -> Result<Client, BoxError> {
+    let identity = Identity::load(&config.auth_info, credentials.certificate().as_deref())?;
     let expires_at = identity.as_ref().and_then(|it| it.expires_at);
     let tls = Tls::new(config, identity)?;
     let dialer = dialer(config.proxy_url.as_ref(), &tls)?;
@@ -56,7 +56,7 @@ pub(crate) fn client(config: &Config) -> Result<Client, BoxError> {
     let pool = hyper_util::client::legacy::Builder::new(TokioExecutor::new());
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
-        .option_layer(authorization)
+        .map_request(move |request| credentials.authorize(request))
         .layer(config.extra_headers_layer()?)
         .map_err(BoxError::from)
         .service(pool.build::<_, Body>(connector));

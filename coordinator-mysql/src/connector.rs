@@ -1,10 +1,14 @@
 //! Opens connections with the current credentials (P22).
 
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::LoginBackoff;
-use coordinator_backend_kit::{Credentials, LoginRefused, Mutex, lenient_timeout};
+use coordinator_backend_kit::__private::{CredentialSource, LoginBackoff};
+use coordinator_backend_kit::{
+    CredentialProvider, Credentials, LoginRefused, Mutex, lenient_timeout,
+};
+use coordinator_core::BoxError;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::{ConnectOptions as _, MySqlConnection};
 use tokio::time::Instant;
@@ -28,12 +32,15 @@ pub(crate) struct Session {
     pub(crate) id: u64,
     /// The server's fingerprint.
     pub(crate) server: u64,
+    /// The server's start time when the connection was opened.
+    pub(crate) boot: u64,
     pub(crate) opened_at: Instant,
 }
 
 pub(crate) struct Connector {
     pub(crate) config: MySqlConfig,
     pub(crate) server: Mutex<Server>,
+    credentials: CredentialSource,
     logins: LoginBackoff<ConnectError>,
     /// A read-only server or a missing privilege doesn't need the backoff of a refused login, which
     /// would delay the recovery.
@@ -42,7 +49,11 @@ pub(crate) struct Connector {
 
 impl Connector {
     pub(crate) fn new(config: MySqlConfig) -> Self {
+        let file = config.password_file.clone();
+        let file = file.map(|path| CredentialProvider::new(move || read_password(path.clone())));
+        let provider = config.credentials.clone().or(file);
         Self {
+            credentials: CredentialSource::new(provider, config.connect_timeout),
             config,
             server: Mutex::default(),
             logins: LoginBackoff::default(),
@@ -53,7 +64,7 @@ impl Connector {
     /// Fetches the credentials, and passes them to `attempts`, which calls [`Self::log_in`].
     pub(crate) async fn connect<F: Future<Output = Result<Session, ConnectError>>>(
         &self,
-        attempts: impl FnOnce(Option<Credentials>) -> F,
+        attempts: impl Fn(Option<Credentials>) -> F,
     ) -> Result<Session, ConnectError> {
         if let Some((error, at)) = &*self.unusable.lock()
             && at.elapsed() < UNUSABLE_DELAY
@@ -61,14 +72,23 @@ impl Connector {
             return Err(error.clone());
         }
         self.logins.admit()?;
-        let open = Box::pin(async {
-            let credentials = self.credentials().await;
-            attempts(credentials.inspect_err(|error| self.logins.record(Some(error.clone())))?)
-                .await
-        });
+        let login = self.credentials.login();
+        // The outer error is the server's, and the inner one is the credential source's.
+        let attempt = || async {
+            match login.credentials().await {
+                Ok(credentials) => attempts(credentials).await.map(Ok),
+                Err(error) => Ok(Err(self.no_credentials(error))),
+            }
+        };
         let limit = self.config.connect_timeout;
-        let opened = lenient_timeout(limit, open).await;
-        opened.unwrap_or_else(|_| Err(self.unreachable(format!("timed out after {limit:?}"))))
+        let opened = lenient_timeout(limit, login.run(attempt, is_refusal)).await;
+        let opened = opened.map_err(|_| self.unreachable(format!("timed out after {limit:?}")))?;
+        self.logins.record(match &opened {
+            Ok(Err(error)) => Some(error.clone()),
+            Err(error) if is_refusal(error) => Some(error.clone()),
+            Ok(Ok(_)) | Err(_) => None,
+        });
+        opened?
     }
 
     pub(crate) async fn log_in(
@@ -77,12 +97,6 @@ impl Connector {
     ) -> Result<Session, ConnectError> {
         let opened = Box::pin(self.open(credentials)).await;
         let failure = opened.as_ref().err();
-        // The server counts each handshake that we abandon toward `max_connect_errors`.
-        let refused = failure.filter(|it| {
-            matches!(it, ConnectError::LoginRefused { .. })
-                || matches!(it, ConnectError::Rejected { reason, .. } if reason == NEEDS_ENCRYPTION)
-        });
-        self.logins.record(refused.cloned());
         let unusable = failure.filter(|it| {
             matches!(
                 it,
@@ -93,24 +107,11 @@ impl Connector {
         opened
     }
 
-    async fn credentials(&self) -> Result<Option<Credentials>, ConnectError> {
-        if let Some(provider) = &self.config.credentials {
-            let failed =
-                |error| self.unreachable(format!("the credential provider failed: {error}"));
-            return provider.get().await.map(Some).map_err(failed);
+    fn no_credentials(&self, error: BoxError) -> ConnectError {
+        match error.downcast() {
+            Ok(bad_file) => *bad_file,
+            Err(error) => self.unreachable(format!("the credential provider failed: {error}")),
         }
-        let Some(path) = &self.config.password_file else {
-            return Ok(None);
-        };
-        let text =
-            tokio::fs::read_to_string(path)
-                .await
-                .map_err(|error| ConnectError::BadSetting {
-                    reason: format!("cannot read password_file `{}`: {error}", path.display()),
-                })?;
-        Ok(Some(Credentials::password(
-            text.trim_end_matches(['\r', '\n']),
-        )))
     }
 
     async fn open(&self, credentials: Option<Credentials>) -> Result<Session, ConnectError> {
@@ -141,12 +142,13 @@ impl Connector {
         let address = self.config.address();
         match Server::set_up(&mut connection, &self.config).await {
             Ok((server, id)) if server.is_writable || self.config.accepts_replica => {
-                let fingerprint = server.fingerprint;
+                let (fingerprint, boot) = (server.fingerprint, server.boot);
                 *self.server.lock() = server;
                 Ok(Session {
                     connection,
                     id,
                     server: fingerprint,
+                    boot,
                     opened_at: Instant::now(),
                 })
             }
@@ -213,6 +215,21 @@ impl Connector {
             reason,
         }
     }
+}
+
+async fn read_password(path: PathBuf) -> Result<Credentials, ConnectError> {
+    match tokio::fs::read_to_string(&path).await {
+        Ok(text) => Ok(Credentials::password(text.trim_end_matches(['\r', '\n']))),
+        Err(error) => Err(ConnectError::BadSetting {
+            reason: format!("cannot read password_file `{}`: {error}", path.display()),
+        }),
+    }
+}
+
+/// This includes a handshake that we abandon, which the server counts toward `max_connect_errors`.
+fn is_refusal(error: &ConnectError) -> bool {
+    matches!(error, ConnectError::LoginRefused { .. })
+        || matches!(error, ConnectError::Rejected { reason, .. } if reason == NEEDS_ENCRYPTION)
 }
 
 /// Returns whether the server asked for the password itself, which sqlx can't send in plaintext.

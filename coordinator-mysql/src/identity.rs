@@ -247,7 +247,10 @@ impl Identity {
         if found.is_foreign() && !contest.await? {
             return Ok(false);
         }
-        if let Some(loss) = self.loss(known, &found).await? {
+        if found.needs_confirmation(known) {
+            self.pool.retire();
+            self.known.lock().has_reconnected = true;
+        } else if let Some(loss) = self.loss(known, &found).await? {
             self.replace(known, &found, loss).await?;
         } else if found.intact_since > found.now + STEP_TOLERANCE {
             // The clock was set back (R3).
@@ -320,6 +323,7 @@ impl Identity {
                 _ => found.intact_since + found.max_ttl,
             },
             is_pinned,
+            has_reconnected: false,
         };
         drop(known);
         if is_pinned {

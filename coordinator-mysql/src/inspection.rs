@@ -55,6 +55,8 @@ pub(crate) struct Known {
     /// After a short quarantine, when a full one would have ended (I10).
     pub(crate) doubtful_until: Moment,
     pub(crate) is_pinned: bool,
+    /// Whether every connection has been replaced since the last successful check.
+    pub(crate) has_reconnected: bool,
 }
 
 /// The recorded cause of a quarantine.
@@ -162,6 +164,17 @@ impl Found {
     /// Returns whether the identity was written through another server.
     pub(crate) fn is_foreign(&self) -> bool {
         self.actual.server != self.recorded.server
+    }
+
+    /// Returns whether a new connection must confirm a change of origin, because a session only
+    /// reads the start time when it opens. The first process to see an ordinary restart or failover
+    /// has just done that, and may have no time for another login (T6).
+    pub(crate) fn needs_confirmation(&self, known: Known) -> bool {
+        let is_first = self.generation == known.generation
+            && self.actual.boot != known.origin.boot
+            && (self.is_foreign() || self.actual.boot > known.origin.boot);
+        let is_session_new = known.generation == 0 || known.has_reconnected || is_first;
+        self.actual != self.recorded && !is_session_new
     }
 
     /// Returns why data may have been lost.

@@ -53,6 +53,8 @@ pub(crate) struct Pool {
     idle: Mutex<VecDeque<(Session, Instant)>>,
     /// Connections that were opened before this time are closed after their current statement.
     retired_at: Mutex<Option<Instant>>,
+    /// The server's start time, according to the latest connection.
+    boot: Mutex<Option<u64>>,
     limits: Limits,
     orphans: Orphans,
     /// Held by the one connection attempt that may outlive its caller.
@@ -85,6 +87,7 @@ impl Pool {
             affinity: Affinity::default(),
             idle: Mutex::default(),
             retired_at: Mutex::default(),
+            boot: Mutex::default(),
             limits: Limits::new(config.max_connections),
             orphans: Orphans::default(),
             slow_login: Semaphore::new(1),
@@ -163,6 +166,18 @@ impl Pool {
     pub(crate) fn retire(&self) {
         *self.retired_at.lock() = Some(Instant::now());
         self.disconnect();
+    }
+
+    /// Replaces the older connections if a new one reports another start time. They can outlive a
+    /// reset of the uptime, and would keep putting their start time back into the identity (I1).
+    fn retire_other_boots(&self, new: &Session) {
+        let mut boot = self.boot.lock();
+        if boot.replace(new.boot).is_some_and(|old| old != new.boot) {
+            let mut retired_at = self.retired_at.lock();
+            *retired_at = (*retired_at).max(Some(new.opened_at));
+            drop(retired_at);
+            self.disconnect();
+        }
     }
 
     /// Drops the idle connections, so that the next statement resolves the host name again.

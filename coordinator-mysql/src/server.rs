@@ -37,6 +37,8 @@ const READ_ONLY: &str = "SET @coordinator_read_only = 1; SET SESSION TRANSACTION
 pub(crate) struct Server {
     pub(crate) version: String,
     pub(crate) fingerprint: u64,
+    /// The start time, in Unix seconds.
+    pub(crate) boot: u64,
     pub(crate) is_writable: bool,
     pub(crate) max_packet_bytes: u64,
     flush_log: u64,
@@ -76,6 +78,7 @@ impl Server {
             let server = Self {
                 version,
                 fingerprint: row.number(8)?,
+                boot,
                 is_writable: row.number(2)? == 1,
                 max_packet_bytes: row.number(3)?,
                 flush_log: row.number(4)?,

@@ -2,7 +2,6 @@
 //! application.
 
 mod activity;
-mod attempts;
 mod backend_pid;
 mod dial_error;
 mod login;

@@ -64,6 +64,10 @@ async fn serve(own: &Certified, user: Option<&Certified>) -> Config {
     config
 }
 
+fn client(config: &Config) -> Result<Client, BoxError> {
+    super::client(config, Credentials::load(config)?)
+}
+
 async fn responds(client: &Client) -> bool {
     client.send(Request::new(Body::empty())).await.is_ok()
 }
@@ -144,6 +148,45 @@ async fn a_client_certificate_can_be_inline_in_files_or_from_a_plugin() {
         assert!(responds(&client).await);
         assert_eq!(*client.valid_until(), Some(expiry.parse().unwrap()));
     }
+}
+
+/// P22
+#[cfg(unix)]
+#[tokio::test]
+async fn a_plugins_next_certificate_replaces_the_client() {
+    let (own, next, folder) = (certificate(), certificate(), Folder::new(None).unwrap());
+    let issue = |user: &Certified| {
+        let output = json!({ "status": {
+            "clientCertificateData": user.cert.pem(),
+            "clientKeyData": user.signing_key.serialize_pem(),
+            "expirationTimestamp": "2000-01-01T00:00:00Z",
+        }});
+        folder.write("output", &output.to_string(), None).unwrap()
+    };
+    let cluster = json!({
+        "server": serve(&own, Some(&next)).await.cluster_url.to_string(),
+        "certificate-authority-data": STANDARD.encode(own.cert.pem()),
+    });
+    let plugin = json!({ "command": "cat", "args": [issue(&certificate())] });
+    let kubeconfig = json!({
+        "current-context": "c",
+        "contexts": [{ "name": "c", "context": { "cluster": "c", "user": "u" } }],
+        "clusters": [{ "name": "c", "cluster": cluster }],
+        "users": [{ "name": "u", "user": { "exec": plugin } }],
+    });
+    let path = folder.write("config", &kubeconfig.to_string(), None);
+    let config = crate::KubernetesConfig::new().kubeconfig(path.unwrap());
+    let connection = crate::connection::Connection::open(config).await.unwrap();
+    let is_accepted = async || connection.send(Request::new(Body::empty())).await.is_ok();
+    assert!(!is_accepted().await);
+    issue(&next);
+    let interval = crate::credentials::RELOAD_INTERVAL;
+    let rotated = async {
+        while !is_accepted().await {
+            tokio::time::sleep(interval / 10).await;
+        }
+    };
+    tokio::time::timeout(interval * 60, rotated).await.unwrap();
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@
 mod heavy {
     mod client_go;
     mod connecting;
+    mod credentials;
     mod objects;
     mod quotas;
     mod recovery;

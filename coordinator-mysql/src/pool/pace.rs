@@ -1,22 +1,12 @@
-//! Learns how fast the server responds, to tell a slow server from a silent connection (T8).
+//! Applies the timing for silent connections to a pool of limited size (T8).
 
 use std::future::pending;
 use std::time::Duration;
 
-use coordinator_backend_kit::{Mutex, lenient_timeout};
+use coordinator_backend_kit::__private::{PATIENCE, Patience, Redial, lenient_sleep};
+use coordinator_backend_kit::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The bounds on how long a statement can go unanswered before its connection is suspect.
-const MIN_PATIENCE: Duration = Duration::from_secs(1);
-const MAX_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a slow response raises the patience.
-const MEMORY: Duration = Duration::from_secs(10);
-
-/// How often to start a new connection attempt while a default trust window may still be open.
-const REDIAL_INTERVAL: Duration = Duration::from_millis(500);
-/// After that, attempts slow down. The server may count each one against `max_connect_errors`.
-const LONG_OUTAGE: Duration = Duration::from_secs(10);
-const LATE_REDIAL_INTERVAL: Duration = Duration::from_secs(2);
 /// An upper bound on the round trips of a login, including TLS.
 const LOGIN_ROUND_TRIPS: u32 = 10;
 
@@ -35,8 +25,7 @@ struct State {
     heard_at: Option<Instant>,
     /// The duration of the latest read, which unlike a write doesn't wait for the disk.
     round_trip: Duration,
-    /// The slowest recent response, and when it arrived.
-    slowest: Option<(Duration, Instant)>,
+    patience: Patience,
     gave_up_at: Option<Instant>,
 }
 
@@ -48,12 +37,7 @@ impl Pace {
         if is_read {
             state.round_trip = took;
         }
-        if state
-            .slowest
-            .is_none_or(|(slowest, at)| took >= slowest || now - at > MEMORY)
-        {
-            state.slowest = Some((took, now));
-        }
+        state.patience.record(took);
     }
 
     pub(super) fn round_trip(&self) -> Duration {
@@ -63,9 +47,9 @@ impl Pace {
     /// Waits until a statement that was just sent has been overdue for `extra`.
     pub(super) async fn until_overdue(&self, extra: Duration) {
         let sent_at = Instant::now();
-        lenient_sleep(MIN_PATIENCE + extra).await;
+        lenient_sleep(PATIENCE + extra).await;
         while sent_at.elapsed() < self.patience() + extra {
-            sleep(MIN_PATIENCE / 10).await;
+            sleep(PATIENCE / 10).await;
         }
     }
 
@@ -101,22 +85,16 @@ impl Pace {
     }
 
     pub(super) fn patience(&self) -> Duration {
-        let slowest = self.state.lock().slowest.map(|it| it.0);
-        (slowest.unwrap_or_default() * 2).clamp(MIN_PATIENCE, MAX_PATIENCE)
+        self.state.lock().patience.limit()
     }
 
     fn redial_interval(&self) -> Option<Duration> {
         let state = self.state.lock();
-        let least = if state.heard_at?.elapsed() < LONG_OUTAGE {
-            REDIAL_INTERVAL
-        } else {
-            LATE_REDIAL_INTERVAL
-        };
-        Some(least.max(state.round_trip * LOGIN_ROUND_TRIPS))
+        // The server may count each abandoned attempt against `max_connect_errors`.
+        let redial = Redial::default().costly();
+        let redial = redial.at_least(state.round_trip * LOGIN_ROUND_TRIPS);
+        // An attempt ends when the next one starts, so each needs as long as a first attempt.
+        let outage = state.heard_at?.elapsed();
+        Some(redial.interval(Some(outage)).max(redial.interval(None)))
     }
-}
-
-/// Sleeps without counting the time for which the runtime is blocked.
-async fn lenient_sleep(duration: Duration) {
-    lenient_timeout(duration, pending::<()>()).await.ok();
 }

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::PROBE_INTERVAL;
 use coordinator_backend_kit::Credentials;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep};
@@ -21,21 +22,17 @@ use crate::statement::Statement;
 const TICK: Duration = Duration::from_millis(100);
 /// A write gets more time than a read, because failing it makes its outcome unknown.
 const WRITE_ALLOWANCE: Duration = Duration::from_millis(1500);
-/// How often to ask whether the server is still running an overdue write.
-const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Pool {
     /// Opens a connection for a caller that holds a permit. If that takes too long, this may return
     /// another statement's connection instead.
     pub(super) async fn dial(&self, access: Access) -> Result<Session, ConnectError> {
-        let attempts = |credentials: Option<Credentials>| async move {
-            tokio::select! {
-                biased;
-                session = self.log_in_to_one_server(credentials, access) => session,
-                session = self.borrow_connection() => Ok(session),
-            }
-        };
-        self.connector.connect(attempts).await
+        let attempts = |credentials| self.log_in_to_one_server(credentials, access);
+        tokio::select! {
+            biased;
+            session = self.connector.connect(attempts) => session,
+            session = self.borrow_connection() => Ok(session),
+        }
     }
 
     async fn log_in_to_one_server(
@@ -46,6 +43,7 @@ impl Pool {
         loop {
             let session = self.log_in(credentials.clone(), access).await?;
             if self.config().is_read_only || self.affinity.admits(session.server) {
+                self.retire_other_boots(&session);
                 return Ok(session);
             }
         }
@@ -141,7 +139,7 @@ impl Pool {
                     self.recycle(session, statement, &response);
                     return Some(response);
                 }
-                sleep(TICK * 2).await;
+                sleep(PROBE_INTERVAL).await;
             } else if sent_at.elapsed() >= self.pace.patience() && self.pace.may_give_up() {
                 self.discard_unused_since(sent_at);
                 return None;
@@ -158,8 +156,8 @@ impl Pool {
         while !(self.find_running(&sessions).await).is_ok_and(|it| it.is_empty()) {
             sleep(PROBE_INTERVAL).await;
         }
-        // The response may be on its way.
-        sleep(PROBE_INTERVAL).await;
+        // The response may be on its way, and may need a retransmission.
+        sleep(PROBE_INTERVAL * 2).await;
     }
 
     /// Returns the sessions that are running a statement. Every user can see its own. After a

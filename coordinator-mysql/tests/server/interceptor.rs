@@ -33,6 +33,7 @@ struct State {
     connections: usize,
     is_other_node: bool,
     alternates: bool,
+    boot_offset: u32,
     disconnect: Arc<Notify>,
 }
 
@@ -80,6 +81,11 @@ impl Interceptor {
     /// Sends new connections to the two nodes in turn.
     pub(crate) fn alternate(&self, alternates: bool) {
         self.state.lock().alternates = alternates;
+    }
+
+    /// Makes new sessions find a start time that is this much later than the real one.
+    pub(crate) fn reset_uptime(&self, seconds: u32) {
+        self.state.lock().boot_offset = seconds;
     }
 
     pub(crate) fn disconnect(&self) {
@@ -191,6 +197,15 @@ async fn forward_requests(
         // The port is part of the server's fingerprint.
         while is_other_node && let Some(at) = packet.windows(6).position(|it| it == b"@@port") {
             packet[at..at + 6].copy_from_slice(b"999999");
+        }
+        let (offset, body) = (
+            state.lock().boot_offset,
+            String::from_utf8_lossy(&packet[4..]),
+        );
+        if offset > 0 && body.contains("'Uptime'") {
+            let body = body.replace("UNIX_TIMESTAMP()", &format!("UNIX_TIMESTAMP() + {offset}"));
+            packet = u32::try_from(body.len()).unwrap().to_le_bytes().to_vec();
+            packet.extend(body.bytes());
         }
         server.write_all(&packet).await?;
     }

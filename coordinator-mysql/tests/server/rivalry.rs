@@ -1,5 +1,6 @@
 //! Sessions that disagree about which server they are connected to (I11).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,9 @@ use coordinator_mysql::{ConnectError, MySqlBackend, MySqlConfig};
 use futures_util::future::join_all;
 
 use crate::interceptor::Interceptor;
-use crate::sandbox::{Sandbox, claim, connect, private_server, take, until};
+use crate::sandbox::{
+    FAILOVER, Sandbox, claim, connect, long_quarantine, private_server, take, until,
+};
 
 type Locks = Arc<dyn LockBackend>;
 
@@ -62,6 +65,51 @@ async fn a_new_server_id_starts_only_one_quarantine() {
     let is_compatible = "SELECT server = CRC32(CONCAT_WS('/', HEX(@@hostname), @@port, 4711, \
         HEX(@@datadir))) FROM $_identity";
     assert_eq!(sandbox.number(is_compatible).await, 1);
+}
+
+/// I1: sessions stay open, as in Aurora's zero-downtime restart. The start time moves forward, then
+/// backward, and then together with the rest of the fingerprint.
+#[tokio::test]
+async fn each_reset_of_the_uptime_starts_only_one_quarantine() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    let (proxy, key) = (Interceptor::start(&sandbox).await, "k".into());
+    let mut fleet = vec![
+        locks_at(proxy.config()).await,
+        locks_at(proxy.config()).await,
+    ];
+    let (held, token) = take(&fleet[0], "k").await;
+    // Concurrent requests mix new sessions with the old ones.
+    let work = async |fleet: &[Locks]| {
+        for locks in fleet {
+            join_all((0..8).map(|_| locks.holders(&key))).await;
+            assert_eq!(locks.renew(&held, token).await.unwrap(), Renewal::Renewed);
+        }
+    };
+    for (offset, event) in [(500, "DO 0"), (300, "DO 0"), (700, FAILOVER)] {
+        proxy.reset_uptime(offset);
+        sandbox.run(event).await;
+        work(&fleet).await;
+        fleet.push(locks_at(proxy.config()).await);
+        work(&fleet).await;
+        // Processes may race to replace a generation, but only one of them succeeds.
+        let requests = proxy.take_requests();
+        let updates = requests
+            .iter()
+            .filter(|it| it.contains("_identity SET generation"));
+        let replaced: BTreeSet<_> = updates
+            .map(|it| {
+                it.split_once("WHERE generation = ")
+                    .unwrap()
+                    .1
+                    .split(' ')
+                    .next()
+            })
+            .collect();
+        assert_eq!(replaced.len(), 1, "at offset {offset}");
+        assert!(long_quarantine(&fleet[0]).await.is_some());
+    }
 }
 
 /// I11

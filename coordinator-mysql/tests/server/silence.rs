@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use coordinator_conformance::proxy::{Direction, Mode, Proxy};
 use coordinator_core::{Claim, ErrorKind, FencingToken, Frame, LockBackend, Renewal, Topic};
+use coordinator_mysql::Credentials;
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
 use sqlx::Executor as _;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::interceptor::{Interceptor, is_write};
@@ -179,4 +181,41 @@ async fn a_slow_server_keeps_working_within_the_connection_limit() {
         renewal = work => assert_eq!(renewal.unwrap(), Renewal::Renewed),
         () = exceeded => panic!("more than 4 connections were open"),
     }
+}
+
+/// T8, P22
+#[tokio::test]
+async fn a_reconnect_only_waits_for_the_provider_if_the_previous_password_is_refused() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    sandbox
+        .run("CREATE USER $ IDENTIFIED BY 'one'; GRANT ALL ON app.* TO $")
+        .await;
+    let url = sandbox.server.url_as(&sandbox.prefix, "unused");
+    let proxy = Proxy::before(&url).await.unwrap();
+    let (vault, secret) = watch::channel(Some("one"));
+    let provide = move || {
+        let mut secret = secret.clone();
+        async move {
+            let password = secret.wait_for(Option::is_some).await;
+            password.map(|it| Credentials::password(it.unwrap_or_default()))
+        }
+    };
+    let config = sandbox.config_at(&proxy.url(&url)).connect_timeout(TTL);
+    let locks = connect(config.credentials(provide)).await.locks.unwrap();
+    let (held, token) = take(&locks, "k").await;
+    let renew = async || timeout(LONG, locks.renew(&held, token)).await.unwrap();
+    vault.send_replace(None);
+    proxy.silence().await;
+    assert_eq!(renew().await.unwrap(), Renewal::Renewed);
+
+    sandbox.run("ALTER USER $ IDENTIFIED BY 'two'").await;
+    let calls = vault.receiver_count();
+    proxy.close_all().await;
+    let (renewal, ()) = tokio::join!(renew(), async {
+        until(async || vault.receiver_count() > calls).await;
+        vault.send_replace(Some("two"));
+    });
+    assert_eq!(renewal.unwrap(), Renewal::Renewed);
 }

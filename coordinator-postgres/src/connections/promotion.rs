@@ -6,13 +6,12 @@
 use std::future::pending;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::PATIENCE;
 use tokio::time::{sleep, timeout};
 
 use super::Connections;
 use crate::session::Session;
 
-/// How long to wait for a response before probing the other hosts, and the interval between probes.
-const SILENCE: Duration = Duration::from_secs(1);
 /// The timeout for each round of probes, so that a second dead host can't stall the search.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -23,17 +22,17 @@ impl Connections {
         if !self.target.has_several_hosts() {
             return pending().await;
         }
-        sleep(SILENCE).await;
+        sleep(PATIENCE).await;
         // Concurrent statements share one search.
         let _searching = self.promotion_search.lock().await;
         while !session.is_ended() {
-            if !session.has_responded_within(SILENCE) {
+            if !session.has_responded_within(PATIENCE) {
                 let round = timeout(ROUND_TIMEOUT, Box::pin(self.finds_successor(session)));
                 if round.await == Ok(Some(true)) {
                     return;
                 }
             }
-            sleep(SILENCE).await;
+            sleep(PATIENCE).await;
         }
     }
 

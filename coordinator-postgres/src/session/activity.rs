@@ -6,17 +6,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::Patience;
 use coordinator_backend_kit::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// How long a request can go unanswered before its connection is suspect.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// The limit on that time for a server that has recently been slow. It leaves time to reconnect
-/// before `exec` stops its program.
-const MAX_PATIENCE: Duration = Duration::from_secs(3);
-/// How long a slow response is remembered.
-const SLOW_FOR: Duration = Duration::from_secs(30);
+/// How long a login that the server has responded to can stall before it is repeated.
+const STALL: Duration = Duration::from_secs(3);
 /// The time allowed for each byte of an upload, during which the server sends nothing. This amounts
 /// to 250 kB/s.
 const TIME_PER_BYTE: Duration = Duration::from_micros(4);
@@ -30,8 +26,7 @@ struct Traffic {
     last_received: Option<Instant>,
     /// When the first byte was sent after that, and how many have been sent since.
     unanswered: Option<(Instant, u32)>,
-    /// When the last slow response arrived, and the patience that it calls for.
-    slow: Option<(Instant, Duration)>,
+    patience: Patience,
 }
 
 impl Activity {
@@ -51,9 +46,8 @@ impl Activity {
     /// Returns how long the server can be quiet before the connection is suspect.
     pub(super) fn patience(&self) -> Duration {
         let traffic = self.0.lock();
-        let slow = traffic.slow.filter(|(at, _)| at.elapsed() < SLOW_FOR);
         let uploaded = traffic.unanswered.map_or(0, |(_, bytes)| bytes);
-        slow.map_or(PATIENCE, |(_, patience)| patience) + TIME_PER_BYTE * uploaded
+        traffic.patience.limit() + TIME_PER_BYTE * uploaded
     }
 
     fn sent(&self, bytes: usize) {
@@ -66,11 +60,28 @@ impl Activity {
         let (mut traffic, now) = (self.0.lock(), Instant::now());
         traffic.last_received = Some(now);
         if let Some((sent_at, _)) = traffic.unanswered.take() {
-            let patience = now.duration_since(sent_at) * 3 / 2;
-            if patience > PATIENCE {
-                traffic.slow = Some((now, patience.min(MAX_PATIENCE)));
-            }
+            traffic.patience.record(now.duration_since(sent_at));
         }
+    }
+}
+
+/// The traffic of one login's parallel attempts.
+#[derive(Default)]
+pub(super) struct Attempts(Mutex<Vec<Activity>>);
+
+impl Attempts {
+    pub(super) fn add(&self) -> Activity {
+        let activity = Activity::default();
+        self.0.lock().push(activity.clone());
+        activity
+    }
+
+    /// Returns whether none of the attempts that are still open is making progress.
+    pub(super) fn are_stalled(&self) -> bool {
+        let mut open = self.0.lock();
+        open.retain(|activity| Arc::strong_count(&activity.0) > 1);
+        let mut received = open.iter().filter_map(Activity::last_received);
+        received.all(|at| at.elapsed() >= STALL)
     }
 }
 

@@ -1,34 +1,51 @@
-//! Fetches credentials from the application, and classifies failed logins (P22).
+//! Fetches credentials from the application or a file, and classifies failed logins (P22).
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::CredentialSource;
 use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
-use coordinator_core::{BoxError, with_causes};
-use tokio::time::timeout;
-use tokio_util::task::AbortOnDropHandle;
+use coordinator_core::with_causes;
+use tokio::task::spawn_blocking;
 
+use super::passwords;
 use super::socket::HostAddress;
+use super::url::ConnectionParams;
 use crate::error::ConnectError;
 
 /// The maximum time to wait for a credential provider. It applies even if `connect_timeout` is
 /// disabled.
 const MAX_PROVIDER_TIME: Duration = Duration::from_secs(30);
 
-/// Calls the provider in a separate task to isolate panics.
-pub(super) async fn fetch_credentials(
-    provider: CredentialProvider,
+/// Returns each host's source of credentials. All hosts share a provider's results, so that a
+/// failover needn't wait for it, but a password file can have an entry for each host.
+pub(super) fn credential_sources(
+    params: &ConnectionParams,
+    provider: Option<CredentialProvider>,
     limit: Duration,
-) -> Result<Credentials, ConnectError> {
-    let limit = limit.min(MAX_PROVIDER_TIME);
-    let task = AbortOnDropHandle::new(tokio::spawn(async move { provider.get().await }));
-    let source: BoxError = match timeout(limit, task).await {
-        Ok(Ok(Ok(credentials))) => return Ok(credentials),
-        Ok(Ok(Err(error))) => error,
-        // Omit the panic message, because it may contain a secret.
-        Ok(Err(_)) => "the provider panicked".into(),
-        Err(_) => format!("timed out after {limit:?}").into(),
+) -> Vec<Arc<CredentialSource>> {
+    let source = |provider| {
+        Arc::new(CredentialSource::new(
+            provider,
+            limit.min(MAX_PROVIDER_TIME),
+        ))
     };
-    Err(ConnectError::CredentialProvider { source })
+    if provider.is_some() || params.config.get_password().is_some() {
+        return vec![source(provider); params.host_addresses.len()];
+    }
+    let hosts = params.host_addresses.iter().cloned();
+    let lookups = hosts.map(|host| password_lookup(params.clone(), host));
+    lookups.map(Some).map(source).collect()
+}
+
+/// The password is empty if there is none, as in libpq.
+fn password_lookup(params: ConnectionParams, host: HostAddress) -> CredentialProvider {
+    CredentialProvider::new(move || {
+        let (params, host) = (params.clone(), host.clone());
+        spawn_blocking(move || {
+            Credentials::password(passwords::find(&params, &host).unwrap_or_default())
+        })
+    })
 }
 
 /// A failed login, in a form that can be reported more than once.

@@ -7,6 +7,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::{GRACE, PROBE_INTERVAL};
 use coordinator_backend_kit::lenient_timeout;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -15,11 +16,6 @@ use crate::store_error::unsigned;
 
 /// The reason recorded when a silent session is abandoned.
 pub(crate) const SILENT: &str = "the connection went silent, although new connections work";
-
-/// The interval between questions to the server, and between failed attempts to reach it.
-const INTERVAL: Duration = Duration::from_millis(250);
-/// The minimum time allowed for a response that the server has just sent.
-const IN_TRANSIT: Duration = Duration::from_millis(100);
 
 /// Returns whether the server is a primary that isn't working on any of the session's statements.
 /// Behind a pooler, only the statement's tag identifies the session. A state that the server
@@ -85,7 +81,7 @@ impl Target {
             };
             match state {
                 Some(State::Idle(age)) => {
-                    sleep(asked_at.elapsed().max(IN_TRANSIT).saturating_sub(age)).await;
+                    sleep(asked_at.elapsed().max(GRACE).saturating_sub(age)).await;
                     if !is_quiet() {
                         return false;
                     }
@@ -95,7 +91,7 @@ impl Target {
                 Some(State::Busy) => {}
                 None => other = None,
             }
-            sleep(INTERVAL).await;
+            sleep(PROBE_INTERVAL).await;
         }
         false
     }

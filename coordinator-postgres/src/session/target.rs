@@ -4,21 +4,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::{Closer, LoginBackoff};
+use coordinator_backend_kit::__private::{Closer, CredentialSource, Login, LoginBackoff, Redial};
 use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::with_causes;
 use tokio::runtime::Handle;
-use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::{Config, NoTls};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::activity::Activity;
-use super::attempts::Attempts;
+use super::Session;
+use super::activity::{Activity, Attempts};
 use super::backend_pid::backend_pid;
 use super::dial_error::{connect_error, lacks_entry, rejects_certificate, worse_of};
-use super::login::{LoginFailure, fetch_credentials};
+use super::login::{LoginFailure, credential_sources};
 use super::orphans::{Orphans, SessionId};
 use super::race::race;
 use super::socket::{ConnectedSocket, HostAddress};
@@ -26,14 +25,14 @@ use super::startup::{CHECK_INTERVAL, SessionOptions, startup_options};
 #[cfg(feature = "_tls")]
 use super::tls::Tls;
 use super::url::ConnectionParams;
-use super::{Session, passwords};
 use crate::error::ConnectError;
 
 /// Everything needed to open a session.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
     params: ConnectionParams,
-    provider: Option<CredentialProvider>,
+    /// The source of credentials for each host.
+    credentials: Vec<Arc<CredentialSource>>,
     connect_timeout: Duration,
     /// The runtime this was created on. All sessions run there, regardless of the caller's runtime.
     pub(super) runtime: Handle,
@@ -45,37 +44,12 @@ pub(crate) struct Target {
     accepts_check_interval: Arc<AtomicBool>,
     /// The login backoff for each host.
     login_backoffs: Arc<[LoginBackoff<LoginFailure>]>,
-    attempts: Arc<Attempts>,
+    redial: Arc<Redial>,
     orphans: Arc<Orphans>,
     /// Whether the handshake accepts a standby. Standbys are still skipped among several hosts.
     pub(crate) accepts_standby: bool,
     /// Waits for every session that was opened from this target.
     pub(crate) closer: Closer,
-}
-
-/// The credentials for one login. Repeated attempts share them, so that an outage doesn't flood the
-/// provider.
-#[derive(Default)]
-struct SharedCredentials {
-    requested: AtomicBool,
-    fetched: OnceCell<Credentials>,
-}
-
-impl SharedCredentials {
-    /// Returns whether the login is waiting for the provider, and not for the server.
-    fn is_pending(&self) -> bool {
-        self.requested.load(Ordering::Relaxed) && !self.fetched.initialized()
-    }
-
-    async fn get(
-        &self,
-        provider: CredentialProvider,
-        within: Duration,
-    ) -> Result<Credentials, ConnectError> {
-        self.requested.store(true, Ordering::Relaxed);
-        let fetch = || fetch_credentials(provider, within);
-        self.fetched.get_or_try_init(fetch).await.cloned()
-    }
 }
 
 impl Target {
@@ -97,14 +71,15 @@ impl Target {
         let hosts = params.host_addresses.iter();
         Ok(Self {
             login_backoffs: hosts.map(|_| LoginBackoff::default()).collect(),
+            credentials: credential_sources(&params, provider, connect_timeout),
             params,
-            provider,
             connect_timeout,
             runtime: Handle::current(),
             last_host: Arc::default(),
             control_sessions: Arc::default(),
             accepts_check_interval: Arc::new(AtomicBool::new(true)),
-            attempts: Arc::default(),
+            // The server starts a process for each attempt.
+            redial: Arc::new(Redial::default().costly()),
             orphans: Arc::default(),
             accepts_standby: false,
             closer: Closer::default(),
@@ -124,6 +99,7 @@ impl Target {
         let mut target = self.clone();
         target.params.host_addresses =
             Vec::from_iter(self.params.host_addresses.get(index).cloned());
+        target.credentials = Vec::from_iter(self.credentials.get(index).cloned());
         target.last_host = Arc::default();
         target.login_backoffs = Arc::new([LoginBackoff::default()]);
         target
@@ -200,14 +176,18 @@ impl Target {
         let address = &self.params.host_addresses[index];
         let backoff = &self.login_backoffs[index];
         backoff.admit().map_err(|last| last.into_error(address))?;
-        let credentials = SharedCredentials::default();
-        let dialed = self.attempts.run(
-            |activity| self.dial_with_timeout(address, options, &credentials, activity),
-            // A starting process has no leases to lose, and a whole fleet may be starting with it.
-            || self.control_sessions.load(Ordering::Relaxed) > 0 && !credentials.is_pending(),
-            |dialed| !dialed.as_ref().is_err_and(is_outage),
-        );
-        let dialed = dialed.await;
+        let (login, attempts) = (self.credentials[index].login(), Attempts::default());
+        // A starting process has no leases to lose, and a whole fleet may be starting with it.
+        let has_started = || self.control_sessions.load(Ordering::Relaxed) > 0;
+        let dial = || {
+            self.redial.run(
+                || self.dial_with_timeout(address, options, &login, attempts.add()),
+                || has_started() && !login.is_pending() && attempts.are_stalled(),
+                |dialed| !dialed.as_ref().is_err_and(is_outage),
+            )
+        };
+        let is_refusal = |error: &ConnectError| matches!(error, ConnectError::Refused { .. });
+        let dialed = login.run(dial, is_refusal).await;
         backoff.record(dialed.as_ref().err().and_then(LoginFailure::of));
         let mut session = dialed?;
         (session.host, session.options) = (index, options);
@@ -245,7 +225,7 @@ impl Target {
         &self,
         address: &HostAddress,
         options: Option<SessionOptions>,
-        credentials: &SharedCredentials,
+        login: &Login<'_>,
         activity: Activity,
     ) -> Result<Session, ConnectError> {
         let within = self.connect_timeout;
@@ -257,10 +237,9 @@ impl Target {
         let socket = timeout_at(deadline, self.open_socket(address, activity)).await;
         let socket = socket.map_err(timed_out)??;
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let credentials = match self.provider.clone() {
-            Some(provider) => Some(credentials.get(provider, within).await?),
-            None => None,
-        };
+        let credentials = login.credentials().await;
+        let credentials =
+            credentials.map_err(|source| ConnectError::CredentialProvider { source })?;
         let session = self.open_session(socket, address, credentials, options);
         let session = timeout_at(Instant::now() + remaining, session).await;
         session.map_err(timed_out)?
@@ -286,7 +265,7 @@ impl Target {
         options: Option<SessionOptions>,
     ) -> Result<Session, ConnectError> {
         let id = SessionId::random();
-        let mut config = self.config_for(address, credentials).await?;
+        let mut config = self.config_for(address, credentials);
         if let Some(options) = options {
             let accepts_check_interval = self.accepts_check_interval.load(Ordering::Relaxed);
             let own = self.params.config.get_options();
@@ -314,11 +293,7 @@ impl Target {
     }
 
     /// Builds the driver configuration for one login, using the current password (P22).
-    async fn config_for(
-        &self,
-        address: &HostAddress,
-        credentials: Option<Credentials>,
-    ) -> Result<Config, ConnectError> {
+    fn config_for(&self, address: &HostAddress, credentials: Option<Credentials>) -> Config {
         let mut config = self.params.config.clone();
         if matches!(address, HostAddress::Unix(_)) {
             // Unix sockets never use TLS, as in libpq.
@@ -333,14 +308,11 @@ impl Target {
             if let Some(user) = credentials.user {
                 config.user(user);
             }
-            config.password(credentials.password);
-        } else if config.get_password().is_none() {
-            let (params, address) = (self.params.clone(), address.clone());
-            if let Some(password) = read_files(move || passwords::find(&params, &address)).await? {
-                config.password(password);
+            if !credentials.password.is_empty() || config.get_password().is_some() {
+                config.password(credentials.password);
             }
         }
-        Ok(config)
+        config
     }
 
     async fn log_in(
@@ -398,6 +370,7 @@ const fn is_outage(error: &ConnectError) -> bool {
 }
 
 /// Runs `read` on a blocking thread, so that a slow file system doesn't stall renewals.
+#[cfg(feature = "_tls")]
 async fn read_files<T: Send + 'static>(
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ConnectError> {

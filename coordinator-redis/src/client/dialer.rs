@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::Closer;
+use coordinator_backend_kit::__private::{Closer, PATIENCE, Patience, Redial};
 use coordinator_backend_kit::{Mutex, StoreError};
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::Instant;
 
 use super::library::{Connector, Limits};
 use super::login_backoff::LoginBackoffs;
@@ -18,15 +16,6 @@ use super::{PubSubMode, ServerKind};
 use crate::config::RedisConfig;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
-
-/// The minimum interval between parallel attempts to open a connection that renewals depend on.
-const URGENT_STAGGER: Duration = Duration::from_millis(400);
-/// The same for subscriber and Sentinel connections.
-const RELAXED_STAGGER: Duration = Duration::from_secs(1);
-/// The interval for a server that is slow to accept connections.
-const MAX_STAGGER: Duration = Duration::from_secs(3);
-/// How many attempts can be open besides the first one.
-const MAX_EXTRA_ATTEMPTS: u32 = 3;
 
 /// State shared by all of a backend's connections.
 pub(crate) struct DialContext {
@@ -104,11 +93,12 @@ impl<C: Connector> Dialer<C> {
     pub(super) async fn connect(&self) -> Result<C::Connection, ConnectError> {
         let kind = self.kind;
         let open = |connector: C| async move { connector.connect(kind).await };
-        let stagger = match kind {
-            ServerKind::Primary | ServerKind::Node => URGENT_STAGGER,
-            ServerKind::Sentinel => RELAXED_STAGGER,
+        // Renewals don't wait for Sentinels or subscribers, so those are redialed less often.
+        let min_interval = match kind {
+            ServerKind::Primary | ServerKind::Node => Duration::ZERO,
+            ServerKind::Sentinel => PATIENCE,
         };
-        self.attempt(stagger, open).await
+        self.attempt(min_interval, open).await
     }
 
     /// Opens a subscriber connection.
@@ -117,13 +107,13 @@ impl<C: Connector> Dialer<C> {
         mode: PubSubMode,
     ) -> Result<(C::Sink, C::Stream), StoreError> {
         let open = |connector: C| async move { connector.listen(mode).await };
-        let opened = self.attempt(RELAXED_STAGGER, open).await;
+        let opened = self.attempt(PATIENCE, open).await;
         opened.map_err(StoreError::unavailable)
     }
 
     async fn attempt<T, F>(
         &self,
-        min_stagger: Duration,
+        min_interval: Duration,
         open: impl Fn(C) -> F,
     ) -> Result<T, ConnectError>
     where
@@ -131,21 +121,26 @@ impl<C: Connector> Dialer<C> {
     {
         let (host, context) = (self.address(), &self.context);
         context.backoff.admit(&host)?;
-        let outcome = Box::pin(async {
-            let secrets = context.secrets.load(&host, self.kind).await?;
+        let login = context.secrets.login(self.kind);
+        let attempt = || async {
+            let secrets = context.secrets.load(&host, &login).await?;
             let connector = self.connector.with_secrets(secrets)?;
             let usual = *context.usual_duration.lock();
             let open = || timed(open(connector.clone()));
-            let (connection, took) = match usual {
-                Some(usual) => staggered((usual * 2).clamp(min_stagger, MAX_STAGGER), open).await?,
-                None => open().await?,
-            };
+            let needed = usual.map(|it| (it * 2).min(Patience::after(it).limit()));
+            let redial = Redial::default().at_least(needed.unwrap_or_default().max(min_interval));
+            let is_conclusive =
+                |it: &Result<_, _>| !it.as_ref().is_err_and(ConnectError::is_transient);
+            let (connection, took) = redial.run(open, || usual.is_some(), is_conclusive).await?;
             // An attempt that waited out an outage says little about the next one.
             let usual = usual.map_or(took, |usual| took.min(usual * 2));
             *context.usual_duration.lock() = Some(usual);
             Ok(connection)
-        });
-        context.backoff.record(&host, outcome.await)
+        };
+        let is_refusal = |error: &ConnectError| matches!(error, ConnectError::Refused { .. });
+        context
+            .backoff
+            .record(&host, login.run(attempt, is_refusal).await)
     }
 }
 
@@ -154,31 +149,4 @@ async fn timed<T>(
 ) -> Result<(T, Duration), ConnectError> {
     let started_at = Instant::now();
     Ok((attempt.await?, started_at.elapsed()))
-}
-
-/// Runs an attempt, and starts another one after each `stagger` for as long as it is pending (T8).
-///
-/// An attempt that began during an outage may hang even after the outage has ended. The first one
-/// gets its full timeout anyway, in case the server is just slow.
-async fn staggered<T, F>(stagger: Duration, open: impl Fn() -> F) -> Result<T, ConnectError>
-where
-    F: Future<Output = Result<T, ConnectError>>,
-{
-    let (mut first, mut extra) = (Box::pin(open()), FuturesUnordered::new());
-    let mut next_at = Instant::now() + stagger;
-    loop {
-        tokio::select! {
-            biased;
-            outcome = &mut first => return outcome,
-            Some(outcome) = extra.next() => match outcome {
-                Ok(Ok(connection)) => return Ok(connection),
-                Ok(Err::<_, ConnectError>(error)) if !error.is_transient() => return Err(error),
-                Ok(Err(_)) | Err(_) => {}
-            },
-            () = sleep_until(next_at) => {
-                extra.push(timeout(stagger * MAX_EXTRA_ATTEMPTS, open()));
-                next_at = Instant::now() + stagger;
-            }
-        }
-    }
 }

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::__private::timeout_without_progress;
+use coordinator_backend_kit::__private::{PATIENCE, lenient_sleep, timeout_without_progress};
 use coordinator_backend_kit::{Outage, StoreError, lenient_timeout};
 use coordinator_core::{Backoff, with_causes};
 use tokio::sync::{mpsc, watch};
@@ -17,15 +17,12 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::dialer::Dialer;
 use super::library::{Connector, MessageStream as _, SubscribeError, SubscriptionSink};
-use super::link::let_responses_arrive;
 use super::listener_command::{ListenerCommand, command_queue};
 use super::{EventSender, ListenEvent, Listener, PubSubMode, event_queue};
 use crate::store_error::is_denied;
 
 /// Timeout for a liveness probe (U5).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the connection gets to respond once another one has been found silent (T8).
-const SUSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Backoff between reconnect attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
 /// How often to retry a denied channel.
@@ -134,7 +131,7 @@ impl<C: Connector> ListenerTask<C> {
                 },
                 _ = ticks.tick() => self.probe(&mut connection, PROBE_TIMEOUT).await?,
                 Ok(()) = self.silences.changed() => {
-                    self.probe(&mut connection, SUSPECT_TIMEOUT).await?;
+                    self.probe(&mut connection, PATIENCE).await?;
                 }
                 _ = retries.tick(), if !self.denied.is_empty() => {
                     self.retry_denied(&mut connection).await?;
@@ -299,7 +296,7 @@ impl<C: Connector> ListenerTask<C> {
         let mut silent = pin!(async move {
             // The sender lives as long as the dialer.
             silences.changed().await.ok();
-            let_responses_arrive(SUSPECT_TIMEOUT).await;
+            lenient_sleep(PATIENCE).await;
         });
         let mut request = pin!(request);
         loop {

@@ -2,15 +2,14 @@
 
 use std::fs::File;
 use std::io::Read as _;
-use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 #[cfg(feature = "_tls")]
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::{CredentialSource, Login};
 use coordinator_backend_kit::{CredentialProvider, Credentials, lenient_timeout};
 use coordinator_core::BoxError;
-use futures_util::FutureExt as _;
 use tokio::task::spawn_blocking;
 
 use super::ServerKind;
@@ -34,9 +33,8 @@ pub(super) struct Secrets {
 
 /// Where a backend's secrets come from.
 pub(super) struct SecretSources {
-    provider: Option<CredentialProvider>,
-    password_file: Option<PathBuf>,
-    sentinel_password_file: Option<PathBuf>,
+    server: CredentialSource,
+    sentinel: CredentialSource,
     #[cfg(feature = "_tls")]
     tls: Option<Arc<TlsSource>>,
     timeout: Duration,
@@ -47,10 +45,14 @@ impl SecretSources {
     pub(super) fn new(endpoint: Option<&Endpoint>, config: &RedisConfig) -> Self {
         let files = endpoint.map(|endpoint| endpoint.password_files.clone());
         let files = files.unwrap_or_default();
+        let server = files.server.map(|it| password_file("password_file", it));
+        let sentinel = files
+            .sentinel
+            .map(|it| password_file("sentinel_password_file", it));
+        let source = |provider| CredentialSource::new(provider, config.connect_timeout);
         Self {
-            provider: config.credentials.clone(),
-            password_file: files.server,
-            sentinel_password_file: files.sentinel,
+            server: source(config.credentials.clone().or(server)),
+            sentinel: source(sentinel),
             #[cfg(feature = "_tls")]
             tls: endpoint
                 .and_then(|endpoint| endpoint.tls.clone())
@@ -60,10 +62,18 @@ impl SecretSources {
     }
 
     /// Loads the current secrets for a connection to `host`.
-    pub(super) async fn load(&self, host: &str, kind: ServerKind) -> Result<Secrets, ConnectError> {
+    pub(super) async fn load(
+        &self,
+        host: &str,
+        login: &Login<'_>,
+    ) -> Result<Secrets, ConnectError> {
+        let failed = |error: BoxError| match error.downcast::<ConnectError>() {
+            Ok(bad_file) => *bad_file,
+            Err(error) => unavailable(host, error),
+        };
         let load = async {
             Ok(Secrets {
-                credentials: self.credentials(host, kind).await?,
+                credentials: login.credentials().await.map_err(failed)?,
                 #[cfg(feature = "_tls")]
                 tls: match self.tls.clone() {
                     Some(source) => Some(blocking(host, move || source.load()).await?),
@@ -77,31 +87,23 @@ impl SecretSources {
             .map_err(timed_out)?
     }
 
-    async fn credentials(
-        &self,
-        host: &str,
-        kind: ServerKind,
-    ) -> Result<Option<Credentials>, ConnectError> {
-        let (setting, path) = match (kind, &self.provider) {
-            (ServerKind::Sentinel, _) => ("sentinel_password_file", &self.sentinel_password_file),
-            (ServerKind::Primary | ServerKind::Node, None) => {
-                ("password_file", &self.password_file)
-            }
-            (ServerKind::Primary | ServerKind::Node, Some(provider)) => {
-                let provided = AssertUnwindSafe(provider.get()).catch_unwind().await;
-                let provided = provided.unwrap_or_else(|_| Err("the provider panicked".into()));
-                return provided.map(Some).map_err(|error| unavailable(host, error));
-            }
-        };
-        let Some(path) = path.clone() else {
-            return Ok(None);
-        };
-        let read = move || {
-            read_password(&path)
-                .map_err(|error| ConnectError::bad_setting(setting, path.display(), error))
-        };
-        Ok(Some(Credentials::password(blocking(host, read).await?)))
+    pub(super) fn login(&self, kind: ServerKind) -> Login<'_> {
+        match kind {
+            ServerKind::Primary | ServerKind::Node => self.server.login(),
+            ServerKind::Sentinel => self.sentinel.login(),
+        }
     }
+}
+
+fn password_file(setting: &'static str, path: PathBuf) -> CredentialProvider {
+    let read = move || {
+        read_password(&path)
+            .map_err(|error| ConnectError::bad_setting(setting, path.display(), error))
+    };
+    CredentialProvider::new(move || {
+        let password = spawn_blocking(read.clone());
+        async { Ok::<_, BoxError>(Credentials::password(password.await??)) }
+    })
 }
 
 /// Reads a password file, ignoring trailing newlines.
@@ -117,6 +119,7 @@ fn read_password(path: &Path) -> Result<String, BoxError> {
     }
 }
 
+#[cfg(feature = "_tls")]
 async fn blocking<T: Send + 'static>(
     host: &str,
     read: impl FnOnce() -> Result<T, ConnectError> + Send + 'static,

@@ -2,12 +2,11 @@
 
 use std::fs;
 
-use coordinator_conformance::proxy::{Direction, Mode, Proxy};
 use coordinator_core::{ErrorKind, Renewal};
 use coordinator_kubernetes::LoginRefused;
 use coordinator_servers::{Folder, Kubernetes};
 use futures_util::FutureExt as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 use super::sandbox::{Sandbox, Tested, acquire, claim, config, connect, until, within};
@@ -26,8 +25,15 @@ async fn a_revoked_token_is_reported_and_its_replacement_is_loaded() -> Tested {
         namespace,
         &format!("tokenFile: '{}'", file.display()),
     )?;
+    let script = r#"echo "{\"status\": {\"token\": \"$(cat "$0")\"}}""#;
+    let plugin = json!({ "command": "sh", "args": ["-c", script, file] });
+    let by_plugin = server.write_kubeconfig("by-plugin", namespace, &format!("exec: {plugin}"))?;
     let mut holders = Vec::new();
-    for (key, path) in [("inline", inline(&old)?), ("by-file", by_file)] {
+    for (key, path) in [
+        ("inline", inline(&old)?),
+        ("by-file", by_file),
+        ("by-plugin", by_plugin),
+    ] {
         let locks = connect(config("kubernetes:").kubeconfig(path)).await?;
         holders.push((acquire(&locks, key, "a").await?, locks));
     }
@@ -107,41 +113,8 @@ async fn requests_and_watches_work_again_once_a_revoked_role_is_restored() -> Te
     Ok(within("the watch wakes the standby", standby.wait_turn(&wanted)).await?)
 }
 
-#[tokio::test]
-async fn a_hung_credential_plugin_does_not_block_the_old_client() -> Tested {
-    let Some(sandbox) = Sandbox::new() else {
-        return Ok(());
-    };
-    let (server, folder) = (sandbox.server, Folder::new(None)?);
-    let (token, directory) = (issue_token(&sandbox, "app")?, folder.path().display());
-    let script = format!(
-        r#"cd '{directory}' || exit
-        while [ -e hang ]; do : > hung; sleep 0.1; done
-        echo '{{"status": {{"token": "{token}"}}}}'"#
-    );
-    let user = format!(
-        "exec: {{command: sh, args: ['{}']}}",
-        folder.write("plugin", &script, None)?.display()
-    );
-    let config = sandbox
-        .config()
-        .kubeconfig(server.write_kubeconfig("plugin", "default", &user)?);
-    let (proxy, key) = (Proxy::to(server.address())?, "job".into());
-    let locks = connect(config.server(format!("https://{}", proxy.address()))).await?;
-    folder.write("hang", "", None)?;
-    proxy.set(Direction::Both, Mode::Hold);
-    locks.holder(&key).await.unwrap_err();
-    proxy.set(Direction::Both, Mode::Pass);
-    assert_eq!(locks.holder(&key).await?, None);
-    until("the plugin runs", async || {
-        folder.path().join("hung").exists()
-    })
-    .await;
-    Ok(fs::remove_file(folder.path().join("hang"))?)
-}
-
 /// Creates a service account and returns a token for it.
-fn issue_token(sandbox: &Sandbox, name: &str) -> Tested<String> {
+pub(super) fn issue_token(sandbox: &Sandbox, name: &str) -> Tested<String> {
     let (server, accounts) = (sandbox.server, accounts(sandbox));
     server.request("POST", &accounts, &format!("metadata: {{name: {name}}}"))?;
     let issued: Value = server

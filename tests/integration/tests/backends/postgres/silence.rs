@@ -11,6 +11,7 @@ use coordinator_core::{
 use coordinator_harness::{Direction, Mode, PgBouncer, Pooling, Proxy};
 use coordinator_postgres::{Credentials, Cursors, PostgresConfig, Spill};
 use futures_util::FutureExt as _;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::postgres::store::{Locks, Store, backend, claim, granted, locks};
@@ -227,4 +228,25 @@ async fn holders_do_not_depend_on_the_applications_pool() {
     proxy.silence().await;
     let errors = until_renewed(&a, &held, token).await;
     assert!(errors.contains("went silent"), "{errors}");
+}
+
+/// T8, P22
+#[tokio::test]
+async fn a_reconnect_does_not_wait_for_a_slow_credential_provider() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let (proxy, config) = through_proxy(&store, store.schema.url()).await;
+    let parsed: tokio_postgres::Config = config.url.parse().expect("a valid URL");
+    let password = String::from_utf8_lossy(parsed.get_password().unwrap_or_default()).into_owned();
+    let (is_sealed, sealed) = watch::channel(false);
+    let config = config.credentials(move || {
+        let (mut sealed, credentials) = (sealed.clone(), Credentials::password(&password));
+        async move { sealed.wait_for(|it| !it).await.map(|_| credentials) }
+    });
+    let (a, held) = (locks(config).await, claim("k", "a"));
+    let token = granted(&a, &held).await;
+    is_sealed.send_replace(true);
+    proxy.silence().await;
+    until_renewed(&a, &held, token).await;
 }

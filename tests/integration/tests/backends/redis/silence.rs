@@ -7,8 +7,9 @@ use coordinator_core::{LockError, Renewal};
 use coordinator_harness::redis::{Cluster, Sentinels, Space};
 use coordinator_harness::{Direction, Mode, Proxy, Redis};
 use coordinator_integration::redis::{CLIENTS, Change};
-use coordinator_redis::RedisConfig;
+use coordinator_redis::{Credentials, RedisConfig};
 use futures_util::future::try_join_all;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::redis::fixture::{Locks, claim, grant, locks, until};
@@ -203,4 +204,27 @@ async fn a_large_reply_gets_through_a_slow_network() -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+/// T8, P22
+#[tokio::test]
+async fn a_reconnect_does_not_wait_for_a_slow_credential_provider() -> anyhow::Result<()> {
+    let Some(server) = Redis::start(&[]).await? else {
+        return Ok(());
+    };
+    let (proxy, password) = (Proxy::to(server.address())?, server.password().to_owned());
+    let config = RedisConfig::new(server.url_at(proxy.port()));
+    let (is_sealed, sealed) = watch::channel(false);
+    let config = config.credentials(move || {
+        let (mut sealed, credentials) = (sealed.clone(), Credentials::password(&password));
+        async move { sealed.wait_for(|it| !it).await.map(|_| credentials) }
+    });
+    let (locks, key) = (locks(config).await, "g/lock/x".into());
+    is_sealed.send_replace(true);
+    proxy.silence().await;
+    until("a request succeeds", async || {
+        locks.holder(&key).await.is_ok()
+    })
+    .await;
+    Ok(())
 }

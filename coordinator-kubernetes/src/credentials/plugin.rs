@@ -1,0 +1,39 @@
+//! Runs a kubeconfig's credential plugin. kube doesn't expose the expiry or the certificate.
+
+use std::process::{Command, Stdio};
+
+use kube::client::AuthError;
+use kube::config::{ExecConfig, ExecInteractiveMode, Kubeconfig};
+use serde_json::{Value, json};
+
+/// Runs a credential plugin, and returns the `status` of the `ExecCredential` that it prints.
+pub(super) fn run(plugin: &ExecConfig) -> Result<Value, AuthError> {
+    let program = plugin.command.as_ref().ok_or(AuthError::MissingCommand)?;
+    let mut command = Command::new(program);
+    command.args(plugin.args.iter().flatten());
+    let variables = plugin.env.iter().flatten();
+    command.envs(variables.filter_map(|it| it.get("name").zip(it.get("value"))));
+    let interactive = plugin.interactive_mode != Some(ExecInteractiveMode::Never);
+    if interactive {
+        command.stdin(Stdio::inherit()).stderr(Stdio::inherit());
+    }
+    let mut spec = json!({ "interactive": interactive });
+    if plugin.provide_cluster_info {
+        spec["cluster"] = json!(plugin.cluster);
+    }
+    let request =
+        json!({ "apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec });
+    command.env("KUBERNETES_EXEC_INFO", request.to_string());
+    for name in plugin.drop_env.iter().flatten() {
+        command.env_remove(name);
+    }
+    let out = command.output().map_err(AuthError::AuthExecStart)?;
+    if !out.status.success() {
+        let (cmd, status) = (program.clone(), out.status);
+        return Err(AuthError::AuthExecRun { cmd, status, out });
+    }
+    // Plugins print JSON or YAML. The kubeconfig parser reads both, and keeps unknown fields.
+    let printed = Kubeconfig::from_yaml(&String::from_utf8_lossy(&out.stdout));
+    let status = printed.ok().and_then(|mut it| it.other.remove("status"));
+    status.ok_or(AuthError::ExecPluginFailed)
+}
