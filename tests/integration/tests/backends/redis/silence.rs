@@ -212,7 +212,7 @@ async fn a_reconnect_does_not_wait_for_a_slow_credential_provider() -> anyhow::R
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };
-    let (proxy, password) = (Proxy::to(server.address())?, server.password().to_owned());
+    let (proxy, password) = (Proxy::to(server.address())?, server.password());
     let config = RedisConfig::new(server.url_at(proxy.port()));
     let (is_sealed, sealed) = watch::channel(false);
     let config = config.credentials(move || {
