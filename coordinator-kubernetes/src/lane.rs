@@ -81,10 +81,12 @@ impl Lane {
 
     /// Adapts to a slow server, so that its requests aren't mistaken for lost ones (T8).
     pub(crate) fn deadlines(&self, is_write: bool) -> Deadlines {
-        let probe_after = Patience::after(self.latest.lock()[usize::from(is_write)]).limit();
+        let latest = self.latest.lock()[usize::from(is_write)];
+        let probe_after = Patience::after(latest).limit();
         Deadlines {
             probe_after,
-            fail_after: probe_after + WRITE_ALLOWANCE * u32::from(is_write),
+            // This has no upper bound, or a list that is slower than the probe might never complete.
+            fail_after: probe_after.max(latest * 2) + WRITE_ALLOWANCE * u32::from(is_write),
         }
     }
 
@@ -101,6 +103,17 @@ impl Lane {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// T8
+    #[test]
+    fn a_read_that_was_given_up_always_gets_more_time() {
+        let lane = Lanes::new().lists;
+        for _ in 0..5 {
+            let given = lane.deadlines(false).fail_after;
+            lane.record(false, given);
+            assert!(lane.deadlines(false).fail_after > given);
+        }
+    }
 
     /// T6
     #[tokio::test(start_paused = true)]
