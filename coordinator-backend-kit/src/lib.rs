@@ -68,6 +68,7 @@ mod bus_checks;
 #[cfg(feature = "clockless")]
 pub mod clockless;
 mod closer;
+mod credential_source;
 mod credentials;
 mod dial;
 mod duration;
@@ -92,6 +93,7 @@ mod records;
 mod runtime_shutdown;
 mod safe_name;
 mod security;
+mod silence;
 mod store_adapter;
 mod store_error;
 mod subscribers;
@@ -148,9 +150,10 @@ pub mod __private {
     #[cfg(feature = "clockless")]
     pub use crate::clockless::full::StoreFull;
     pub use crate::closer::{Closable, Closer, InUse, Sharing};
+    pub use crate::credential_source::{CredentialSource, Login};
     pub use crate::fetch_queue::FetchQueue;
     pub use crate::keyed_queues::KeyedQueues;
-    pub use crate::lenient_timeout::timeout_without_progress;
+    pub use crate::lenient_timeout::{lenient_sleep, timeout_without_progress};
     pub use crate::login_backoff::LoginBackoff;
     pub use crate::max_ttl::{check_max_ttl, check_raise};
     pub use crate::new_quarantine::NewQuarantine;
@@ -164,6 +167,7 @@ pub mod __private {
     pub use crate::security::{
         SecurityReport, record_protection, reject_or_warn, security_report, strict_or_warn,
     };
+    pub use crate::silence::{GRACE, PATIENCE, PROBE_INTERVAL, Patience, Redial};
     #[cfg(feature = "tls")]
     pub use crate::tls::{
         NoCryptoProvider, crypto_provider, trust_extra_roots, warn_that_sqlx_lacks_tls,

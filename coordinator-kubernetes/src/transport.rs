@@ -14,6 +14,7 @@ use kube::client::{Body, ConfigExt as _};
 use kube::{Client, Config};
 use tower::{ServiceBuilder, ServiceExt as _, service_fn};
 
+use crate::credentials::Credentials;
 use crate::identity::Identity;
 use crate::transport::proxy::dialer;
 use crate::transport::tls::Tls;
@@ -21,9 +22,8 @@ pub(crate) use crate::transport::tls::check_security;
 
 /// Builds a client that never retries, because a write that got a 503 or 504 may have been applied.
 /// This call is blocking.
-pub(crate) fn client(config: &Config) -> Result<Client, BoxError> {
-    let authorization = config.auth_layer()?;
-    let identity = Identity::load(&config.auth_info, authorization.is_some())?;
+pub(crate) fn client(config: &Config, credentials: Credentials) -> Result<Client, BoxError> {
+    let identity = Identity::load(&config.auth_info, credentials.certificate().as_deref())?;
     let expires_at = identity.as_ref().and_then(|it| it.expires_at);
     let tls = Tls::new(config, identity)?;
     let dialer = dialer(config.proxy_url.as_ref(), &tls)?;
@@ -38,7 +38,7 @@ pub(crate) fn client(config: &Config) -> Result<Client, BoxError> {
     let pool = hyper_util::client::legacy::Builder::new(TokioExecutor::new());
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
-        .option_layer(authorization)
+        .map_request(move |request| credentials.authorize(request))
         .layer(config.extra_headers_layer()?)
         .map_err(BoxError::from)
         .service(pool.build::<_, Body>(connector));
