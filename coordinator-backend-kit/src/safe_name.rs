@@ -38,3 +38,16 @@ pub fn safe_name(text: &str) -> String {
     }
     name
 }
+
+/// Reverses [`safe_name`], unless the text was too long and had to be hashed.
+#[cfg(any(feature = "clockless", feature = "records"))]
+pub(crate) fn original_text(name: &str) -> Option<String> {
+    let mut pieces = name.split('_');
+    let mut bytes = pieces.next()?.as_bytes().to_vec();
+    for piece in pieces {
+        let (escape, rest) = piece.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(escape, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8(bytes).ok()
+}

@@ -7,12 +7,13 @@ use std::time::Duration;
 use coordinator_core::__private::{NextChange, STORE_KEY, first_change};
 use coordinator_core::{
     Acquisition, AssignmentError, AssignmentStore, BadRequest, BoxError, Checkpoint,
-    CheckpointError, CheckpointStore, Claim, Epoch, Eviction, FencingToken, Group, Guarantees,
-    Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
-    LockBackend, LockCapabilities, LockError, MAX_DOCUMENT_BYTES, MAX_POSITION_BYTES, MemberId,
-    MembershipError, MembershipStore, MemoryId, PlannerFence, Position, Release, Renewal, Save,
-    ShardId, Snapshot, StoreChange, StoreId, StoreStatus, StoreTime, StoredCheckpoint,
-    StoredDocument, Swap, Swapped, Versions, async_trait, check_key, check_keyspace, check_member,
+    CheckpointError, CheckpointKeyspaces, CheckpointStore, Claim, Epoch, Eviction, FencingToken,
+    Group, Guarantees, Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key,
+    Keyspace, Leave, Load, LockBackend, LockCapabilities, LockError, MAX_DOCUMENT_BYTES,
+    MAX_POSITION_BYTES, MemberId, MembershipError, MembershipStore, MemoryId, PlannerFence,
+    Position, Release, Renewal, Save, ShardId, Snapshot, StoreChange, StoreId, StoreStatus,
+    StoreTime, StoredCheckpoint, StoredDocument, Swap, Swapped, Versions, async_trait, check_key,
+    check_keyspace, check_member,
 };
 
 use crate::store_error::StoreError;
@@ -225,6 +226,13 @@ pub trait CheckpointRequests: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, StoreError>> + Send
     {
         self.list(group, keyspace)
+    }
+    /// See [`CheckpointStore::checkpoint_keyspaces`]. Returns `None` (the default) if unsupported.
+    fn checkpoint_keyspaces(
+        &self,
+        _group: &Group,
+    ) -> impl Future<Output = Result<Option<CheckpointKeyspaces>, StoreError>> + Send {
+        async { Ok(None) }
     }
     /// See [`CheckpointStore::list_version`].
     fn list_version(&self, _group: &Group, _keyspace: &Keyspace) -> Option<u64> {
@@ -589,6 +597,14 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
         let request = self.requests.list(group, keyspace);
         let list = optional(check_keyspace(group, keyspace), request).await;
         list.map_err(|error| error.into_checkpoint_error("list", keyspace))
+    }
+
+    async fn checkpoint_keyspaces(
+        &self,
+        group: &Group,
+    ) -> Result<CheckpointKeyspaces, CheckpointError> {
+        let keyspaces = optional(group.check(), self.requests.checkpoint_keyspaces(group)).await;
+        keyspaces.map_err(|error| error.into_checkpoint_error("list", &"*".into()))
     }
 
     async fn peek(

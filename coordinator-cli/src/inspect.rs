@@ -22,7 +22,9 @@ mod schedule;
 mod schedule_summary;
 mod schedules;
 mod screen;
+mod seed;
 mod serve;
+pub(crate) mod state;
 mod status;
 mod watch;
 mod work;
@@ -254,8 +256,9 @@ impl Command {
         } else {
             let builder = Node::builder(target.group.as_str()).member("operator");
             let backend = target.connect_as(self.access(), self.writes()).await?;
-            self.run_as(&builder.backend(backend).operator().await?)
-                .await
+            let operator = builder.backend(backend).operator().await?;
+            state::warn_if_marked(&operator).await;
+            self.run_as(&operator).await
         };
         let is_closed_pipe = |error: &std::io::Error| error.kind() == ErrorKind::BrokenPipe;
         match outcome {
@@ -276,6 +279,8 @@ impl Command {
     fn access(&self) -> Access {
         match self {
             Self::Watch(_) | Self::Serve(_) | Self::Bus(bus::Command::Tail(_)) => Access::Follow,
+            // The store may be as new as the keyspace.
+            Self::Checkpoint(checkpoint::Command::Reset(it)) if it.is_seeding() => Access::Own,
             Self::Resize(_)
             | Self::Checkpoint(checkpoint::Command::Reset(_) | checkpoint::Command::Delete(_)) => {
                 Access::Intervene

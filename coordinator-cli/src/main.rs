@@ -63,6 +63,8 @@ enum Command {
     Store(store::Store),
     Restored(store::Restored),
     #[command(flatten)]
+    State(inspect::state::Command),
+    #[command(flatten)]
     Inspect(inspect::Command),
     #[command(flatten)]
     Shell(shell::Command),
@@ -103,6 +105,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Migrate(migrate) => migrate.run(target.wait().await).await,
         Command::Store(store) => store.run(&target).await,
         Command::Restored(restored) => restored.run(&target).await,
+        Command::State(command) => command.run(&target).await,
         Command::Inspect(command) => command.run(&target).await,
         Command::Shell(command) => command.run(Arguments::command()),
     }

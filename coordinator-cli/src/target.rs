@@ -81,6 +81,14 @@ impl Target {
         }
     }
 
+    /// Selects the same group in another store.
+    pub(crate) fn with_url(&self, url: &str) -> Self {
+        Self {
+            backend: Some(url.into()),
+            ..self.clone()
+        }
+    }
+
     /// Returns the URL, including its password.
     pub(crate) fn url(&self) -> anyhow::Result<String> {
         match &self.backend {

@@ -376,6 +376,14 @@ pub trait ClusterBus: Send + Sync + 'static {
     fn capabilities(&self) -> Capabilities {
         Capabilities::new()
     }
+
+    /// Lists the topics that start with `prefix` and have durable messages, even if this connection
+    /// isn't durable. Returns `None` if the bus can't tell. Not part of the public API.
+    #[doc(hidden)]
+    async fn __stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError> {
+        let _ = prefix;
+        Ok(None)
+    }
 }
 
 /// A raw subscription to a bus. The node adds gap detection on top of it.

@@ -1,6 +1,6 @@
 //! Fenced checkpoints, which record each shard's progress.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -119,6 +119,26 @@ pub struct StoredCheckpoint {
     pub position: Option<Position>,
 }
 
+/// The result of [`CheckpointStore::checkpoint_keyspaces`]. Collect it from an iterator of names.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CheckpointKeyspaces {
+    /// The keyspaces that have checkpoints.
+    pub names: BTreeSet<Keyspace>,
+    /// Further keyspaces, for which the store only has the shortened name that the backend kit's
+    /// `safe_name` returns.
+    pub hashed: BTreeSet<String>,
+}
+
+impl FromIterator<Keyspace> for CheckpointKeyspaces {
+    fn from_iter<I: IntoIterator<Item = Keyspace>>(names: I) -> Self {
+        Self {
+            names: names.into_iter().collect(),
+            hashed: BTreeSet::new(),
+        }
+    }
+}
+
 /// The result of [`CheckpointStore::load`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Load {
@@ -195,6 +215,8 @@ impl StoreTime {
 ///    earlier than the last lost write.
 /// 9. `delete` is optional. It never deletes a checkpoint whose fence is above `up_to`. A deleted
 ///    checkpoint counts as never claimed.
+/// 10. `checkpoint_keyspaces` is optional. It lists every keyspace of the group in which a shard has
+///     been claimed, whether or not the keyspace has an assignment.
 ///
 /// # Fencing
 /// A former owner is fenced off only once a higher token has *claimed* the shard, so call `load`
@@ -238,6 +260,18 @@ pub trait CheckpointStore: Send + Sync + 'static {
     ) -> Result<BTreeMap<ShardId, StoredCheckpoint>, CheckpointError> {
         let _ = group;
         Err(CheckpointError::rejected("list", keyspace, UNSUPPORTED))
+    }
+
+    /// `async fn checkpoint_keyspaces(&self, group) -> Result<CheckpointKeyspaces, _>`
+    ///
+    /// Lists the keyspaces that have checkpoints. Exports and imports need this. It isn't atomic and
+    /// may be slow. The default implementation returns `Rejected`.
+    async fn checkpoint_keyspaces(
+        &self,
+        group: &Group,
+    ) -> Result<CheckpointKeyspaces, CheckpointError> {
+        let _ = group;
+        Err(CheckpointError::rejected("list", "*", UNSUPPORTED))
     }
 
     /// `async fn peek(&self, group, keyspace, shard) -> Result<Option<StoredCheckpoint>, _>`

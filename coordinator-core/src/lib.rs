@@ -85,8 +85,8 @@ pub use bus::{
 };
 pub use bytes::Bytes;
 pub use checkpoint::{
-    Checkpoint, CheckpointStore, Load, MAX_POSITION_BYTES, Position, Save, StoreTime,
-    StoredCheckpoint,
+    Checkpoint, CheckpointKeyspaces, CheckpointStore, Load, MAX_POSITION_BYTES, Position, Save,
+    StoreTime, StoredCheckpoint,
 };
 pub use controls::{Controls, PinTarget, Work};
 pub use document::{
@@ -150,6 +150,7 @@ pub mod __private {
     pub use crate::lock::STORE_KEY;
     pub use crate::lock::first_change;
     pub use crate::machine::planner::directives::Directives;
+    pub use crate::machine::planner::item_space::unowned_item_set;
     pub use crate::machine::planner::preview::Preview;
     pub use crate::time::NextChange;
     #[cfg(feature = "serde")]

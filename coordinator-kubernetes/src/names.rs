@@ -88,6 +88,11 @@ impl Names {
         self.select(WATCHED_LABEL, "true", RecordName::is_watched)
     }
 
+    /// Returns the query string that selects all of the store's own Leases.
+    pub(crate) fn select_all(&self) -> String {
+        format!("labelSelector={PREFIX_LABEL}%3D{}", self.prefix)
+    }
+
     fn select(
         &self,
         label: &str,

@@ -120,6 +120,25 @@ impl ClocklessStore for LeaseStore {
             .await
     }
 
+    async fn names(&self, prefix: &str) -> Result<Option<Vec<RecordName>>, BoxError> {
+        let first_page = format!(
+            "{}?{}&limit=500",
+            self.api.leases(),
+            self.names.select_all()
+        );
+        let (mut path, mut found) = (first_page.clone(), Vec::new());
+        loop {
+            let page: ObjectList<Lease> = self.api.get(&path).await?;
+            let names = page.iter().filter_map(|it| self.names.record(&it.metadata));
+            found.extend(names.filter(|it| it.as_str().starts_with(prefix)));
+            match page.metadata.continue_.filter(|it| !it.is_empty()) {
+                // The token is URL-safe base64.
+                Some(token) => path = format!("{first_page}&continue={token}"),
+                None => return Ok(Some(found)),
+            }
+        }
+    }
+
     async fn swap(
         &self,
         name: &RecordName,

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use coordinator_backend_kit::{CheckpointRequests, StoreError};
 use coordinator_core::__private::NextChange;
 use coordinator_core::{
-    Checkpoint, FencingToken, Group, Keyspace, Load, Save, ShardId, StoreTime, StoredCheckpoint,
+    Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Save, ShardId, StoreTime,
+    StoredCheckpoint,
 };
 
 use crate::connection::Connection;
@@ -69,6 +70,19 @@ impl CheckpointRequests for Connection {
             let records = state.data.checkpoints.range(keys);
             let stored = records.filter_map(|(key, record)| Some((key.2, record.stored()?)));
             Ok(Some(stored.collect()))
+        })
+        .await
+    }
+
+    async fn checkpoint_keyspaces(
+        &self,
+        group: &Group,
+    ) -> Result<Option<CheckpointKeyspaces>, StoreError> {
+        let group = group.clone();
+        self.request(move |state| {
+            let records = state.data.checkpoints.iter();
+            let claimed = records.filter(|(key, it)| key.0 == group && it.stored().is_some());
+            Ok(Some(claimed.map(|(key, _)| key.1.clone()).collect()))
         })
         .await
     }

@@ -7,7 +7,8 @@ use coordinator_backend_kit::CheckpointRequests;
 use coordinator_core::__private::SCHEDULE_PREFIX;
 use coordinator_core::rules::CheckpointRecord;
 use coordinator_core::{
-    Checkpoint, FencingToken, Group, Keyspace, Load, Save, ShardId, StoreTime, StoredCheckpoint,
+    Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Save, ShardId, StoreTime,
+    StoredCheckpoint,
 };
 
 use crate::address::Address;
@@ -61,6 +62,30 @@ impl CheckpointRequests for Checkpoints {
                 .filter_map(|(shard, it)| shard.parse().ok().zip(it.stored()))
                 .collect(),
         ))
+    }
+
+    async fn checkpoint_keyspaces(
+        &self,
+        group: &Group,
+    ) -> StoreResult<Option<CheckpointKeyspaces>> {
+        let prefix = Address::checkpoint(group, &"".into(), None);
+        // No UTF-8 text contains this byte, so it sorts after every name.
+        let end = [prefix.scope.as_bytes(), &[0xFF]].concat();
+        // `DISTINCT` would need a temporary table, because only a prefix of the column is indexed.
+        let sql = "SELECT scope FROM {p}_record \
+                   WHERE kind = ? AND scope > ? AND scope < ? AND body IS NOT NULL";
+        let select = Statement::new(sql)
+            .bytes(prefix.kind)
+            .bytes(&prefix.scope)
+            .bytes(end);
+        let mut found = CheckpointKeyspaces::default();
+        for row in self.0.pool.read(select).await? {
+            let scope = row.text(0)?;
+            found
+                .names
+                .extend(scope.strip_prefix(&prefix.scope).map(Keyspace::from));
+        }
+        Ok(Some(found))
     }
 
     async fn replace(

@@ -97,6 +97,7 @@
 //! | `sqlite` | `sqlite:…` URLs for processes on one machine, and the `sqlite` module, with `SqliteConfig` |
 //! | `memory` | `memory:` URLs and the `memory` module, whose `MemoryStore` supports virtual time and fault injection in unit tests |
 //! | `schedule` | `Node::schedule`, for cron schedules with time zones |
+//! | `export` | `Operator::state`, to export, import or move a group |
 //! | `signal` | `signal::terminate()`, a SIGTERM and Ctrl-C future for [`NodeBuilder::shutdown_on`] |
 //! | `metrics` | the metrics in [`telemetry`], reported through the `metrics` crate |
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -108,6 +109,8 @@ pub mod __private;
 mod bus;
 mod election;
 mod errors;
+#[cfg(feature = "export")]
+pub mod export;
 mod lease;
 mod lock;
 mod members;

@@ -28,6 +28,16 @@ pub const RECORDS: &[Check] = &[
 #[cfg(feature = "schedule")]
 pub const EXPRESSIONS: &[Check] = &[("expression", crate::schedule::properties::expression)];
 
+/// The checks for exported files.
+#[cfg(feature = "export")]
+pub const EXPORTS: &[Check] = &[("export", crate::export::properties::file)];
+
+/// Returns valid exports.
+#[cfg(feature = "export")]
+pub fn export_seeds() -> Vec<Vec<u8>> {
+    vec![crate::export::properties::SAMPLE.to_vec()]
+}
+
 /// Returns valid inputs for the formats that the recorded releases don't contain.
 pub fn seeds() -> Vec<Vec<u8>> {
     let message = ElectionMessage::HandOverTerm {
@@ -88,4 +98,10 @@ fn mutated_messages_and_records_round_trip_or_are_rejected() {
 #[test]
 fn mutated_expressions_have_consistent_due_times_or_are_rejected() {
     coordinator_inputs::test_all(EXPRESSIONS, &coordinator_inputs::seeds::crontabs());
+}
+
+#[cfg(feature = "export")]
+#[test]
+fn mutated_exports_round_trip_or_are_rejected() {
+    coordinator_inputs::test_all(EXPORTS, &export_seeds());
 }

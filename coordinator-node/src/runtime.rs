@@ -2,6 +2,7 @@
 //! Nothing here depends on a feature module.
 
 pub(crate) mod active_work;
+pub(crate) mod admission;
 pub(crate) mod backend_call;
 pub(crate) mod call_slot;
 pub(crate) mod clock;
@@ -10,6 +11,7 @@ pub(crate) mod control_store;
 pub(crate) mod failure_reports;
 pub(crate) mod failures;
 pub(crate) mod fields;
+pub(crate) mod group_mark;
 pub(crate) mod history;
 pub(crate) mod local_claims;
 pub(crate) mod logins;

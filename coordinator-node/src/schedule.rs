@@ -16,6 +16,8 @@ pub(crate) mod poller;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod properties;
 mod record;
+#[cfg(feature = "export")]
+pub(crate) mod relocation;
 mod report;
 mod scheduler;
 mod settings;

@@ -19,6 +19,8 @@ mod closures;
 mod draining;
 mod election;
 mod errors;
+#[cfg(feature = "export")]
+mod export;
 mod failed_work;
 mod handoff;
 mod history;

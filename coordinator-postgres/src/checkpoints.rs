@@ -7,8 +7,8 @@ use std::sync::Arc;
 use coordinator_backend_kit::CheckpointRequests;
 use coordinator_core::__private::SCHEDULE_PREFIX;
 use coordinator_core::{
-    Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoreTime,
-    StoredCheckpoint,
+    Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Position, Save, ShardId,
+    StoreTime, StoredCheckpoint,
 };
 
 use crate::assignments::keyspace_id;
@@ -26,6 +26,10 @@ const ANNOUNCE: &str = "select {schema}.announce_claim($1, $2, $3)";
 const SAVE: &str =
     "select verdict, fenced_by from {schema}.save_checkpoint($1, $2, $3, $4, $5, $6, $7)";
 const LIST: &str = "select shard, fence, position from {schema}.checkpoint where keyspace_id = $1";
+/// Pages by the primary key, so that no statement holds up the session's heartbeats for long.
+const KEYSPACES: &str = "select distinct on (keyspace_id) keyspace_id::text as id, keyspace \
+    from {schema}.checkpoint where group_name = $1 and keyspace_id > $2::text::uuid \
+    order by keyspace_id limit 5000";
 /// Skips a locked row instead of waiting, which would block heartbeats on the same session.
 const REPLACE: &str = "insert into {schema}.checkpoint as c \
         (keyspace_id, shard, group_name, keyspace, fence, position, saved_at) \
@@ -155,6 +159,24 @@ impl CheckpointRequests for Checkpoints {
             list.insert(ShardId::new(shard), StoredCheckpoint { fence, position });
         }
         Ok(Some(list))
+    }
+
+    async fn checkpoint_keyspaces(
+        &self,
+        group: &Group,
+    ) -> Result<Option<CheckpointKeyspaces>, StoreError> {
+        let (mut found, mut after) = (CheckpointKeyspaces::default(), "0".repeat(32));
+        loop {
+            let parameters: [&dyn Param; _] = [&group.as_str(), &after.as_str()];
+            let rows = self.connections.call(KEYSPACES, &parameters).await?;
+            let Some(last) = rows.last() else {
+                return Ok(Some(found));
+            };
+            last.read::<&str>(0)?.clone_into(&mut after);
+            for row in &rows {
+                found.names.insert(row.read::<&str>(1)?.into());
+            }
+        }
     }
 
     async fn replace(

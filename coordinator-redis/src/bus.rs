@@ -25,6 +25,7 @@ use coordinator_core::{
 
 use crate::connections::Connections;
 use crate::names::Names;
+use crate::scan::scan_keys;
 use channels::Channels;
 use database::DatabaseHeader;
 use live_feed::LiveFeed;
@@ -144,6 +145,14 @@ impl ClusterBus for RedisBus {
         let (live, log) = tokio::try_join!(live, log).map_err(failed)?;
         let feed = Box::new(CombinedFeed { live, log });
         Ok(pubsub.shutdown.guard_feed(feed))
+    }
+
+    async fn __stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError> {
+        let pattern = self.connections.names.log_pattern(prefix.name());
+        let keys = scan_keys(&self.connections, &pattern).await;
+        let keys = keys.map_err(|error| error.into_bus_error("list", prefix))?;
+        let topics = keys.iter().filter_map(|key| Names::topic_of_log(key));
+        Ok(Some(topics.map(Topic::named).collect()))
     }
 
     fn capabilities(&self) -> Capabilities {

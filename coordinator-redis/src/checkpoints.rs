@@ -6,11 +6,11 @@ use bytes::Bytes;
 use coordinator_backend_kit::{CheckpointRequests, StoreError};
 use coordinator_core::__private::SCHEDULE_PREFIX;
 use coordinator_core::{
-    Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoreTime,
-    StoredCheckpoint,
+    Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Position, Save, ShardId,
+    StoreTime, StoredCheckpoint,
 };
 
-use crate::names::Tag;
+use crate::names::{Tag, prefix_pattern};
 use crate::reply::{Value, part, split_head};
 use crate::requests::Requests;
 use crate::scan::scan;
@@ -20,6 +20,7 @@ use crate::verdict::Verdict;
 static LOAD: Script = script!(Unchecked, "checkpoint_load");
 static SAVE: Script = script!(Unchecked, "checkpoint_save");
 static LIST: Script = script!(Unchecked, "checkpoint_list").reads();
+static KEYSPACES: Script = script!(Unchecked, "checkpoint_keyspaces").reads();
 static REPLACE: Script = script!(Unchecked, "checkpoint_replace");
 static DELETE: Script = script!(Unchecked, "checkpoint_delete");
 static STORE_TIME: Script = script!(ChecksIdentity, "store_time").reads();
@@ -105,6 +106,18 @@ impl CheckpointRequests for Requests {
             list.insert(shard, StoredCheckpoint { fence, position });
         }
         Ok(Some(list))
+    }
+
+    async fn checkpoint_keyspaces(
+        &self,
+        group: &Group,
+    ) -> Result<Option<CheckpointKeyspaces>, StoreError> {
+        let tag = self.tag(group);
+        let prefix = checkpoints_key(&tag, "");
+        let args = [prefix_pattern(&String::from_utf8_lossy(&prefix)).into()];
+        let rows = scan(&self.connections, &KEYSPACES, (&tag, prefix), &args).await?;
+        let names = rows.iter().map(|row| row.text().map(Keyspace::from));
+        Ok(Some(names.collect::<Result<_, _>>()?))
     }
 
     async fn replace(

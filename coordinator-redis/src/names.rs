@@ -59,6 +59,17 @@ impl Names {
         format!("{{{}:*}}:identity:", self.namespace)
     }
 
+    /// Returns a `SCAN` pattern that matches the log of every topic that starts with `prefix`.
+    pub(crate) fn log_pattern(&self, prefix: &str) -> String {
+        prefix_pattern(self.tag(prefix).0.trim_end_matches('}')) + "}:log:"
+    }
+
+    /// Returns the topic that a log's key belongs to.
+    pub(crate) fn topic_of_log(key: &str) -> Option<String> {
+        let (_, escaped) = key.strip_suffix("}:log:")?.split_once(':')?;
+        Some(escaped.replace("%7D", "}").replace("%25", "%"))
+    }
+
     /// Returns the `ACL SETUSER` command that grants everything the backend needs, apart from the
     /// target keys of fenced writes. An empty `user` means the default user.
     pub(crate) fn acl_command(&self, user: &str) -> String {
@@ -85,6 +96,18 @@ impl Names {
         let tag = channel.split_inclusive(|byte| *byte == b'}').next();
         [tag.unwrap_or_default(), suffix.as_bytes()].concat().into()
     }
+}
+
+/// Returns a `SCAN` pattern that matches the keys that start with `prefix`.
+pub(crate) fn prefix_pattern(prefix: &str) -> String {
+    let mut pattern = String::new();
+    for letter in prefix.chars() {
+        if matches!(letter, '*' | '?' | '[' | ']' | '\\') {
+            pattern.push('\\');
+        }
+        pattern.push(letter);
+    }
+    pattern + "*"
 }
 
 /// A hash tag, including braces.

@@ -1,8 +1,11 @@
-//! Reads large keys in pages to avoid blocking the server.
+//! Reads large keys and lists of keys in pages to avoid blocking the server.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
 
+use crate::client::words;
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::reply::{Value, part, split_head};
@@ -28,4 +31,33 @@ pub(crate) async fn scan(
         }
         cursor = next.to_owned().into();
     }
+}
+
+/// Finds the keys that match a pattern, on every primary.
+pub(crate) async fn scan_keys(
+    connections: &Connections,
+    pattern: &str,
+) -> Result<BTreeSet<String>, StoreError> {
+    let (mut nodes, mut keys) = (connections.client.cluster_primaries(), BTreeSet::new());
+    if nodes.is_empty() {
+        nodes.push(connections.client.clone());
+    }
+    for node in nodes {
+        let mut cursor = "0".to_owned();
+        loop {
+            let scan = words(&["SCAN", &cursor, "MATCH", pattern, "COUNT", "5000"]);
+            let reply = node.command(scan).await?;
+            keys.extend(
+                part(reply.list()?, 1)?
+                    .texts()?
+                    .into_iter()
+                    .map(str::to_owned),
+            );
+            part(reply.list()?, 0)?.text()?.clone_into(&mut cursor);
+            if cursor == "0" {
+                break;
+            }
+        }
+    }
+    Ok(keys)
 }

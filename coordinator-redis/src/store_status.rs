@@ -15,6 +15,7 @@ use crate::connections::Connections;
 use crate::identity::{IdentityCheck, MaxTtlStatus};
 use crate::names::Tag;
 use crate::reply::{ScriptReply, part};
+use crate::scan::scan_keys;
 use crate::script::{Script, script};
 use crate::verdict::Verdict;
 
@@ -139,19 +140,9 @@ async fn apply(connections: &Connections, tag: &Tag, args: Vec<Bytes>) -> Result
 /// Finds the hash tags that have an identity in a cluster. The janitor's index isn't reliable
 /// enough for this, because it is on a different node and may have been lost or restored.
 async fn tags_with_identity(connections: &Connections) -> Result<BTreeSet<Tag>, StoreError> {
-    let (pattern, mut tags) = (connections.names.identity_pattern(), BTreeSet::new());
-    for node in connections.client.cluster_primaries() {
-        let mut cursor = "0".to_owned();
-        loop {
-            let scan = words(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", "5000"]);
-            let reply = node.command(scan).await?;
-            let keys = part(reply.list()?, 1)?.texts()?;
-            tags.extend(keys.into_iter().filter_map(Tag::of_identity));
-            part(reply.list()?, 0)?.text()?.clone_into(&mut cursor);
-            if cursor == "0" {
-                break;
-            }
-        }
-    }
-    Ok(tags)
+    let keys = scan_keys(connections, &connections.names.identity_pattern()).await?;
+    Ok(keys
+        .iter()
+        .filter_map(|key| Tag::of_identity(key))
+        .collect())
 }

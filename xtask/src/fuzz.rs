@@ -12,7 +12,7 @@ pub(crate) const AS_RUSTC: &str = "XTASK_AS_RUSTC";
 
 pub(crate) const MANIFEST: [&str; 2] = ["--manifest-path", "tests/fuzz/Cargo.toml"];
 
-const TARGETS: [&str; 5] = ["urls", "crontabs", "frames", "records", "bridge"];
+const TARGETS: [&str; 6] = ["urls", "crontabs", "frames", "records", "exports", "bridge"];
 const DEFAULT_SECONDS: u32 = 600;
 
 /// The dependencies that do part of our parsing. Instrumenting the others would only slow down the

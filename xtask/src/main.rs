@@ -130,7 +130,7 @@ Usage: cargo xtask <command> [arguments]
                            --write           Also save the results to target/mutants/report.md
                            --tree            Only create the mutated workspace copy, for manual runs
   fuzz [TARGET..]        Fuzz the parsers with libFuzzer, which requires a C++ compiler. The targets
-                         are urls, crontabs, frames, records and bridge
+                         are urls, crontabs, frames, records, exports and bridge
                            --seconds N       Run each target for this long [default: 600]
   sql                    Generate the next Postgres migration from coordinator-postgres/sql/current
                            --check           Fail if it is stale, or if a released migration changed

@@ -10,7 +10,8 @@ use std::time::Duration;
 use coordinator_core::__private::SCHEDULE_REQUESTS;
 use coordinator_core::rules::CheckpointRecord;
 use coordinator_core::{
-    Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoredCheckpoint,
+    Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Position, Save, ShardId,
+    StoredCheckpoint,
 };
 use tokio::time::{Instant, sleep_until};
 use xxhash_rust::xxh3::Xxh3;
@@ -20,7 +21,9 @@ use super::name::{Kind, RecordName};
 use super::namespace::StoreResult;
 use super::update::{Body, Check};
 use crate::mutex::Mutex;
+use crate::safe_name::original_text;
 use crate::store_adapter::CheckpointRequests;
+use crate::store_error::StoreError;
 
 /// How much unused allowance a process can accumulate.
 const BURST: Duration = Duration::from_secs(30);
@@ -174,6 +177,25 @@ impl CheckpointRequests for Checkpoints {
         };
         let deleted = records.namespace.delete(&name, &record.entry.revision);
         deleted.await.map(Some)
+    }
+
+    async fn checkpoint_keyspaces(
+        &self,
+        group: &Group,
+    ) -> StoreResult<Option<CheckpointKeyspaces>> {
+        let prefix = Kind::Checkpoint.folder(&[group.as_str()]);
+        let names = self.handle.records().namespace.store.names(&prefix).await;
+        let Some(names) = names.map_err(StoreError::from_read)? else {
+            return Ok(None);
+        };
+        let mut found = CheckpointKeyspaces::default();
+        for escaped in names.iter().filter_map(|it| it.as_str().split('.').nth(2)) {
+            match original_text(escaped) {
+                Some(name) => found.names.insert(name.into()),
+                None => found.hashed.insert(escaped.to_owned()),
+            };
+        }
+        Ok(Some(found))
     }
 
     async fn replace(

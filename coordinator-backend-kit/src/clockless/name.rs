@@ -5,7 +5,7 @@ use std::fmt;
 use coordinator_core::__private::{CHECKPOINT_PREFIX, SCHEDULE_PREFIX, SCHEDULE_REQUESTS};
 use coordinator_core::Key;
 
-use crate::safe_name::safe_name;
+use crate::safe_name::{original_text, safe_name};
 
 /// What a record stores. This is the first segment of its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,14 +113,7 @@ impl RecordName {
 
     /// Recovers the last segment of the key, unless it was too long and had to be hashed.
     pub(super) fn unescape(&self) -> Option<String> {
-        let mut pieces = self.0.rsplit('.').next()?.split('_');
-        let mut bytes = pieces.next()?.as_bytes().to_vec();
-        for piece in pieces {
-            let (escape, rest) = piece.split_at_checked(2)?;
-            bytes.push(u8::from_str_radix(escape, 16).ok()?);
-            bytes.extend(rest.bytes());
-        }
-        String::from_utf8(bytes).ok()
+        original_text(self.0.rsplit('.').next()?)
     }
 }
 

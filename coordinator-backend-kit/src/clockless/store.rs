@@ -94,6 +94,16 @@ pub trait ClocklessStore: Send + Sync + 'static {
     /// Reads the records in a [folder](RecordName::folder). You can treat it as a name prefix.
     async fn list(&self, folder: &str) -> Result<Listing, BoxError>;
 
+    /// `async fn names(&self, prefix: &str) -> Result<Option<Vec<RecordName>>, BoxError>`
+    ///
+    /// Lists the names that start with `prefix`, which may span many folders. Only exports and
+    /// imports need this, and they allow it a minute. The default returns `None`, which means
+    /// unsupported.
+    async fn names(&self, prefix: &str) -> Result<Option<Vec<RecordName>>, BoxError> {
+        let _ = prefix;
+        Ok(None)
+    }
+
     /// `async fn swap(&self, name, expected, write) -> Result<Option<Revision>, BoxError>`
     ///
     /// Writes a record if its revision matches `expected`, where `None` means that the record must

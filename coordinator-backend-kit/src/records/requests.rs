@@ -10,10 +10,11 @@ use coordinator_core::rules::{
     RequestContext,
 };
 use coordinator_core::{
-    Acquisition, Bytes, Checkpoint, Claim, Epoch, Eviction, FencingToken, Group, Heartbeat,
-    HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
-    LockCapabilities, MemberId, MemoryId, PlannerFence, Release, Renewal, Save, ShardId, Snapshot,
-    StoreChange, StoreStatus, StoreTime, StoredCheckpoint, StoredDocument, Swap, Swapped, Versions,
+    Acquisition, Bytes, Checkpoint, CheckpointKeyspaces, Claim, Epoch, Eviction, FencingToken,
+    Group, Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave,
+    Load, LockCapabilities, MemberId, MemoryId, PlannerFence, Release, Renewal, Save, ShardId,
+    Snapshot, StoreChange, StoreStatus, StoreTime, StoredCheckpoint, StoredDocument, Swap, Swapped,
+    Versions,
 };
 use futures_util::future::try_join_all;
 use tokio::sync::Semaphore;
@@ -559,6 +560,14 @@ impl CheckpointRequests for Tables {
             shard.parse().ok().zip(it.stored())
         });
         stored.await.map(Some)
+    }
+
+    async fn checkpoint_keyspaces(
+        &self,
+        group: &Group,
+    ) -> StoreResult<Option<CheckpointKeyspaces>> {
+        let names = self.checkpoints.children(group.as_str()).await?;
+        Ok(Some(names.into_iter().map(Keyspace::from).collect()))
     }
 
     async fn replace(

@@ -82,6 +82,13 @@ pub(super) fn encode<R: Kind>(
         .into()
 }
 
+/// Returns one segment of a record's key.
+pub(super) fn key_segment(value: &[u8], index: usize) -> Option<String> {
+    let header = value.split(|byte| *byte == b'\n').next()?;
+    let header: Value = serde_json::from_slice(header).ok()?;
+    header["key"][index].as_str().map(str::to_owned)
+}
+
 /// Returns the key and the record, with its times converted to the wall clock of `now`.
 pub(super) fn decode<R: Kind>(
     value: &[u8],

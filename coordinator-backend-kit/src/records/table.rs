@@ -3,7 +3,7 @@
 //! Requests for the same record from the same runtime are batched into one swap, so they never
 //! conflict.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ use tokio::time::{Instant, sleep};
 use super::identity::{Identity, damaged};
 use super::namespace::{Namespace, with_timeout};
 use super::store::Record;
-use super::stored_record::{Kind, decode, encode};
+use super::stored_record::{Kind, decode, encode, key_segment};
 use super::timestamp::{STEP_TOLERANCE, Timestamp};
 use crate::mutex::Mutex;
 use crate::per_runtime::PerRuntime;
-use crate::safe_name::{KEPT_BYTES, safe_name};
+use crate::safe_name::{KEPT_BYTES, original_text, safe_name};
 use crate::store_error::StoreError;
 
 /// How long a batch keeps running after all its callers are canceled, so that the next request sees
@@ -146,6 +146,24 @@ impl<R: Kind> Table<R> {
             }
         }
         Ok(picked.into_iter().collect())
+    }
+
+    /// Returns the second segment of every key whose first is `parent`.
+    pub(super) async fn children(&self, parent: &str) -> Result<BTreeSet<String>, StoreError> {
+        let (namespace, start) = (&self.namespace, Self::name(&[parent, ""]));
+        let names = namespace.store.names(&start).await;
+        let mut children = BTreeSet::new();
+        for name in names.map_err(StoreError::from_read)? {
+            let Some(rest) = name.strip_prefix(&start) else {
+                continue;
+            };
+            if let Some(child) = rest.split('.').next().and_then(original_text) {
+                children.insert(child);
+            } else if let Some(stored) = with_timeout(namespace.load(&name)).await? {
+                children.insert(key_segment(&stored.value, 1).ok_or_else(|| damaged(&name))?);
+            }
+        }
+        Ok(children)
     }
 
     /// Returns the names to list, along with their records if the store supports searching.

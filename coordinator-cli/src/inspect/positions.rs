@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::fleet::{self, Keyspace, part};
 use super::output::{Output, counted, note, print, print_json};
+use super::seed::{self, NewWork};
 use super::work::{Located, WORK_HELP, WorkId, WorkName};
 
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,6 +33,8 @@ pub(crate) struct Reset {
     #[arg(long)]
     live: bool,
     #[command(flatten)]
+    new: NewWork,
+    #[command(flatten)]
     output: Output,
 }
 
@@ -42,22 +45,58 @@ fn work_name(text: &str) -> Result<WorkName, String> {
 
 impl Reset {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        if self.is_seeding() {
+            return self.seed(operator).await;
+        }
         if let Some(name) = &self.work {
-            return self
-                .reset_one(operator, &name.locate(operator).await?)
-                .await;
+            let located = name
+                .locate(operator)
+                .await
+                .inspect_err(|_| self.suggest_seeding())?;
+            return self.reset_one(operator, &located).await;
         }
         let name = self
             .all
             .as_deref()
             .context("expected a shard, an item or --all")?;
-        let keyspace = fleet::keyspace(operator, name).await?;
+        let keyspace = fleet::keyspace(operator, name)
+            .await
+            .inspect_err(|_| self.suggest_seeding())?;
         let previous = self.reset(operator, &keyspace, None).await?;
         let done = format!(
             "reset {} of `{name}`",
             counted(previous.len(), keyspace.noun())
         );
         report(self.output, &done, name, &previous)
+    }
+
+    pub(super) fn is_seeding(&self) -> bool {
+        self.new.is_set()
+    }
+
+    fn suggest_seeding(&self) {
+        if self.to.is_some() {
+            note(seed::HINT);
+        }
+    }
+
+    async fn seed(&self, operator: &Operator) -> Result<()> {
+        let (name, selected) = self.new.select(self.work.as_ref(), self.all.as_deref())?;
+        let existing = match self.work.as_ref().filter(|_| self.new.new_item) {
+            Some(item) => item.locate(operator).await.ok(),
+            None => None,
+        };
+        let (name, previous) =
+            if let Some(Located { keyspace, work }) = existing.filter(|it| it.keyspace.item_set) {
+                let previous = self.reset(operator, &keyspace, Some(&work)).await?;
+                (keyspace.name, previous)
+            } else {
+                let previous = seed::seed(operator, &name, selected, self.to.as_ref()).await?;
+                (name.to_string(), previous)
+            };
+        let noun = if self.new.new_item { "item" } else { "shard" };
+        let done = format!("seeded {} of `{name}`", counted(previous.len(), noun));
+        report(self.output, &done, &name, &previous)
     }
 
     async fn reset_one(&self, operator: &Operator, located: &Located) -> Result<()> {
@@ -68,7 +107,9 @@ impl Reset {
                 .placement()
                 .checkpoint(&*keyspace.name, work.clone())
                 .await?;
-            stored.ok_or(unknown)?;
+            stored
+                .ok_or(unknown)
+                .inspect_err(|_| self.suggest_seeding())?;
         }
         let previous = match work {
             Work::Shard(shard) if !self.live => {

@@ -8,11 +8,12 @@ mod run;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use coordinator_node::Operator;
+use coordinator_node::{Operator, ScheduleStatus};
 use tokio::time::{Instant, sleep};
 
 use self::pause::{Change, paused};
-use super::output::{date_time, print};
+use super::fleet::none;
+use super::output::{date_time, note, print};
 use super::runs;
 
 const CANCEL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -75,12 +76,13 @@ Exit codes with --wait:
     #[command(after_help = "Examples:
   coordinator schedule reset backup")]
     Reset(Name),
-    /// Delete a retired schedule and its history
+    /// Delete retired schedules and their history
     ///
-    /// First stop the members that run it, or remove it from their crontab.
+    /// First stop the members that run a schedule, or remove it from their crontab.
     #[command(after_help = "Examples:
-  coordinator schedule remove backup")]
-    Remove(Name),
+  coordinator schedule remove backup
+  coordinator schedule remove --retired")]
+    Remove(Removal),
     /// Print an expression's next due times, without connecting to a store
     #[command(after_help = "Examples:
   coordinator schedule next '0 3 * * MON-FRI' --time-zone Europe/Berlin
@@ -104,6 +106,17 @@ pub(crate) struct Selection {
     all: bool,
 }
 
+#[derive(clap::Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Removal {
+    /// The schedules, as listed by `coordinator schedules`
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Remove every job that `coordinator schedules` lists as retired
+    #[arg(long)]
+    retired: bool,
+}
+
 impl Command {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         match self {
@@ -119,7 +132,7 @@ impl Command {
                 None => Change::Resume.apply_to_all(operator).await,
             },
             Self::Reset(Name { name }) => reset(operator, &name).await,
-            Self::Remove(Name { name }) => remove(operator, &name).await,
+            Self::Remove(removal) => remove(operator, removal).await,
             Self::Next(command) => command.run(),
         }
     }
@@ -179,13 +192,29 @@ async fn reset(operator: &Operator, name: &str) -> Result<()> {
     print(&format!("reset `{name}`; {next}"))
 }
 
-async fn remove(operator: &Operator, name: &str) -> Result<()> {
-    let result = operator.schedule(name).remove().await;
-    result.map_err(|error| runs::request_failed("remove", name, error))?;
-    // The members of a spread schedule can't be detected between runs.
-    print(&format!(
-        "removed `{name}`; it will reappear if a member still runs it"
-    ))
+async fn remove(operator: &Operator, Removal { mut names, retired }: Removal) -> Result<()> {
+    if retired {
+        let reports = operator.schedules().await?.into_iter();
+        names.extend(
+            reports
+                .filter(|it| it.status == ScheduleStatus::Retired)
+                .map(|it| it.state.name),
+        );
+    }
+    if names.is_empty() {
+        note(&none(operator, "retired schedules"));
+    }
+    // A closed stdout ends the command successfully, so it must not cut the list short.
+    let mut printed = Ok(());
+    for name in &names {
+        let result = operator.schedule(name).remove().await;
+        result.map_err(|error| runs::request_failed("remove", name, error))?;
+        // The members of a spread schedule can't be detected between runs.
+        printed = printed.and(print(&format!(
+            "removed `{name}`; it will reappear if a member still runs it"
+        )));
+    }
+    printed
 }
 
 async fn next_run(operator: &Operator, name: &str) -> Result<String> {

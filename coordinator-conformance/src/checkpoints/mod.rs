@@ -3,6 +3,7 @@
 mod claims;
 mod client;
 mod deletion;
+mod listing;
 mod model;
 mod positions;
 mod saves;
@@ -59,6 +60,9 @@ macro_rules! __checkpoints_checks {
             deletion::a_deletion_spares_newer_claims ["checkpoints 9", "N5"]
                 "If the store deletes checkpoints, it keeps one that a higher token has claimed, and \
                  treats a deleted one as never claimed.";
+            listing::every_claimed_keyspace_is_listed ["checkpoints 10"]
+                "If the store lists checkpoint keyspaces, it includes all of the group's under \
+                 their exact names, and none of another group's.";
             time::connections_share_a_clock ["checkpoints 8"]
                 "If the store reports its time, all connections read the same advancing clock, in \
                  Unix milliseconds.";

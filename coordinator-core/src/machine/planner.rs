@@ -41,7 +41,7 @@
 mod dense;
 pub(crate) mod directives;
 mod fixed;
-mod item_space;
+pub(crate) mod item_space;
 mod items;
 mod next_deadline;
 mod pins;

@@ -9,6 +9,7 @@
 //!   it with the release (I9).
 //! - It delays a release until in-flight renewals have completed or timed out (W6).
 //! - It fails acquire requests locally while a required guarantee is missing.
+//! - It refuses grants in a group that has moved or is partly imported (Z2).
 //! - It withdraws campaigns and shortens drain timeouts during shutdown (W8).
 //! - It delays a `try_acquire` until this node's pending releases of the same key have completed.
 

@@ -285,6 +285,7 @@ impl Driver {
         self.dispatch(Event::JoinAnswered { request, answer });
         if let Some(snapshot) = snapshot {
             self.apply_snapshot(snapshot);
+            self.check_admission();
             self.report_started();
         }
         if let Some(error) = error {
@@ -353,6 +354,9 @@ impl Driver {
         telemetry::count(telemetry::HEARTBEATS, 1, &[("outcome", outcome)]);
         let alive = matches!(answer, BeatAnswer::Alive { .. });
         self.dispatch(Event::BeatAnswered { request, answer });
+        if alive && current {
+            self.check_admission();
+        }
         if alive
             && current
             && let Some(snapshot) = snapshot
@@ -449,5 +453,8 @@ impl Driver {
 
     fn update_state(&self, change: impl FnOnce(&mut MembershipState)) {
         self.shared.state.send_modify(change);
+        let current = self.shared.state.borrow().incarnation;
+        let admission = &self.shared.context.admission;
+        admission.set_membership(current.map(|it| (it.incarnation, it.until)));
     }
 }

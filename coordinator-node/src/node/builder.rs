@@ -229,8 +229,8 @@ impl NodeBuilder {
     /// If you drop the future, the node may remain listed as a member until its TTL expires.
     ///
     /// # Errors
-    /// Fails if a setting is invalid, a required guarantee is missing, the member name is taken, or
-    /// the store is unavailable.
+    /// Fails if a setting is invalid, a required guarantee is missing, the member name is taken,
+    /// the store is unavailable, or the group has moved to another store.
     pub async fn start(self) -> Result<Node, StartError> {
         self.start_node().await
     }

@@ -18,6 +18,7 @@ use crate::election::handover::Handovers;
 use crate::election::vote::Voters;
 use crate::errors::{ShutdownError, StartError};
 use crate::members::Membership;
+use crate::runtime::backend_call::call_within;
 use crate::runtime::context::Context;
 use crate::runtime::opened_store::StoreHandle;
 use crate::runtime::portable::{sleep, timeout};
@@ -74,6 +75,7 @@ impl NodeInner {
         // Stop all tasks if startup fails or is canceled, so nothing keeps sending heartbeats.
         let stop_unless_started = context.stopping.clone().drop_guard();
         let membership = Membership::start(&context, profile).await?;
+        check_admission(&context, &membership).await?;
         let keyspaces = Keyspaces::new(&context, &membership);
         let bus = Bus::start(&context);
         let handovers = Handovers::new(&context, bus.clone());
@@ -128,6 +130,21 @@ impl NodeInner {
             shut_down.await.clone()
         })
     }
+}
+
+/// Fails if the group has moved or is partly imported (Z2). If the mark can't be read now, the node
+/// starts anyway, and reads it before it uses a lease.
+async fn check_admission(context: &Context, membership: &Membership) -> Result<(), StartError> {
+    let read = call_within(context.timing.request_timeout(), context.admission.read());
+    let Ok(Ok(Some(why))) = read.await else {
+        return Ok(());
+    };
+    drop(timeout(LAST_REPLIES_TIMEOUT, membership.leave()).await);
+    Err(StartError::Rejected {
+        group: context.group.clone(),
+        what: "the store",
+        source: why.into(),
+    })
 }
 
 impl NodeServices {

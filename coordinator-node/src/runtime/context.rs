@@ -19,6 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::errors::AcquireError;
 use crate::runtime::active_work::{ActiveWork, WorkKind};
+use crate::runtime::admission::Admission;
 use crate::runtime::backend_call::catch_backend_panic;
 use crate::runtime::clock::{SystemClock, WatchedClock};
 use crate::runtime::failures::Failures;
@@ -65,6 +66,7 @@ pub(crate) struct Context {
     pub(crate) holds_leases: bool,
     pub(crate) instance: Instance,
     pub(crate) backend: Backend,
+    pub(crate) admission: Admission,
     pub(crate) clock: Arc<WatchedClock>,
     pub(crate) tasks: Tasks,
     /// The membership's TTL and margin, which are also the defaults for elections and locks.
@@ -132,6 +134,7 @@ impl Context {
         let executor = executor.unwrap_or_else(|| Arc::new(TokioExecutor::current()));
         let failures = Arc::new(Failures::new(clock.clone()));
         let context = Self {
+            admission: Admission::new(&group, &backend),
             group,
             has_static_name: static_name.is_some(),
             member_id: static_name.unwrap_or_else(|| format!("member-{instance}").into()),

@@ -24,7 +24,7 @@ pub(crate) trait Row: Clone + PartialEq + Serialize + DeserializeOwned {
     const KEYSPACE: &str;
 }
 
-/// Marks a schedule as existing, because stores can't list their keyspaces of checkpoints.
+/// Marks a schedule as existing, because listing a store's keyspaces is slow and optional.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Listing {}
 

@@ -49,6 +49,9 @@ pub(super) struct Ledger {
     pub(super) created: Option<Timestamp>,
     /// The store's latest data loss that this record accounts for.
     pub(super) intact_since: Option<Timestamp>,
+    /// Set by an import, until a leader has accounted for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) doubt: Option<Doubt>,
     /// The UTC offset at [`Record::after`], in seconds, according to the writer's tzdata.
     pub(super) offset: Option<i32>,
     pub(super) spread: bool,
@@ -75,6 +78,15 @@ pub(super) struct Ledger {
     pub(super) older_failure: Option<Box<Entry>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) description: Option<String>,
+}
+
+/// A period whose runs may have started on the store that the record was exported from (Z6).
+///
+/// Older versions ignore this, so [`Record::after`] is also advanced to the end of the period.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct Doubt {
+    pub(super) after: Timestamp,
+    pub(super) until: Timestamp,
 }
 
 /// Orders the versions of a record. It is zero if 0.1.1 wrote the record.
@@ -124,7 +136,10 @@ impl Record {
         if record.is_legacy()
             && let Some(last) = &record.last
         {
-            record.ledger = last.to_ledger();
+            record.ledger = Ledger {
+                doubt: record.ledger.doubt,
+                ..last.to_ledger()
+            };
         }
         Ok(record)
     }

@@ -156,7 +156,12 @@ fn operation(call: Call<'_>) -> Option<&'static str> {
         Call::Lead(_) => "lead",
         Call::Swap(_) => "swap",
         Call::Save(_) => "save",
-        Call::Holders(_) | Call::Keyspaces(_) | Call::List(_) | Call::Peek(_) => "list",
+        Call::Holders(_)
+        | Call::Keyspaces(_)
+        | Call::List(_)
+        | Call::Peek(_)
+        | Call::CheckpointKeyspaces(_)
+        | Call::StoredTopics => "list",
         Call::Replace(_) => "replace",
         Call::Delete(_) => "delete",
         Call::StoreTime(_) => "store_time",

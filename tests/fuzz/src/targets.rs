@@ -49,6 +49,7 @@ impl Target {
                 ],
                 &[seeds::records(), kit::record_seeds(), node::seeds()],
             ),
+            "exports" => Self::new(&[node::EXPORTS], &[node::export_seeds()]),
             "bridge" => Self::new(&[REQUESTS], &[requests::seeds()]),
             _ => return None,
         })

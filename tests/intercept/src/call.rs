@@ -45,10 +45,12 @@ pub enum Call<'a> {
     Peek(&'a Keyspace),
     Replace(&'a Keyspace),
     Delete(&'a Keyspace),
+    CheckpointKeyspaces(&'a Group),
     StoreTime(&'a Group),
 
     Publish(&'a [Frame]),
     Subscribe(&'a [Topic]),
+    StoredTopics,
 }
 
 /// What happens to a request.

@@ -10,12 +10,12 @@ use std::time::Duration;
 use coordinator_core::__private::{NextChange, STORE_KEY};
 use coordinator_core::{
     Acquisition, AssignmentError, AssignmentStore, BusError, Capabilities, Checkpoint,
-    CheckpointError, CheckpointStore, Claim, ClusterBus, Epoch, Eviction, Feed, FeedEvent,
-    FencingToken, Frame, Group, Guarantees, Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join,
-    Joined, Key, Keyspace, Leave, Load, LockBackend, LockCapabilities, LockError, MemberId,
-    MembershipError, MembershipStore, MemoryId, PlannerFence, Release, Renewal, Save, ShardId,
-    Snapshot, Start, StoreChange, StoreId, StoreStatus, StoreTime, StoredCheckpoint,
-    StoredDocument, Swap, Swapped, Topic, Versions, async_trait,
+    CheckpointError, CheckpointKeyspaces, CheckpointStore, Claim, ClusterBus, Epoch, Eviction,
+    Feed, FeedEvent, FencingToken, Frame, Group, Guarantees, Heartbeat, HeartbeatOutcome, Holder,
+    Incarnation, Join, Joined, Key, Keyspace, Leave, Load, LockBackend, LockCapabilities,
+    LockError, MemberId, MembershipError, MembershipStore, MemoryId, PlannerFence, Release,
+    Renewal, Save, ShardId, Snapshot, Start, StoreChange, StoreId, StoreStatus, StoreTime,
+    StoredCheckpoint, StoredDocument, Swap, Swapped, Topic, Versions, async_trait,
 };
 
 use crate::call::{Action, Call, Failure};
@@ -243,6 +243,8 @@ forward! {
                 group: &Group, keyspace: &Keyspace, shard: ShardId, up_to: FencingToken
             ) -> bool
                 = Call::Delete(keyspace), keyspace.clone();
+            checkpoint_keyspaces as checkpoint_keyspaces(group: &Group) -> CheckpointKeyspaces
+                = Call::CheckpointKeyspaces(group), ANY.into();
             store_time as store_time(group: &Group) -> Option<StoreTime>
                 = Call::StoreTime(group), ANY.into();
         }
@@ -260,6 +262,8 @@ forward! {
                 = Call::Publish(batch), topic_or_any(batch.first().map(|frame| &frame.topic));
             subscribe as subscribe(topics: &[Topic], start: Start) -> Box<dyn Feed>
                 = Call::Subscribe(topics), topic_or_any(topics.first()), then wrap_feed;
+            __stored_topics as stored_topics(prefix: &Topic) -> Option<Vec<Topic>>
+                = Call::StoredTopics, prefix.clone();
         }
         properties {
             capabilities as bus_capabilities() -> Capabilities;

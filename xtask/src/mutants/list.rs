@@ -93,6 +93,9 @@ impl Edit {
     }
 }
 
+const MOVES: &str = "a simulated fleet has one store; the node's tests interrupt a move before each \
+                     write, and race it with other processes";
+
 /// Rules that forbid an outcome but have no mutant, with the reason for each.
 pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     (
@@ -256,6 +259,11 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("Y4", CLOCKLESS),
     ("Y5", CLOCKLESS),
     ("Y6", CLOCKLESS),
+    ("Z2", MOVES),
+    ("Z3", MOVES),
+    ("Z4", MOVES),
+    ("Z5", MOVES),
+    ("Z6", MOVES),
     ("W9", RELEASER),
     ("W10", RELEASER),
     (

@@ -4,4 +4,5 @@ mod beside;
 mod common;
 mod fixture;
 mod kubernetes;
+mod moves;
 mod mysql;

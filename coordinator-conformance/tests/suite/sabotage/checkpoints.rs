@@ -8,8 +8,8 @@ use std::time::Duration;
 use coordinator_conformance::Fixture;
 use coordinator_conformance::checkpoints::CHECKS;
 use coordinator_core::{
-    Checkpoint, CheckpointError, CheckpointStore, FencingToken, Group, Keyspace, Load,
-    MAX_POSITION_BYTES, Position, Save, ShardId, StoreId, StoreTime, async_trait,
+    Checkpoint, CheckpointError, CheckpointKeyspaces, CheckpointStore, FencingToken, Group,
+    Keyspace, Load, MAX_POSITION_BYTES, Position, Save, ShardId, StoreId, StoreTime, async_trait,
 };
 use tokio::time::Instant;
 
@@ -101,6 +101,8 @@ crate::saboteurs! {
     store_ids_differ_between_connections = StoresAreConnections => [connections_name_their_store];
     /// Deletes a checkpoint whatever its fence.
     newer_claims_are_deleted = DeletesAnything => [a_deletion_spares_newer_claims];
+    /// Leaves items' keyspaces out of its listing.
+    items_are_not_listed = OmitsItems => [every_claimed_keyspace_is_listed];
     /// Doesn't implement `store_time`, which is allowed.
     a_store_without_a_clock_passes = NoClock => [];
     /// Reports each client's own time.
@@ -321,6 +323,20 @@ impl CheckpointStore for Saboteur {
             _ => return Err(CheckpointError::rejected("delete", keyspace, "unsupported")),
         };
         self.inner.delete(group, keyspace, shard, up_to).await
+    }
+
+    /// The other flaws leave this unsupported, which is allowed.
+    async fn checkpoint_keyspaces(
+        &self,
+        group: &Group,
+    ) -> Result<CheckpointKeyspaces, CheckpointError> {
+        let mut found = self.inner.checkpoint_keyspaces(group).await?;
+        match self.flaw {
+            Flaw::Nothing => {}
+            Flaw::OmitsItems => found.names.retain(|it| !it.as_str().starts_with('$')),
+            _ => return Err(CheckpointError::rejected("list", "*", "unsupported")),
+        }
+        Ok(found)
     }
 
     async fn store_time(&self, group: &Group) -> Result<Option<StoreTime>, CheckpointError> {

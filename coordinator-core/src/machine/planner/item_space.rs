@@ -5,9 +5,10 @@
 
 use super::proposal::Proposal;
 use crate::assignment::MAX_DOCUMENT_BYTES;
-use crate::document::{Document, Slot};
-use crate::items::ItemList;
-use crate::numbers::Epoch;
+use crate::document::{Document, Layout, Slot};
+use crate::items::{ITEM_SET_BYTES, ItemList, item_bytes};
+use crate::numbers::{Epoch, FencingToken};
+use crate::routing::Routing;
 
 /// How much a slot grows when it stops sharing its token. New items leave that much room.
 const GROWTH_BYTES: usize = 3;
@@ -26,6 +27,28 @@ pub(super) fn room(document: &Document, limit: usize) -> usize {
 /// Returns the room that an item needs for its name, its owner and its growth.
 pub(super) fn new_item_bytes(name: &str) -> usize {
     name.len() + 4 + GROWTH_BYTES
+}
+
+/// Returns an item set in which nothing has an owner yet. If a planner couldn't run all of the items
+/// within `limit` bytes, returns how many of them fit.
+pub fn unowned_item_set(
+    planner: FencingToken,
+    items: &ItemList,
+    limit: usize,
+) -> Result<Document, usize> {
+    let empty = Document::new(planner, Layout::Fixed { shards: 1 }, Routing::default());
+    let empty = empty.with_items([None]);
+    let (room, mut encoded, mut reserved) = (room(&empty, limit), 0, 0);
+    let excess = items.iter().position(|name| {
+        encoded += new_item_bytes(name);
+        reserved += item_bytes(name);
+        encoded > room || reserved > ITEM_SET_BYTES
+    });
+    match excess {
+        Some(fitting) => Err(fitting),
+        None if items.is_empty() => Ok(empty),
+        None => Ok(empty.with_items(items.iter().cloned().map(Some).collect::<Vec<_>>())),
+    }
 }
 
 /// Returns how many of the listed items aren't in the document.

@@ -27,6 +27,7 @@ impl Driver {
             *highest = floor.max(*highest);
         }
         let missing = self.context.missing_guarantee();
+        let context = self.context.clone();
         let acquire = self.call(move |locks, claim| async move {
             if let Some(guarantee) = missing {
                 // The store provided this guarantee at startup. Don't acquire new leases until the
@@ -35,8 +36,17 @@ impl Driver {
                     format!("the store no longer provides the required guarantee `{guarantee}`");
                 return Err(LockError::unavailable("acquire", &claim.key, error));
             }
+            let admission = &context.admission;
+            if let Some(why) = admission.lasting_refusal().await {
+                return Err(LockError::rejected("acquire", &claim.key, why));
+            }
             Ok(match locks.acquire(&claim).await? {
-                Acquisition::Granted(token) => Event::Granted { request, token },
+                Acquisition::Granted(token) => {
+                    if !admission.is_admitted(context.now()) {
+                        Box::pin(admission.confirm_grant(&*locks, &claim, token)).await?;
+                    }
+                    Event::Granted { request, token }
+                }
                 Acquisition::HeldBy(holder) => Event::Held { request, holder },
             })
         });

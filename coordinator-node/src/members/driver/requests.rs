@@ -22,8 +22,13 @@ impl Driver {
             join.profile = pending.profile.clone();
             pending.profile_version
         };
-        let store = self.store.clone();
-        let call = async move { store.join(&join).await };
+        let (store, context) = (self.store.clone(), context.clone());
+        let call = async move {
+            match context.admission.lasting_refusal().await {
+                Some(why) => Err(MembershipError::rejected("join", &join.group, why)),
+                None => store.join(&join).await,
+            }
+        };
         self.request(now, "join", call, move |driver, response| {
             driver.joined(request, profile_version, response);
         });
@@ -74,6 +79,25 @@ impl Driver {
         let now = self.shared.context.now();
         let read = async move { store.snapshot(&group).await };
         self.request(now, "read", read, Self::snapshot_read);
+    }
+
+    /// Reads the group's mark unless this incarnation already has, and leaves a closed group (Z2).
+    /// The node makes the first read itself, as part of its startup.
+    pub(super) fn check_admission(&mut self) {
+        let context = self.shared.context.clone();
+        let now = context.now();
+        if self.started.is_some() || context.admission.is_admitted(now) {
+            return;
+        }
+        self.requests.push(Box::pin(async move {
+            // A failed read is repeated after the next heartbeat.
+            let read = context.response(now, context.admission.read()).await;
+            Box::new(move |driver: &mut Self| {
+                if let Ok(Ok(Some(_))) = read {
+                    driver.abandon();
+                }
+            }) as Reply
+        }));
     }
 
     /// Sends a request. If there is no response within the trust window, the outcome is unknown

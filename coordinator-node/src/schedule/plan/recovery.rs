@@ -28,11 +28,14 @@ impl<'a> Plan<'a> {
         view: &View,
         started: Timestamp,
     ) -> Self {
-        let record = record.unwrap_or_else(|| new_record(definition, view, started));
+        let mut record = record.unwrap_or_else(|| new_record(definition, view, started));
+        let doubt = record.ledger.doubt.take();
+        record.after = doubt.map_or(record.after, |it| it.after);
         let mut plan = Self::new(definition, record);
         let reported =
             (view.intact_since).filter(|at| Some(*at) != plan.record.ledger.intact_since);
         let lost_at = reported.or(rolled_back.then_some(view.now));
+        let lost_at = lost_at.max(doubt.map(|it| it.until));
         plan.close_abandoned_attempt();
         if plan.record.is_legacy() {
             plan.adopt_requests(view);

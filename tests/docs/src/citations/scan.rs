@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::tree;
 
 /// The letters that rule and scenario IDs start with.
-const LETTERS: &str = "TKIPQRFDVGSNCOJUWELMHBY";
+const LETTERS: &str = "TKIPQRFDVGSNCOJUWELMHBYZ";
 
 /// Directories to skip.
 const EXCLUDED: &[&str] = &[
@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn words_that_resemble_ids_are_ignored() {
-        let text = "// SHA1, U128, B2B, T01, e1, Z9, and K2's own.\n";
+        let text = "// SHA1, U128, B2B, T01, e1, X9, and K2's own.\n";
         assert_eq!(found("x/src/a.rs", text), [("K2".to_owned(), Place::Code)]);
     }
 }

@@ -64,6 +64,26 @@ fn a_running_job_survives_being_moved_and_deleted() {
 }
 
 #[test]
+fn all_retired_jobs_can_be_removed_at_once() {
+    let job = |name| format!("# coordinator: name={name}\n@every 1s echo {name} ran\n");
+    let (lab, names) = (Lab::new(), ["kept", "first", "second"]);
+    let mut member = start(&lab, &names.map(job).concat());
+    for name in names {
+        member.until_printed(&format!("{name} ran"));
+    }
+    reload(&lab, &member, &job("kept"));
+    wait_for("two retired jobs", || {
+        let all = schedules(&lab, None);
+        all.into_iter()
+            .filter(|it| it["status"] == "retired")
+            .nth(1)
+    });
+    let removed = lab.expect("schedule remove --retired", 0, "");
+    assert_eq!(removed.matches("removed `").count(), 2, "{removed}");
+    assert!(!lab.expect("schedules", 0, "kept").contains("retired"));
+}
+
+#[test]
 fn an_edited_job_waits_for_its_previous_run() {
     // Without a name, editing the command also renames the job.
     for annotation in ["# coordinator: name=job", ""] {

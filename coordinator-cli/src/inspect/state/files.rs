@@ -1,0 +1,82 @@
+//! Opens the files that `export` writes and `import` reads.
+
+use std::fs::File;
+use std::io::{IsTerminal as _, Read as _, Stdout, Write, stdin, stdout};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use coordinator_node::export::ExportFile;
+use tempfile::NamedTempFile;
+
+/// How every export starts.
+const SIGNATURE: &[u8] = br#"{"type":"coordinator_export""#;
+
+pub(super) fn read(path: &Path) -> Result<ExportFile> {
+    Ok(if path == Path::new("-") {
+        ExportFile::read(stdin().lock())?
+    } else {
+        ExportFile::read(File::open(path)?)?
+    })
+}
+
+pub(super) enum Destination {
+    Stdout(Stdout),
+    /// A pipe or a device.
+    Special(File),
+    /// A file that is renamed once it is complete, so that a failure keeps the previous backup.
+    Draft(NamedTempFile, PathBuf),
+}
+
+impl Destination {
+    pub(super) fn open(path: Option<&Path>) -> Result<Self> {
+        match path.filter(|it| *it != Path::new("-")) {
+            Some(path) => {
+                Self::at(path).with_context(|| format!("cannot write `{}`", path.display()))
+            }
+            None => Ok(Self::Stdout(stdout())),
+        }
+    }
+
+    fn at(path: &Path) -> Result<Self> {
+        let path = match path.metadata() {
+            Ok(found) if found.is_file() => {
+                let mut start = Vec::new();
+                File::open(path)?
+                    .take(SIGNATURE.len() as u64)
+                    .read_to_end(&mut start)?;
+                // The file could even be the store itself.
+                ensure!(
+                    SIGNATURE.starts_with(&start),
+                    "the file exists and is not an export; choose another name"
+                );
+                path.canonicalize()?
+            }
+            Ok(_) => return Ok(Self::Special(File::create(path)?)),
+            Err(_) => path.to_owned(),
+        };
+        Ok(Self::Draft(
+            NamedTempFile::new_in(path.with_file_name("."))?,
+            path,
+        ))
+    }
+
+    pub(super) fn is_terminal(&self) -> bool {
+        matches!(self, Self::Stdout(it) if it.is_terminal())
+    }
+
+    pub(super) fn writer(&mut self) -> &mut (dyn Write + Send) {
+        match self {
+            Self::Stdout(output) => output,
+            Self::Special(file) => file,
+            Self::Draft(draft, _) => draft.as_file_mut(),
+        }
+    }
+
+    pub(super) fn finish(self) -> Result<()> {
+        if let Self::Draft(draft, path) = self {
+            draft.as_file().sync_all()?;
+            draft.persist(path)?;
+        }
+        Ok(())
+    }
+}

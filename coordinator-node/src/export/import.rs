@@ -1,0 +1,292 @@
+//! Writes an export into a group that stays closed until the copy has been verified (Z3).
+
+use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::time::Duration;
+
+use coordinator_core::__private::{CHECKPOINT_PREFIX, ControlRecord, SCHEDULE_PREFIX};
+use coordinator_core::{
+    AssignmentError, Bytes, Epoch, FencingToken, Keyspace, LockError, Position, ShardId,
+    StoreChange, StoredCheckpoint, Swap, Swapped,
+};
+use futures_util::future::try_join_all;
+
+use super::error::StateError;
+use super::file::ExportFile;
+use super::record::Record;
+use super::report::{Outcome, Step};
+use super::store::{CONCURRENCY, Checkpoints, Store, timestamp};
+use super::{Result, checks};
+use crate::runtime::control_store;
+use crate::runtime::group_mark::{Mark, Phase};
+use crate::schedule::relocation::Relocation;
+
+pub(super) async fn import_file(store: &Store<'_>, file: &ExportFile) -> Result<Outcome> {
+    let (contents, mark) = (&file.contents, store.mark().await?);
+    if (mark.phase, mark.id) == (Phase::Imported, contents.checksum) {
+        return Ok(Outcome::AlreadyDone);
+    }
+    checks::ensure_unused(store, &mark, contents.checksum).await?;
+    checks::ensure_fits(store, file).await?;
+    if contents.header.backup {
+        start_quarantine(store).await?;
+    }
+    // Even a fleet that was stopped for the export may have run since then (Z6).
+    let now = timestamp(store.time().await?.unix_millis);
+    let relocation = Relocation::StaleUntil(now.max(contents.header.exported_at));
+    let mark = close(store, mark, contents.checksum).await?;
+    let import = Import {
+        store,
+        file,
+        mark: &mark,
+        relocation,
+    };
+    import.run().await?;
+    open(store, mark).await?;
+    Ok(Outcome::Copied(contents.summary.clone()))
+}
+
+async fn start_quarantine(store: &Store<'_>) -> Result<()> {
+    let restored = || store.locks.change_store(StoreChange::Restored);
+    match store.call(restored, LockError::kind).await {
+        Err(error @ StateError::Rejected { .. }) => Err(StateError::rejected(format!(
+            "the file is a backup of a running fleet, which can only be imported into a store that \
+             can start a quarantine; {error}"
+        ))),
+        started => started,
+    }
+}
+
+/// Marks the group as importing. This also supersedes an earlier attempt that is still running.
+pub(super) async fn close(store: &Store<'_>, old: Mark, id: u64) -> Result<Mark> {
+    let is_resumed = old.phase == Phase::Importing;
+    let new = Mark {
+        revision: old.revision,
+        phase: Phase::Importing,
+        id,
+        copy: if is_resumed { old.copy } else { rand::random() },
+        location: String::new(),
+    };
+    let mark = store.swap_mark(new).await?;
+    // A process may have started just before the mark was written.
+    if let Err(error) = checks::ensure_unused(store, &old, id).await {
+        let revision = mark.revision;
+        drop(store.swap_mark(Mark { revision, ..old }).await);
+        return Err(error);
+    }
+    Ok(mark)
+}
+
+pub(super) async fn open(store: &Store<'_>, mark: Mark) -> Result<()> {
+    let phase = Phase::Imported;
+    store.swap_mark(Mark { phase, ..mark }).await.map(drop)
+}
+
+pub(super) struct Import<'a> {
+    pub(super) store: &'a Store<'a>,
+    pub(super) file: &'a ExportFile,
+    /// The result of [`close`].
+    pub(super) mark: &'a Mark,
+    pub(super) relocation: Relocation,
+}
+
+impl Import<'_> {
+    pub(super) async fn run(&self) -> Result<()> {
+        // Checkpoints go first, because they don't have to wait for a new store's quarantine.
+        self.write_checkpoints().await?;
+        self.write_documents().await?;
+        self.wait_for_clock().await?;
+        self.verify_checkpoints().await?;
+        if self.write_documents().await? {
+            return Err(self.store.changed());
+        }
+        // Older versions ignore the mark.
+        checks::ensure_idle(self.store).await
+    }
+
+    /// A write has no effect if an earlier attempt has made it, because the fence is the same.
+    async fn write_checkpoints(&self) -> Result<()> {
+        let (mut records, mut done) = (self.file.records()?.peekable(), 0);
+        let total = self.file.contents.entries;
+        self.store.report(Step::Writing, done, total);
+        while let Some(batch) = self.next_batch(&mut records, Split::Anywhere)? {
+            let mut writes = Vec::new();
+            for (keyspace, list) in &batch {
+                for (shard, new) in list {
+                    writes.push(self.store.replace(keyspace, *shard, new));
+                }
+            }
+            done += try_join_all(writes).await?.len() as u64;
+            self.store.report(Step::Writing, done, total);
+        }
+        Ok(())
+    }
+
+    /// Writes the assignments and controls that the store doesn't have. Returns whether there were any.
+    async fn write_documents(&self) -> Result<bool> {
+        let (store, mut has_written) = (self.store, false);
+        let planner = FencingToken::new(self.file.contents.highest);
+        for record in self.file.records()? {
+            let record = record?;
+            let document = record.document(planner, store.assignments.max_document_bytes());
+            let Some(document) = document.map_err(StateError::rejected)? else {
+                break;
+            };
+            has_written |= if let Record::Controls(_) = record {
+                let (group, keyspace) = control_store::location(store.group);
+                let swap = Swap::new(group, keyspace, control_store::TOKEN, document);
+                self.write_document(swap, ControlRecord::default().encode())
+                    .await?
+            } else {
+                let swap = Swap::new(store.group.clone(), record.name().into(), planner, document);
+                self.write_document(swap, Bytes::new()).await?
+            };
+        }
+        Ok(has_written)
+    }
+
+    /// Stores a document unless it is already there. A missing one counts as `default`.
+    async fn write_document(&self, mut swap: Swap, default: Bytes) -> Result<bool> {
+        let store = self.store;
+        let stored = store.document(&swap.group, &swap.keyspace).await?;
+        if *stored.as_ref().map_or(&default, |it| &it.document) == swap.document {
+            return Ok(false);
+        }
+        if let Some(stored) = stored {
+            store.confirm_mark(self.mark).await?;
+            swap.expected = Some(stored.epoch);
+        }
+        // Shard tokens are epochs, so this keeps them above the imported fences on any clock (Z5).
+        swap.floor = Some(Epoch::new(self.file.contents.highest));
+        match store
+            .call(|| store.assignments.swap(&swap), AssignmentError::kind)
+            .await?
+        {
+            Swapped::Stored(_) => Ok(true),
+            Swapped::Conflict { .. } | Swapped::Fenced { .. } | Swapped::NotEnded(_) => {
+                Err(store.changed())
+            }
+        }
+    }
+
+    /// The tokens of released leases can't be listed, but K1 limits their lead over the clock (Z5).
+    async fn wait_for_clock(&self) -> Result<()> {
+        let contents = &self.file.contents;
+        let floor = contents.highest + u64::from(contents.header.max_ttl_ms / 2);
+        let mut wait = self.store.wait(Step::Clock);
+        while let Some(left) = floor.checked_sub(self.store.time().await?.unix_millis) {
+            wait.pause(Duration::from_millis(left)).await;
+        }
+        Ok(())
+    }
+
+    async fn verify_checkpoints(&self) -> Result<()> {
+        let (store, total) = (self.store, self.file.contents.entries);
+        store.report(Step::Verifying, 0, total);
+        let mut unexpected = store.checkpoint_keyspaces().await?.names;
+        let (mut records, mut done) = (self.file.records()?.peekable(), 0);
+        while let Some(batch) = self.next_batch(&mut records, Split::BetweenKeyspaces)? {
+            let names: Vec<_> = batch.keys().cloned().collect();
+            let lists = store.list_each(&names).await?;
+            for ((keyspace, wanted), found) in batch.into_iter().zip(lists) {
+                unexpected.remove(&keyspace);
+                done += wanted.len() as u64;
+                self.reconcile(&keyspace, wanted, found).await?;
+            }
+            store.report(Step::Verifying, done, total);
+        }
+        for keyspace in unexpected {
+            let found = store.list(&keyspace).await?;
+            self.reconcile(&keyspace, Checkpoints::new(), found).await?;
+        }
+        Ok(())
+    }
+
+    /// Compares one keyspace, and corrects what an earlier attempt copied before the source changed.
+    async fn reconcile(
+        &self,
+        keyspace: &Keyspace,
+        mut wanted: Checkpoints,
+        found: Checkpoints,
+    ) -> Result<()> {
+        let (store, name) = (self.store, keyspace.as_str());
+        for (shard, found) in found {
+            let wanted = wanted.remove(&shard);
+            let position = wanted.as_ref().and_then(|it| it.position.clone());
+            let is_from_earlier_attempt = match wanted {
+                Some(wanted) if found.fence < wanted.fence => return Err(self.lost(keyspace)),
+                _ if found.position == position => continue,
+                Some(wanted) => {
+                    found.fence == wanted.fence
+                        || found.position.map(|it| self.relocation.apply(name, it)) == position
+                }
+                // Only these can be deleted from a source.
+                None => {
+                    (name.starts_with(CHECKPOINT_PREFIX) || name.starts_with(SCHEDULE_PREFIX))
+                        && found.fence.get() <= self.file.contents.highest
+                }
+            };
+            if !is_from_earlier_attempt {
+                return Err(store.not_empty(vec![format!("{keyspace}/{shard}")]));
+            }
+            // If the group is opened after this check, a new owner's claim makes the write fail.
+            store.confirm_mark(self.mark).await?;
+            let fence = FencingToken::new(found.fence.get() + 1);
+            let new = StoredCheckpoint { fence, position };
+            store.replace(keyspace, shard, &new).await?;
+            if store.list(keyspace).await?.get(&shard) != Some(&new) {
+                return Err(self.lost(keyspace));
+            }
+        }
+        if wanted.is_empty() {
+            Ok(())
+        } else {
+            Err(self.lost(keyspace))
+        }
+    }
+
+    fn lost(&self, keyspace: &Keyspace) -> StateError {
+        StateError::unavailable(format!(
+            "{} lost or changed a checkpoint in `{keyspace}` after it was written",
+            self.store.name
+        ))
+    }
+
+    /// Reads enough checkpoints to keep the store busy, in the form in which it should hold them.
+    fn next_batch(
+        &self,
+        records: &mut Peekable<impl Iterator<Item = Result<Record>>>,
+        split: Split,
+    ) -> Result<Option<BTreeMap<Keyspace, Checkpoints>>> {
+        let (mut batch, mut count) = (BTreeMap::<_, Checkpoints>::new(), 0);
+        while let Some(record) = records.next() {
+            let Record::Checkpoint(entry) = record? else {
+                continue;
+            };
+            let name = entry.keyspace.as_str();
+            let stored = StoredCheckpoint {
+                fence: FencingToken::new(entry.fence),
+                position: entry
+                    .position
+                    .map(|it| self.relocation.apply(name, Position::new(it))),
+            };
+            batch
+                .entry(name.into())
+                .or_default()
+                .insert(ShardId::new(entry.shard), stored);
+            count += 1;
+            let continues = matches!(records.peek(), Some(Ok(next)) if next.name() == name);
+            if count >= CONCURRENCY && (split == Split::Anywhere || !continues) {
+                break;
+            }
+        }
+        Ok((count > 0).then_some(batch))
+    }
+}
+
+/// Where a batch may end.
+#[derive(Clone, Copy, PartialEq)]
+enum Split {
+    Anywhere,
+    BetweenKeyspaces,
+}

@@ -1,0 +1,135 @@
+//! Reads a group into an export, a few keyspaces at a time.
+
+use std::io::Write;
+
+use coordinator_backend_kit::safe_name;
+use coordinator_core::__private::{checkpoint_item, item_checkpoint};
+use coordinator_core::{CheckpointError, CheckpointKeyspaces, Document, Keyspace};
+
+use super::error::StateError;
+use super::file::{Contents, ExportFile, Header, VERSION, Writer, temporary_file};
+use super::record::{ControlList, Entry, Record};
+use super::report::{Step, Summary};
+use super::store::{CONCURRENCY, Store, timestamp};
+use super::{Result, checks};
+use crate::runtime::group_mark::Phase;
+use crate::schedule::relocation::{Relocation, listed_keyspaces};
+
+pub(super) async fn export(store: &Store<'_>, output: &mut (dyn Write + Send)) -> Result<Summary> {
+    let mark = store.mark().await?;
+    if let (Phase::Importing | Phase::Unknown, Some(why)) = (mark.phase, mark.refusal(store.group))
+    {
+        return Err(StateError::rejected(why));
+    }
+    Ok(read(store, output, Step::Reading).await?.summary)
+}
+
+pub(super) async fn read_to_file(store: &Store<'_>) -> Result<ExportFile> {
+    let mut copy = temporary_file()?;
+    let contents = read(store, &mut copy, Step::Reading).await?;
+    Ok(ExportFile { copy, contents })
+}
+
+pub(super) async fn read(
+    store: &Store<'_>,
+    output: &mut (dyn Write + Send),
+    step: Step,
+) -> Result<Contents> {
+    store.report(step, 0, 1);
+    let (status, users) = (store.status().await?, checks::users(store).await?);
+    let (assignments, highest_epoch) = assignments(store).await?;
+    let time = store.time().await?;
+    let header = Header {
+        version: VERSION,
+        group: store.group.to_string(),
+        exported_at: timestamp(time.unix_millis),
+        backup: !users.names.is_empty() || status.quarantine.is_some(),
+        highest_token: users.highest_token.max(highest_epoch),
+        max_ttl_ms: status.max_ttl.as_millis().try_into().unwrap_or(u32::MAX),
+    };
+    let found = keyspaces(store, &assignments).await?;
+    let controls = ControlList::new(store.controls().await?);
+    let mut writer = Writer::start(output, header)?;
+    for record in assignments {
+        writer.write(&record)?;
+    }
+    writer.write(&Record::Controls(controls))?;
+    for keyspace in found.hashed {
+        writer.write(&Record::Omitted { keyspace })?;
+    }
+    let relocation = Relocation::Leaving(time.intact_since.map(timestamp));
+    let (names, mut done) = (Vec::from_iter(found.names), 0);
+    for batch in batches(&names) {
+        let lists = store.list_each(batch).await?;
+        for (keyspace, list) in batch.iter().zip(lists) {
+            for (shard, stored) in list {
+                let position = stored
+                    .position
+                    .map(|it| relocation.apply(keyspace.as_str(), it));
+                writer.write(&Record::Checkpoint(Entry {
+                    keyspace: keyspace.to_string(),
+                    shard: shard.get(),
+                    fence: stored.fence.get(),
+                    position: position.map(|it| it.to_string()),
+                }))?;
+            }
+        }
+        done += batch.len() as u64;
+        store.report(step, done, names.len() as u64);
+    }
+    if store.time().await?.intact_since != time.intact_since {
+        let why = format!(
+            "{} restarted or lost data while it was being read",
+            store.name
+        );
+        return Err(StateError::unavailable(why));
+    }
+    Ok(writer.finish()?)
+}
+
+/// Groups the keyspaces of items, which have one checkpoint each. Any other keyspace can be large.
+fn batches(names: &[Keyspace]) -> Vec<&[Keyspace]> {
+    let is_item = |name: &Keyspace| checkpoint_item(name.as_str()).is_some();
+    let runs = names.chunk_by(|one, next| is_item(one) && is_item(next));
+    runs.flat_map(|run| run.chunks(CONCURRENCY)).collect()
+}
+
+/// Returns the keyspaces and item sets, and their highest epoch.
+async fn assignments(store: &Store<'_>) -> Result<(Vec<Record>, u64)> {
+    let (mut records, mut highest) = (Vec::new(), 0);
+    for name in store.assigned_keyspaces().await? {
+        let Some(stored) = store.document(store.group, &name).await? else {
+            continue;
+        };
+        let document = Document::decode(stored.epoch, &stored.document).map_err(|error| {
+            StateError::rejected(format!("cannot export keyspace `{name}`: {error}"))
+        })?;
+        highest = highest.max(stored.epoch.get()).max(document.planner.get());
+        records.push(Record::of_assignment(name.to_string(), &document));
+    }
+    Ok((records, highest))
+}
+
+/// Lists the keyspaces with checkpoints, and recovers the hashed names that appear elsewhere.
+async fn keyspaces(store: &Store<'_>, assignments: &[Record]) -> Result<CheckpointKeyspaces> {
+    let mut found = store.checkpoint_keyspaces().await?;
+    if found.hashed.is_empty() {
+        return Ok(found);
+    }
+    let mut known = store
+        .call(
+            || Box::pin(listed_keyspaces(store.checkpoints, store.group)),
+            CheckpointError::kind,
+        )
+        .await?;
+    for record in assignments {
+        let name = Keyspace::from(record.name());
+        if let Record::ItemSet { items, .. } = record {
+            known.extend(items.iter().map(|item| item_checkpoint(&name, item).0));
+        }
+        known.push(name);
+    }
+    known.retain(|name| found.hashed.remove(&safe_name(name.as_str())));
+    found.names.extend(known);
+    Ok(found)
+}

@@ -1,0 +1,127 @@
+//! Keeps a node from working in a group that is closed by a [`Mark`] (Z2).
+//!
+//! A move writes the mark and then looks for members. A node that found no mark after joining
+//! therefore needs no further reads for as long as it trusts that membership.
+
+use std::sync::Arc;
+
+use coordinator_backend_kit::Mutex;
+use coordinator_core::{
+    Backend, CheckpointError, CheckpointStore, Claim, FencingToken, Group, Incarnation,
+    LockBackend, LockError, Moment,
+};
+
+use crate::runtime::group_mark::Mark;
+
+pub(crate) struct Admission {
+    group: Group,
+    store: Option<Arc<dyn CheckpointStore>>,
+    has_members: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The current incarnation and the end of its trust window.
+    membership: Option<(Incarnation, Moment)>,
+    finding: Finding,
+}
+
+#[derive(Default)]
+enum Finding {
+    #[default]
+    Unread,
+    Open {
+        /// The incarnation that had joined before the read began.
+        after: Option<Incarnation>,
+    },
+    Closed(String),
+}
+
+impl Admission {
+    pub(crate) fn new(group: &Group, backend: &Backend) -> Self {
+        Self {
+            group: group.clone(),
+            store: backend.checkpoints.clone(),
+            has_members: backend.members.is_some(),
+            state: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn set_membership(&self, membership: Option<(Incarnation, Moment)>) {
+        self.state.lock().membership = membership;
+    }
+
+    /// Returns whether the node may use a grant without reading the mark.
+    pub(crate) fn is_admitted(&self, now: Moment) -> bool {
+        let state = self.state.lock();
+        match (&state.finding, state.membership) {
+            (Finding::Unread, _) => self.store.is_none(),
+            (Finding::Open { after }, Some((current, until))) => {
+                *after == Some(current) && now < until
+            }
+            (Finding::Open { .. }, None) => !self.has_members,
+            (Finding::Closed(_), _) => false,
+        }
+    }
+
+    /// Returns why the group was closed at the last read, if it was.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        match &self.state.lock().finding {
+            Finding::Closed(why) => Some(why.clone()),
+            Finding::Unread | Finding::Open { .. } => None,
+        }
+    }
+
+    /// Like [`Self::refusal`], but first checks whether a known mark has been removed.
+    pub(crate) async fn lasting_refusal(&self) -> Option<String> {
+        let known = self.refusal()?;
+        Box::pin(self.read()).await.unwrap_or(Some(known))
+    }
+
+    /// Reads the mark, and returns why the group is closed, if it is.
+    pub(crate) async fn read(&self) -> Result<Option<String>, CheckpointError> {
+        let Some(store) = &self.store else {
+            return Ok(None);
+        };
+        let after = self.state.lock().membership.map(|(current, _)| current);
+        let refusal = match Mark::read(&**store, &self.group).await {
+            Ok(mark) => mark.refusal(&self.group),
+            // Reading checkpoints is optional for backends, and a role may lack the privilege.
+            Err(CheckpointError::Rejected { .. }) => self.refusal(),
+            Err(error) => return Err(error),
+        };
+        self.state.lock().finding = refusal
+            .clone()
+            .map_or(Finding::Open { after }, Finding::Closed);
+        Ok(refusal)
+    }
+
+    /// Reads the mark for a grant that arrived while the node wasn't admitted, and releases the
+    /// grant if the group is closed.
+    pub(crate) async fn confirm_grant(
+        &self,
+        locks: &dyn LockBackend,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<(), LockError> {
+        // A lease must not depend on the availability of a second store.
+        if self
+            .store
+            .as_ref()
+            .is_none_or(|it| it.store() != locks.store())
+        {
+            return Ok(());
+        }
+        match self.read().await {
+            Ok(None) => Ok(()),
+            Ok(Some(why)) => {
+                // If this fails, the unused lease expires.
+                drop(locks.release(claim, token, None).await);
+                Err(LockError::rejected("acquire", &claim.key, why))
+            }
+            // The lease was granted, so the campaign has to repeat or withdraw its claim.
+            Err(error) => Err(LockError::indeterminate("acquire", &claim.key, error)),
+        }
+    }
+}

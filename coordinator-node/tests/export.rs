@@ -1,0 +1,6 @@
+//! Exporting, importing and moving a group.
+
+mod admission;
+mod fleet;
+mod imports;
+mod moves;

@@ -1,0 +1,143 @@
+//! How nodes find out that their group has moved (Z2).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use coordinator_intercept::{Action, Call, intercept};
+use coordinator_memory::MemoryStore;
+use coordinator_node::{AcquireError, Backend, Node};
+
+use super::fleet::{Fleet, operator};
+use crate::support::{pass, within};
+
+fn lock_only(backend: Backend) -> Backend {
+    Backend {
+        members: None,
+        bus: None,
+        ..backend
+    }
+}
+
+async fn start(backend: Backend) -> Node {
+    Node::builder("test")
+        .backend(backend)
+        .start()
+        .await
+        .unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_was_suspended_during_the_move_does_nothing_until_the_mark_is_removed() {
+    let fleet = Fleet::stopped().await;
+    let (member, link) = (fleet.start(&fleet.old, "a").await, fleet.old.link("a"));
+    link.pause();
+    let error = fleet.move_all().await.unwrap_err().to_string();
+    assert!(error.contains("member a"), "{error}");
+    pass(10.0).await;
+    fleet.move_all().await.unwrap();
+
+    let before = fleet.counts();
+    link.resume();
+    let lock = member.lock("report").try_acquire().await;
+    assert!(
+        matches!(lock, Err(AcquireError::Rejected { .. })),
+        "{lock:?}"
+    );
+    pass(60.0).await;
+    assert_eq!(fleet.counts(), before);
+    let health = member.health();
+    assert!(
+        !health.is_ready()
+            && health
+                .failures
+                .iter()
+                .any(|it| it.error.contains("has moved"))
+    );
+    fleet.run(&fleet.new).await;
+    fleet.audit();
+
+    let before = fleet.counts();
+    operator(&fleet.old)
+        .await
+        .state()
+        .force(true)
+        .unmark()
+        .await
+        .unwrap();
+    pass(60.0).await;
+    assert!(
+        fleet
+            .counts()
+            .iter()
+            .zip(&before)
+            .all(|(new, old)| new > old)
+    );
+    assert_eq!(member.health().failures, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_only_node_that_starts_during_an_outage_checks_its_first_grant() {
+    let fleet = Fleet::stopped().await;
+    fleet.move_all().await.unwrap();
+    let connect = || lock_only(fleet.old.connect("b"));
+    assert!(
+        Node::builder("test")
+            .backend(connect())
+            .start()
+            .await
+            .is_err()
+    );
+    fleet.old.stop();
+    let node = start(connect()).await;
+    fleet.old.start();
+    let error = node.lock("report").acquire().await.unwrap_err().to_string();
+    assert!(error.contains("has moved"), "{error}");
+    let locks = fleet.old.connect("x").locks.unwrap();
+    assert_eq!(
+        locks.holder(&"test/lock/report".into()).await.unwrap(),
+        None
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_mark_is_read_once_even_if_the_store_rejects_the_read() {
+    for (is_member, is_allowed) in [(true, true), (true, false), (false, true), (false, false)] {
+        let (store, reads) = (MemoryStore::new(), Arc::new(AtomicU32::new(0)));
+        let counter = reads.clone();
+        let backend = intercept(store.connect("a"), move |call| {
+            let is_read = matches!(call, Call::Peek(_));
+            counter.fetch_add(is_read.into(), Ordering::SeqCst);
+            if is_read && !is_allowed {
+                Action::rejected("permission denied")
+            } else {
+                Action::Forward
+            }
+        });
+        let node = start(if is_member {
+            backend
+        } else {
+            lock_only(backend)
+        })
+        .await;
+        for _ in 0..5 {
+            drop(node.lock("report").acquire().await.unwrap());
+            pass(20.0).await;
+        }
+        assert_eq!(reads.load(Ordering::SeqCst), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_do_not_depend_on_a_separate_checkpoint_store() {
+    let (store, other) = (
+        MemoryStore::new(),
+        MemoryStore::builder().name("other").build(),
+    );
+    let checkpoints = intercept(other.connect("a"), |_| Action::Hang).checkpoints;
+    let node = start(Backend {
+        checkpoints,
+        ..store.connect("a")
+    })
+    .await;
+    drop(within(1.0, node.lock("report").acquire()).await.unwrap());
+}
