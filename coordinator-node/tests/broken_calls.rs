@@ -37,7 +37,8 @@ fn break_call(backend: &Backend, faulty_call: u32, fault: Fault) -> (Backend, Ar
 async fn a_hanging_checkpoint_save_is_retried() {
     let store = MemoryStore::new();
     let mut backend = store.connect("a");
-    backend.checkpoints = break_call(&backend, 1, Fault::Hangs).0.checkpoints;
+    // The save follows the read of the group's mark and the load.
+    backend.checkpoints = break_call(&backend, 2, Fault::Hangs).0.checkpoints;
     let a = Node::builder("test")
         .backend(backend)
         .start()

@@ -15,7 +15,7 @@ use super::work::{WorkId, WorkName};
 pub(super) const HINT: &str =
     "to set where work that has never run starts, add --new-shards COUNT or --new-item";
 
-/// Without an assignment, only the user knows whether `orders/7` is a shard, an item or a typo.
+// Without an assignment, only the user knows whether `orders/7` is a shard, an item or a typo.
 #[derive(clap::Args)]
 pub(super) struct NewWork {
     /// Seed a keyspace that has never run, and that will have this many shards

@@ -1,6 +1,7 @@
 //! `export`, `import`, `move` and `unmark`.
 
 mod files;
+mod messages;
 mod progress;
 
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use coordinator_node::{Node, Operator};
 use serde_json::json;
 
 use self::files::Destination;
+use self::messages::warn_about_messages;
 use self::progress::with_progress;
 use super::fleet::none;
 use super::output::{Output, counted, listed, note, print, print_json, warn};
@@ -125,7 +127,7 @@ impl Move {
         };
         let source = connect(store, Access::Administer, writes).await?;
         let target = connect(&store.with_url(&self.url), Access::Own, Writes::Allowed).await?;
-        warn_about_messages(&source).await;
+        warn_about_messages(store, &source).await;
         warn_about_max_ttl(&source, &target);
         let (group, url) = (source.group(), without_passwords(&self.url));
         let (state, bar) = with_progress(source.state().force(self.force));
@@ -198,7 +200,7 @@ impl Import {
 async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
     let mut destination = Destination::open(path)?;
     let operator = connect(store, Access::Administer, Writes::Never).await?;
-    warn_about_messages(&operator).await;
+    warn_about_messages(store, &operator).await;
     let (state, bar) = with_progress(operator.state());
     // A progress bar would garble the records.
     let state = if destination.is_terminal() {
@@ -252,19 +254,6 @@ async fn connect(store: &Target, access: Access, writes: Writes) -> Result<Opera
     let builder = Node::builder(store.group.as_str()).member("operator");
     let backend = store.connect_as(access, writes).await?;
     Ok(builder.backend(backend).operator().await?)
-}
-
-async fn warn_about_messages(source: &Operator) {
-    let which = match source.state().stored_topics().await {
-        Ok(Some(topics)) if topics.is_empty() => return,
-        Ok(Some(topics)) => format!("topics: {}", listed(&topics)),
-        Ok(None) => "their topics can't be listed".to_owned(),
-        Err(error) => format!("their topics can't be listed, because {error}"),
-    };
-    warn(&format!(
-        "warning: durable bus messages aren't copied, and their cursors don't work on another \
-         store; {which}"
-    ));
 }
 
 fn warn_about_max_ttl(source: &Operator, target: &Operator) {

@@ -30,7 +30,7 @@ impl Relocation {
         let mut record = old.clone();
         match self {
             Self::Leaving(Some(loss)) if Some(loss) != old.ledger.intact_since => {
-                add_doubt(&mut record, loss)
+                add_doubt(&mut record, loss);
             }
             Self::Leaving(_) => {}
             Self::Current(loss) => record.ledger.intact_since = loss,

@@ -40,10 +40,10 @@ impl Shown {
         // A carriage return can't undo a line that has wrapped.
         let columns = match crossterm::terminal::size() {
             Ok((columns @ 2.., _)) => usize::from(columns) - 1,
-            _ => usize::MAX,
+            _ => 79,
         };
-        let (text, old) = (fit(&line, columns), self.line.len().min(columns));
-        stderr().write_all(format!("{text:old$}\r").as_bytes()).ok();
+        let text = fit(&line, columns) + "\r";
+        stderr().write_all(text.as_bytes()).ok();
         self.line = line;
     }
 }

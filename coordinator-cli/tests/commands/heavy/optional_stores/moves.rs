@@ -86,7 +86,7 @@ fn tour(is_disturbed: bool) {
     let mut cron = work(&store, 1);
     cron.until_printed("tocked");
     store.expect("schedule pause paused", 0, "paused");
-    store.expect("cordon retired-host", 0, "");
+    store.expect("cordon retired-host --force", 0, "");
     // Redis starts in quarantine.
     let [redis_url, postgres_url] = [redis.url(), postgres.url()].map(|it| it + "?max_ttl=10s");
     let targets = [
