@@ -1,4 +1,5 @@
 //! The properties of the export parser.
+#![allow(clippy::unwrap_used, reason = "a violated property panics")]
 
 use coordinator_core::{Document, Epoch, FencingToken, MAX_DOCUMENT_BYTES, Position};
 use jiff::Timestamp;
