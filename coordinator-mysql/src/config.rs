@@ -190,6 +190,8 @@ impl MySqlConfig {
 
     /// Calls `provide` to get the credentials for each new connection. This takes precedence over
     /// the URL's password and [`password_file`](Self::password_file).
+    ///
+    /// While the function is slow, a new connection tries the previous credentials instead of waiting.
     pub fn credentials<F, E>(mut self, provide: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Credentials, E>> + Send + 'static,

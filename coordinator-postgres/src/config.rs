@@ -456,6 +456,8 @@ impl PostgresConfig {
     /// function fails, panics or takes longer than `connect_timeout` (30 s at most), the attempt fails
     /// with [`ConnectError::CredentialProvider`]. A running backend retries with backoff.
     ///
+    /// While the function is slow, a new connection tries the previous credentials instead of waiting.
+    ///
     /// # Examples
     /// ```
     /// use coordinator_node::postgres::{Credentials, PostgresConfig};

@@ -293,6 +293,8 @@ impl RedisConfig {
     /// exceeds `connect_timeout`, the attempt fails with the retryable
     /// [`ConnectError::NoCredentials`].
     ///
+    /// While the function is slow, a new connection tries the previous credentials instead of waiting.
+    ///
     /// ```
     /// use coordinator_node::redis::{Credentials, RedisConfig};
     ///
