@@ -122,8 +122,8 @@ impl GroupState {
         self.plan(target)?.check().await
     }
 
-    /// Lists the group's topics that have durable messages, which a move leaves behind. Returns
-    /// `None` if the bus is durable but can't list them.
+    /// Lists the group's topics that have durable messages, which a move leaves behind. Only
+    /// Redis can list them. For any other bus, this returns `None` if the connection is durable.
     pub async fn stored_topics(&self) -> Result<Option<Vec<String>>> {
         let Some(bus) = &self.context.backend.bus else {
             return Ok(Some(Vec::new()));

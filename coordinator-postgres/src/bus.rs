@@ -281,13 +281,6 @@ impl ClusterBus for PostgresBus {
         Ok(self.shutdown.guard_feed(feed))
     }
 
-    async fn __stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError> {
-        let topics = self.log.topics_with_prefix(prefix.name()).await;
-        topics
-            .map(Some)
-            .map_err(|error| error.into_bus_error("list", prefix))
-    }
-
     fn capabilities(&self) -> Capabilities {
         match self.spill {
             Spill::Overflow => Capabilities::new().inline_limit(MAX_INLINE_BYTES),

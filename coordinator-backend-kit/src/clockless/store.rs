@@ -97,7 +97,7 @@ pub trait ClocklessStore: Send + Sync + 'static {
     /// `async fn names(&self, prefix: &str) -> Result<Option<Vec<RecordName>>, BoxError>`
     ///
     /// Lists the names that start with `prefix`, which may span many folders. Only exports and
-    /// imports need this, and they allow it a minute. The default returns `None`, which means
+    /// imports need this, and it may take minutes. The default returns `None`, which means
     /// unsupported.
     async fn names(&self, prefix: &str) -> Result<Option<Vec<RecordName>>, BoxError> {
         let _ = prefix;

@@ -26,24 +26,8 @@ const HEAD: &str = "select identity, snapshot, numbers, {schema}.wall() \
 const REWIND: &str = "select xid, id, numbers from {schema}.log_rewind($1::text[]::uuid[], $2)";
 const NUMBER: &str = "select {schema}.log_number($1::text[]::uuid[])";
 const BLOCKER: &str = "select {schema}.log_blocker()";
-/// Skips through the primary key, and so reads one row per topic.
-const TOPICS: &str = "with recursive found as ( \
-        (select topic, name from {schema}.log order by topic limit 1) \
-        union all select following.* from found, lateral (select topic, name from {schema}.log \
-            where topic > found.topic order by topic limit 1) as following) \
-    select name from found";
 
 impl Log {
-    /// Lists the topics that have stored messages and start with `prefix`.
-    pub(crate) async fn topics_with_prefix(&self, prefix: &str) -> Result<Vec<Topic>, StoreError> {
-        let mut topics = Vec::new();
-        for row in self.pool.rows(TOPICS, &[]).await? {
-            let name = String::from_utf8_lossy(row.try_get(0)?).into_owned();
-            topics.extend(name.starts_with(prefix).then(|| Topic::named(name)));
-        }
-        Ok(topics)
-    }
-
     /// Reads the rows after `position`. If `numbers_first` is set, pending rows are numbered first
     /// (U12).
     pub(super) async fn fetch(
