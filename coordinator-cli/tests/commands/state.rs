@@ -14,6 +14,7 @@ use crate::postgres::{psql, start_postgres};
 
 /// A short `max_ttl` shortens the wait for the clock.
 const OLD: &str = "--backend sqlite:old.db?max_ttl=1s";
+const SEED: &str = "checkpoint reset --all orders --to 4 --new-shards 2";
 
 #[test]
 fn seeded_positions_survive_an_export_and_reach_their_first_owners() {
@@ -91,6 +92,22 @@ fn a_truncated_or_newer_file_does_not_even_create_the_store() {
         lab.expect("--backend sqlite:new.db import file", 1, part);
     }
     assert!(!lab.0.path().join("new.db").exists());
+}
+
+#[test]
+fn a_store_that_no_process_has_used_since_its_restart_can_be_exported() {
+    let Some(program) = found("redis-bin", RedisProgram::find()) else {
+        return;
+    };
+    let lab = Lab::new();
+    let mut redis = Redis::start(&program, &[("appendonly", "yes")]).unwrap();
+    let store = format!("--backend {}?trust_empty_store=true", redis.url());
+    lab.expect(&format!("{store} {SEED}"), 0, "seeded");
+    redis.stop().unwrap();
+    redis.start_again().unwrap();
+    for words in ["export file", "move sqlite:new.db --dry-run"] {
+        lab.expect(&format!("{store} {words}"), 0, "2 checkpoints");
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use coordinator_backend_kit::safe_name;
 use coordinator_core::__private::{checkpoint_item, item_checkpoint};
-use coordinator_core::{CheckpointError, CheckpointKeyspaces, Document, Keyspace};
+use coordinator_core::{CheckpointError, CheckpointKeyspaces, Document, Keyspace, StoreTime};
 
 use super::error::StateError;
 use super::file::{Contents, ExportFile, Header, VERSION, Writer, temporary_file};
@@ -77,7 +77,13 @@ pub(super) async fn read(
         done += batch.len() as u64;
         store.report(step, done, names.len() as u64);
     }
-    if store.time().await?.intact_since != time.intact_since {
+    let end = store.time().await?;
+    let mut is_intact = end.intact_since == time.intact_since;
+    if !is_intact && has_unrecorded_loss(time) && has_unrecorded_loss(end) {
+        // These times can't reveal a second loss, so check that the keyspaces are still there.
+        is_intact = store.checkpoint_keyspaces().await?.names.iter().eq(&names);
+    }
+    if !is_intact {
         let why = format!(
             "{} restarted or lost data while it was being read",
             store.name
@@ -85,6 +91,12 @@ pub(super) async fn read(
         return Err(StateError::unavailable(why));
     }
     Ok(writer.finish()?)
+}
+
+/// A read-only connection can't record a restart or a restore. Until another process does, every
+/// reading says that it has just happened.
+fn has_unrecorded_loss(time: StoreTime) -> bool {
+    time.intact_since == Some(time.unix_millis)
 }
 
 /// Groups the keyspaces of items, which have one checkpoint each. Any other keyspace can be large.
