@@ -211,6 +211,17 @@ async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
     let summary = state.export(destination.writer()).await;
     drop(bar);
     let summary = summary.map_err(|error| explain("export the group", error))?;
+    // A mistyped group or a store that has lost its data must not destroy the last backup.
+    if let (None, Some(previous)) = (contents(&summary), destination.previous()) {
+        let was_empty = files::read(previous).is_ok_and(|it| contents(it.summary()).is_none());
+        ensure!(
+            was_empty,
+            "{}, so the earlier export in `{}` was kept; to export an empty group, choose another \
+             file",
+            none(&operator, "keyspaces or schedules"),
+            previous.display()
+        );
+    }
     destination.finish().context("cannot save the export")?;
     warn_if_marked(&operator).await;
     warn_about_omissions(&summary);

@@ -110,6 +110,21 @@ fn a_store_that_no_process_has_used_since_its_restart_can_be_exported() {
     }
 }
 
+#[test]
+fn an_empty_export_does_not_replace_a_backup() {
+    let lab = Lab::new();
+    lab.expect(&format!("{OLD} {SEED}"), 0, "seeded");
+    let empty = format!("{OLD} export file --group typo");
+    for _ in 0..2 {
+        lab.expect(&empty, 0, "has no keyspaces");
+    }
+    lab.expect(&format!("{OLD} export file"), 0, "2 checkpoints");
+    let read = || fs::read_to_string(lab.0.path().join("file")).unwrap();
+    let backup = read();
+    lab.expect(&empty, 1, "was kept");
+    assert_eq!(read(), backup);
+}
+
 #[tokio::test]
 async fn a_position_that_postgres_cannot_store_changes_nothing() {
     let (lab, Some(postgres)) = (Lab::new(), start_postgres(&[])) else {

@@ -64,6 +64,16 @@ impl Destination {
         matches!(self, Self::Stdout(it) if it.is_terminal())
     }
 
+    /// Returns the earlier export that [`Self::finish`] would replace.
+    pub(super) fn previous(&self) -> Option<&Path> {
+        match self {
+            Self::Draft(_, path) if path.metadata().is_ok_and(|it| it.len() > 0) => {
+                Some(path.as_path())
+            }
+            Self::Draft(..) | Self::Stdout(_) | Self::Special(_) => None,
+        }
+    }
+
     pub(super) fn writer(&mut self) -> &mut (dyn Write + Send) {
         match self {
             Self::Stdout(output) => output,
