@@ -31,7 +31,10 @@ impl Move<'_> {
         Precompiled::new(async move {
             let (source, target) = (&self.source, &self.target);
             let (old, found) = (source.mark().await?, target.mark().await?);
-            if old.phase == Phase::Moved && (old.id, old.copy) == (found.id, found.copy) {
+            // The numbers also match if the target is the source itself, under another URL.
+            let is_own_copy =
+                found.phase != Phase::Moved && (old.id, old.copy) == (found.id, found.copy);
+            if old.phase == Phase::Moved && is_own_copy {
                 return self.finish(found).await;
             }
             let id = self.id(&old)?;

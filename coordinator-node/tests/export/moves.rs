@@ -65,6 +65,15 @@ async fn a_move_carries_everything_and_closes_the_source() {
     ));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_moved_source_is_not_mistaken_for_its_own_target() {
+    let fleet = Fleet::stopped().await;
+    fleet.move_all().await.unwrap();
+    let again = move_between(fleet.old.connect("one"), fleet.old.connect("two"));
+    let error = again.await.unwrap_err().to_string();
+    assert!(error.contains("has moved to"), "{error}");
+}
+
 /// Z3, Z4.
 #[tokio::test(start_paused = true)]
 async fn a_move_can_be_killed_before_any_write_and_repeated() {
