@@ -1,9 +1,11 @@
 """A call that looks as if it takes a lock either does, or fails with the right call."""
 
 import asyncio
+import inspect
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, ExitStack, contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager, nullcontext
+from functools import partial
 from typing import Any
 
 import pytest
@@ -12,14 +14,15 @@ from coordinator_fleet import Invalid, Node, connect, sync
 from coordinator_fleet.testing import Sandbox
 
 CALLS = {
-    "lock": lambda node: node.lock("a", timeout=0),
-    "try_lock": lambda node: node.try_lock("a"),
-    "semaphore": lambda node: node.semaphore("a", 2),
-    "read_lock": lambda node: node.read_lock("a"),
-    "write_lock": lambda node: node.write_lock("a"),
-    "locks": lambda node: node.locks(["a"]),
-    "election": lambda node: node.election("a"),
-    "schedule": lambda node: node.schedule("@daily", name="a"),
+    "lock": lambda node: partial(node.lock, "a", timeout=0),
+    "try_lock": lambda node: partial(node.try_lock, "a"),
+    "semaphore": lambda node: partial(node.semaphore, "a", 2),
+    "read_lock": lambda node: partial(node.read_lock, "a"),
+    "write_lock": lambda node: partial(node.write_lock, "a"),
+    "locks": lambda node: partial(node.locks, ["a"]),
+    "election": lambda node: partial(node.election, "a"),
+    "schedule": lambda node: partial(node.schedule, "@daily", name="a"),
+    "schedules": lambda node: partial(node.schedules, "a", list),
 }
 
 
@@ -36,10 +39,41 @@ def is_free(node: sync.Node) -> bool:
 @pytest.mark.parametrize("method", CALLS)
 async def test_a_lock_or_decorator_cannot_be_tested_or_awaited(either: Any, method: str) -> None:
     right_call = rf"write `(async with |with |@)node\.{method}\("
+    call = CALLS[method](either)
+    # The interpreter rewrites code that runs often.
+    for _ in range(20):
+        with pytest.raises(TypeError, match=right_call):
+            if call():
+                pytest.fail("the block ran without the lock")
     with pytest.raises(TypeError, match=right_call):
-        bool(CALLS[method](either))
-    with pytest.raises(TypeError, match=right_call):
-        await CALLS[method](either)
+        _ = not call()
+    with pytest.warns(RuntimeWarning, match=right_call), pytest.raises(TypeError):
+        await call()
+
+
+@pytest.mark.parametrize("method", CALLS)
+def test_a_stored_one_is_true_unless_it_resembles_an_outcome(either: Any, method: str) -> None:
+    stored = CALLS[method](either)()
+    with pytest.raises(TypeError) if method in ("try_lock", "election") else nullcontext():
+        assert stored
+
+
+def test_a_lock_can_be_optional(blocking: sync.Node) -> None:
+    with blocking.lock("a") or nullcontext():
+        assert not is_free(blocking)
+    if lock := blocking.lock("a"):
+        with lock or nullcontext():
+            assert not is_free(blocking)
+
+
+async def test_frameworks_can_tell_how_to_use_a_lock(node: Node, blocking: sync.Node) -> None:
+    lock, blocking_lock = node.lock("a"), blocking.lock("a")
+    assert not any(map(inspect.isawaitable, [lock, blocking_lock, node.election("a")]))
+    assert not hasattr(lock, "__enter__") and not hasattr(blocking_lock, "__aenter__")
+    assert inspect.iscoroutinefunction(lock.acquire)
+    acquiring = lock.acquire()
+    assert inspect.iscoroutine(acquiring)
+    await (await acquiring).release()
 
 
 def test_a_discarded_lock_or_decorator_warns(either: Any) -> None:
@@ -47,19 +81,28 @@ def test_a_discarded_lock_or_decorator_warns(either: Any) -> None:
         either.lock("a")
         _ = either.try_lock("a") is None
         either.schedule("@daily", name="a")
-        stored_for_later = CALLS["lock"](either)
-        del stored_for_later
     assert [it.filename for it in warned] == [__file__] * 3
 
 
+def test_a_lock_that_was_not_needed_does_not_warn(either: Any, recwarn: Any) -> None:
+    cache: dict[str, object] = {}
+    for name in "aa":
+        cache.setdefault(name, either.lock(name))
+        _skipped = either.try_lock(name)
+    assert not [it for it in recwarn if "never used" in str(it.message)]
+
+
 async def test_the_wrong_with_statement_shows_the_right_one(node: Any, blocking: Any) -> None:
-    with pytest.raises(TypeError, match=r"write `async with node\.lock"), node.lock("a"):
-        pass
-    with pytest.raises(TypeError, match=r"write `with node\.lock"):
+    errors = (TypeError, AttributeError)  # Python 3.10 raises the second.
+    with pytest.warns(RuntimeWarning, match=r"write `async with node\.lock"), pytest.raises(errors):
+        with node.lock("a"):
+            pass
+    with pytest.warns(RuntimeWarning, match=r"write `with node\.lock"), pytest.raises(errors):
         async with blocking.lock("a"):
             pass
-    with pytest.raises(TypeError, match="leadership"), blocking.election("a"):
-        pass
+    with pytest.warns(RuntimeWarning, match="leadership"), pytest.raises(errors):
+        with blocking.election("a"):
+            pass
 
 
 def test_a_block_that_cannot_check_try_lock_runs_only_with_the_lock(blocking: sync.Node) -> None:
@@ -156,13 +199,14 @@ def test_redis_py_habits_are_explained(either: Any, message: str, call: Callable
         call(either)
 
 
-def test_a_lock_must_decorate_work_before_it_is_declared() -> None:
+def test_a_lock_above_a_declaration_is_reported(caplog: pytest.LogCaptureFixture) -> None:
     node = sync.Node("memory:", group="test")
-    with pytest.raises(TypeError, match="below the decorator"):
 
-        @node.lock("a")
-        @node.schedule("@daily", name="job")
-        def job(_: sync.Run) -> None: ...
+    @node.lock("a")
+    @node.schedule("@daily", name="job")
+    def job(_: sync.Run) -> None: ...
+
+    assert "below the decorator" in caplog.text
 
 
 def test_a_hidden_generator_does_not_escape_its_lock(blocking: sync.Node) -> None:

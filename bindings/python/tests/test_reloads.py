@@ -1,6 +1,7 @@
 """Old code stops running when a development server or a notebook loads new code."""
 
 from collections.abc import Callable
+from pathlib import Path
 from queue import Queue
 from typing import Any
 
@@ -20,11 +21,16 @@ SERVICES = {
 
 @on("sqlite")
 @pytest.mark.parametrize("server", ["flask", "django", "uvicorn"])
-def test_a_reloader_hands_over_to_its_child(program: Callable[..., Process], server: str) -> None:
+def test_a_reloader_hands_over_only_what_its_child_runs(
+    program: Callable[..., Process], server: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     process = program("development", server)
     process.expect("parent leads")
     process.resume()
     process.expect("child leads")
+    for _ in range(2):
+        process.expect("parent reports")
     block_until(lambda: "development server's reloader" in process.output)
 
 

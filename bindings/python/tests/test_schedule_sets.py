@@ -1,5 +1,6 @@
 """A schedule per row, and removing schedules. The Node suite covers the shared native code."""
 
+from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -43,7 +44,14 @@ async def test_an_async_source_sets_time_zones(node, blocking):
     await until(lambda: "tokyo" in runs)
 
 
-@pytest.mark.parametrize("rows", [None, "", ["ab"], [(1, "@daily")], [{"name": "a", "cron": "b"}]])
+def test_ids_and_blank_columns_need_no_conversion(blocking: sync.Node) -> None:
+    rows, runs = [(key, "@every 1s", "") for key in (0, UUID(int=1), None)], set()
+    blocking.schedules("reports", rows.copy)(lambda run: runs.add(run.name))
+    block_until(lambda: runs == {"0", str(UUID(int=1))})
+    assert "must not be empty" in str(blocking.health().failures)
+
+
+@pytest.mark.parametrize("rows", [None, "", ["ab"], [("a", 1)], [{"name": "a", "cron": "b"}]])
 def test_a_malformed_list_is_reported(blocking, rows):
     blocking.schedules("reports", lambda: rows)(print)
     block_until(lambda: "expected a list of (name, cron)" in str(blocking.health().failures))

@@ -3,7 +3,7 @@
 import os
 import sys
 
-from coordinator_fleet.sync import Lease, Node
+from coordinator_fleet.sync import Lease, Node, Run
 
 # The reloader imports this first, and its child inherits the variable.
 is_parent = os.environ.setdefault("RELOADER", str(os.getpid())) == str(os.getpid())
@@ -14,6 +14,10 @@ node = Node(sys.argv[2], group="test")
 def lead(term: Lease) -> None:
     print("parent leads" if is_parent else "child leads", flush=True)
     term.wait_for_drain()
+
+
+def report(_: Run) -> None:
+    print("parent reports", flush=True)
 
 
 def flask() -> None:
@@ -38,6 +42,7 @@ def uvicorn() -> None:
 
 node.start()
 if is_parent:
+    node.schedule("@every 1s", name="only-in-the-parent")(report)
     input()
 if __name__ == "__main__":
     globals()[sys.argv[1]]()

@@ -14,7 +14,7 @@ from .._core.lock_state import BaseLock
 from .cancellation import CancelScope
 from .leases import Lease
 from .session import LoopSession
-from .unawaited import Acquisition
+from .unawaited import Acquisition, mark_async
 
 HeldT = TypeVar("HeldT", bound=Lease | None, covariant=True)
 P = ParamSpec("P")
@@ -105,6 +105,7 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
 class CheckedLock(Lock[HeldT]):
     """The lock that a node returns. `Lock.acquire` stays an `async def`, which mocks need."""
 
+    @mark_async
     def acquire(self, *args: object, **options: object) -> Acquisition[HeldT]:
         """Like `Lock.acquire`, but detect a missing `await`."""
         self._creator = None

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from .._core.errors import Invalid
 from .._core.functions import check_work_has_run
-from .._core.lock_state import BaseLock
 from .._core.operation import Operation
 from .._core.protocol import Fields
 from .._core.session import Callback, Service, Session
@@ -125,8 +124,7 @@ class LoopSession(Session):
         lease.check()
         hook: Any = service.around_run(lease) if service.around_run else nullcontext()
         async with AsyncExitStack() as stack:
-            # Every lock has an `__aenter__`, if only to report a mistake.
-            if hook._node._is_async if isinstance(hook, BaseLock) else hasattr(hook, "__aenter__"):
+            if hasattr(hook, "__aenter__"):
                 await stack.enter_async_context(hook)
             else:
                 stack.enter_context(hook)

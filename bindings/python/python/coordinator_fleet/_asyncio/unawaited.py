@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Generator
-from typing import Any, NoReturn, TypeVar
+from collections.abc import Callable, Coroutine, Generator
+from functools import partial, update_wrapper
+from types import CoroutineType, MethodType
+from typing import Any, NoReturn, TypeVar, cast
 
 T = TypeVar("T")
+MethodT = TypeVar("MethodT", bound=Callable[..., Any])
 
 
 class Acquisition(Coroutine[Any, Any, T]):
     """A coroutine that can't be mistaken for the lease that it returns."""
+
+    # Code that only awaits what passes `inspect.iscoroutine` would otherwise skip the lock.
+    __class__ = CoroutineType  # type: ignore[assignment]
 
     def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
         self._coroutine = coroutine
@@ -38,3 +44,23 @@ class Acquisition(Coroutine[Any, Any, T]):
         raise TypeError("`acquire()` was not awaited; write `held = await lock.acquire()`")
 
     __aenter__ = __aexit__ = __bool__
+
+
+class _AsyncMethod(partial[Any]):
+    """Calls `__wrapped__`, whereas `inspect` only looks at the function of the `partial`."""
+
+    __wrapped__: Callable[..., Any]
+
+    def __call__(self, /, *args: Any, **options: Any) -> Any:
+        return self.__wrapped__(*args, **options)
+
+    def __get__(self, instance: object, _owner: object = None) -> Any:
+        return self if instance is None else MethodType(self, instance)
+
+
+def mark_async(method: MethodT) -> MethodT:
+    """Like `inspect.markcoroutinefunction`, which requires Python 3.12."""
+
+    async def stand_in(_self: object) -> None: ...
+
+    return cast(MethodT, update_wrapper(_AsyncMethod(stand_in), method))

@@ -1,21 +1,24 @@
-"""Inspects the code that is entering or exiting a lock."""
+"""Inspects the code that creates, enters or exits a lock."""
 
 from __future__ import annotations
 
 import sys
 from functools import lru_cache
+from itertools import islice
 from types import CodeType, FrameType
 
 # These avoid the slow import of `inspect`.
 _GENERATOR, _COROUTINE, _ASYNC_GENERATOR = 0x20, 0x80, 0x200
 
-# What the supported versions of Python run between awaiting `__aenter__` and using its result.
-_AWAIT_INSTRUCTIONS = {
+# What the supported versions of Python run between a call, or its `await`, and using the result.
+_INTERMEDIATE = {
     "CLEANUP_THROW",
     "END_SEND",
+    "EXTENDED_ARG",
     "JUMP_BACKWARD_NO_INTERRUPT",
     "RESUME",
     "SETUP_ASYNC_WITH",
+    "TO_BOOL",
     "YIELD_FROM",
     "YIELD_VALUE",
 }
@@ -36,7 +39,7 @@ def caller_ignores_result(*, is_async: bool) -> bool:
     frame = _caller()
     if not frame or (is_async and not frame.f_code.co_flags & (_COROUTINE | _ASYNC_GENERATOR)):
         return False  # The event loop is the caller, and a task receives the result.
-    return _pops_result(frame.f_code, frame.f_lasti)
+    return use_of_result(frame.f_code, frame.f_lasti) == "discard"
 
 
 def _caller() -> FrameType | None:
@@ -47,8 +50,20 @@ def _caller() -> FrameType | None:
 
 
 @lru_cache
-def _pops_result(code: CodeType, offset: int) -> bool:
+def use_of_result(code: CodeType, offset: int) -> str | None:
+    """Return what consumes the result of a call, or `None` if the program may keep it."""
     import dis
 
     following = (it.opname for it in dis.get_instructions(code) if it.offset > offset)
-    return next((it for it in following if it not in _AWAIT_INSTRUCTIONS), None) == "POP_TOP"
+    match list(islice((it for it in following if it not in _INTERMEDIATE), 2)):
+        case ["POP_TOP", *_]:
+            return "discard"
+        case ["GET_AWAITABLE", *_]:
+            return "await"
+        case ["SETUP_WITH" | "BEFORE_WITH" | "BEFORE_ASYNC_WITH", _] | ["COPY", "LOAD_SPECIAL"]:
+            return "with"
+        case ["UNARY_NOT", _] | [_, "IS_OP"]:
+            return "test"
+        case [first, _] if first.startswith("POP_JUMP"):
+            return "test"
+    return None

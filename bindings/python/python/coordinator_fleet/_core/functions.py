@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncContextDecorator, ContextDecorator
-from types import AsyncGeneratorType, CodeType, GeneratorType
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 
-from .misuse import Deferred
+from .misuse import CallSite, Deferred
 
 LeaseT = TypeVar("LeaseT")
 ResultT = TypeVar("ResultT")
@@ -27,9 +27,10 @@ class Declaration(Deferred):
     """The `ServiceDecorator` that the node's methods return."""
 
     def __init__(
-        self, method: str, declare: Callable[[Any], Any], creator: CodeType | None
+        self, method: str, declare: Callable[[Any], Any], creator: CallSite | None
     ) -> None:
         self._method, self._declare, self._creator = method, declare, creator
+        self._resembles_outcome = method == "election"
 
     def __call__(self, work: Any) -> Any:
         self._creator = None

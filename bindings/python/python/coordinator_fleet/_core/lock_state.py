@@ -36,7 +36,7 @@ class BaseLock(Deferred, Generic[SessionT, LeaseT]):
         self._node = node
         self._request = request
         self._lease_type = lease_type
-        self._waits = waits
+        self._waits, self._resembles_outcome = waits, not waits
         self._blocks: list[tuple[object, object, LeaseT | None]] = []
         self._handles: dict[LeaseT, None] = {}
 
@@ -132,9 +132,14 @@ class BaseLock(Deferred, Generic[SessionT, LeaseT]):
         check_kind(function, is_async=self._node._is_async)
         for service in self._node._services.copy().values():
             if service.work is function:
-                raise TypeError(
-                    f"`{service.name}` would run without the lock; put `@node.{self._method}(...)` "
-                    "below the decorator that declares the service"
+                import logging
+
+                # This isn't an error, because the lock may only be meant for direct calls.
+                logging.getLogger("coordinator_fleet").warning(
+                    "`%s` runs without the lock that was added after its declaration; if it needs "
+                    "the lock, put `@node.%s(...)` below the decorator that declares the service",
+                    service.name,
+                    self._method,
                 )
 
 

@@ -31,7 +31,7 @@ def _creates_lock(method: MethodT) -> MethodT:
                 raise TypeError(f"{error}; {HOW_TO_WAIT}") from None
             raise
         caller = sys._getframe().f_back
-        lock._method, lock._creator = method.__name__, caller and caller.f_code
+        lock._method, lock._creator = method.__name__, caller and (caller.f_code, caller.f_lasti)
         return lock
 
     return cast(MethodT, create)

@@ -5,24 +5,44 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from types import CodeType, FrameType
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
+
+from .callers import use_of_result
+
+# A function's code, and the offset of a call in it.
+CallSite = tuple[CodeType, int]
+
+_PROBLEMS = {"await": "can't be awaited", "with": "doesn't support this kind of `with`"}
 
 
 class Deferred:
-    """A lock or a decorator, which has no effect until it is used."""
+    """A lock or a decorator, which has no effect until it is used.
 
-    # The function that created this object. It is cleared on first use.
-    _creator: CodeType | None = None
+    Don't add an `__await__` or `__aenter__` just to explain a mistake. Frameworks look for those to
+    decide how to use an object.
+    """
 
-    def __bool__(self) -> NoReturn:
-        self._reject("is neither true nor false")
+    # The call that created this object. It is cleared on first use.
+    _creator: CallSite | None = None
+    # Whether the object is easily mistaken for an outcome. Others can be optional, as in
+    # `with lock or nullcontext():`.
+    _resembles_outcome = False
+
+    def __bool__(self) -> bool:
+        if self._resembles_outcome or (self._creator and use_of_result(*self._creator) == "test"):
+            self._reject("is neither true nor false")
+        return True
 
     def __del__(self, get_frame: Callable[[], FrameType] = sys._getframe) -> None:
-        # An object that outlives its creator was stored for later, and may never be needed.
-        if self._creator and (frame := get_frame().f_back) and frame.f_code is self._creator:
+        creator = self._creator
+        if not creator or not (frame := get_frame().f_back) or frame.f_code is not creator[0]:
+            return
+        # An object that was stored or passed on may simply not have been needed.
+        if use := use_of_result(*creator):
             import warnings
 
-            warnings.warn(self._explain("was never used"), RuntimeWarning, stacklevel=2)
+            problem = _PROBLEMS.get(use, "was never used")
+            warnings.warn(self._explain(problem), RuntimeWarning, stacklevel=2)
 
     def _reject(self, problem: str) -> NoReturn:
         self._creator = None
@@ -31,20 +51,6 @@ class Deferred:
     def _explain(self, problem: str) -> str:
         """Describe a mistake, and show the right call."""
         raise NotImplementedError
-
-    # Type checkers must keep rejecting these. Subclasses override the ones that they support.
-    if not TYPE_CHECKING:
-
-        def __enter__(self, *_: object) -> NoReturn:
-            self._reject("doesn't support `with`")
-
-        def __aenter__(self, *_: object) -> NoReturn:
-            self._reject("doesn't support `async with`")
-
-        def __await__(self) -> NoReturn:
-            self._reject("can't be awaited")
-
-        __exit__, __aexit__ = __enter__, __aenter__
 
 
 HOW_TO_WAIT = (

@@ -16,7 +16,7 @@ from .session import Callback
 if TYPE_CHECKING:
     from datetime import tzinfo
 
-Rows = Iterable[Sequence[Any]] | Mapping[str, str]
+Rows = Iterable[Sequence[Any]] | Mapping[Any, str]
 
 _EXPECTED = "rows: expected a list of (name, cron) or (name, cron, time_zone)"
 
@@ -79,10 +79,13 @@ def _encode_rows(rows: object) -> list[Fields]:
 
 
 def _encode_row(row: object) -> Fields:
+    from uuid import UUID  # Slow to import.
+
     match values := _to_list(row):
-        case [str(name), str() | None as cron, *zone] if len(zone) <= 1:
-            # The bridge reports an empty expression without holding up the other rows.
-            return {"name": name, "cron": cron or "", "time_zone": zone[0] if zone else None}
+        case [str() | int() | UUID() | None as key, str() | None as cron, *zone] if len(zone) <= 1:
+            # The bridge reports an empty name or expression without holding up the other rows.
+            name = str(key) if isinstance(key, int | UUID) else key or ""
+            return {"name": name, "cron": cron or "", "time_zone": zone[0] if any(zone) else None}
     found = ", ".join(type(it).__name__ for it in values)
     raise Invalid(f"{_EXPECTED} as strings, but found ({found})")
 

@@ -300,7 +300,7 @@ class ServiceMethods(
             return work
 
         caller = sys._getframe(1).f_back
-        return Declaration(kind, decorate, caller.f_code if caller else None)
+        return Declaration(kind, decorate, (caller.f_code, caller.f_lasti) if caller else None)
 
     def _add_service(self, service: Service) -> None:
         session = self._own_session()

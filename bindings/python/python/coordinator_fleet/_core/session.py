@@ -8,18 +8,21 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._native import Bridge, BridgeError
+from . import reloaders
 from .errors import Closed, CoordinatorError, Forked, LeaseLost
 from .operation import Operation
 from .protocol import CLOSED, Fields, decode, describe, encode, exception, translate
-from .reloaders import is_reloader
 from .stopped import StoppedBridge
 
 if TYPE_CHECKING:
     from .lease import BaseLease
 
+# A busy worker handles events far too often to look for a reloader each time.
+_CLAIM_INTERVAL = 0.5
 _LOG_LEVELS = {"debug": 10, "info": 20, "warn": 30, "error": 40}
 
 # Takes a lease, and returns a context manager.
@@ -80,7 +83,8 @@ class Session(ABC):
         self.is_serving = self.is_draining = self.is_stopped = self.may_restart = False
         self.url: str = options["url"]
         self._identity = {name: options[name] for name in ("url", "group", "member")}
-        self._is_retired = self._has_reported_twin = False
+        self._is_retired = self._has_reported_twin = self._has_reported_reloader = False
+        self._next_claim = 0.0
         self._pid = os.getpid()
         self._credentials = credentials
         self._pending: dict[int, Operation] = {}
@@ -225,8 +229,8 @@ class Session(ABC):
         """Handle the queued events. This also tells the bridge that Python is responsive."""
         if self.is_inherited:
             return
-        if self._services and not self.is_draining and is_reloader():
-            self._close_for_reloader()
+        if self._services and not self.is_draining:
+            self._hand_over_services()
         # If Ctrl-C interrupts this loop, the next call handles the remaining events.
         self._events.extend(self.bridge.take_events())
         while self._events:
@@ -248,13 +252,22 @@ class Session(ABC):
                     service.name,
                 )
 
-    def _close_for_reloader(self) -> None:
-        self.drain()
-        self.log(
-            "warn",
-            "closing the node in the development server's reloader, which never loads your "
-            "edits; start the node in the process that serves requests, if you don't already",
-        )
+    def _hand_over_services(self) -> None:
+        group = self._identity["group"]
+        if reloaders.is_reloader():
+            claimed = [it for it in self._services.copy() if reloaders.is_claimed(group, it)]
+            with suppress(Closed):
+                self.stop_services(claimed)
+            if not self._has_reported_reloader:
+                self._has_reported_reloader = True
+                self.log(
+                    "warn",
+                    "services were started in the development server's reloader, which never loads "
+                    "your edits; they run there until the process that serves requests starts them",
+                )
+        elif reloaders.MAY_HAVE_RELOADER and monotonic() >= self._next_claim:
+            self._next_claim = monotonic() + _CLAIM_INTERVAL
+            reloaders.claim(group, self._services.copy())
 
     def _handle(self, event: Fields, payloads: list[bytes]) -> None:
         match event["type"]:
