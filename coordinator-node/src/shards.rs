@@ -21,7 +21,7 @@ use std::future::Future;
 use coordinator_core::{BoxError, Keyspace, Layout};
 
 pub use guard::{DenseShard, OwnedShard};
-pub use item_source::{ItemSource, local_source};
+pub use item_source::{ItemSource, keyed_source, local_source};
 pub use items::{ItemConfig, Items, OwnedItem, item_failed, item_finished};
 pub use manual::{Shards, forward_shards};
 pub use router::Router;

@@ -10,15 +10,14 @@ use crate::leases::Leases;
 const MIN_FREEZE: Duration = Duration::from_secs(2);
 const RECOVERY_TIME: Duration = Duration::from_secs(2);
 
-/// The log targets that report stalls, and the loss of the membership or a connection.
-const AFFECTED: [&str; 7] = [
-    "coordinator_bridge::watchdog",
-    "coordinator_node::runtime::clock",
-    "coordinator_node::members::driver",
-    "coordinator_postgres",
-    "coordinator_redis",
-    "coordinator_mysql",
-    "coordinator_kubernetes",
+/// How the warnings that a freeze causes begin. A thawed node also discovers what happened in the
+/// meantime, such as data loss or a changed certificate, and that must remain a warning.
+const SYMPTOMS: [&str; 5] = [
+    "the application was unresponsive",
+    "async runtime stalled",
+    "heartbeat failed",
+    "membership lost",
+    "a connection to Redis stopped responding",
 ];
 
 pub(crate) struct Freezes {
@@ -45,10 +44,10 @@ impl Freezes {
         self.last_tick = SystemTime::now();
     }
 
-    /// Returns whether a harmless freeze explains a warning from this target.
-    pub(crate) fn explain(&mut self, target: &str) -> bool {
+    /// Returns whether a harmless freeze explains this warning.
+    pub(crate) fn explain(&mut self, warning: &str) -> bool {
         self.tick();
         self.thawed.is_some_and(|at| at.elapsed() < RECOVERY_TIME)
-            && AFFECTED.iter().any(|it| target.starts_with(it))
+            && SYMPTOMS.iter().any(|it| warning.starts_with(it))
     }
 }

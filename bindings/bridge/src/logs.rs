@@ -79,15 +79,16 @@ impl Subscriber for Forwarder {
     }
 
     fn event(&self, event: &tracing::Event<'_>) {
-        let (mut level, target) = (*event.metadata().level(), event.metadata().target());
-        if level == Level::WARN && with_sink(|sink| sink.freezes.explain(target)) == Some(true) {
+        let (mut level, mut line) = (*event.metadata().level(), Line::default());
+        event.record(&mut line);
+        if level == Level::WARN
+            && with_sink(|sink| sink.freezes.explain(&line.message)) == Some(true)
+        {
             level = Level::INFO;
         }
         let Some(events) = queue_for(level) else {
             return;
         };
-        let mut line = Line::default();
-        event.record(&mut line);
         let message = without_rust_advice(&line.message).to_owned() + &line.suffix;
         events.push(&Notice::Log {
             level: level.as_str().to_lowercase(),

@@ -2,8 +2,8 @@ import { expect, hasMethods, text } from './arguments.js'
 
 /** One schedule of a set. Other properties are ignored. */
 export interface ScheduleRow {
-  /** Identifies the row, for example by a tenant's ID. Its runs have the same `name`. */
-  name: string
+  /** Identifies the row, for example by a tenant's ID. Its runs have this `name`, as a string. */
+  name: string | number | bigint
   /** A cron expression, as for `Node.schedule`. */
   cron: string
   /** An IANA time zone. Defaults to the set's `timeZone`. */
@@ -20,12 +20,14 @@ export function encodeRows(rows: unknown): object[] {
   return Array.from(rows as Iterable<unknown>, given => {
     const row = Object(given) as Record<string, unknown>
     // Ignoring a column with one of SQL's spellings would run the job at the wrong hour.
-    const zone = row.timeZone ?? row.time_zone ?? row.timezone ?? null
+    const zone = row.timeZone ?? row.time_zone ?? row.timezone ?? ''
+    const isId = typeof row.name === 'bigint' || Number.isSafeInteger(row.name)
+    const name = isId ? String(row.name) : row.name
     return {
-      name: text(row.name, "each row's `name`"),
-      // The bridge reports an empty expression without holding up the other rows.
+      // The bridge reports an empty name or expression without holding up the other rows.
+      name: name === null ? '' : text(name, "each row's `name`"),
       cron: row.cron === null ? '' : text(row.cron, "each row's `cron`"),
-      time_zone: zone === null ? null : text(zone, "each row's `timeZone`"),
+      time_zone: zone === '' ? null : text(zone, "each row's `timeZone`"),
     }
   })
 }

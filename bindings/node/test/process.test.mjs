@@ -1,9 +1,11 @@
 // What a node does to its process, and what reloads and freezes do to the node.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { createConnection, createServer } from 'node:net'
+import { pipeline } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-import { SHORT_TTL, test } from './support/harness.mjs'
+import { gate, SHORT_TTL, test } from './support/harness.mjs'
 import {
   MYSQL,
   POSTGRES,
@@ -65,6 +67,31 @@ for (const holds of [false, true]) {
     assert.equal(warnings.length > 0, holds)
   })
 }
+
+test('data loss that is found after a freeze is still a warning', REDIS, async t => {
+  await useRedis(t)
+  const [url, thawed] = [new URL(t.url), gate()]
+  const server = { host: url.hostname, port: url.port }
+  const proxy = createServer(async client => {
+    client.on('error', () => {})
+    await thawed
+    if (!client.destroyed) pipeline(client, createConnection(server), client, () => {})
+  })
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  t.defer(() => proxy.close())
+  url.host = `127.0.0.1:${proxy.address().port}`
+  url.searchParams.delete('trust_empty_store')
+  t.url = url.href
+
+  const child = t.eval(`${PRELUDE}
+    await open({ background: true, onLog: it => console.log(it.level, it.message) })`)
+  await once(proxy, 'connection')
+  child.kill('SIGSTOP')
+  await sleep(SHORT_TTL + 500)
+  child.kill('SIGCONT')
+  thawed.resolve()
+  assert.match(await child.printed(/may have lost data/), /^warn/)
+})
 
 test('a reload that connects again is reported', async t => {
   useSqlite(t)

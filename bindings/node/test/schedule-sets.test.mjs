@@ -113,13 +113,39 @@ test('a set can be replaced, and closing waits for its run', async t => {
   const source = () => [often('a')]
   node.schedules('set', source, old.resolve)
   await old
-  node.schedules('set', source, { replace: true }, () => (started.resolve(), finish))
-  await started
+  node.schedules('set', source, { replace: true }, run => (started.resolve(run), finish))
+  const { due } = await started
   const closing = node.close()
   await until(() => node.health().draining)
   finish.resolve()
   await closing
-  assert.equal((await reportOf(await t.connect(), 'set/a')).runs.at(-1).outcome, 'succeeded')
+  const { runs } = await reportOf(await t.connect(), 'set/a')
+  assert.equal(runs.find(it => +it.due === +due).outcome, 'succeeded')
+})
+
+// N7.
+test("a new planner doesn't keep the old version of an edited row", async t => {
+  const [node, ran] = [await t.connect(), gate()]
+  node.schedules('set', () => [{ name: 'a|b', cron: '@yearly' }], Array)
+  await until(() => reportOf(node, 'set/a|b'))
+  node.schedules('set', () => [often('a|b')], { replace: true }, ran.resolve)
+  await ran
+  assert.doesNotMatch(t.logs.join('\n'), /list lacks|adding items/)
+})
+
+test('IDs and blank columns need no conversion', async t => {
+  const [node, runs] = [await t.connect(), new Set()]
+  const source = () => [0, 1n, null].map(id => ({ ...often(id), timeZone: '' }))
+  node.schedules('set', source, run => runs.add(run.name))
+  await until(() => runs.has('0') && runs.has('1'))
+  await t.logged(/must not be empty/)
+})
+
+test("a row that is still listed can't be removed", async t => {
+  const node = await t.connect()
+  node.schedules('set', () => [{ name: 'a', cron: '@yearly' }], Array)
+  await until(() => reportOf(node, 'set/a'))
+  await assert.rejects(node.removeSchedule('set/a'), /delete its row instead/)
 })
 
 for (const spread of [false, true]) {

@@ -46,7 +46,11 @@ enum Kind {
     Polled(Arc<Fetch>),
     /// Like `Polled`, but so cheap that every member may call it.
     Local(Arc<Fetch>),
+    /// Like `Polled`, but items that have the same key are versions of one another.
+    Keyed(Arc<Fetch>, ItemKey),
 }
+
+pub(super) type ItemKey = fn(&str) -> &str;
 
 type Fetch = dyn Fn() -> BoxFuture<'static, Result<Vec<String>, BoxError>> + Send + Sync;
 
@@ -96,6 +100,14 @@ pub fn local_source(source: ItemSource) -> ItemSource {
     }
 }
 
+/// Marks a closure's items as replacing those that have the same key, without a review (N7).
+pub fn keyed_source(source: ItemSource, key: ItemKey) -> ItemSource {
+    match source.0 {
+        Kind::Polled(fetch) => ItemSource(Kind::Keyed(fetch, key)),
+        _ => source,
+    }
+}
+
 impl std::fmt::Debug for ItemSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ItemSource").finish_non_exhaustive()
@@ -123,13 +135,20 @@ impl SourceConfig {
         }
         match &self.source.0 {
             Kind::Fixed(names) => validate(names).1.map_or(Ok(()), Err),
-            Kind::Watched(_) | Kind::Polled(_) | Kind::Local(_) => Ok(()),
+            Kind::Watched(_) | Kind::Polled(_) | Kind::Local(_) | Kind::Keyed(..) => Ok(()),
         }
     }
 
     /// Returns whether the source can be read without any effect outside this process.
     pub(crate) fn is_local(&self) -> bool {
-        !matches!(self.source.0, Kind::Polled(_))
+        !matches!(self.source.0, Kind::Polled(_) | Kind::Keyed(..))
+    }
+
+    pub(super) fn key(&self) -> Option<ItemKey> {
+        match self.source.0 {
+            Kind::Keyed(_, key) => Some(key),
+            _ => None,
+        }
     }
 
     /// Returns the list of a local source, or `None` if some of its names would be skipped.
@@ -138,7 +157,7 @@ impl SourceConfig {
             Kind::Fixed(names) => validate(names),
             Kind::Watched(names) => validate(&names.borrow()),
             Kind::Local(fetch) => validate(&fetch().await?),
-            Kind::Polled(_) => return Ok(None),
+            Kind::Polled(_) | Kind::Keyed(..) => return Ok(None),
         };
         Ok(problem.is_none().then_some(list))
     }
@@ -233,7 +252,9 @@ impl Reader {
                     break;
                 }
             },
-            Kind::Polled(fetch) | Kind::Local(fetch) => return self.poll(&*fetch).await,
+            Kind::Polled(fetch) | Kind::Local(fetch) | Kind::Keyed(fetch, _) => {
+                return self.poll(&*fetch).await;
+            }
         }
         // The list is final. Keep the feed open, because closing it makes the planner resign.
         pending::<()>().await;

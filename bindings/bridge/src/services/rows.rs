@@ -42,9 +42,8 @@ impl RowSource {
         if deleted.is_empty() {
             return Ok(());
         }
-        let assigned = self.set.assigned_items().await?;
-        for row in assigned.iter().filter_map(|it| Row::from_item(it)) {
-            deleted.remove(&row.name);
+        for item in self.set.assigned_items().await? {
+            deleted.remove(Row::name_in(&item));
         }
         Ok(self.set.remove(deleted).await?)
     }
@@ -90,6 +89,10 @@ impl Row {
     fn to_item(&self) -> String {
         let time_zone = self.time_zone.as_deref().unwrap_or_default();
         format!("{}|{}|{time_zone}", self.name, self.cron)
+    }
+
+    pub(crate) fn name_in(item: &str) -> &str {
+        item.rsplitn(3, '|').last().unwrap_or(item)
     }
 
     pub(super) fn from_item(item: &str) -> Option<Self> {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use coordinator_node::__private::{ScheduleSet, in_schedule_set, schedule_set};
+use coordinator_node::__private::{ScheduleSet, in_schedule_set, keyed_source, schedule_set};
 use coordinator_node::{ItemConfig, Node, OwnedItem, RunError, WorkResult};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -54,7 +54,8 @@ pub(super) async fn run_set(
         worker,
         running: watch::Sender::new(()),
     });
-    let items = node.items(config.refresh_every(refresh), move || source.items());
+    let source = keyed_source((move || source.items()).into(), Row::name_in);
+    let items = node.items(config.refresh_every(refresh), source);
     let runner = rows.clone();
     let result = tokio::select! {
         biased;

@@ -116,9 +116,12 @@ impl Driver {
             hint: CallSlot::new(),
             controls: CallSlot::new(),
             last_known: None,
+            review: Review::new(
+                context.timing.ttl(),
+                list.as_ref().and_then(|it| it.source.key()),
+            ),
             list,
             comparison: None,
-            review: Review::new(context.timing.ttl()),
             items: None,
             moves: context.history.clone().map(track),
             machine: Planner::new(config, strategy),

@@ -1,6 +1,6 @@
 //! Decides whether a new planner may apply a list that lacks items of the stored set (N7).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinator_core::__private::ItemList;
@@ -9,6 +9,8 @@ use coordinator_core::{
     Document, Instance, Keyspace, MemberLife, Moment, PlannerFence, Slot, Snapshot,
 };
 use tracing::warn;
+
+use crate::shards::item_source::ItemKey;
 
 /// How many TTLs a lone planner waits for a restarting member before it removes most of the set.
 const HOLD_TTLS: u32 = 6;
@@ -24,6 +26,7 @@ pub(super) enum Verdict {
 /// Lasts across a member's terms.
 pub(super) struct Review {
     ttl: Duration,
+    key: Option<ItemKey>,
     /// The term's list, until it is applied.
     pending: Option<ItemList>,
     phase: Phase,
@@ -54,9 +57,10 @@ enum Phase {
 }
 
 impl Review {
-    pub(super) fn new(ttl: Duration) -> Self {
+    pub(super) fn new(ttl: Duration, key: Option<ItemKey>) -> Self {
         Self {
             ttl,
+            key,
             pending: None,
             phase: Phase::Unreviewed,
             stored: None,
@@ -77,9 +81,11 @@ impl Review {
             return Some(list);
         }
         let has_changed = self.pending.as_ref() != Some(&list);
-        let list = self.pending.insert(list);
+        self.pending = Some(list);
+        self.accept_edits();
+        let list = self.pending.as_ref()?;
         match (self.phase, &self.stored) {
-            (Phase::Doubted(_), Some(stored)) if has_changed => Some(&*list | &stored.items),
+            (Phase::Doubted(_), Some(stored)) if has_changed => Some(list | &stored.items),
             (Phase::Unconfirmed, _) if has_changed => Some(list.clone()),
             _ => None,
         }
@@ -98,12 +104,23 @@ impl Review {
                     .map(|it| Document::decode(it.epoch, &it.document));
                 let document = document.and_then(Result::ok);
                 self.stored = Some(document.map(Stored::new).unwrap_or_default());
+                self.accept_edits();
             }
             PlannerEvent::SnapshotAnswered {
                 answer: Ok(snapshot),
                 ..
             } => self.observe_members(snapshot, set, own),
             _ => {}
+        }
+    }
+
+    /// An edited item isn't missing, and keeping its old version would run both.
+    fn accept_edits(&mut self) {
+        if let (Some(key), Some(list), Some(stored)) = (self.key, &self.pending, &mut self.stored) {
+            let latest: BTreeMap<_, _> = list.iter().map(|it| (key(it), it)).collect();
+            stored.items = (stored.items.iter())
+                .map(|it| latest.get(key(it)).copied().unwrap_or(it).clone())
+                .collect();
         }
     }
 
