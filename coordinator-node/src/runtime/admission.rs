@@ -3,11 +3,12 @@
 //! A move writes the mark and then looks for members. A node that found no mark after joining
 //! therefore needs no further reads for as long as it trusts that membership.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
-    Backend, CheckpointError, CheckpointStore, Claim, FencingToken, Group, Incarnation,
+    Backend, CheckpointError, CheckpointStore, Claim, ClaimId, FencingToken, Group, Incarnation,
     LockBackend, LockError, Moment,
 };
 
@@ -25,6 +26,9 @@ struct State {
     /// The current incarnation and the end of its trust window.
     membership: Option<(Incarnation, Moment)>,
     finding: Finding,
+    /// The claims whose grants were released, and why. Only acquires that are in flight when a mark
+    /// is found end up here.
+    refused: BTreeMap<ClaimId, String>,
 }
 
 #[derive(Default)]
@@ -66,7 +70,7 @@ impl Admission {
     }
 
     /// Returns why the group was closed at the last read, if it was.
-    pub(crate) fn refusal(&self) -> Option<String> {
+    fn refusal(&self) -> Option<String> {
         match &self.state.lock().finding {
             Finding::Closed(why) => Some(why.clone()),
             Finding::Unread | Finding::Open { .. } => None,
@@ -77,6 +81,16 @@ impl Admission {
     pub(crate) async fn lasting_refusal(&self) -> Option<String> {
         let known = self.refusal()?;
         Box::pin(self.read()).await.unwrap_or(Some(known))
+    }
+
+    /// Like [`Self::lasting_refusal`], but a claim stays refused once its grant has been released.
+    /// That release may still be in flight, and would end the lease if the claim were used again.
+    pub(crate) async fn refusal_of(&self, claim: &Claim) -> Option<String> {
+        let refused = self.state.lock().refused.get(&claim.id).cloned();
+        match refused {
+            Some(why) => Some(why),
+            None => self.lasting_refusal().await,
+        }
     }
 
     /// Reads the mark, and returns why the group is closed, if it is.
@@ -116,6 +130,7 @@ impl Admission {
         match self.read().await {
             Ok(None) => Ok(()),
             Ok(Some(why)) => {
+                self.state.lock().refused.insert(claim.id, why.clone());
                 // If this fails, the unused lease expires.
                 drop(locks.release(claim, token, None).await);
                 Err(LockError::rejected("acquire", &claim.key, why))

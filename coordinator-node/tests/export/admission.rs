@@ -1,7 +1,7 @@
 //! How nodes find out that their group has moved (Z2).
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 
 use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
@@ -96,6 +96,34 @@ async fn a_lock_only_node_that_starts_during_an_outage_checks_its_first_grant() 
     assert_eq!(
         locks.holder(&"test/lock/report".into()).await.unwrap(),
         None
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_grant_is_not_used_while_its_release_may_still_arrive() {
+    let fleet = Fleet::stopped().await;
+    fleet.move_all().await.unwrap();
+    let in_flight = Arc::new(Mutex::new(None));
+    let delayed = in_flight.clone();
+    let backend = intercept(fleet.old.connect("b"), move |call| match call {
+        Call::Release(claim) => {
+            *delayed.lock().unwrap() = Some(claim.id);
+            Action::Hang
+        }
+        _ => Action::Forward,
+    });
+    fleet.old.stop();
+    let node = start(lock_only(backend)).await;
+    fleet.old.start();
+    let waiter = tokio::spawn(async move { node.lock("report").acquire().await.map(drop) });
+    pass(0.5).await;
+    assert!(in_flight.lock().unwrap().is_some());
+    let state = operator(&fleet.old).await.state().force(true);
+    state.unmark().await.unwrap();
+    let outcome = within(60.0, waiter).await.unwrap();
+    assert!(
+        matches!(outcome, Err(AcquireError::Rejected { .. })),
+        "{outcome:?}"
     );
 }
 

@@ -37,7 +37,7 @@ impl Driver {
                 return Err(LockError::unavailable("acquire", &claim.key, error));
             }
             let admission = &context.admission;
-            if let Some(why) = admission.lasting_refusal().await {
+            if let Some(why) = admission.refusal_of(&claim).await {
                 return Err(LockError::rejected("acquire", &claim.key, why));
             }
             Ok(match locks.acquire(&claim).await? {
