@@ -74,7 +74,8 @@ async fn requests_grow_linearly_with_the_fleet_and_listings_do_not_grow() {
             ("idle", idle, 15, 0),
             ("join", join, 45, 2),
             ("shutdown", shutdown, 40, 5),
-            ("crash", crash, 35, 5),
+            // The leader may also be the planner, whose successor starts with several listings.
+            ("crash", crash, 35, 6),
         ] {
             println!("{members} members, {activity}: {traffic:?}");
             assert!(traffic.requests <= per_member * members + 30);
