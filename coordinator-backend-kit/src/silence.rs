@@ -13,7 +13,8 @@ use crate::mutex::Mutex;
 pub const PATIENCE: Duration = Duration::from_secs(1);
 /// The same for a slow server. This is shorter than the outage that work must survive (T6).
 const MAX_PATIENCE: Duration = Duration::from_secs(4);
-/// The interval between probes. `exec` has about a second to renew once an outage ends (T6).
+/// The interval between probes. `exec` has about a second to renew once an outage ends.
+// See T6.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// How much longer a response gets once a probe has succeeded, since it may be on its way.
 pub const GRACE: Duration = Duration::from_millis(100);

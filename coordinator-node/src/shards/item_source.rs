@@ -50,7 +50,7 @@ enum Kind {
     Keyed(Arc<Fetch>, ItemKey),
 }
 
-pub(super) type ItemKey = fn(&str) -> &str;
+pub(crate) type ItemKey = fn(&str) -> &str;
 
 type Fetch = dyn Fn() -> BoxFuture<'static, Result<Vec<String>, BoxError>> + Send + Sync;
 
@@ -100,7 +100,8 @@ pub fn local_source(source: ItemSource) -> ItemSource {
     }
 }
 
-/// Marks a closure's items as replacing those that have the same key, without a review (N7).
+/// Marks a closure's items as replacing those that have the same key, without a review.
+// See N7.
 pub fn keyed_source(source: ItemSource, key: ItemKey) -> ItemSource {
     match source.0 {
         Kind::Polled(fetch) => ItemSource(Kind::Keyed(fetch, key)),
@@ -144,7 +145,7 @@ impl SourceConfig {
         !matches!(self.source.0, Kind::Polled(_) | Kind::Keyed(..))
     }
 
-    pub(super) fn key(&self) -> Option<ItemKey> {
+    pub(crate) fn key(&self) -> Option<ItemKey> {
         match self.source.0 {
             Kind::Keyed(_, key) => Some(key),
             _ => None,
