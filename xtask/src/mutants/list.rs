@@ -259,6 +259,10 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("Y4", CLOCKLESS),
     ("Y5", CLOCKLESS),
     ("Y6", CLOCKLESS),
+    (
+        "P22",
+        "a simulated store has no logins; the kit and each backend test a slow credential source",
+    ),
     ("Z2", MOVES),
     ("Z3", MOVES),
     ("Z4", MOVES),
