@@ -3,7 +3,8 @@
 
 use std::env;
 
-const WRAPPED: [&str; 8] = [
+const WRAPPED: [&str; 9] = [
+    "accept4",
     "close",
     "epoll_create1",
     "eventfd",

@@ -81,6 +81,7 @@ mod wrappers {
     use super::descriptors;
 
     unsafe extern "C" {
+        fn __real_accept4(fd: c_int, peer: *mut c_void, size: *mut c_void, flags: c_int) -> c_int;
         fn __real_close(descriptor: c_int) -> c_int;
         fn __real_epoll_create1(flags: c_int) -> c_int;
         fn __real_eventfd(value: c_uint, flags: c_int) -> c_int;
@@ -105,6 +106,11 @@ mod wrappers {
         };
     }
 
+    // MySQL's TLS relay accepts connections. Its listener never blocks, so the lock is held briefly.
+    record!(
+        __wrap_accept4,
+        __real_accept4(fd: c_int, peer: *mut c_void, size: *mut c_void, flags: c_int)
+    );
     record!(__wrap_epoll_create1, __real_epoll_create1(flags: c_int));
     record!(__wrap_eventfd, __real_eventfd(value: c_uint, flags: c_int));
     record!(__wrap_fcntl, __real_fcntl(fd: c_int, op: c_int, arg: *mut c_void) if is_dup(op));
