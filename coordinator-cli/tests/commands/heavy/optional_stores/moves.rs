@@ -103,7 +103,12 @@ fn tour(is_disturbed: bool) {
         let is_suspended = is_disturbed && events > 2;
         if is_suspended {
             cron.child.suspend();
-            store.eventually("export", r#""backup":false"#);
+            if store.url.starts_with("kubernetes") {
+                // Only a process that watches the member for a TTL sees it expire, as a move does.
+                store.eventually("doctor", "unconfirmed: scheduler");
+            } else {
+                store.eventually("export", r#""backup":false"#);
+            }
         } else {
             stop(&mut cron);
         }
