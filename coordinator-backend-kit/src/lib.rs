@@ -169,9 +169,7 @@ pub mod __private {
     };
     pub use crate::silence::{GRACE, PATIENCE, PROBE_INTERVAL, Patience, Redial};
     #[cfg(feature = "tls")]
-    pub use crate::tls::{
-        NoCryptoProvider, crypto_provider, trust_extra_roots, warn_that_sqlx_lacks_tls,
-    };
+    pub use crate::tls::{crypto_provider, trust_extra_roots, warn_that_sqlx_lacks_tls};
     pub use crate::tls_settings::{CommonName, TlsData, TlsMode, TlsSettings};
     pub use crate::turns::Turns;
     pub use crate::virtual_time::is_time_virtual;

@@ -1,10 +1,9 @@
 //! Decides when a connection counts as silent, and how often to try a new one (T8). Each backend
 //! adds a probe, which tells a lost request from a slow one.
 
-use std::future::poll_fn;
-use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use tokio::time::{Instant, sleep};
 
 use crate::mutex::Mutex;
@@ -109,17 +108,9 @@ impl Redial {
         let pause = || sleep(self.interval(self.unresponsive_since.lock().map(|it| it.elapsed())));
         let (mut open, mut timer) = (vec![Box::pin(attempt())], Box::pin(pause()));
         loop {
-            let finished = poll_fn(|context| {
-                for (index, attempt) in open.iter_mut().enumerate() {
-                    if let Poll::Ready(result) = attempt.as_mut().poll(context) {
-                        return Poll::Ready((index, result));
-                    }
-                }
-                Poll::Pending
-            });
             tokio::select! {
                 biased;
-                (index, result) = finished => {
+                (result, index, _) = select_all(&mut open) => {
                     if is_conclusive(&result) {
                         *self.unresponsive_since.lock() = None;
                         return result;

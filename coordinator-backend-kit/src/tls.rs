@@ -19,12 +19,13 @@ use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+use tokio::task::{JoinError, spawn_blocking};
 
-pub use provider::{NoCryptoProvider, crypto_provider};
+pub use provider::crypto_provider;
 use x509::CertificateFields;
 
 use crate::security::warn_once;
-use crate::tls_settings::{TlsData, TlsSettings};
+use crate::tls_settings::{TlsData, TlsMode, TlsSettings};
 
 /// A file's role in a TLS configuration. Backends use it to mention the right setting in errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +82,16 @@ impl TlsSettings {
     pub fn client_config(&self) -> Result<ClientConfig, BoxError> {
         let provider = crypto_provider()?;
         self.client_config_with(self.verifier(&provider)?, provider)
+    }
+
+    /// Like [`Self::client_config`], but reads the files on a blocking thread, so that a slow file system
+    /// doesn't stall renewals.
+    pub async fn load(self) -> Result<Result<ClientConfig, BoxError>, JoinError> {
+        // The application may be saturating the blocking pool, so only use it to read files.
+        if self.mode < TlsMode::VerifyCa && self.identity.is_none() {
+            return Ok(self.client_config());
+        }
+        spawn_blocking(move || self.client_config()).await
     }
 
     /// Like [`Self::client_config`], for a caller that caches the verifier or has its own provider.

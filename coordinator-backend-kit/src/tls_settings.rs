@@ -117,9 +117,4 @@ impl TlsSettings {
             identity: certificate.zip(key),
         })
     }
-
-    /// Returns whether building a configuration may block.
-    pub fn reads_files(&self) -> bool {
-        self.mode >= TlsMode::VerifyCa || self.identity.is_some()
-    }
 }

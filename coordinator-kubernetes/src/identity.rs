@@ -5,8 +5,8 @@ use std::fs;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coordinator_backend_kit::__private::TlsData;
 use coordinator_core::BoxError;
-use k8s_openapi::jiff::Timestamp;
 use kube::config::AuthInfo;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -15,54 +15,42 @@ use secrecy::ExposeSecret;
 use crate::credentials::Certificate;
 
 /// A client certificate and its key.
-pub(crate) struct Identity {
-    pub(crate) chain: Vec<CertificateDer<'static>>,
-    pub(crate) key: PrivateKeyDer<'static>,
-    pub(crate) expires_at: Option<Timestamp>,
+pub(crate) type Identity = (TlsData, TlsData);
+
+/// A certificate that a plugin has `issued` takes precedence.
+pub(crate) fn load(
+    user: &AuthInfo,
+    issued: Option<&Certificate>,
+) -> Result<Option<Identity>, BoxError> {
+    if let Some(issued) = issued {
+        return parse(issued.chain.as_bytes(), issued.key.as_bytes()).map(Some);
+    }
+    let chain = user.client_certificate_data.as_deref();
+    let chain = read(
+        "client-certificate",
+        chain,
+        user.client_certificate.as_deref(),
+    )?;
+    let key = (user.client_key_data.as_ref()).map(ExposeSecret::expose_secret);
+    match (chain, read("client-key", key, user.client_key.as_deref())?) {
+        (Some(chain), Some(key)) => parse(&chain, &key).map(Some),
+        (None, None) => Ok(None),
+        (Some(_), None) | (None, Some(_)) => {
+            Err("`client-certificate` and `client-key` must be set together".into())
+        }
+    }
 }
 
-impl Identity {
-    /// A certificate that a plugin has `issued` takes precedence.
-    pub(crate) fn load(
-        user: &AuthInfo,
-        issued: Option<&Certificate>,
-    ) -> Result<Option<Self>, BoxError> {
-        if let Some(issued) = issued {
-            let mut identity = Self::parse(issued.chain.as_bytes(), issued.key.as_bytes())?;
-            identity.expires_at = issued.expires_at;
-            return Ok(Some(identity));
-        }
-        let chain = user.client_certificate_data.as_deref();
-        let chain = read(
-            "client-certificate",
-            chain,
-            user.client_certificate.as_deref(),
-        )?;
-        let key = (user.client_key_data.as_ref()).map(ExposeSecret::expose_secret);
-        match (chain, read("client-key", key, user.client_key.as_deref())?) {
-            (Some(chain), Some(key)) => Self::parse(&chain, &key).map(Some),
-            (None, None) => Ok(None),
-            (Some(_), None) | (None, Some(_)) => {
-                Err("`client-certificate` and `client-key` must be set together".into())
-            }
-        }
-    }
-
-    /// The parser's errors can quote the key, so they are omitted.
-    fn parse(chain: &[u8], key: &[u8]) -> Result<Self, BoxError> {
-        let chain: Option<Vec<_>> = CertificateDer::pem_slice_iter(chain)
-            .map(Result::ok)
-            .collect();
-        let chain = chain.filter(|it| !it.is_empty());
-        let key = PrivateKeyDer::from_pem_slice(key);
-        Ok(Self {
-            chain: chain.ok_or("the client certificate is not in PEM format")?,
-            key: key.or(Err(
-                "the client key is not an unencrypted key in PEM format",
-            ))?,
-            expires_at: None,
-        })
-    }
+/// The parser's errors can quote the key, so they are omitted.
+fn parse(chain: &[u8], key: &[u8]) -> Result<Identity, BoxError> {
+    let chain = CertificateDer::pem_slice_iter(chain).map(|it| Some(it.ok()?.to_vec()));
+    let chain = chain
+        .collect::<Option<Vec<_>>>()
+        .filter(|it| !it.is_empty());
+    let chain = chain.ok_or("the client certificate is not in PEM format")?;
+    let key = PrivateKeyDer::from_pem_slice(key).map(|it| it.secret_der().to_vec());
+    let key = key.map_err(|_| "the client key is not an unencrypted key in PEM format")?;
+    Ok((TlsData::Der(chain), TlsData::Der(vec![key])))
 }
 
 /// Reads a setting that is either inline or in a file.

@@ -15,7 +15,7 @@ use kube::{Client, Config};
 use tower::{ServiceBuilder, ServiceExt as _, service_fn};
 
 use crate::credentials::Credentials;
-use crate::identity::Identity;
+use crate::identity;
 use crate::transport::proxy::dialer;
 use crate::transport::tls::Tls;
 pub(crate) use crate::transport::tls::check_security;
@@ -23,8 +23,9 @@ pub(crate) use crate::transport::tls::check_security;
 /// Builds a client that never retries, because a write that got a 503 or 504 may have been applied.
 /// This call is blocking.
 pub(crate) fn client(config: &Config, credentials: Credentials) -> Result<Client, BoxError> {
-    let identity = Identity::load(&config.auth_info, credentials.certificate().as_deref())?;
-    let expires_at = identity.as_ref().and_then(|it| it.expires_at);
+    let issued = credentials.certificate();
+    let identity = identity::load(&config.auth_info, issued.as_deref())?;
+    let expires_at = issued.and_then(|it| it.expires_at);
     let tls = Tls::new(config, identity)?;
     let dialer = dialer(config.proxy_url.as_ref(), &tls)?;
     let mut connector = TimeoutConnector::new(service_fn(move |server| {

@@ -146,8 +146,9 @@ impl Endpoint {
                 port = SENTINEL_PORT;
                 let (name, database) = path.split_once('/').unwrap_or((&path, ""));
                 if name.is_empty() {
-                    return Err(bad("missing Sentinel master name; expected \
-                         `redis-sentinel://host:26379,host:26379/name`"));
+                    return Err("missing Sentinel master name; expected \
+                         `redis-sentinel://host:26379,host:26379/name`"
+                        .into());
                 }
                 let user = first(query, "sentinel_user")?;
                 let login = Login::of(user, first(query, "sentinel_password")?);
@@ -156,7 +157,7 @@ impl Endpoint {
             }
             "-cluster" | "+cluster" => (Topology::Cluster, path.as_str()),
             _ => {
-                return Err(bad(&format!(
+                return Err(UrlError::Other(format!(
                     "unknown scheme `{scheme}://`; expected `redis://host:port`"
                 )));
             }
@@ -171,7 +172,7 @@ impl Endpoint {
         };
         let database = number(first::<String>(query, "db")?.as_deref().unwrap_or(database))?;
         if topology == Topology::Cluster && database != 0 {
-            return Err(bad(
+            return Err(UrlError::from(
                 "only database 0 is supported in a cluster; use `namespace` to separate \
                  environments",
             ));
@@ -271,10 +272,6 @@ fn take_tls(
     }))
 }
 
-fn bad(reason: &str) -> UrlError {
-    reason.into()
-}
-
 /// Rejects URLs in which part of the password would be parsed as a host or parameter, since that
 /// part could then leak through error messages or DNS queries.
 pub(crate) fn check_delimiters(url: &str) -> Result<(), ConnectError> {
@@ -314,10 +311,8 @@ fn number(text: &str) -> UrlResult<i64> {
     if text.is_empty() {
         return Ok(0);
     }
-    let number = text.parse::<u32>();
-    number
-        .map(i64::from)
-        .map_err(|_| bad("the database must be a number, as in `redis://host:6379/0`"))
+    let number = text.parse::<u32>().map(i64::from);
+    number.map_err(|_| "the database must be a number, as in `redis://host:6379/0`".into())
 }
 
 /// Parses `host`, `host:port`, `[v6]` or `[v6]:port`.
@@ -332,17 +327,16 @@ fn host(text: &str, port: u16) -> UrlResult<Host> {
     };
     let port = match given {
         None => port,
-        Some(given) => given.parse().map_err(|_| bad("invalid port number"))?,
+        Some(given) => given.parse().map_err(|_| "invalid port number")?,
     };
     if name.is_empty() {
-        return Err(bad("missing host"));
+        return Err("missing host".into());
     }
     Ok(Host::Tcp(decoded(name)?, port))
 }
 
 fn decoded(text: &str) -> UrlResult<String> {
-    let wrong = || bad("invalid percent-encoding; encode a literal `%` as `%25`");
-    percent_decoded(text).ok_or_else(wrong)
+    Ok(percent_decoded(text).ok_or("invalid percent-encoding; encode a literal `%` as `%25`")?)
 }
 
 #[cfg(test)]

@@ -8,20 +8,16 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 
 /// This build has no provider of its own, and the application hasn't installed one.
-#[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error(
-    "no rustls crypto provider is installed; call `CryptoProvider::install_default` before \
-     connecting, or enable Coordinator's `rustls` feature"
-)]
-pub struct NoCryptoProvider;
+const NO_PROVIDER: &str = "no rustls crypto provider is installed; call \
+    `CryptoProvider::install_default` before connecting, or enable Coordinator's `rustls` feature";
 
 /// Returns the provider that this crate's features select.
-pub fn crypto_provider() -> Result<Arc<CryptoProvider>, NoCryptoProvider> {
+pub fn crypto_provider() -> Result<Arc<CryptoProvider>, &'static str> {
     let installed = CryptoProvider::get_default().filter(|_| cfg!(feature = "installed-provider"));
     #[cfg(feature = "ring")]
     let builtin = Some(super::builtin::provider);
     #[cfg(not(feature = "ring"))]
     let builtin: Option<fn() -> CryptoProvider> = None;
     let builtin = || builtin.map(|provider| Arc::new(provider()));
-    installed.cloned().or_else(builtin).ok_or(NoCryptoProvider)
+    installed.cloned().or_else(builtin).ok_or(NO_PROVIDER)
 }

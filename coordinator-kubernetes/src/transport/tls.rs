@@ -43,10 +43,7 @@ impl Tls {
             roots: config.root_cert.clone().map(TlsData::Der),
             keeps_system_roots: false,
             common_name: CommonName::Unsupported,
-            identity: identity.map(|Identity { chain, key, .. }| {
-                let chain = TlsData::Der(chain.iter().map(|it| it.to_vec()).collect());
-                (chain, TlsData::Der(vec![key.secret_der().to_vec()]))
-            }),
+            identity,
         };
         let verifier = settings.verifier(&provider);
         let verifier = verifier.map_err(|it| format!("`certificate-authority`: {}", it.reason))?;

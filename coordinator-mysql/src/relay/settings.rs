@@ -11,14 +11,13 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use sqlx::ConnectOptions as _;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
-use tokio::task::spawn_blocking;
 
 pub(super) struct Settings<'a> {
     pub(super) options: &'a MySqlConnectOptions,
     pub(super) password: Option<String>,
     pub(super) allows_cleartext: bool,
-    /// The name to verify instead of the host.
-    server_name: Option<String>,
+    /// The name to verify, which defaults to the host.
+    server_name: String,
     pub(super) tls: &'a TlsSettings,
 }
 
@@ -34,7 +33,7 @@ impl<'a> Settings<'a> {
             options,
             password: url.password().and_then(percent_decoded),
             allows_cleartext: debug != format!("{without_cleartext:?}"),
-            server_name: server_name(&debug),
+            server_name: server_name(&debug).unwrap_or_else(|| options.get_host().to_owned()),
             tls,
         }
     }
@@ -61,24 +60,12 @@ impl<'a> Settings<'a> {
 
     /// Loads the current certificates, which may have been rotated.
     pub(super) async fn tls(&self) -> sqlx::Result<(Arc<ClientConfig>, ServerName<'static>)> {
-        let tls = self.tls.clone();
-        // The application may be saturating the blocking pool, so only use it to read files.
-        let loaded = if tls.reads_files() {
-            spawn_blocking(move || tls.client_config()).await
-        } else {
-            Ok(tls.client_config())
-        };
-        let config = loaded.map_err(io::Error::from)?.map_err(|error| {
-            let unusable = error.downcast::<TlsFileError>();
-            unusable.map_or_else(sqlx::Error::Tls, |it| {
-                sqlx::Error::InvalidArgument(it.to_string())
-            })
+        let loaded = self.tls.clone().load().await.map_err(io::Error::from)?;
+        let config = loaded.map_err(|error| match error.downcast::<TlsFileError>() {
+            Ok(unusable) => sqlx::Error::InvalidArgument(unusable.to_string()),
+            Err(other) => sqlx::Error::Tls(other),
         })?;
-        let name = self
-            .server_name
-            .as_deref()
-            .unwrap_or(self.options.get_host());
-        let name = ServerName::try_from(name.to_owned());
+        let name = ServerName::try_from(self.server_name.clone());
         let name = name.map_err(|error| sqlx::Error::Tls(error.into()))?;
         Ok((Arc::new(config), name))
     }
@@ -101,7 +88,7 @@ mod tests {
         let options = MySqlConnectOptions::new().password(field);
         assert_eq!(
             Settings::of(&options, &TlsSettings::default()).server_name,
-            None
+            options.get_host()
         );
     }
 

@@ -68,7 +68,7 @@ impl Target {
         // Report unusable certificate files even if the server is down.
         #[cfg(feature = "_tls")]
         if params.config.get_ssl_mode() != SslMode::Disable {
-            tls::load(&params.tls)?;
+            params.tls.client_config().map_err(tls::unusable)?;
         }
         #[cfg(not(feature = "_tls"))]
         no_tls(&mut params)?;
@@ -345,7 +345,8 @@ impl Target {
         let shared = (self.orphans.clone(), self.closer.track());
         #[cfg(feature = "_tls")]
         if uses_tls {
-            let connector = tls::Connector::new(self.current_tls().await?, address, is_direct);
+            let connector =
+                tls::Connector::new(tls::load(&self.params.tls).await?, address, is_direct);
             let is_encrypted = connector.was_used.clone();
             let connected = config.connect_raw(stream, connector).await;
             let connected = connected.map_err(refused)?;
@@ -360,16 +361,6 @@ impl Target {
         let pid = backend_pid(&connected.0).await;
         Ok(Session::start(connected, (id, pid), handle, shared))
     }
-
-    /// Reads the certificates and the key again, because they may have been rotated (P22).
-    #[cfg(feature = "_tls")]
-    async fn current_tls(&self) -> Result<rustls::ClientConfig, ConnectError> {
-        let settings = self.params.tls.clone();
-        if !settings.reads_files() {
-            return tls::load(&settings);
-        }
-        read_files(move || tls::load(&settings)).await?
-    }
 }
 
 /// Returns whether an earlier attempt that is still open could succeed despite this error.
@@ -380,18 +371,6 @@ const fn is_outage(error: &ConnectError) -> bool {
             | ConnectError::TimedOut { .. }
             | ConnectError::NotNow { .. }
     )
-}
-
-/// Runs `read` on a blocking thread, so that a slow file system doesn't stall renewals.
-#[cfg(feature = "_tls")]
-async fn read_files<T: Send + 'static>(
-    read: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, ConnectError> {
-    let result = tokio::task::spawn_blocking(read).await;
-    result.map_err(|error| ConnectError::Failed {
-        doing: "read the credential files",
-        source: error.into(),
-    })
 }
 
 async fn is_standby(session: &Session) -> Result<bool, ConnectError> {

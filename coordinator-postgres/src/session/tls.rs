@@ -1,5 +1,6 @@
 //! Connects the driver to the kit's TLS configuration.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,12 +14,22 @@ use crate::error::ConnectError;
 
 type Rustls = <MakeRustlsConnect as MakeTlsConnect<SocketStream>>::TlsConnect;
 
-/// Builds the configuration for one connection.
-pub(super) fn load(settings: &TlsSettings) -> Result<ClientConfig, ConnectError> {
-    settings.client_config().map_err(|error| ConnectError::Tls {
+/// Reads the certificates and the key for one connection, because they may have been rotated (P22).
+pub(super) async fn load(settings: &TlsSettings) -> Result<ClientConfig, ConnectError> {
+    match settings.clone().load().await {
+        Ok(config) => config.map_err(unusable),
+        Err(error) => Err(ConnectError::Failed {
+            doing: "read the credential files",
+            source: error.into(),
+        }),
+    }
+}
+
+pub(super) fn unusable(error: impl Display) -> ConnectError {
+    ConnectError::Tls {
         host: "the server".to_owned(),
         reason: error.to_string(),
-    })
+    }
 }
 
 /// Performs the handshake once the server has agreed to use TLS.

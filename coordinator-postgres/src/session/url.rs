@@ -199,10 +199,8 @@ impl Location {
             several => several.get(index).copied().unwrap_or(PORT),
         };
         let count = self.hosts.len().max(self.addresses.len()).max(1);
-        let given = |all: &[String], index: usize| {
-            let text = all.get(index).map(String::as_str);
-            text.filter(|text| !text.is_empty()).map(str::to_owned)
-        };
+        let given =
+            |all: &[String], index: usize| all.get(index).filter(|it| !it.is_empty()).cloned();
         let host_addresses = (0..count).map(|index| {
             let (name, address) = (given(&self.hosts, index), given(&self.addresses, index));
             match name.or_else(|| address.clone()) {
@@ -285,30 +283,24 @@ fn parse_key_value_pairs(text: &str) -> UrlResult<Query> {
         let (name, after) = rest
             .split_once('=')
             .ok_or("missing `=` after a parameter name")?;
-        let mut chars = after.trim_start().char_indices().peekable();
-        let is_quoted = chars.next_if(|(_, character)| *character == '\'').is_some();
-        let (mut value, mut end) = (String::new(), None);
-        while let Some((at, character)) = chars.next() {
-            match character {
-                '\\' => value.extend(chars.next().map(|(_, character)| character)),
-                '\'' if is_quoted => {
-                    end = Some(at + 1);
-                    break;
-                }
-                character if !is_quoted && character.is_whitespace() => {
-                    end = Some(at);
-                    break;
-                }
-                character => value.push(character),
+        let after = after.trim_start();
+        let is_quoted = after.starts_with('\'');
+        let mut chars = after.strip_prefix('\'').unwrap_or(after).chars();
+        let mut value = String::new();
+        loop {
+            match chars.next() {
+                Some('\\') => value.extend(chars.next()),
+                Some('\'') if is_quoted => break,
+                Some(character) if !is_quoted && character.is_whitespace() => break,
+                Some(character) => value.push(character),
+                None if is_quoted => return Err("unterminated quoted value".into()),
+                None => break,
             }
-        }
-        if is_quoted && end.is_none() {
-            return Err("unterminated quoted value".into());
         }
         let escaped = value.replace('\\', r"\\").replace('\'', r"\'");
         let name = name.trim_end();
         pairs.push(name, value, &format!("{name}='{escaped}'"));
-        rest = end.map_or("", |end| after.trim_start()[end..].trim_start());
+        rest = chars.as_str().trim_start();
     }
     Ok(pairs)
 }

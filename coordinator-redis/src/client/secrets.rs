@@ -76,7 +76,10 @@ impl SecretSources {
                 credentials: login.credentials().await.map_err(failed)?,
                 #[cfg(feature = "_tls")]
                 tls: match self.tls.clone() {
-                    Some(source) => Some(blocking(host, move || source.load()).await?),
+                    Some(source) => {
+                        let loaded = spawn_blocking(move || source.load()).await;
+                        Some(loaded.map_err(|error| unavailable(host, error))??)
+                    }
                     None => None,
                 },
             })
@@ -117,15 +120,6 @@ fn read_password(path: &Path) -> Result<String, BoxError> {
         "" => Err("the file is empty".into()),
         password => Ok(password.to_owned()),
     }
-}
-
-#[cfg(feature = "_tls")]
-async fn blocking<T: Send + 'static>(
-    host: &str,
-    read: impl FnOnce() -> Result<T, ConnectError> + Send + 'static,
-) -> Result<T, ConnectError> {
-    let read = spawn_blocking(read).await;
-    read.map_err(|error| unavailable(host, error))?
 }
 
 fn unavailable(host: &str, source: impl Into<BoxError>) -> ConnectError {
