@@ -306,13 +306,35 @@ fn login_advice(cause: &BoxError) -> &'static str {
 /// Otherwise, joins their messages and passes the result to `all`. A [`LoginRefused`] cause is
 /// preserved.
 pub(crate) fn combined_error(
+    errors: Vec<ConnectError>,
+    all: impl FnOnce(BoxError) -> ConnectError,
+) -> ConnectError {
+    combine(errors, |error| with_causes(error), all)
+}
+
+/// Like [`combined_error`], for a cluster with these `seeds`. The result already says that the connection
+/// failed, so an unreachable node only adds its cause.
+pub(crate) fn unreachable_cluster(seeds: &str, errors: Vec<ConnectError>) -> ConnectError {
+    let describe = |error: &ConnectError| match error {
+        ConnectError::Unreachable { host, source } if host == seeds => with_causes(&**source),
+        ConnectError::Unreachable { host, source } => format!("{host}: {}", with_causes(&**source)),
+        other => with_causes(other),
+    };
+    combine(errors, describe, |source| ConnectError::Unreachable {
+        host: seeds.to_owned(),
+        source,
+    })
+}
+
+fn combine(
     mut errors: Vec<ConnectError>,
+    describe: impl Fn(&ConnectError) -> String,
     all: impl FnOnce(BoxError) -> ConnectError,
 ) -> ConnectError {
     if !errors.iter().any(ConnectError::is_transient) && !errors.is_empty() {
         return errors.swap_remove(0);
     }
-    let texts: Vec<String> = errors.iter().map(|error| with_causes(error)).collect();
+    let texts: Vec<String> = errors.iter().map(describe).collect();
     if errors
         .iter()
         .any(|error| LoginRefused::find(error).is_some())
@@ -336,6 +358,24 @@ mod tests {
         let error = anyhow::Error::new(error);
         let message = with_causes(error.as_ref());
         assert_eq!(message.matches("WRONGPASS").count(), 1, "{message}");
+    }
+
+    #[test]
+    fn an_unreachable_cluster_is_reported_once_with_each_nodes_cause() {
+        let unreachable = |host: &str| ConnectError::Unreachable {
+            host: host.to_owned(),
+            source: "timed out".into(),
+        };
+        for (seeds, causes) in [
+            ("a:1", "timed out"),
+            ("a:1,b:2", "a:1: timed out; b:2: timed out"),
+        ] {
+            let error = unreachable_cluster(seeds, seeds.split(',').map(unreachable).collect());
+            assert_eq!(
+                with_causes(&error),
+                format!("{}: {causes}", unreachable(seeds))
+            );
+        }
     }
 
     #[test]

@@ -25,7 +25,7 @@ use super::{
     Client, ClientFactory, Listener, PipelineResults, PubSubMode, PubSubModeReceiver, ServerReply,
 };
 use crate::endpoint::{Endpoint, Host};
-use crate::error::{ConnectError, combined_error};
+use crate::error::{ConnectError, unreachable_cluster};
 use crate::reply::Value;
 use crate::script::Script;
 use crate::store_error::Redirect;
@@ -222,10 +222,7 @@ impl Cluster {
                 host: self.address.clone(),
                 source: unhealthy.summary.clone().into(),
             }),
-            (None, None) => Err(combined_error(errors, |source| ConnectError::Unreachable {
-                host: self.address.clone(),
-                source,
-            })),
+            (None, None) => Err(unreachable_cluster(&self.address, errors)),
         }
     }
 }
