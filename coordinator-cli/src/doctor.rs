@@ -25,6 +25,7 @@ use tokio::time::timeout;
 
 use self::report::{Level, Report};
 use crate::failure::Failure;
+use crate::inspect::state::find_mark;
 use crate::store_kind::StoreKind;
 use crate::target::Target;
 
@@ -35,7 +36,7 @@ const DETAILS: &str = "Checks:
   All stores  Version, privileges, max_ttl, quarantine, store guarantees,
               encryption, security settings that aren't applied,
               settings that contradict `store lossless on`, group members,
-              connected processes (not MySQL or Kubernetes)
+              a moved group, connected processes (not MySQL or Kubernetes)
   Postgres    Single primary, pooler, schema, synchronous standbys, latency,
               clock skew, notification queue, long transactions, xmin horizon,
               autovacuum, connection limits
@@ -46,8 +47,9 @@ const DETAILS: &str = "Checks:
   MySQL       Single primary, schema, binlog_format, login without TLS, latency
   Kubernetes  Rejected writes (as dry runs), latency
 
-Members are grouped by TTL, weight, format (2, or 1 for older releases) and their `version` \
-metadata. Their URLs can't be checked. Processes behind a pooler only appear as members.
+Members are grouped by TTL, weight, format and their `version` metadata. The format identifies \
+the protocol features that a member supports, so several releases can share one. Members' URLs \
+can't be checked. Processes behind a pooler only appear as members.
 
 Each host in the URL is checked once, so a second primary behind the same DNS name or load \
 balancer can go unnoticed. Nothing is written to the store.
@@ -96,7 +98,12 @@ impl Doctor {
         let (url, group) = (target.url()?, Group::from(target.group.as_str()));
         group.check().context("invalid --group")?;
         let mut report = Report::new(&without_passwords(&url));
-        let outcome = timeout(TIMEOUT, Box::pin(examine(&mut report, &url, &group))).await;
+        let checks = async {
+            examine(&mut report, &url, &group).await?;
+            examine_mark(&mut report, target).await;
+            anyhow::Ok(())
+        };
+        let outcome = timeout(TIMEOUT, Box::pin(checks)).await;
         let check = if report.reached {
             "store"
         } else {
@@ -159,5 +166,14 @@ async fn examine(report: &mut Report, url: &str, group: &Group) -> anyhow::Resul
         StoreKind::Postgres => postgres::examine(report, url, group).await,
         StoreKind::Redis => redis::examine(report, url, group).await,
         StoreKind::Sqlite => sqlite::examine(report, url, group).await,
+    }
+}
+
+/// Reports a group that a move or an import has closed, in a store that otherwise works.
+async fn examine_mark(report: &mut Report, target: &Target) {
+    if report.level < Level::Problem
+        && let Some(why) = find_mark(target).await
+    {
+        report.problem("group", why).means(common::NO_START);
     }
 }

@@ -257,10 +257,20 @@ async fn unmark(store: &Target, force: bool) -> Result<()> {
 
 /// Warns an operator who is looking at, or changing, a store that the fleet doesn't use.
 pub(super) async fn warn_if_marked(operator: &Operator) {
-    let state = operator.state();
-    if let Ok(Ok(Some(why))) = tokio::time::timeout(MARK_TIMEOUT, state.mark()).await {
+    if let Some(why) = mark(operator).await {
         warn(&format!("warning: {why}"));
     }
+}
+
+/// Returns why processes refuse to work in the group, if it has a mark that can be read.
+pub(crate) async fn find_mark(store: &Target) -> Option<String> {
+    let operator = connect(store, Access::Administer, Writes::Never).await;
+    mark(&operator.ok()?).await
+}
+
+async fn mark(operator: &Operator) -> Option<String> {
+    let read = tokio::time::timeout(MARK_TIMEOUT, operator.state().mark()).await;
+    read.ok()?.ok()?
 }
 
 async fn connect(store: &Target, access: Access, writes: Writes) -> Result<Operator> {

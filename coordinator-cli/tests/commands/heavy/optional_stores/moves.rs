@@ -129,6 +129,7 @@ fn tour(is_disturbed: bool) {
         store.expect(&command, 0, "moved group");
         let refusal = store.expect("exec --lock report -- true", 1, "has moved");
         assert!(!refusal.contains(postgres.password()), "{refusal}");
+        store.expect("doctor", 1, "has moved");
         if is_suspended {
             cron.child.signal(Signal::SIGCONT);
             cron.after("has moved");
