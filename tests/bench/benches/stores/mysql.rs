@@ -28,6 +28,7 @@ const RELEASE: &str = "UPDATE lease SET expires = NOW(6) WHERE name = ? AND toke
 
 pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("lock/round", |bench| Box::pin(bench.lock())),
+    ("lock/relay", |bench| Box::pin(bench.relay())),
     ("members", |bench| Box::pin(bench.members())),
 ];
 
@@ -92,6 +93,31 @@ impl Bench {
             figures.push(Figure::paired(label, Unit::Seconds, &rounds, target));
         }
         Ok(figures)
+    }
+
+    /// Measures the hop through the TLS relay, which `tls_strict` selects with any features. The
+    /// server has no certificate, so this doesn't include encryption.
+    async fn relay(&self) -> Result<Vec<Figure>> {
+        let connect = async |prefix, setting| {
+            let url = format!("{}&{setting}", self.url(prefix));
+            let locks = coordinator_node::connect(&url).await?.locks;
+            let locks = locks.context("the backend does not support locks")?;
+            anyhow::Ok(Claimant::new(locks, "k", 1))
+        };
+        let mut direct = connect("direct", "ssl-mode=disabled").await?;
+        let mut relayed = connect("relayed", "tls_strict=true").await?;
+        let mut rounds = Vec::new();
+        for _ in 0..self.effort.rounds(1000) {
+            let baseline = timed(None, direct.round_trip()).await?;
+            rounds.push((baseline, timed(None, relayed.round_trip()).await?));
+        }
+        let label = "a lock through the TLS relay (baseline: a direct connection)";
+        Ok(vec![Figure::paired(
+            label,
+            Unit::Seconds,
+            &rounds,
+            Target::Nothing,
+        )])
     }
 
     /// Each member has its own connections and the default settings, like a separate process.
