@@ -95,12 +95,26 @@ impl Scratch {
     /// Fails if the schema cannot be dropped. The error includes the statement to run manually.
     pub async fn remove(self) -> anyhow::Result<()> {
         let statement = format!("drop schema if exists {} cascade", self.schema);
-        // The name is safe to interpolate because we generated it from letters, digits and `_`.
-        let dropping = sqlx::query(AssertSqlSafe(statement.clone())).execute(&self.pool);
+        let dropping = async {
+            loop {
+                // The name is safe to interpolate because we generated it from letters, digits and
+                // `_`.
+                let query = sqlx::query(AssertSqlSafe(statement.clone()));
+                match query.execute(&self.pool).await {
+                    // A request that is still in flight can lock the tables in a different order.
+                    Err(error) if is_deadlock(&error) => {}
+                    result => return result,
+                }
+            }
+        };
         let dropped = async { anyhow::Ok(timeout(DROP_TIMEOUT, dropping).await??) };
         let left = || format!("cannot drop the schema (run `{statement}` manually)");
         dropped.await.with_context(left)?;
         self.pool.close().await;
         Ok(())
     }
+}
+
+fn is_deadlock(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Database(error) if error.code().as_deref() == Some("40P01"))
 }

@@ -2,7 +2,7 @@
 
 import signal
 import uuid
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from urllib.parse import unquote, urlsplit
 
 import psycopg
@@ -49,7 +49,11 @@ def postgres_url(postgres, unique):
     yield server_url(
         "POSTGRES_URL", f"schema={unique}&application_name={unique}&connect_timeout=30"
     )
-    postgres.execute(f"drop schema if exists {unique} cascade")
+    # A request that is still in flight can lock the tables in a different order.
+    while True:
+        with suppress(psycopg.errors.DeadlockDetected):
+            postgres.execute(f"drop schema if exists {unique} cascade")
+            break
 
 
 @pytest.fixture

@@ -31,6 +31,34 @@ pub async fn client(url: &str) -> Client {
     client
 }
 
+/// Prefixes `statements` with locks on every table of `schema`, and replaces `{schema}` in them.
+///
+/// Use this to change several tables beside a running backend. Its background requests take locks
+/// in a different order, so the statements alone could deadlock. The prefix can't, because it
+/// releases all of its locks before it waits for a table.
+pub fn with_tables_locked(schema: &str, statements: &str) -> String {
+    const LOCK_TABLES: &str = "do $$
+        declare
+            wanted name;
+        begin
+            loop
+                begin
+                    if wanted is not null then
+                        execute format('lock table {schema}.%I', wanted);
+                    end if;
+                    for wanted in select tablename from pg_tables where schemaname = '{schema}' loop
+                        execute format('lock table {schema}.%I nowait', wanted);
+                    end loop;
+                    return;
+                exception when lock_not_available then
+                    -- Rolling back the block has released its locks.
+                    continue;
+                end;
+            end loop;
+        end $$";
+    format!("{LOCK_TABLES}; {statements}").replace("{schema}", schema)
+}
+
 /// Connects to a schema, and creates it if necessary.
 pub async fn connect(schema: &Schema, config: PostgresConfig) -> PostgresBackend {
     let config = config.schema(schema.name());
@@ -132,7 +160,7 @@ impl Schemas {
         let Some((url, schema)) = self.of(namespace) else {
             return Fault::NotOffered;
         };
-        let statements = statements.replace("{schema}", &schema);
+        let statements = with_tables_locked(&schema, statements);
         let done = client(&url).await.batch_execute(&statements).await;
         done.expect("failed to inject the fault");
         Fault::Done
@@ -199,8 +227,7 @@ fn store_for(
         .patience(MAX_WAIT)
 }
 
-/// Lists all tables except the migration history and the identity. Faults use `delete` on them
-/// because `truncate` locks whole tables and could deadlock with a running node.
+/// Lists all tables except the migration history and the identity.
 const TABLES: &str = "select tablename from pg_catalog.pg_tables \
     where schemaname = '{schema}' and tablename not in ('history', 'identity') and tablename not like 'mark\\_%'";
 

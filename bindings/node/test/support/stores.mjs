@@ -15,8 +15,19 @@ export async function usePostgres(t, parameters) {
   const schema = unique()
   t.url = storeUrl(POSTGRES, { schema, application_name: schema, ...parameters })
   const admin = await postgresClient(t)
-  t.defer(() => admin.query(`drop schema if exists ${schema} cascade`))
+  t.defer(() => dropSchema(admin, schema))
   return { schema, admin }
+}
+
+async function dropSchema(admin, schema) {
+  const DEADLOCK_DETECTED = '40P01'
+  try {
+    await admin.query(`drop schema if exists ${schema} cascade`)
+  } catch (error) {
+    // A request that is still in flight can lock the tables in a different order.
+    if (error.code !== DEADLOCK_DETECTED) throw error
+    await dropSchema(admin, schema)
+  }
 }
 
 export async function postgresClient(t) {

@@ -10,7 +10,7 @@ use coordinator_servers::Binaries;
 
 use crate::postgres::fixtures::migration_up_to;
 use crate::postgres::store::{Store, claim, granted, locks, quarantine};
-use crate::postgres::waits::until;
+use crate::postgres::waits::{until, until_rows};
 
 const TRUNCATE: &str = "do $$ begin execute (
     select 'truncate ' || string_agg('{schema}.' || tablename, ', ') from pg_tables where schemaname = '{schema}'
@@ -119,7 +119,7 @@ async fn a_running_holder_reinitializes_emptied_tables_and_keeps_its_lease() {
     let holder = store.locks().await;
     let held = claim("k", "holder");
     let token = granted(&holder, &held).await;
-    store.run("delete from {schema}.identity; delete from {schema}.row_lease; delete from {schema}.fence").await;
+    store.run_exclusively("delete from {schema}.identity; delete from {schema}.row_lease; delete from {schema}.fence").await;
     let renewed = async || match holder.renew(&held, token).await {
         Ok(renewal) => renewal == Renewal::Renewed,
         Err(error) if error.kind() != ErrorKind::Rejected => false,
@@ -143,10 +143,36 @@ async fn a_returning_holder_restores_its_longer_max_ttl() {
     // Use a single transaction, so that the holder can't reinitialize the tables first.
     let command =
         "select {schema}.check_data(30000, 'advisory', false, null, null, null, null, null, null)";
-    store.run(&format!("{TRUNCATE}; {command}")).await;
+    store
+        .run_exclusively(&format!("{TRUNCATE}; {command}"))
+        .await;
     let renewed = async || matches!(holder.renew(&held, token).await, Ok(Renewal::Renewed));
     until("the holder has restored its lease", renewed).await;
     assert!(quarantine(&locks(fleet).await).await > Duration::from_secs(30));
+}
+
+/// Checks the fixture that the other tests use to empty the tables beside a running backend.
+#[tokio::test]
+async fn emptying_the_tables_does_not_deadlock_with_a_request_in_flight() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    store
+        .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
+        .await;
+    let session = client(store.schema.url()).await;
+    let blocked =
+        "select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))";
+    for (first, second) in [("identity", "row_lease"), ("row_lease", "identity")] {
+        let begin = store.sql(&format!("begin; select from {{schema}}.{first}"));
+        session.batch_execute(&begin).await.expect("first read");
+        let finish = async {
+            until_rows(&session, blocked, 1).await;
+            let commit = store.sql(&format!("select from {{schema}}.{second}; commit"));
+            session.batch_execute(&commit).await.expect("no deadlock");
+        };
+        tokio::join!(store.run_exclusively(TRUNCATE), finish);
+    }
 }
 
 /// I1: both operations are detected, even though the table OIDs don't change and no process is

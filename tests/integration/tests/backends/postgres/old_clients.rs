@@ -15,7 +15,7 @@ use tokio_postgres::Client;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::postgres::waits::{LONG, LONG_TTL, disable_polling, until_queued};
-use coordinator_integration::postgres::{client, connect};
+use coordinator_integration::postgres::{client, connect, with_tables_locked};
 
 const OLD_INSTANCE: &str = "'00000000-0000-0000-0000-000000000007'";
 
@@ -174,6 +174,7 @@ async fn an_old_clients_lease_survives_a_server_crash() {
         "select pg_advisory_unlock({lock}); truncate {0}.beat, {0}.session_marker",
         schema.name()
     );
+    let crash = with_tables_locked(schema.name(), &crash);
     old.session.batch_execute(&crash).await.expect("crashed");
     let result = locks.acquire(&claim(1)).await.expect("request failed");
     let Acquisition::HeldBy(holder) = result else {

@@ -56,7 +56,7 @@ async fn a_holder_that_renewed_during_the_quarantine_hands_off_its_key() {
         let (mut held, mut wanted) = (claim("k", "a"), claim("k", "b"));
         held.ttl = LONG_TTL / 3;
         let token = granted(&a, &held).await;
-        store.run(loss).await;
+        store.run_exclusively(loss).await;
         renew(&a, &mut held, token).await;
         let mut turn = Box::pin(timeout(LONG, b.wait_turn(&wanted)));
         until_queued(&store.schema, "k", &mut turn).await;
@@ -145,7 +145,7 @@ async fn the_status_names_the_cause_of_a_quarantine() {
         assert_eq!(cause().await, expected, "{event}");
     }
     assert!(status(&a).await.lossless);
-    store.run("truncate {schema}.row_lease").await;
+    store.run_exclusively("truncate {schema}.row_lease").await;
     assert_eq!(cause().await, Some(QuarantineCause::Empty));
     assert!(!status(&a).await.lossless);
 }

@@ -173,7 +173,7 @@ async fn a_leader_older_than_the_deleted_names_restores_its_lease_after_data_los
         delete_free_names(&store).await;
         let highest = "select highest from {schema}.deleted_token";
         assert!(store.scalar::<i64>(highest).await >= i64::from(token));
-        store.run(loss).await;
+        store.run_exclusively(loss).await;
         let renewed = async || matches!(locks.renew(&held, token).await, Ok(Renewal::Renewed));
         until(&format!("the lease is restored after `{loss}`"), renewed).await;
         store

@@ -242,7 +242,7 @@ async fn a_holder_whose_grant_is_missing_starts_a_quarantine_and_keeps_its_lease
     let held = claim("k", "holder");
     let token = granted(&holder, &held).await;
     store
-        .run("delete from {schema}.row_lease; delete from {schema}.fence")
+        .run_exclusively("delete from {schema}.row_lease; delete from {schema}.fence")
         .await;
     let renewal = holder.renew(&held, token).await;
     assert_eq!(renewal.expect("request failed"), Renewal::Renewed);
@@ -260,6 +260,6 @@ async fn a_grant_notices_that_the_database_was_swapped_under_its_session() {
     // the swap first.
     let swapped = "update {schema}.provenance set database_id = 'the original';
         do $$ begin assert {schema}.quarantine() > 0; end $$";
-    store.run(swapped).await;
+    store.run_exclusively(swapped).await;
     quarantine(&locks).await;
 }

@@ -8,7 +8,7 @@ use coordinator_core::{
     MemberId,
 };
 use coordinator_harness::{Schema, fresh_schema};
-use coordinator_integration::postgres::client;
+use coordinator_integration::postgres::{client, with_tables_locked};
 use coordinator_postgres::{PostgresBackend, PostgresConfig};
 use tokio_postgres::Client;
 use tokio_postgres::types::FromSql;
@@ -51,6 +51,12 @@ impl Store {
     pub(crate) async fn run(&self, statements: &str) {
         let done = self.client.batch_execute(&self.sql(statements)).await;
         done.expect("valid statements");
+    }
+
+    /// Like `run`, for statements that could deadlock with a running backend.
+    pub(crate) async fn run_exclusively(&self, statements: &str) {
+        self.run(&with_tables_locked(self.schema.name(), statements))
+            .await;
     }
 
     /// Runs a query that returns a single value.

@@ -80,7 +80,7 @@ async fn a_pooled_connection_detects_truncated_tables() -> anyhow::Result<()> {
     };
     let pooled = backend(PostgresConfig::new(pooler.url()).schema(store.schema.name())).await;
     let before = time(&pooled).await;
-    store.run("truncate {schema}.row_lease").await;
+    store.run_exclusively("truncate {schema}.row_lease").await;
     assert!(time(&pooled).await.intact_since >= Some(before.unix_millis));
     Ok(())
 }

@@ -12,7 +12,7 @@ use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Pro
 use tokio::time::timeout;
 
 use crate::postgres::waits::{LONG, LONG_TTL};
-use coordinator_integration::postgres::client;
+use coordinator_integration::postgres::{client, with_tables_locked};
 
 const GROUP: &str = "fleet";
 
@@ -198,7 +198,7 @@ async fn check_newer_schema(leases: Leases) {
     let name = schema.name();
     let sweep = format!("select gone, more from {name}.sweep(hashtextextended('{name}', 0), 0)");
     other.query_one(&sweep, &[]).await.expect("sweep failed");
-    let newer = NEWER.replace("{schema}", schema.name());
+    let newer = with_tables_locked(name, NEWER);
     other.batch_execute(&newer).await.expect("migration failed");
     for (number, backend) in before.iter().enumerate() {
         use_all(backend, &format!("beside {number}")).await;
