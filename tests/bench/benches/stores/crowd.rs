@@ -26,6 +26,7 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(120);
 
 /// A group that the benchmark gradually adds members to.
 struct Crowd {
+    group: &'static str,
     hosts: Vec<Backend>,
     ttl: Duration,
     nodes: Vec<Node>,
@@ -42,7 +43,7 @@ pub(crate) async fn measure(
     connect: impl AsyncFn(String) -> anyhow::Result<Backend>,
 ) -> anyhow::Result<Vec<Figure>> {
     let max = if effort.is_quick { 100 } else { 1_000 };
-    let mut crowd = Crowd::gather(&url, connect, DEFAULT_TTL).await?;
+    let mut crowd = Crowd::gather("crowd", &url, connect, DEFAULT_TTL).await?;
     crowd.grow(10).await?;
     let among_few = crowd.cost_of_join().await?;
     let began = Instant::now();
@@ -71,7 +72,9 @@ pub(crate) async fn fill(
     connect: impl AsyncFn(String) -> anyhow::Result<Backend>,
 ) -> anyhow::Result<Vec<Figure>> {
     let max = if effort.is_quick { 200 } else { MAX_MEMBERS };
-    let mut crowd = Crowd::gather(&url, connect, DEFAULT_TTL * 3).await?;
+    // The group of `measure` still has a thousand tombstones, which every member here would copy
+    // with each update.
+    let mut crowd = Crowd::gather("full", &url, connect, DEFAULT_TTL * 3).await?;
     let began = Instant::now();
     crowd.grow(max - 1).await?;
     let settled = began.elapsed();
@@ -99,6 +102,7 @@ fn losses(max: usize, lost: usize) -> Figure {
 
 impl Crowd {
     async fn gather(
+        group: &'static str,
         url: &str,
         connect: impl AsyncFn(String) -> anyhow::Result<Backend>,
         ttl: Duration,
@@ -108,9 +112,10 @@ impl Crowd {
         for _ in 0..HOSTS {
             hosts.push(connect(url.to_owned()).await?);
         }
-        let watched = Node::builder("crowd").backend(connect(proxy.url(url)).await?);
+        let watched = Node::builder(group).backend(connect(proxy.url(url)).await?);
         let watched = watched.ttl(ttl).start().await?;
         Ok(Self {
+            group,
             hosts,
             ttl,
             nodes: Vec::new(),
@@ -137,7 +142,7 @@ impl Crowd {
             let mut starting = JoinSet::new();
             for _ in self.nodes.len()..to.min(self.nodes.len() + CONCURRENCY) {
                 let host = &self.hosts[(self.nodes.len() + starting.len()) % HOSTS];
-                let node = Node::builder("crowd").backend(host.clone());
+                let node = Node::builder(self.group).backend(host.clone());
                 starting.spawn(node.ttl(self.ttl).start());
             }
             while let Some(started) = starting.join_next().await {
