@@ -49,7 +49,9 @@ pub(super) const LOSSLESS: &str = "Risk:
 
 Only turn this on if all of these are true:
   1. Every process runs 0.1.3 or later. Older releases may not report a missing
-     write.
+     write. This command warns about older members in --group, but it can't see
+     other groups or `exec --lock`, and it can't tell the version of most
+     programs that use the library.
   2. The server flushes every commit to disk before it responds.
   3. Any replica that can be promoted has every acknowledged write.
   4. That replica's clock is less than 980 ms ahead of the primary's, or
