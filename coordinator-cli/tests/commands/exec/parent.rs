@@ -54,7 +54,8 @@ signal.signal(signal.SIGINT, signal.SIG_DFL); pty.spawn(sys.argv[1:])";
 fn a_signal_to_the_programs_parent_reaches_the_supervisor() {
     for script in [
         "kill $PPID; exec cat",
-        r#"setsid sh -c "kill $PPID; exec cat"; :"#,
+        // The subprocess may be stopped first, so the program must not exit when it does.
+        r#"setsid sh -c "kill $PPID; exec cat"; exec cat"#,
     ] {
         let lab = Lab::new();
         let mut process = lab.exec("--elect a --drain-timeout 1h", script);
