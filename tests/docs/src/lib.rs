@@ -51,6 +51,8 @@ mod pages {
     mod sqlite {}
     #[doc = include_str!("../../../docs/testing-your-code.md")]
     mod testing_your_code {}
+    #[doc = include_str!("../../../docs/voting.md")]
+    mod voting {}
     #[doc = include_str!("../../../docs/your-own-backend.md")]
     mod your_own_backend {}
 }
