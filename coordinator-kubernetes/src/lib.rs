@@ -39,7 +39,7 @@
 //! response, lists and checkpoints pause for `Retry-After`. Other requests pause for one second,
 //! because a longer delay could cost the process its leases.
 //!
-//! See `docs/kubernetes.md` in the repository for the Role, limits and backups.
+//! See `docs/kubernetes.md` in the repository for setup, limits and backups.
 
 mod api;
 mod backend;

@@ -69,7 +69,7 @@ impl MySqlConfig {
     }
 
     /// Parses a `mysql://` or `mariadb://` URL, which may include sqlx's parameters. The usual
-    /// schemes and parameters of other libraries work too; see `docs/mysql.md`.
+    /// schemes and parameters of other libraries work too; see `docs/url-parameters.md`.
     ///
     /// `ssl-ca` without `ssl-mode` implies `verify_identity`. `enable-cleartext-plugin=true` sends
     /// the password unhashed, as IAM authentication requires, and implies the same mode.

@@ -25,7 +25,7 @@
 //! and have a connection that other requests can't take. MySQL has no notifications, so one query
 //! per process polls everything that the process is waiting for.
 //!
-//! See `docs/mysql.md` in the repository for URL parameters, privileges, backups and limits.
+//! See `docs/mysql.md` in the repository for setup, backups and limits.
 
 mod address;
 mod assignments;

@@ -72,7 +72,7 @@
 //! - Locks aren't fair.
 //! - The bus isn't durable. Messages are kept for a minute, and payloads are limited to 16 MiB.
 //!
-//! See `docs/sqlite.md` in the repository for URL formats, backups and failure behavior.
+//! See `docs/sqlite.md` in the repository for setup, backups and failure behavior.
 
 mod bus;
 mod cleanup;
