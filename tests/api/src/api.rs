@@ -49,13 +49,12 @@ impl Api {
 
 /// Returns whether `item` belongs to a `__private` module, which is exempt from semver.
 ///
-/// A public item whose signature merely mentions a private type is still part of the API.
+/// A public item whose signature merely mentions a private type is still part of the API. A method
+/// of another crate's type isn't, because its signature is the only sign that its trait is private.
 pub(crate) fn is_private(item: &str) -> bool {
-    let subject = if item.starts_with("impl") {
-        item
-    } else {
-        own_path(item)
-    };
+    let path = own_path(item);
+    let is_ours = !item.starts_with("impl") && path.starts_with("coordinator_");
+    let subject = if is_ours { path } else { item };
     let mut segments = subject.split(|ch: char| !ch.is_alphanumeric() && ch != '_');
     segments.any(|segment| segment == "__private")
 }

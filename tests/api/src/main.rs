@@ -113,27 +113,37 @@ mod tests {
         assert_eq!(added.unwrap(), ["pub fn a::three()"]);
     }
 
-    #[test]
-    fn a_break_of_an_item_that_0_1_3_added_is_reported() {
+    /// Checks that only `release` objects to the removal of a method that it added to `owner`.
+    fn assert_break_is_reported([previous, release]: [&str; 2], owner: &str, method: &str) {
         let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released");
         let releases = tempfile::tempdir().unwrap();
         fs::write(releases.path().join("renamed.txt"), "").unwrap();
         // Comparing whole releases takes several seconds.
-        let [_, mut current] = ["39d64bfd", "0ddda720"].map(|name| {
+        let [_, mut current] = [previous, release].map(|name| {
             let mut api = Api::read(&recorded.join(name).join("api")).unwrap();
-            api.items.retain(|it| it.contains("::ScheduleControl::"));
+            api.items.retain(|it| it.contains(&format!("::{owner}::")));
             api.required.clear();
             api.record(releases.path(), name).unwrap();
             api
         });
         check(releases.path(), &current).unwrap();
 
-        let removed = "coordinator_node::ScheduleControl::cancel";
+        let removed = format!("coordinator_node::{owner}::{method}");
         current.items.retain(|it| api::own_path(it) != removed);
         let error = check(releases.path(), &current).unwrap_err().to_string();
-        assert!(error.contains("tests/released/0ddda720/"), "{error}");
-        assert!(error.contains(removed), "{error}");
-        assert!(!error.contains("39d64bfd"), "{error}");
+        assert!(error.contains(&format!("released/{release}/")), "{error}");
+        assert!(error.contains(&removed), "{error}");
+        assert!(!error.contains(previous), "{error}");
+    }
+
+    #[test]
+    fn a_break_of_an_item_that_0_1_3_added_is_reported() {
+        assert_break_is_reported(["39d64bfd", "0ddda720"], "ScheduleControl", "cancel");
+    }
+
+    #[test]
+    fn a_break_of_an_item_that_0_1_4_added_is_reported() {
+        assert_break_is_reported(["0ddda720", "ce084ac7"], "Operator", "state");
     }
 
     #[test]
@@ -168,15 +178,16 @@ mod tests {
         let items = [
             "pub fn a::one()",
             "pub fn a::two()",
-            "pub fn a::leak(a::__private::Helper)",
+            "pub fn coordinator_a::leak(a::__private::Helper)",
             "pub mod a::__private",
             "pub fn a::__private::helper()",
+            "pub fn bool::parse(a::__private::Helper)",
             "impl core::marker::Send for a::__private::Helper",
         ];
         let current = Api::new(&items.join("\n"), "a::__private::Hook::call");
         assert_eq!(
             check(releases.path(), &current).unwrap(),
-            ["pub fn a::leak(Helper)"]
+            ["pub fn coordinator_a::leak(Helper)"]
         );
 
         current.record(releases.path(), "3").unwrap();
