@@ -27,6 +27,8 @@ const FILES: &[&str] = &[
     "# coordinator: description=\"A, b\" retry-unknown keep-output=true tag-output=false\n@daily a",
     "# coordinator: description='unclosed\n@daily a",
     "# coordinator: name=kept\n# @ops owns this\n@daily a",
+    "# coordinator: leave-daemons\n@daily a\n# coordinator: leave-daemons=false\n@daily b",
+    "@daily ./manage.py send_invoices",
     "0/15 * * january friday a",
     "# coordinator: no-such-key=1\n@daily a",
     "@reboot a",

@@ -23,6 +23,12 @@ const ROUTES: [&str; 5] = [
 const ALERT: &str = "env | grep ^COORDINATOR_ > alert.part; mv alert.part alert";
 
 pub(crate) async fn observe(fleet: &Fleet) -> Facts {
+    let (mut facts, skipped, finished) = tokio::join!(crontab(fleet), skipped(), finished());
+    facts.extend(skipped.into_iter().chain(finished));
+    facts
+}
+
+async fn crontab(fleet: &Fleet) -> Facts {
     let mut transcript = Transcript::new(fleet);
     let kept = format!(
         "# coordinator: name=bad description=\"Sends invoices\" keep-output tag-output\n\
@@ -65,6 +71,9 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
         .json_with("schedules", "", &[r#""status":"retired""#])
         .await;
     report(fleet, &mut transcript).await;
+
+    write("not a job\n");
+    rejected_reload(fleet, &mut transcript).await;
     signal(&cron, Signal::SIGUSR1);
     let status = with_timeout("cron", cron.wait()).await.unwrap();
     transcript.extend([fact("cron, after SIGUSR1", status)]);
@@ -122,4 +131,44 @@ async fn report(fleet: &Fleet, transcript: &mut Transcript<'_>) {
     transcript.document("serve /runs/NAME.json", &runs.body);
     let metrics = server.metrics().await.into_iter();
     transcript.extend(metrics.filter(|fact| fact.contains("schedule_retired")));
+}
+
+async fn rejected_reload(fleet: &Fleet, transcript: &mut Transcript<'_>) {
+    let stage = r#""keyspace":"reload""#;
+    fleet.until("status --json", &[stage]).await;
+    transcript.overview(&["failures"]).await;
+    let server = Server::start(fleet).await;
+    server.state().await;
+    let metrics = server.metrics().await.into_iter();
+    transcript.extend(metrics.filter(|fact| fact.contains("crontab_problems")));
+}
+
+/// Returns what `--on-failure` receives for a run that never starts.
+async fn skipped() -> Facts {
+    let fleet = Fleet::new();
+    // Each run ends too late for the next one.
+    let options = format!("--every 3s --name late --skip-after 1s --on-failure '{ALERT}'");
+    let _exec = fleet.exec(&options, "sleep 4.1");
+    let facts = alert(&fleet).await.into_iter();
+    facts
+        .filter(|it| !it.contains("COORDINATOR_DETAIL"))
+        .map(|it| format!("for a skipped run, {it}"))
+        .collect()
+}
+
+/// Sends the signal of `--finish-on` during a run.
+async fn finished() -> Facts {
+    let fleet = Fleet::new();
+    let options = format!("--every '{RARELY}' --name job --finish-on usr1");
+    let mut exec = fleet.exec(
+        &options,
+        "echo started; until [ -e go ]; do sleep 0.1; done",
+    );
+    fleet.until("schedules --json", &[r#""job""#]).await;
+    fleet.stdout("schedule run job").await;
+    lines_until(exec.stdout.as_mut(), "started").await;
+    signal(&exec, Signal::SIGUSR1);
+    fs::write(fleet.home().join("go"), "").unwrap();
+    let status = with_timeout("--finish-on", exec.wait()).await.unwrap();
+    Facts::from([fact("exec --finish-on usr1, after SIGUSR1", status)])
 }

@@ -13,8 +13,10 @@ use crate::fleet::{Fleet, GROUP, IDLE, RARELY, lines_until, with_timeout};
 use crate::serve::{LOADED, Server};
 
 /// Enum-like fields whose exact values scripts depend on.
-const ENUMS: [&str; 7] = [
+const ENUMS: [&str; 9] = [
     ".state",
+    ".result",
+    "log $.level",
     ".outcome",
     ".kind",
     ".status",

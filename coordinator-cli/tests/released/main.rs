@@ -16,7 +16,9 @@
 //! | `serve.txt` | Routes, status codes, content types, metrics and labels | A SQLite fleet |
 //! | `checkpoints.txt`, `controls.txt`, `failures.txt`, `items.txt`, `schedules.txt` | The exit codes, JSON, routes and metrics of one feature | A SQLite fleet |
 //! | `*store.txt` | The store's settings and quarantine | A SQLite fleet, and Redis for the lossless promise |
-//! | `jobs.txt` | Probes, alerts, stored output, cancellation, retired jobs and the hashes in a job's origin | `cron` on SQLite |
+//! | `export.txt`, `moving.txt` | An export's records, and the exit codes and JSON of `export`, `import`, `move` and `unmark` | SQLite files |
+//! | `jobs.txt` | Probes, alerts, stored output, cancellation, rejected reloads, retired jobs and the hashes in a job's origin | `cron` on SQLite |
+//! | `log.txt` | The fields of the JSON log | A fatal error |
 //! | `crontab.txt` | Crontab syntax, default job names and what a job receives | `cron --check`, and a SQLite fleet |
 //! | `*-urls.txt` | URL schemes, parameters and sources of credentials | Connecting to SQLite, Postgres and Redis, or to a stub for MySQL, Kubernetes, TLS, Unix sockets, Sentinel and Cluster |
 //! | `library-metrics.txt` | The names, types and labels of a node's metrics | The linked library, regardless of `COORDINATOR_TEST_CLI` |
@@ -24,8 +26,9 @@
 //! The recordings don't cover table layouts, messages, the values of the library's metric labels,
 //! proxy variables or `doctor`'s checks for stores other than SQLite. Nor do they cover output that
 //! takes an outage, data loss, a long wait or an older member: `unconfirmed`, `overdue`, `unknown`,
-//! failures of kind `list`, quarantine causes other than `empty` and `restored`, and the contents of
-//! the `*error` and `*ignored_by` fields of controls and the group's state.
+//! failures of kind `list`, quarantine causes other than `empty` and `restored`, an export's
+//! `omitted` records, and the contents of the `*error` and `*ignored_by` fields of controls and the
+//! group's state.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers may panic")]
 
@@ -41,6 +44,8 @@ mod fleet;
 mod jobs;
 mod json;
 mod library_metrics;
+mod log;
+mod moving;
 mod placement;
 mod schedules;
 mod serve;
@@ -114,6 +119,21 @@ async fn the_lossless_commands_are_kept() {
     if let Some(observed) = store::on_redis(&Fleet::new()).await {
         facts::check("redis-store", &observed);
     }
+}
+
+#[tokio::test]
+async fn the_records_of_an_export_are_kept() {
+    facts::check("export", &moving::export(&Fleet::new()).await);
+}
+
+#[tokio::test]
+async fn import_and_move_commands_are_kept() {
+    facts::check("moving", &moving::import_and_move(Fleet::new()).await);
+}
+
+#[tokio::test]
+async fn the_fields_of_the_json_log_are_kept() {
+    facts::check("log", &log::observe(&Fleet::new()).await);
 }
 
 #[tokio::test]
@@ -197,6 +217,38 @@ async fn a_renamed_field_and_a_changed_exit_code_of_0_1_3_are_detected() {
             "coordinator store max-ttl 1h: 0",
             "store $.quarantine.seconds_left: integer"
         ]
+    );
+}
+
+#[tokio::test]
+async fn a_changed_result_and_a_removed_flag_of_0_1_4_are_detected() {
+    let fleet = Fleet::wrapped(
+        r#"case "$*" in
+            "move --dry-run "*) "$REAL" "$@" | sed s/movable/ready/ ;;
+            import*--rename) exec "$REAL" import --no-such-flag ;;
+            *) exec "$REAL" "$@" ;;
+        esac"#,
+    );
+    assert_eq!(
+        facts::missing("moving", &moving::import_and_move(fleet).await),
+        [
+            "coordinator import shop.jsonl --backend sqlite:renamed.db --group other --rename: 0",
+            r#"move --dry-run $.result: "movable""#
+        ]
+    );
+}
+
+#[tokio::test]
+async fn a_renamed_field_of_an_export_is_detected() {
+    let fleet = Fleet::wrapped(
+        r#"case "$*" in
+            export) "$REAL" "$@" | sed 's/"shard":/"index":/' ;;
+            *) exec "$REAL" "$@" ;;
+        esac"#,
+    );
+    assert_eq!(
+        facts::missing("export", &moving::export(&fleet).await),
+        ["export checkpoint $.shard: integer"]
     );
 }
 

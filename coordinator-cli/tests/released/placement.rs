@@ -57,6 +57,18 @@ const CONTROLS: &[&str] = &[
     "items orders",
 ];
 
+/// These run in order. Only `orders` has ever had an owner.
+const SEEDS: &[&str] = &[
+    "checkpoint reset new/1 --to 7",
+    "checkpoint reset new/1 --new-shards 2",
+    "checkpoint reset new/1 --to 7 --new-shards 2",
+    "checkpoint reset new/2 --to 7 --new-shards 2",
+    "checkpoint reset --all new --to 7 --new-shards 2",
+    "checkpoint reset orders/0 --to 7 --new-shards 1",
+    "checkpoint reset tenants/acme --to 7 --new-item",
+    "checkpoint reset --all tenants --to 7 --new-item",
+];
+
 pub(crate) async fn controls(fleet: &Fleet) -> Facts {
     let mut transcript = Transcript::new(fleet);
     let options = "--shards orders --count 1 --member";
@@ -173,6 +185,10 @@ pub(crate) async fn checkpoints(fleet: &Fleet) -> Facts {
         .await;
     transcript.json("checkpoint reset", "idle/0").await;
     transcript.run(&["checkpoint reset orders/0 --live"]).await;
+    transcript.run(SEEDS).await;
+    transcript
+        .json("checkpoint reset --new-item", "tenants/initech --to 7")
+        .await;
     transcript.finish()
 }
 

@@ -28,7 +28,8 @@ const POSTGRES: &str = "
     load_balance_hosts=disable sslcompression=0 sslsni=1 krbsrvname=postgres gsslib=gssapi
     gssencmode=disable statement-cache-capacity=9 retention=24h cleanup=true cleanup=false
     quarantine_new_schema=true quarantine_new_schema=false max_ttl=30s connect_timeout=30s
-    evict_writers=true evict_writers=false sslidentity=missing";
+    evict_writers=true evict_writers=false sslidentity=missing tls_strict=true tls_strict=false
+    options=-c+work_mem%3D4MB";
 
 /// These need a server with TLS.
 const POSTGRES_TLS: &str = "
@@ -45,7 +46,7 @@ const REDIS: &str = "
     ca=missing cert=missing key=missing retention=72h cleanup=true cleanup=false
     password_file=password sentinel_password_file=password tls_verify=full max_ttl=30s
     connect_timeout=30 connect_timeout=30s migrate=true migrate=false ssl_certfile=missing
-    ssl_keyfile=missing sslcert=missing sslkey=missing";
+    ssl_keyfile=missing sslcert=missing sslkey=missing tls_strict=true tls_strict=false";
 
 const REDIS_FORMS: &str = "
     redis://ADDRESS/1 redis://ADDRESS,ADDRESS rediss://ADDRESS redis+tls://ADDRESS valkeys://ADDRESS
@@ -58,7 +59,8 @@ const REDIS_FORMS: &str = "
 
 const SQLITE: &str = "
     max_ttl_seconds=30 takeover=evidence takeover=wait-out fast_death=true fast_death=false
-    max_ttl=30s trust_empty_store=true trust_empty_store=false migrate=true cleanup=true mode=rwc";
+    max_ttl=30s trust_empty_store=true trust_empty_store=false migrate=true cleanup=true mode=rwc
+    tls_strict=true tls_strict=false";
 
 #[cfg(feature = "mysql")]
 const MYSQL: &str = "
@@ -68,13 +70,14 @@ const MYSQL: &str = "
     ssl-mode=preferred ssl-mode=required ssl-mode=verify_ca ssl-mode=verify_identity
     sslmode=REQUIRED ssl-ca=ca.pem sslca=ca.pem ssl-cert=ca.pem&ssl-key=missing
     sslcert=ca.pem&sslkey=missing enable-cleartext-plugin=true enable-cleartext-plugin=false
-    charset=utf8mb4 collation=utf8mb4_bin timezone=UTC time-zone=UTC statement-cache-capacity=9";
+    charset=utf8mb4 collation=utf8mb4_bin timezone=UTC time-zone=UTC statement-cache-capacity=9
+    tls_strict=true tls_strict=false";
 
 #[cfg(feature = "kubernetes")]
 const KUBERNETES: &str = "
     server=https://ADDRESS prefix=other max_ttl=1m max_ttl_seconds=30 trust_empty_store=true
     trust_empty_store=false migrate=true migrate=false cleanup=true cleanup=false checkpoint_rate=9
-    shared_lease=shop/scheduler:lease";
+    shared_lease=shop/scheduler:lease tls_strict=true tls_strict=false";
 
 pub(crate) async fn sqlite(fleet: &Fleet) -> Facts {
     let probe = Probe {
@@ -135,7 +138,9 @@ pub(crate) async fn postgres(fleet: &Fleet) -> Option<Facts> {
     let address = format!("{host}:{port}/{database}");
     facts.extend(postgres_logins(fleet, &address, user, password).await);
     facts.extend(stub::parameters(fleet, "postgres://app@ADDRESS/app?", POSTGRES_TLS).await);
-    let forms = "postgres://app@ADDRESS,ADDRESS/app postgres://app@/app?host=DIRECTORY";
+    let forms = "
+        postgres://app@ADDRESS,ADDRESS/app postgres://app@/app?host=DIRECTORY
+        postgresql://app@/app?host=ADDRESS&host=ADDRESS";
     facts.extend(stub::forms(fleet, forms).await);
     facts.extend(dialects::postgres(fleet).await);
     Some(facts)
