@@ -52,6 +52,12 @@ const BREAKS_SINCE_0_1_3 = {
   'renamed option': [/\bkeepRuns\b/g, 'maxRuns', /ScheduleOptions\.keepRuns: was removed/],
   'field that is only declared': [/\bnextRun: (?!Date)/g, 'next: ', /ScheduleReport\.nextRun: is /],
 }
+/** These only affect what 0.1.4 added. */
+const BREAKS_SINCE_0_1_4 = {
+  'renamed method': [/\bremoveSchedule\b/g, 'deleteSchedule', /Node\.removeSchedule: was removed/],
+  'renamed option': [/\bfireSchedules\b/g, 'fire', /TestOptions\.fireSchedules: was removed/],
+  'narrowed field': [/ \| number \| bigint;/g, ' | number;', /ScheduleRow\.name: .*bigint/],
+}
 /** Only the call forms depend on this: the type of `load()` without a type argument. */
 const CHANGED_DEFAULT_TYPE = [/ load<T = unknown>/g, ' load<T = string>']
 
@@ -98,12 +104,12 @@ test('planted breaks are reported, and compatible changes are accepted', SLOW, a
   const all = [...recordings(), join(releases, 'next/node')]
 
   // Checking the breaks one at a time would be slow.
-  const breaks = [BREAKS, BREAKS_SINCE_0_1_3].flatMap(Object.values)
-  const broken = editedPackage(t, [...breaks, CHANGED_DEFAULT_TYPE])
+  const breaks = [BREAKS, BREAKS_SINCE_0_1_3, BREAKS_SINCE_0_1_4]
+  const broken = editedPackage(t, [...breaks.flatMap(Object.values), CHANGED_DEFAULT_TYPE])
   const report = (await check(broken, all)).join('\n')
   for (const release of all.map(releaseOf)) {
-    const newer = release === '39d64bfd' ? {} : BREAKS_SINCE_0_1_3
-    for (const [name, [, , expected]] of [BREAKS, newer].flatMap(Object.entries)) {
+    const older = { '39d64bfd': [BREAKS], '0ddda720': [BREAKS, BREAKS_SINCE_0_1_3] }
+    for (const [name, [, , expected]] of (older[release] ?? breaks).flatMap(Object.entries)) {
       const line = new RegExp(`^${release}: ${expected.source}`, 'm')
       assert.match(report, line, `${name} wasn't reported for ${release}:\n${report}`)
     }

@@ -45,6 +45,11 @@ BREAKS_SINCE_0_1_3 = {
     "renamed option": (r"\bkeep_runs\b", "max_runs", r"Node\.schedule: .*keep_runs"),
     "renamed field": (r"\bnext_run:", "upcoming:", r"ScheduleReport\.next_run: was removed"),
 }
+# These only affect what 0.1.4 added.
+BREAKS_SINCE_0_1_4 = {
+    "removed method": (r"def remove_schedule\(self", "def _remove(self", r"remove_schedule: was r"),
+    "renamed parameter": (r"\brows\b", "source", r"Node\.schedules: .*rows"),
+}
 # Only the call forms depend on this.
 INVARIANT_LOCK = (r", covariant=True", "")
 
@@ -108,7 +113,7 @@ def check_edited(tool, next_release, tmp_path_factory):
 @pytest.fixture(scope="module")
 def report(check_edited):
     """The report on a package with all the breaks. Checking them one at a time would be slow."""
-    breaks = [*BREAKS.values(), *BREAKS_SINCE_0_1_3.values()]
+    breaks = [*BREAKS.values(), *BREAKS_SINCE_0_1_3.values(), *BREAKS_SINCE_0_1_4.values()]
     result = check_edited([*(edit[:2] for edit in breaks), INVARIANT_LOCK])
     assert result.returncode == 1
     return result.stdout
@@ -137,12 +142,21 @@ def test_a_planted_break_is_reported(report, next_release, name):
         assert re.search(expected, report, re.M), report
 
 
-@pytest.mark.parametrize("name", BREAKS_SINCE_0_1_3)
-def test_a_planted_break_of_a_newer_item_is_reported(report, name):
-    expected = rf"^(\w+): coordinator_fleet\.\S*{BREAKS_SINCE_0_1_3[name][2]}"
-    releases = re.findall(expected, report, re.M)
-    assert "0ddda720" in releases, report
-    assert "39d64bfd" not in releases, report
+@pytest.mark.parametrize(
+    ("previous", "release", "expected"),
+    [
+        pytest.param(previous, release, expected, id=f"{release}: {name}")
+        for previous, release, breaks in [
+            ("39d64bfd", "0ddda720", BREAKS_SINCE_0_1_3),
+            ("0ddda720", "ce084ac7", BREAKS_SINCE_0_1_4),
+        ]
+        for name, (_, _, expected) in breaks.items()
+    ],
+)
+def test_a_planted_break_of_a_newer_item_is_reported(report, previous, release, expected):
+    releases = re.findall(rf"^(\w+): coordinator_fleet\.\S*{expected}", report, re.M)
+    assert release in releases, report
+    assert previous not in releases, report
 
 
 def test_a_planted_break_of_a_call_form_is_reported(report):
