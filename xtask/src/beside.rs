@@ -8,8 +8,8 @@ use crate::packages::write;
 use crate::process::{self, cargo};
 use crate::released::sources;
 
-/// Versions 0.1.3 and 0.1.2. Shared locks make different requests in each.
-const RELEASES: [&str; 2] = ["0ddda720", "39d64bfd"];
+/// Versions 0.1.4, 0.1.3 and 0.1.2. Shared locks or wakeups work differently in each.
+const RELEASES: [&str; 3] = ["ce084ac7", "0ddda720", "39d64bfd"];
 const CLIENT: &str = "src/bin/lease-client.rs";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
