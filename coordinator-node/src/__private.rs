@@ -4,7 +4,8 @@ use coordinator_backend_kit::__private::BLOCKED;
 use coordinator_core::__private::excerpt;
 use coordinator_core::{CheckpointError, Instance, MemberId};
 
-use crate::errors::StartError;
+use crate::election::{Election, Leadership, WorkResult};
+use crate::errors::{RunError, StartError};
 pub use crate::lease::{drain_requested, shard_signals};
 pub use crate::lock::{LockKeys, LockLease, LockLeaseKind};
 use crate::node::Node;
@@ -13,6 +14,7 @@ use crate::node::operator::Operator;
 pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
 pub use crate::runtime::failure_reports::{FailureReport, redacted};
+use crate::runtime::failures::Listed;
 #[cfg(feature = "schedule")]
 pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, ScheduleSet, crontab_versions};
 use crate::shards::failing::FailingWork;
@@ -30,6 +32,19 @@ pub fn stop_early(mut builder: NodeBuilder, leases: EarlyStop) -> NodeBuilder {
 pub fn hold_leases(mut builder: NodeBuilder) -> NodeBuilder {
     builder.holds_leases = true;
     builder
+}
+
+/// Like [`Election::run`], for a caller that runs the election again after its work fails. The log
+/// doesn't say that the work has stopped for good.
+pub fn run_restartable<F, Fut>(
+    election: &Election,
+    work: F,
+) -> impl Future<Output = Result<(), RunError>> + use<F, Fut>
+where
+    F: FnMut(Leadership) -> Fut,
+    Fut: Future<Output = WorkResult>,
+{
+    election.run_listed(Listed::Briefly, work)
 }
 
 /// Generates a member name for [`with_generated_name`].

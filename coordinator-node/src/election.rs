@@ -17,7 +17,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::excerpt;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
-use coordinator_core::{BoxError, FencingToken, Key, LockBackend, LostCause, Moment};
+use coordinator_core::{BoxError, FencingToken, Key, LockBackend, Lost, LostCause, Moment};
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -116,6 +116,7 @@ impl Election {
     /// | is still running when the lease is lost | cancels it, and campaigns again after the cool-down |
     /// | fails while the lease is held | releases the lease and returns [`RunError::Work`] |
     /// | fails after the lease is lost | logs the error as a side effect of the loss, and campaigns again |
+    /// | stops because the lease is [unconfirmed](LostCause::Unconfirmed) | treats the lease as lost, and campaigns again after the cool-down |
     /// | exceeds its drain timeout | cancels it, releases the lease and campaigns again, or returns [`RunError::Lost`] if the node is shutting down |
     /// | panics | releases the lease and propagates the panic |
     ///
@@ -142,10 +143,23 @@ impl Election {
         F: FnMut(Leadership) -> Fut,
         Fut: Future<Output = WorkResult>,
     {
+        self.run_listed(Listed::UntilRestart, work)
+    }
+
+    pub(crate) fn run_listed<F, Fut>(
+        &self,
+        listed: Listed,
+        work: F,
+    ) -> impl Future<Output = Result<(), RunError>> + use<F, Fut>
+    where
+        F: FnMut(Leadership) -> Fut,
+        Fut: Future<Output = WorkResult>,
+    {
         // Return an owned future because the temporary `node.election(…)` doesn't live long enough
         // in `try_join!` or `select!`.
-        let (failures, terms) = (&self.node.context.failures, self.clone().run_terms(work));
-        failures.supervise(self.name(), Listed::UntilRestart, terms)
+        let terms = self.clone().run_terms(work);
+        let failures = &self.node.context.failures;
+        failures.supervise(self.name(), listed, terms)
     }
 
     /// Like [`Self::run`], but clones `work` for each term. This lets you pass an `async move`
@@ -250,11 +264,11 @@ impl Election {
         let (lease, handle) = (held.state.clone(), held.handle.clone());
         let work = |held| work(Leadership { held, node });
         let ended = held.run(spans::election, work).await;
+        let ended = ended.and_then(|result| lease.unless_stopped_by_pause(result));
         // `tick` returns `false` both when draining and when the lease is lost, and the work
         // may notice the loss before we do.
-        let lost = lease
-            .token()
-            .is_err_and(|lost| lost.cause != LostCause::Released);
+        let is_loss = |lost: &Lost| lost.cause != LostCause::Released;
+        let lost = ended.as_ref().is_err_and(is_loss) || lease.token().as_ref().is_err_and(is_loss);
         let asked_to_finish = lost || lease.is_draining();
         self.finish_term(handle, lost).await;
         let shutting_down = self.node.context.draining.is_cancelled();

@@ -362,6 +362,57 @@ async fn a_paused_leader_may_resign() {
         .expect("store should confirm");
 }
 
+/// P17. Each task stands for a thread, which the node can't suspend.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_stopped_while_unconfirmed_campaigns_again() {
+    for (owns_guard, fails) in [(true, true), (true, false), (false, true)] {
+        let store = Alarming::new(true);
+        let node = store.node().await;
+        let terms = Work::default();
+        let counted = terms.clone();
+        let run = node.election("e").run_with_error(async move |term| {
+            counted.step();
+            let view = term.view();
+            let mut kept = Some(term);
+            let moved = kept.take_if(|_| owns_guard);
+            let thread = tokio::spawn(async move {
+                let _moved = moved;
+                view.lost_or_unconfirmed().await
+            });
+            let lost = thread.await?;
+            if fails {
+                return Err(anyhow::Error::from(lost).context("cannot write"));
+            }
+            Ok(())
+        });
+        let run = tokio::spawn(run);
+        pass(1.0).await;
+        store.response(Response::Unavailable);
+        store.alarm.notify_waiters();
+        pass(1.0).await;
+        store.response(Response::Normal);
+        pass(20.0).await;
+        assert!(!run.is_finished(), "{owns_guard}, {fails}");
+        assert_eq!(terms.done(), 2);
+        assert_eq!(node.health().failures, []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_fails_after_a_pause_returns_its_error() {
+    let store = Alarming::new(true);
+    let node = store.node().await;
+    let run = node.election("e").run(async |term| {
+        pass(1.0).await;
+        store.alarm.notify_waiters();
+        pass(1.0).await;
+        term.token()?;
+        Err("disk full".into())
+    });
+    let error = within(5.0, run).await.unwrap_err();
+    assert!(matches!(error, RunError::Work { .. }), "{error}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn alarms_only_pause_work_if_the_backend_opts_in() {
     let store = Alarming::new(false);

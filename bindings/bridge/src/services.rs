@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use coordinator_node::__private::run_restartable;
 use coordinator_node::{
     DEFAULT_SHARDS, ElectionConfig, ItemConfig, ItemSource, Node, RunError, ShardConfig,
 };
@@ -144,10 +145,7 @@ impl Runner<'_> {
         );
         let (cool_down, election) = (config.cool_down, self.node.election(config));
         loop {
-            match election
-                .run(|term| worker.clone().run(Guard::Term(term)))
-                .await
-            {
+            match run_restartable(&election, |term| worker.clone().run(Guard::Term(term))).await {
                 // The node has logged the failure. Giving up would leave the fleet without a
                 // leader once every member had failed once.
                 Err(RunError::Work { .. }) => timeout(cool_down, self.node.draining()).await.ok(),

@@ -98,6 +98,8 @@ test('terminated sessions abort the work, and the node recovers', POSTGRES, asyn
   await Promise.all([aborted(signal), aborted(terms[0].signal)])
   await assert.rejects(held.release(), LeaseLostError)
   await until(() => terms.at(-1).token > terms[0].token)
+  assert.doesNotMatch(t.logs.join('\n'), /work failed/)
+  assert.deepEqual(node.health().failures, [])
 })
 
 test('runs and surviveRestarts leases outlast closed connections', POSTGRES, async t => {

@@ -1,6 +1,7 @@
 """Work on a Postgres that restarts, or that revokes a privilege for a while."""
 
 import asyncio
+import logging
 import os
 import shutil
 import socket
@@ -122,6 +123,58 @@ async def test_runs_and_opted_in_leases_survive_a_restart(server: Server) -> Non
             await asyncio.to_thread(server.restart)
             plain.check()
         await asyncio.gather(*(asyncio.to_thread(wait_for_renewal, it) for it in kept.values()))
+
+
+async def test_a_restart_is_a_lost_lease_and_not_a_failure(
+    server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO, "coordinator_fleet")
+    url = f"{server.url()}?trust_empty_store=true"
+    leases: list[Any] = []
+
+    async def work(lease: Any) -> None:
+        leases.append(lease)
+        await lease.wait_for_drain()
+
+    def blocking_work(lease: Any) -> None:
+        leases.append(lease)
+        lease.wait_for_drain()
+
+    def is_working() -> bool:
+        return sum(it.trust_left > 0 for it in leases) == 6
+
+    async with connect(url, group="asyncio", ttl=8) as node:
+        with sync.Node(url, group="blocking", ttl=8) as blocking:
+            for each, function in [(node, work), (blocking, blocking_work)]:
+                each.election("leader")(function)
+                each.shards("orders", count=1)(function)
+                each.items("tenants", ["a"])(function)
+            blocking.start()
+            await until(is_working)
+            await asyncio.to_thread(server.restart)
+            await until(lambda: len(leases) > 6 and is_working())
+            assert "work failed" not in caplog.text
+            assert not node.health().failures and not blocking.health().failures
+            logged = [it.coordinator for it in caplog.records if it.message.startswith("lost")]
+            causes = [it["cause"] for it in logged if it["key"].endswith("election/leader")]
+            assert len(causes) == 2 and "released" not in causes
+
+
+async def test_a_leader_that_raised_is_not_reported_as_stopped(
+    node: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    terms: list[object] = []
+
+    @node.election("leader")
+    async def lead(term: Any) -> None:
+        terms.append(term)
+        if len(terms) == 1:
+            raise ValueError("oops")
+        await term.wait_for_drain()
+
+    await until(lambda: len(terms) == 2)
+    assert [it.name for it in node.health().failures] == ["election/leader"]
+    assert "oops" in caplog.text and "no longer running" not in caplog.text
 
 
 async def test_a_fleet_recovers_when_its_role_regains_a_privilege(server: Server) -> None:

@@ -14,7 +14,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::machine::lease::Outcome;
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
-    Backend, BoxError, Clock, FencingToken, Lease, Lost, LostCause, MemberId, Moment,
+    Backend, BoxError, Clock, FencingToken, Lease, Lost, LostCause, MemberId, Moment, with_causes,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -450,6 +450,23 @@ impl LeaseState {
             }
             (ended, _) => ended,
         }
+    }
+
+    /// Turns the result of work that stopped because of a pause into a loss (P17). Work on another
+    /// thread can't be suspended, so it stops when its token fails, and can't be resumed.
+    pub(crate) fn unless_stopped_by_pause(
+        &self,
+        result: Result<(), BoxError>,
+    ) -> Result<Result<(), BoxError>, Lost> {
+        let lost = self.lost_by(LostCause::Unconfirmed);
+        // Compare the text, because `anyhow` and the bindings hide the error's type.
+        let is_that_loss = |error: &BoxError| with_causes(&**error).contains(&lost.to_string());
+        if self.is_unconfirmed() || result.as_ref().is_err_and(is_that_loss) {
+            self.lose(lost.cause);
+            debug!(key = %lost.key, ?result, "work stopped while its lease was unconfirmed");
+            return Err(lost);
+        }
+        Ok(result)
     }
 
     /// Waits until the lease is lost. After a voluntary release, waits until the node stops

@@ -39,7 +39,7 @@ pub(crate) enum Listed {
     /// For long-running work. The failure expires [`LISTED_FOR`] after [`Failures::restarted`] is
     /// called.
     UntilRestart,
-    /// For one-off work. The failure expires after [`LISTED_FOR`].
+    /// For one-off work, or work that its caller restarts. The failure expires after [`LISTED_FOR`].
     Briefly,
 }
 
