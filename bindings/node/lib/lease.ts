@@ -1,3 +1,5 @@
+import { inspect, type InspectOptions } from 'node:util'
+
 import { duration } from './arguments.js'
 import type { Bridge, Grant, Request } from './bridge.js'
 import { isAbortOf, LeaseLostError } from './errors.js'
@@ -129,6 +131,11 @@ export class Lease {
    */
   async fence(client: PostgresClient | QueryFunction): Promise<void> {
     await fence(this, client, 'fence')
+  }
+
+  /** @internal Doesn't call the getters, which can record a run as interrupted. */
+  [inspect.custom](depth: number, options: InspectOptions): string {
+    return inspect(this, { ...options, depth, getters: false, customInspect: false })
   }
 
   /** @internal */

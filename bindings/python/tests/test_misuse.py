@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager, nullcontext
 from functools import partial
+from operator import methodcaller
 from typing import Any
 
 import pytest
@@ -106,17 +107,17 @@ async def test_the_wrong_with_statement_shows_the_right_one(node: Any, blocking:
 
 
 def test_a_block_that_cannot_check_try_lock_runs_only_with_the_lock(blocking: sync.Node) -> None:
-    with blocking.try_lock("a"), ExitStack() as stack:
+    stored = blocking.try_lock("a")
+    with blocking.try_lock("a"):
         with pytest.raises(TypeError, match="`if held:`"), blocking.try_lock("a"):
             pytest.fail("the block ran without the lock")
-        with pytest.raises(TypeError, match="`if held:`"):
-            stack.enter_context(blocking.try_lock("a"))
-        assert stack.enter_context(blocking.try_lock("a")) is None
+        with pytest.raises(TypeError, match="`if held:`"), stored:
+            pytest.fail("the block ran without the lock")
         assert not is_free(blocking)
 
 
 async def test_an_async_block_that_cannot_check_try_lock_does_too(node: Node) -> None:
-    async with node.try_lock("a"), AsyncExitStack() as stack:
+    async with node.try_lock("a"):
         # The interpreter rewrites code that runs often.
         for _ in range(20):
             with pytest.raises(TypeError, match="`if held:`"):
@@ -124,12 +125,70 @@ async def test_an_async_block_that_cannot_check_try_lock_does_too(node: Node) ->
                     pytest.fail("the block ran without the lock")
             async with node.try_lock("a") as held:
                 assert held is None
-        with pytest.raises(TypeError, match="`if held:`"):
-            await stack.enter_async_context(node.try_lock("a"))
+
+
+@pytest.mark.parametrize("statement", ["with node.try_lock('a'):", "if node.lock('a'):"])
+def test_the_length_of_a_block_does_not_hide_a_mistake(blocking: sync.Node, statement: str) -> None:
+    with blocking.lock("a"), pytest.raises(TypeError, match="as held"):
+        exec(statement + "\n    print(node)" * 500, {"node": blocking})
+
+
+def test_an_exit_stack_receives_the_outcome_of_try_lock(blocking: sync.Node) -> None:
+    def attempts(stack: ExitStack) -> Iterator[object]:
+        yield stack.enter_context(blocking.try_lock("a"))
+
+    with blocking.lock("a"), ExitStack() as stack:
+        assert not all(stack.enter_context(blocking.try_lock(name)) for name in "ba")
+        assert list(attempts(stack)) == [None]
+        outcomes: list[object] = []
+        outcomes.extend(map(stack.enter_context, [blocking.try_lock("a")]))
+        assert outcomes == [None]
+
+
+async def test_an_async_exit_stack_does_too(node: Node) -> None:
+    async with node.lock("a"), AsyncExitStack() as stack:
+        attempts = (await stack.enter_async_context(node.try_lock(name)) for name in "aa")
+        assert [held async for held in attempts] == [None, None]
         assert await asyncio.create_task(stack.enter_async_context(node.try_lock("a"))) is None
 
 
+def test_a_wrapper_receives_the_outcome_of_try_lock(blocking: sync.Node) -> None:
+    lock = blocking.try_lock("a")
+    outcomes: list[object] = []
+
+    def attempts() -> Iterator[object]:
+        yield lock.__enter__()
+
+    class Compiled:
+        # Like Cython's functions, built-ins have no frames.
+        __enter__ = staticmethod(partial(outcomes.extend, map(methodcaller("__enter__"), [lock])))
+        __exit__ = lock.__exit__
+
+    with blocking.lock("a"), Compiled():
+        assert outcomes == [None]
+        assert list(attempts()) == [None]
+
+
+def test_a_lock_that_is_passed_on_can_be_tested_or_ignored(either: Any, recwarn: Any) -> None:
+    def is_needed(lock: object, is_shared: bool) -> bool:
+        return bool(is_shared and lock)
+
+    for first, second in [(1, 1), (1, 2)]:
+        assert is_needed(either.lock("a"), first is second) == (first == second)
+    # The built-ins create, test and discard the locks.
+    if not all(map(either.lock, "ab")):
+        pytest.fail("a lock is true")
+    locks: list[object] = []
+    locks.extend(map(either.lock, "ab"))
+    locks.clear()
+    assert not [it for it in recwarn if "never used" in str(it.message)]
+
+
+@pytest.mark.filterwarnings("ignore:coroutine 'Lock.acquire' was never awaited")
 async def test_acquire_must_be_awaited(node: Any) -> None:
+    with pytest.raises(TypeError, match=r"await lock\.acquire"):
+        if node.lock("a").acquire():
+            pytest.fail("the block ran without the lock")
     with pytest.raises(TypeError, match=r"await lock\.acquire"):
         bool(node.try_lock("a").acquire())
     with pytest.raises(TypeError, match=r"await lock\.acquire"):

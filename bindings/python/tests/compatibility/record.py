@@ -23,7 +23,7 @@ from .recordings import PACKAGE, Item
 from .runtime import signature
 
 # Programs don't call these on an instance. The constructor is recorded under the class's name.
-_IMPLICIT_METHODS = {"__init__", "__new__", "__del__", "__repr__", "__replace__"}
+_IMPLICIT_METHODS = {"__init__", "__new__", "__del__", "__dir__", "__repr__", "__replace__"}
 
 # What a `with` statement passes. A method may accept more, but programs don't depend on that.
 _EXIT_PARAMETERS = (

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any, Generic, ParamSpec, TypeVar, cast
 
-from .._core.callers import caller_ignores_result, calling_generator
+from .._core.callers import calling_generator, site_of
 from .._core.errors import Closed, CoordinatorError
 from .._core.functions import check_has_run
 from .._core.lock_state import BaseLock
+from .._core.with_statement import WatchedMethod, ignores_outcome, take_lookup
 from .cancellation import CancelScope
 from .leases import Lease
 from .session import LoopSession
@@ -29,6 +31,7 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
     """
 
     async def __aenter__(self) -> HeldT:
+        lookup = take_lookup()
         self._creator = None
         session = self._node._for_caller()
         session.check_loop()
@@ -38,7 +41,7 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
         acquiring = session.start(self._request)
         try:
             await session.wait(acquiring)
-            if not acquiring.value and caller_ignores_result(is_async=True):
+            if not acquiring.value and ignores_outcome(lookup):
                 self._reject_unchecked_block()
             if lease := self._open_block(session, acquiring, task, calling_generator()):
                 lease._scope = CancelScope(task)
@@ -109,7 +112,17 @@ class CheckedLock(Lock[HeldT]):
     def acquire(self, *args: object, **options: object) -> Acquisition[HeldT]:
         """Like `Lock.acquire`, but detect a missing `await`."""
         self._creator = None
-        return self._reject_arguments() if args or options else Acquisition(super().acquire())
+        if args or options:
+            self._reject_arguments()
+        # The first frame belongs to `mark_async`.
+        return Acquisition(super().acquire(), site_of(sys._getframe(1).f_back))
+
+
+class TryLock(CheckedLock[Lease | None]):
+    """The lock that `try_lock` returns."""
+
+    __aenter__ = WatchedMethod()
+    __aexit__ = WatchedMethod()
 
 
 def _current_task() -> object:

@@ -14,7 +14,7 @@ from .._core.schedule_sets import ScheduleSetMethods
 from .._core.signals import drain_on_sigterm
 from .._core.values import Gap, Leader, Member, Message, Owner, ScheduleReport
 from .leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
-from .lock import CheckedLock, Lock
+from .lock import CheckedLock, Lock, TryLock
 from .loops import LoopNode
 from .session import LoopSession
 from .stream import Stream
@@ -215,7 +215,7 @@ class Node(
         return CheckedLock(self, request, Lease)
 
     def _try_lock(self, request: str) -> Lock[Lease | None]:
-        return CheckedLock(self, request, Lease, waits=False)
+        return TryLock(self, request, Lease, waits=False)
 
     def _semaphore(self, request: str) -> Lock[Permit]:
         return CheckedLock(self, request, Permit)

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import inspect
+import sys
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial, update_wrapper
 from types import CoroutineType, MethodType
 from typing import Any, NoReturn, TypeVar, cast
+
+from .._core.callers import CallSite
 
 T = TypeVar("T")
 MethodT = TypeVar("MethodT", bound=Callable[..., Any])
@@ -17,8 +21,9 @@ class Acquisition(Coroutine[Any, Any, T]):
     # Code that only awaits what passes `inspect.iscoroutine` would otherwise skip the lock.
     __class__ = CoroutineType  # type: ignore[assignment]
 
-    def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
+    def __init__(self, coroutine: Coroutine[Any, Any, T], creator: CallSite | None) -> None:
         self._coroutine = coroutine
+        self._creator = creator and creator[0]
 
     def __await__(self) -> Generator[Any, None, T]:
         return self._coroutine.__await__()
@@ -39,11 +44,18 @@ class Acquisition(Coroutine[Any, Any, T]):
         # Debuggers and AnyIO read attributes such as `cr_frame`.
         return getattr(self._coroutine, name)
 
-    def __bool__(self, *_: object) -> NoReturn:
-        self.close()
+    def __bool__(self) -> bool:
+        # Other code knows that this is a coroutine, and may test it, as a task's `repr` does.
+        frame = sys._getframe().f_back
+        is_creator = frame and frame.f_code is self._creator
+        if is_creator and inspect.getcoroutinestate(self._coroutine) == inspect.CORO_CREATED:
+            self._reject()
+        return True
+
+    def _reject(self, *_: object) -> NoReturn:
         raise TypeError("`acquire()` was not awaited; write `held = await lock.acquire()`")
 
-    __aenter__ = __aexit__ = __bool__
+    __aenter__ = __aexit__ = _reject
 
 
 class _AsyncMethod(partial[Any]):

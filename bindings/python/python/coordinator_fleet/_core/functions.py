@@ -7,7 +7,8 @@ from contextlib import AsyncContextDecorator, ContextDecorator
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 
-from .misuse import CallSite, Deferred
+from .callers import CallSite
+from .misuse import Deferred
 
 LeaseT = TypeVar("LeaseT")
 ResultT = TypeVar("ResultT")

@@ -123,6 +123,10 @@ class BasePermit(BaseLease[SessionT]):
 class BaseRun(BaseLease[SessionT]):
     """The attributes of a scheduled run."""
 
+    def __dir__(self) -> list[str]:
+        # Debuggers read every listed attribute, and a run that sees a drain counts as interrupted.
+        return [name for name in super().__dir__() if name != "draining"]
+
     @property
     def name(self) -> str:
         """The schedule's name or, in a set, the row's."""

@@ -46,7 +46,6 @@ class BaseLock(Deferred, Generic[SessionT, LeaseT]):
             problem = f"has no attribute `{name}`"
             if name.startswith("_"):
                 raise AttributeError(f"a lock {problem}")
-            self._creator = None
             advice = FOREIGN_METHODS.get(name)
             raise AttributeError(
                 f"a lock {problem}; {advice}" if advice else self._explain(problem)

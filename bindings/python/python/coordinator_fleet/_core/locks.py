@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from functools import wraps
 from typing import Any, Generic, TypeVar, cast
 
+from .callers import site_of
 from .errors import Invalid
 from .misuse import HOW_TO_WAIT
 from .protocol import Duration, encode
@@ -30,8 +31,8 @@ def _creates_lock(method: MethodT) -> MethodT:
             if options.keys() & {"blocking", "blocking_timeout", "retry_count", "retry_delay"}:
                 raise TypeError(f"{error}; {HOW_TO_WAIT}") from None
             raise
-        caller = sys._getframe().f_back
-        lock._method, lock._creator = method.__name__, caller and (caller.f_code, caller.f_lasti)
+        lock._method = method.__name__
+        lock._creator = site_of(sys._getframe().f_back)
         return lock
 
     return cast(MethodT, create)
@@ -75,8 +76,8 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT, MultiLockT]):
     ) -> TryLockT:
         """Like `lock`, but the context manager yields `None` if the lock is held.
 
-        The block runs either way, so check the value. A block without `as` can't, so it raises
-        `TypeError` if the lock is held.
+        The block runs either way, so check the value. A `with` statement without `as` can't, so it
+        raises `TypeError` if the lock is held.
         """
         return self._try_lock(
             _acquire("lock", name, None, ttl, stall_limit, survive_restarts, wait=False)

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from types import CodeType, FrameType
+from types import FrameType
 from typing import NoReturn
 
-from .callers import use_of_result
-
-# A function's code, and the offset of a call in it.
-CallSite = tuple[CodeType, int]
+from .callers import CallSite, use_of_result
 
 _PROBLEMS = {"await": "can't be awaited", "with": "doesn't support this kind of `with`"}
 
@@ -29,16 +26,14 @@ class Deferred:
     _resembles_outcome = False
 
     def __bool__(self) -> bool:
-        if self._resembles_outcome or (self._creator and use_of_result(*self._creator) == "test"):
+        use = use_of_result(self._creator, sys._getframe().f_back)
+        if self._resembles_outcome or use == "test":
             self._reject("is neither true nor false")
         return True
 
     def __del__(self, get_frame: Callable[[], FrameType] = sys._getframe) -> None:
-        creator = self._creator
-        if not creator or not (frame := get_frame().f_back) or frame.f_code is not creator[0]:
-            return
         # An object that was stored or passed on may simply not have been needed.
-        if use := use_of_result(*creator):
+        if self._creator and (use := use_of_result(self._creator, get_frame().f_back)):
             import warnings
 
             problem = _PROBLEMS.get(use, "was never used")

@@ -125,6 +125,12 @@ class BaseNode(ABC, Generic[SessionT]):
     def __repr__(self) -> str:
         return f"<Node group={self.group!r}>"
 
+    def __dir__(self) -> list[str]:
+        # Debuggers read every listed attribute, and reading `id` can connect the node.
+        session = self._own_session()
+        has_id = session and session.connected.value and not session.is_stopped
+        return [name for name in super().__dir__() if has_id or name != "id"]
+
     @property
     def id(self) -> str:
         """This process's member name."""

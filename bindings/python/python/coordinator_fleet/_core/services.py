@@ -7,6 +7,7 @@ from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
+from .callers import site_of
 from .errors import Invalid
 from .functions import Declaration, ServiceDecorator, check_accepts_lease, check_kind
 from .leadership import Leadership, TermT
@@ -299,8 +300,7 @@ class ServiceMethods(
             )
             return work
 
-        caller = sys._getframe(1).f_back
-        return Declaration(kind, decorate, (caller.f_code, caller.f_lasti) if caller else None)
+        return Declaration(kind, decorate, site_of(sys._getframe(1).f_back))
 
     def _add_service(self, service: Service) -> None:
         session = self._own_session()

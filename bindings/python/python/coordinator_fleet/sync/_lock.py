@@ -7,11 +7,12 @@ from functools import wraps
 from threading import current_thread
 from typing import TYPE_CHECKING, Generic, ParamSpec, TypeVar, cast
 
-from .._core.callers import caller_ignores_result, calling_generator
+from .._core.callers import calling_generator
 from .._core.errors import Closed, CoordinatorError
 from .._core.functions import check_has_run
 from .._core.lock_state import BaseLock
 from .._core.operation import Operation
+from .._core.with_statement import WatchedMethod, ignores_outcome, take_lookup
 from ._leases import Lease
 
 if TYPE_CHECKING:
@@ -30,11 +31,12 @@ class Lock(BaseLock["ThreadSession", Lease], Generic[HeldT]):
     """
 
     def __enter__(self) -> HeldT:
+        lookup = take_lookup()
         self._creator = None
         session, acquiring = self._node._connected(), Operation()
         try:
             session.wait(session.start_short(self._request, acquiring))
-            if not acquiring.value and caller_ignores_result(is_async=False):
+            if not acquiring.value and ignores_outcome(lookup):
                 self._reject_unchecked_block()
             lease = self._open_block(session, acquiring, current_thread(), calling_generator())
             return cast(HeldT, lease)
@@ -91,3 +93,10 @@ class Lock(BaseLock["ThreadSession", Lease], Generic[HeldT]):
             return result
 
         return locked
+
+
+class TryLock(Lock[Lease | None]):
+    """The lock that `try_lock` returns."""
+
+    __enter__ = WatchedMethod()
+    __exit__ = WatchedMethod()

@@ -14,7 +14,7 @@ from .._core.protocol import Duration, Voters, encode
 from .._core.schedule_sets import ScheduleSetMethods
 from .._core.values import Gap, Leader, Member, Message, Owner, ScheduleReport
 from ._leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
-from ._lock import Lock
+from ._lock import Lock, TryLock
 from ._stream import Stream
 
 if TYPE_CHECKING:
@@ -202,7 +202,7 @@ class Node(
         return Lock(self, request, Lease)
 
     def _try_lock(self, request: str) -> Lock[Lease | None]:
-        return Lock(self, request, Lease, waits=False)
+        return TryLock(self, request, Lease, waits=False)
 
     def _semaphore(self, request: str) -> Lock[Permit]:
         return Lock(self, request, Permit)
