@@ -40,6 +40,10 @@ Main variables passed to the program (the manual lists all of them):
 SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are forwarded to the program. While no program is \
 running, SIGQUIT stops `exec` and the others are ignored. Press Ctrl-C twice to kill the program.
 
+Daemons that the program starts keep running after it exits. On Linux, they are killed if `exec` \
+stopped the program or sent it SIGHUP, SIGQUIT or the --on-change signal, if a signal killed it, or \
+if it exits with 130, 137 or 143.
+
 Exits with the program's exit code (128+N if killed by signal N), or:
   1    Invalid setting or other error
   2    Invalid arguments

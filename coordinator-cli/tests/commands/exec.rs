@@ -6,6 +6,7 @@ mod checkpoints;
 mod cron;
 mod deployment;
 mod descendants;
+mod endings;
 mod finish_on;
 mod forced_changes;
 mod idle_connections;

@@ -70,7 +70,7 @@ pub(super) fn poll_intervals() -> impl Iterator<Item = Duration> {
 }
 
 /// Spawns a process with all signals blocked.
-pub(super) fn spawn_blocked(command: &mut Command) -> io::Result<std::process::Child> {
+fn spawn_blocked(command: &mut Command) -> io::Result<std::process::Child> {
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
     let spawned = command.spawn();
     mask.thread_set_mask()?;
@@ -221,7 +221,7 @@ pub(super) fn reap() {
     }
 }
 
-pub(super) fn decode_status(process: Pid, raw: i32) -> WaitStatus {
+fn decode_status(process: Pid, raw: i32) -> WaitStatus {
     // `nix` can't represent termination by a real-time signal.
     let signal = ExitStatus::from_raw(raw).signal().unwrap_or(0);
     WaitStatus::from_raw(process, raw).unwrap_or(WaitStatus::Exited(process, 128 + signal))

@@ -2,14 +2,14 @@
 
 use std::ffi::OsString;
 use std::io::{self, Seek as _, Write as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
 use tokio::time::timeout;
 use tracing::warn;
@@ -22,7 +22,7 @@ use super::launcher::{self, Launch};
 use super::mark::Mark;
 use super::processes::describe_all;
 use super::releaser::TrackedGroup;
-use super::signals::{Received, code_of, is_caught};
+use super::signals::{Received, is_caught};
 use super::supervisor::Supervisor;
 use super::terminal::Terminal;
 use super::tree::{Scope, Sweep, Tree};
@@ -32,10 +32,16 @@ use crate::failure::Failure;
 
 /// How long processes can outlast the program before they are named in the log.
 pub(super) const LINGER_WARNING_DELAY: Duration = Duration::from_secs(1);
-/// The exit codes with which a shell reports that a signal killed its command.
-const SIGNAL_CODES: std::ops::RangeInclusive<u8> = 129..=192;
-/// The exit code with which `timeout` reports that it signaled its command.
-const TIMED_OUT: u8 = 124;
+/// The exit codes with which a shell reports that SIGINT, SIGKILL or SIGTERM killed its command.
+/// Programs also use other codes above 128 for ordinary failures.
+const INTERRUPTED_CODES: [u8; 3] = [130, 137, 143];
+/// The signals that a program may take as a request to exit.
+const STOP_SIGNALS: [Signal; 4] = [
+    Signal::SIGHUP,
+    Signal::SIGINT,
+    Signal::SIGQUIT,
+    Signal::SIGTERM,
+];
 
 /// Receives a message that names the processes that can't be stopped.
 type SurvivorHook = Arc<dyn Fn(&str) + Send + Sync>;
@@ -140,11 +146,9 @@ pub(super) struct Program<'a> {
     terminal: Terminal,
     folder: Folder,
     phase: Phase,
-    code: Option<u8>,
-    /// The signal that killed the main process.
-    fatal: Option<Signal>,
-    keystroke: Option<Signal>,
-    /// Whether we sent a signal that the program may have taken as a request to exit.
+    /// How the main process ended.
+    status: Option<ExitStatus>,
+    /// Whether we sent one of [`STOP_SIGNALS`] or the `--on-change` signal.
     was_signaled: bool,
     has_named_survivors: bool,
 }
@@ -186,9 +190,7 @@ impl<'a> Program<'a> {
             watchdog,
             folder,
             phase: Phase::Starting,
-            code: None,
-            fatal: None,
-            keystroke: None,
+            status: None,
             was_signaled: false,
             has_named_survivors: false,
         })
@@ -214,7 +216,7 @@ impl<'a> Program<'a> {
         if !self.folder.is_complete() {
             self.folder.restore().ok();
         }
-        Ok(self.code)
+        Ok(self.code())
     }
 
     /// Returns whether the launcher has been told to execute the program.
@@ -222,19 +224,23 @@ impl<'a> Program<'a> {
         self.phase != Phase::Starting
     }
 
-    pub(super) fn was_killed(&self) -> bool {
-        self.fatal.is_some()
+    /// Returns whether a signal ended the program or asked it to exit (W12).
+    pub(super) fn was_interrupted(&self) -> bool {
+        self.was_signaled
+            || self.fatal_signal().is_some()
+            || self
+                .code()
+                .is_some_and(|it| INTERRUPTED_CODES.contains(&it))
     }
 
-    /// Returns the signal that the user typed, if the program had the terminal and then failed.
+    /// Returns the signal that the user typed, if it killed the program.
     pub(super) fn keystroke(&self) -> Option<Signal> {
-        self.keystroke.filter(|_| self.code != Some(0))
+        self.terminal.keystroke(self.fatal_signal()?)
     }
 
     /// Returns which processes must end with a program that we didn't stop (W12).
     pub(super) fn scope_after_exit(&self, code: u8) -> Scope {
-        let reports_signal = SIGNAL_CODES.contains(&code) || code == TIMED_OUT;
-        if reports_signal || self.was_signaled || self.keystroke.is_some() {
+        if self.was_interrupted() {
             Scope::All
         } else if code == 0 {
             Scope::Group
@@ -297,7 +303,7 @@ impl<'a> Program<'a> {
     /// handles it.
     pub(super) fn forward(&mut self, received: Received) {
         if !received.was_ignored || is_caught(self.watchdog.program(), received.signal) {
-            self.was_signaled |= received.signal != Signal::SIGWINCH;
+            self.was_signaled |= STOP_SIGNALS.contains(&received.signal);
             self.signal(received.signal);
         }
     }
@@ -317,7 +323,7 @@ impl<'a> Program<'a> {
 
     /// Signals the main process only. Signaling the whole group would kill the program's children.
     fn signal(&self, signal: Signal) {
-        if self.code.is_none() {
+        if self.status.is_none() {
             kill(self.watchdog.program(), signal).ok();
         }
     }
@@ -326,24 +332,31 @@ impl<'a> Program<'a> {
         killpg(self.watchdog.program(), Signal::SIGCONT).ok();
     }
 
-    fn handle_status(&mut self, status: WaitStatus) {
-        match status {
-            WaitStatus::Exited(_, code) => self.record_exit(u8::try_from(code).unwrap_or(1), None),
-            WaitStatus::Signaled(_, signal, _) => self.record_exit(code_of(signal), Some(signal)),
-            WaitStatus::Stopped(..) if !self.is_launched() && self.watchdog.is_in_time() => {
+    fn handle_status(&mut self, status: ExitStatus) {
+        match status.stopped_signal().map(Signal::try_from) {
+            None => self.status = Some(status),
+            Some(_) if !self.is_launched() && self.watchdog.is_in_time() => {
                 self.phase = Phase::Launched;
                 self.resume();
             }
-            WaitStatus::Stopped(_, Signal::SIGTTIN | Signal::SIGTTOU) => self.terminal.want(),
+            Some(Ok(Signal::SIGTTIN | Signal::SIGTTOU)) => self.terminal.want(),
             // Undo Ctrl-Z. The shell wouldn't notice the stop, so the terminal would hang.
-            WaitStatus::Stopped(_, Signal::SIGTSTP) => self.resume(),
-            _ => {}
+            Some(Ok(Signal::SIGTSTP)) => self.resume(),
+            Some(_) => {}
         }
     }
 
-    fn record_exit(&mut self, code: u8, fatal: Option<Signal>) {
-        (self.code, self.fatal) = (Some(code), fatal);
-        self.keystroke = self.terminal.take_keystroke(fatal);
+    /// Returns the exit code as a shell would report it.
+    fn code(&self) -> Option<u8> {
+        let code = match self.fatal_signal() {
+            Some(signal) => 128 + signal,
+            None => self.status?.code()?,
+        };
+        Some(u8::try_from(code).unwrap_or(1))
+    }
+
+    fn fatal_signal(&self) -> Option<i32> {
+        self.status?.signal()
     }
 
     fn name_survivors(&mut self, processes: &[Pid], reason: &str) {

@@ -122,11 +122,6 @@ pub(super) fn is_pending(process: Pid, signal: Signal) -> bool {
     is_listed(&process.to_string(), "ShdPnd:", signal) == Some(true)
 }
 
-/// Returns whether a program is an interactive shell. Job control requires it to ignore SIGTTOU.
-pub(super) fn has_job_control(program: Pid) -> bool {
-    is_listed(&program.to_string(), "SigIgn:", Signal::SIGTTOU) == Some(true)
-}
-
 fn is_ignored(signal: Signal) -> bool {
     // Calling `sigaction` requires unsafe code. Without `/proc`, detect `nohup` by checking whether
     // a child survives the signal.

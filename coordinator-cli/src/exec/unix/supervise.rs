@@ -263,7 +263,7 @@ impl Run<'_> {
         match self.stop_reason {
             None => {
                 self.invocation.includes_background
-                    && !self.program.was_killed()
+                    && !self.program.was_interrupted()
                     && self.has_background_work()
             }
             // The program may be a shell that exits immediately while its children are still
@@ -420,11 +420,13 @@ impl Run<'_> {
 
     fn end(&self, code: u8) -> End {
         let is_terminated = code == code_of(Signal::SIGTERM) && self.supervisor.is_shutting_down();
+        // A change signal may have arrived before the program installed its handler.
+        let died_of_signal =
+            self.signaled.map(code_of) == Some(code) && self.program.was_interrupted();
         match self.stop_reason {
             Some(Reason::Expiry) => End::Lost,
             Some(Reason::Drain) => End::Drained(code),
-            // A change signal may have arrived before the program installed its handler.
-            None if is_terminated || self.signaled.map(code_of) == Some(code) => End::Drained(code),
+            None if is_terminated || died_of_signal => End::Drained(code),
             None => End::Exited(code),
         }
     }

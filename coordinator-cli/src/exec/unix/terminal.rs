@@ -4,20 +4,14 @@
 //! Ctrl-C. The supervisor therefore stays in the foreground until the kernel stops the program for
 //! accessing the terminal.
 //!
-//! From then on, Ctrl-C no longer reaches the supervisor or the script that called it. If the program
-//! fails after Ctrl-C, the supervisor delivers the signal to its own group when it exits.
+//! From then on, Ctrl-C no longer reaches the supervisor or the script that called it. If it kills the
+//! program, the supervisor delivers the signal to its own group when it exits.
 
 use std::fs::File;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 
 use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
-
-use super::children::spawn_blocked;
-use super::processes::has_own_proc;
-use super::signals::{has_job_control, is_pending};
 
 const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::SIGINT, Signal::SIGQUIT];
 
@@ -42,7 +36,6 @@ pub(super) struct Terminal {
     group: Pid,
     wanted: Option<File>,
     lent: Option<File>,
-    recorder: Option<SignalRecorder>,
 }
 
 impl Terminal {
@@ -51,7 +44,6 @@ impl Terminal {
             group,
             wanted: None,
             lent: None,
-            recorder: None,
         }
     }
 
@@ -69,28 +61,17 @@ impl Terminal {
             // Block SIGTTOU, which would otherwise suspend the supervisor when it takes the
             // terminal back.
             SigSet::from(Signal::SIGTTOU).thread_block().ok();
-            if self.recorder.is_none() {
-                self.recorder = SignalRecorder::start(self.group);
-            }
             tcsetpgrp(&device, self.group).ok();
             killpg(self.group, Signal::SIGCONT).ok();
             self.lent = Some(device);
         }
-        // At a shell's prompt, Ctrl-C only clears the line.
-        self.recorder.take_if(|_| has_job_control(self.group));
     }
 
-    /// Returns the signal that the user typed while the program had the terminal. Call this once,
-    /// when the program has exited or been killed by `fatal`.
-    pub(super) fn take_keystroke(&mut self, fatal: Option<Signal>) -> Option<Signal> {
+    /// Returns the signal that killed the program, if it is one that the terminal sends and the
+    /// program had the terminal. Like a shell with job control, we can't tell who sent it.
+    pub(super) fn keystroke(&self, fatal: i32) -> Option<Signal> {
         self.lent.as_ref()?;
-        let recorder = self.recorder.take();
-        KEYBOARD_SIGNALS
-            .into_iter()
-            .find(|&signal| match &recorder {
-                Some(recorder) => recorder.has_received(signal),
-                None => fatal == Some(signal),
-            })
+        KEYBOARD_SIGNALS.into_iter().find(|it| *it as i32 == fatal)
     }
 }
 
@@ -101,35 +82,6 @@ impl Drop for Terminal {
                 tcsetpgrp(device, getpgrp()).ok();
             }
             SigSet::from(Signal::SIGTTOU).thread_unblock().ok();
-        }
-    }
-}
-
-/// An idle process in the program's group, in which signals stay pending. The program's exit code
-/// isn't enough: many programs handle Ctrl-C and exit with 1, and some exit with 130 without it.
-struct SignalRecorder(Child);
-
-impl SignalRecorder {
-    fn start(group: Pid) -> Option<Self> {
-        let mut cat = has_own_proc().then(|| Command::new("/bin/cat"))?;
-        cat.env_clear().process_group(group.as_raw());
-        cat.stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        spawn_blocked(&mut cat).ok().map(Self)
-    }
-
-    fn has_received(&self, signal: Signal) -> bool {
-        is_pending(Pid::from_raw(self.0.id().cast_signed()), signal)
-    }
-}
-
-impl Drop for SignalRecorder {
-    fn drop(&mut self) {
-        // It may have been killed with its group, and already reaped.
-        if let Ok(None) = self.0.try_wait() {
-            self.0.kill().ok();
-            self.0.wait().ok();
         }
     }
 }

@@ -8,8 +8,9 @@ mod process;
 mod protocol;
 
 use std::io;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -22,7 +23,7 @@ use tokio::net::unix::pipe::Receiver;
 pub(super) use self::process::main;
 use self::protocol::{EMPTY, encode_deadline, encode_launch};
 use super::alarm::now;
-use super::children::{Child, decode_status};
+use super::children::Child;
 use super::descendants::WATCHDOG;
 use super::folder::Folder;
 use super::launcher::{self, Launch};
@@ -126,13 +127,14 @@ impl Watchdog {
         }
     }
 
-    /// Returns the program's next status change.
-    pub(super) fn next_status(&mut self) -> Option<WaitStatus> {
+    /// Returns the program's next status change. A [`WaitStatus`] couldn't represent a real-time
+    /// signal.
+    pub(super) fn next_status(&mut self) -> Option<ExitStatus> {
         let mut report = [0; 4];
         while self.is_connected {
             match self.socket.try_read(&mut report) {
                 Ok(4) if i32::from_ne_bytes(report) == EMPTY => {}
-                Ok(4) => return Some(decode_status(self.program, i32::from_ne_bytes(report))),
+                Ok(4) => return Some(ExitStatus::from_raw(i32::from_ne_bytes(report))),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Ok(_) | Err(_) => self.is_connected = false,
             }

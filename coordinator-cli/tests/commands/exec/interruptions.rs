@@ -70,7 +70,9 @@ impl Interruption {
         let signals = [SIGHUP, SIGINT, SIGQUIT, SIGKILL, SIGUSR1, SIGUSR2, SIGTERM];
         let others = [
             ToCommand(SIGKILL),
+            ToCommand(SIGTERM),
             Trapped(SIGHUP),
+            Trapped(SIGQUIT),
             TrappedDirectly,
             WatchdogKilled,
             Suspension,
@@ -269,12 +271,10 @@ mod extended {
         let has_second_run = |&(mode, interruption): &(&str, _)| match interruption {
             // A finished item doesn't run again.
             Nothing | Trapped(_) if mode.contains("--items") => false,
-            // `cron` forwards no signals, and waits for the jobs if the shell exits.
-            ToSupervisor(SIGHUP | SIGUSR1 | SIGUSR2)
-            | Nothing
-            | Trapped(_)
-            | TrappedDirectly
-            | ToCommand(_) => mode != CRON,
+            // `cron` forwards no signals, and waits for the jobs after an ordinary exit.
+            ToSupervisor(SIGHUP | SIGUSR1 | SIGUSR2) | Nothing | Trapped(_) | TrappedDirectly => {
+                mode != CRON
+            }
             _ => true,
         };
         let cases = Interruption::all().flat_map(|it| OTHER_MODES.map(|mode| (mode, it)));

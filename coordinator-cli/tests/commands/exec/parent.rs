@@ -7,45 +7,58 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use coordinator_servers::Tool;
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
+use crate::exec::interruptions::Jobs;
 use crate::exec::killed::helper;
 use crate::lab::{Lab, Process, binary};
 
+/// W12.
 #[test]
-fn ctrl_c_stops_the_calling_script_after_the_program_has_read_the_terminal() {
+fn ctrl_c_only_stops_the_calling_script_and_daemons_if_it_kills_the_program() {
+    const CTRL_C: &str = "\x03";
+    const CTRL_BACKSLASH: &str = "\x1c";
+
     let (Some(python), Some(bash)) = (Tool::Python.or_skip(), Tool::Bash.or_skip()) else {
         return;
     };
+    // The terminal stays open until the script has exited, and no daemon uses it.
     let terminal = "import pty, signal, sys
-signal.signal(signal.SIGINT, signal.SIG_DFL); pty.spawn(sys.argv[1:])";
-    let script = r#""$0" exec --lock a --ttl 30s -- sh -c "$1"; echo next step"#;
-    for (program, keys, continues) in [
-        ("echo ready; exec cat", "\x03", false),
+for it in signal.SIGINT, signal.SIGQUIT: signal.signal(it, signal.SIG_DFL)
+pty.spawn(sys.argv[1:])";
+    let script = r#""$0" exec --lock a --ttl 30s -- sh -c "$1"; echo "code=$?""#;
+    let prelude = "(setsid ./job a < /dev/null 2>&1 &) | head -n 1; read line";
+    let idle = "cat hold & echo ready; wait";
+    // Like `psql`, this program clears the line and carries on.
+    let handles = |code| format!("trap : INT QUIT; {idle}; sh -c 'exit {code}'; exit");
+    // The last two columns are the code that the script sees, and whether the daemon survives.
+    for (program, keys, code, survives) in [
+        ("echo ready; exec cat".into(), CTRL_C, None, false),
+        (idle.into(), CTRL_C, None, false),
+        (handles(0), CTRL_C, Some("0"), true),
+        (handles(3), CTRL_C, Some("3"), true),
+        (handles(3), CTRL_BACKSLASH, Some("3"), true),
+        (handles(130), CTRL_C, Some("130"), false),
         (
-            "trap 'exit 1' INT; sleep 1000 & echo ready; wait",
-            "\x03",
+            "echo ready; read b; exit 130".into(),
+            "\n",
+            Some("130"),
             false,
         ),
-        (
-            "trap 'exit 0' INT; sleep 1000 & echo ready; wait",
-            "\x03",
-            true,
-        ),
-        ("echo ready; read b; exit 130", "\n", true),
-        ("echo ready; read b; kill -INT $$", "\n", true),
     ] {
         for shell in ["sh".as_ref(), bash.as_os_str()] {
-            let lab = Lab::new();
-            let mut command = lab.program(&python);
+            let jobs = Jobs::new();
+            let mut command = jobs.lab.program(&python);
             command.args(["-c", terminal]).arg(shell);
-            command.args(["-c", script, &binary(), &format!("read a; {program}")]);
+            command.args(["-c", script, &binary(), &format!("{prelude}; {program}")]);
             let mut process = Process::start(command);
             process.send("one\n");
             process.after("ready");
             process.send(keys);
             process.end();
             let seen = &process.seen;
-            assert_eq!(seen.contains("next step"), continues, "{program}: {seen}");
-            lab.expect("exec --lock a --try echo free", 0, "free");
+            let reported = seen.split_once("code=").map(|(_, rest)| rest.trim());
+            assert_eq!(reported, code, "{program}: {seen}");
+            assert_eq!(jobs.is_running("a"), survives, "{program}: {seen}");
+            jobs.lab.expect("exec --lock a --try echo free", 0, "free");
         }
     }
 }

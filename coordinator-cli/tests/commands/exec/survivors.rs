@@ -2,9 +2,11 @@
 #![cfg(target_os = "linux")]
 
 use std::fs;
+use std::process::Command;
 
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
+use crate::exec::cron::fixture::wait_for;
 use crate::exec::interruptions::Jobs;
 use crate::lab::{Process, binary};
 
@@ -54,19 +56,6 @@ fn a_run_that_outlasts_its_shell_names_what_it_waits_for() {
     }
 }
 
-/// W12: `timeout su -c job` leaves the job in its own session.
-#[test]
-fn a_program_that_timed_out_leaves_nothing_behind() {
-    let jobs = Jobs::new();
-    let mut holder = jobs
-        .lab
-        .exec("--lock a --ttl 30s", "setsid ./job a & read line; exit 124");
-    holder.after("<a> began");
-    holder.send("\n");
-    assert_eq!(holder.child.0.wait().unwrap().code(), Some(124));
-    assert!(!jobs.is_running("a"));
-}
-
 /// W12.
 #[test]
 fn a_program_that_exits_on_the_change_signal_leaves_nothing_behind() {
@@ -94,8 +83,9 @@ fn a_nested_exec_releases_its_lock_when_the_outer_one_is_killed() {
     jobs.lab.expect(&next, 0, "free");
 }
 
-/// Starts a supervisor that can't signal its program's child, as if that ran under `sudo`.
-fn start_unstoppable(jobs: &Jobs, options: &str) -> Option<(Process, String)> {
+/// Runs the command without the privilege to signal another user's processes, such as those that
+/// `sudo` starts.
+fn unprivileged(jobs: &Jobs) -> Option<Command> {
     let without_kill = ["--bounding-set", "-kill", "--inh-caps", "-kill"];
     let mut probe = jobs.lab.program("setpriv");
     probe.args(without_kill).args(["--reuid", "65534", "true"]);
@@ -106,6 +96,36 @@ fn start_unstoppable(jobs: &Jobs, options: &str) -> Option<(Process, String)> {
     }
     let mut command = jobs.lab.program("setpriv");
     command.args(without_kill).arg(binary());
+    Some(command)
+}
+
+/// W12.
+#[test]
+fn an_unstoppable_daemon_does_not_keep_the_lock_after_an_ordinary_exit() {
+    for code in [0, 1, 124, 129, 141] {
+        let jobs = Jobs::new();
+        let Some(mut command) = unprivileged(&jobs) else {
+            return;
+        };
+        let lock = format!("exec {STORE} --ttl 600s --lock a");
+        command.args(lock.split(' ')).args(["--", "sh", "-c"]);
+        command.arg(format!(
+            "setsid setpriv --reuid 65534 ./job a & read line; exit {code}"
+        ));
+        let mut holder = Process::start(command);
+        holder.after("<a> began");
+        holder.send("\n");
+        let status = wait_for("the exit", || holder.child.0.try_wait().unwrap());
+        assert_eq!(status.code(), Some(code));
+        assert!(jobs.is_running("a"));
+        jobs.lab
+            .expect(&format!("{lock} --try echo free"), 0, "free");
+    }
+}
+
+/// Starts a supervisor that can't signal its program's child.
+fn start_unstoppable(jobs: &Jobs, options: &str) -> Option<(Process, String)> {
+    let mut command = unprivileged(jobs)?;
     command.args(format!("exec {STORE} --drain-timeout 100ms {options} -- sh -c").split(' '));
     command.arg("setsid setpriv --reuid 65534 sh -c 'echo pid=$$; read line' < hold; :");
     let mut process = Process::start(command);
