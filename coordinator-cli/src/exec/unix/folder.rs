@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use tempfile::TempDir;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
 use super::checkpoints::{self, Guards, Server};
 use super::holding::Variables;
@@ -35,6 +35,15 @@ pub(super) struct Folder {
 }
 
 impl Folder {
+    /// Checks that [`Self::create`] can work, and tells a sandbox apart from a bad directory.
+    pub(super) fn check() -> anyhow::Result<()> {
+        UnixSocket::new_stream().context(
+            "cannot create the Unix socket that supervises programs (under systemd, add AF_UNIX to \
+             RestrictAddressFamilies)",
+        )?;
+        Self::create(&Variables::new(), None).map(drop)
+    }
+
     /// Creates the directory in the first usable location. Containers with a read-only root
     /// filesystem often have nothing writable but `/dev/shm`.
     pub(super) fn create(variables: &Variables, guards: Option<&Guards>) -> anyhow::Result<Self> {

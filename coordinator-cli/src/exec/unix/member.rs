@@ -9,7 +9,6 @@ use nix::sys::signal::Signal;
 use tracing::{info, warn};
 
 use super::folder::Folder;
-use super::holding::Variables;
 use super::join::{Role, join};
 use super::signals::{Signals, code_of, exit_with};
 use super::supervisor::{Shared, Supervisor};
@@ -30,7 +29,7 @@ pub(crate) async fn run_member(
     let mut signals = Signals::install()?;
     children::start_reaper()?;
     // Fail now instead of during a failover.
-    Folder::create(&Variables::new(), None)?;
+    Folder::check()?;
     if role == Role::Cron {
         launcher::raise_file_limit();
     }

@@ -286,6 +286,44 @@ fn an_idle_member_reports_readiness_and_liveness_to_systemd() {
     }
 }
 
+/// Like `RestrictAddressFamilies`, the filter makes `socket` fail, but not `socketpair`.
+#[cfg(target_endian = "little")]
+#[test]
+fn a_sandbox_that_forbids_unix_sockets_is_named_in_the_error() {
+    use nix::libc::{AF_UNIX, EAFNOSUPPORT, PR_SET_NO_NEW_PRIVS, PR_SET_SECCOMP, SYS_socket};
+
+    let setup = format!(
+        r#"import ctypes, struct
+LOAD, SKIP_UNLESS, RETURN, ERRNO, ALLOW = 0x20, 0x15, 0x06, 0x50000, 0x7FFF0000
+rules = [
+    (LOAD, 0, 0, 0), (SKIP_UNLESS, 0, 3, {SYS_socket}),
+    (LOAD, 0, 0, 16), (SKIP_UNLESS, 0, 1, {AF_UNIX}),
+    (RETURN, 0, 0, ERRNO | {EAFNOSUPPORT}), (RETURN, 0, 0, ALLOW),
+]
+code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *it) for it in rules))
+program = struct.pack("HP", len(rules), ctypes.addressof(code))
+prctl, word = ctypes.CDLL(None).prctl, ctypes.c_ulong
+assert prctl({PR_SET_NO_NEW_PRIVS}, word(1), word(0), word(0), word(0)) == 0
+assert prctl({PR_SET_SECCOMP}, word(2), program) == 0"#
+    );
+    let Some(wrapper) = after_python(&setup) else {
+        return;
+    };
+    let lab = Lab::new();
+    fs::write(lab.0.path().join("crontab"), "@yearly true").unwrap();
+    for words in ["exec --lock a true", "exec --elect a true", "cron crontab"] {
+        let mut command = lab.program("sh");
+        command.args(["-c", &wrapper, "sh", &binary()]);
+        command.args(words.split(' '));
+        let mut process = Process::start(command);
+        let status = process.end();
+        let seen = &process.seen;
+        assert_eq!(status.code(), Some(1), "{seen}");
+        assert!(seen.contains("add AF_UNIX to RestrictAddress"), "{seen}");
+        assert!(!seen.contains("TMPDIR"), "{seen}");
+    }
+}
+
 #[test]
 fn the_program_runs_in_unusual_environments() {
     let has_state = r#"test -s "$COORDINATOR_FILE""#;
