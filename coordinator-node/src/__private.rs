@@ -114,6 +114,12 @@ pub fn keep_output(run: &crate::ScheduledRun, output: String) {
     run.set_output(output);
 }
 
+/// Adds `reason` to the attempt's detail if it has timed out.
+#[cfg(feature = "schedule")]
+pub fn explain_timeout(run: &crate::ScheduledRun, reason: String) {
+    run.set_timeout_reason(reason);
+}
+
 /// Publishes that the program which ran these shards has failed, before the member exits.
 pub async fn report_exit(node: &Node, keyspace: &str, shards: &[u16], error: &str) {
     let failing = FailingWork::new(

@@ -63,7 +63,9 @@ impl Job {
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
             item: None,
+            is_service: false,
             on_survivors: None,
+            leftovers: None,
             stdin: match self.command.input.as_str() {
                 "" => Input::Null,
                 text => Input::Text(text.into()),

@@ -44,6 +44,7 @@ pub struct ScheduledRun {
 #[derive(Debug, Clone, Default)]
 struct Flags {
     output: Option<String>,
+    timeout_reason: Option<String>,
     fitness: Fitness,
     interrupted: bool,
     stopped_by: Option<Stop>,
@@ -76,6 +77,10 @@ impl ScheduledRun {
 
     pub(crate) fn set_output(&self, output: String) {
         self.flags.lock().output = Some(output);
+    }
+
+    pub(crate) fn set_timeout_reason(&self, reason: String) {
+        self.flags.lock().timeout_reason = Some(reason);
     }
 }
 
@@ -121,7 +126,11 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
         lease.lose(LostCause::Overran);
         match stop {
             Stop::Timeout(limit) => {
-                Ending::new(Outcome::TimedOut, format!("timed out after {limit:?}"))
+                let detail = match &flags.timeout_reason {
+                    Some(reason) => format!("timed out after {limit:?}; {reason}"),
+                    None => format!("timed out after {limit:?}"),
+                };
+                Ending::new(Outcome::TimedOut, detail)
             }
             Stop::Operator => Ending {
                 is_canceled: true,

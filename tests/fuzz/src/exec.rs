@@ -19,10 +19,12 @@ pub(crate) struct Invocation {
     pub(crate) directory: Option<PathBuf>,
     pub(crate) schedule: Option<String>,
     pub(crate) item: Option<String>,
+    pub(crate) is_service: bool,
     pub(crate) includes_background: bool,
     pub(crate) leaves_daemons: bool,
     pub(crate) capture: Option<Capture>,
     pub(crate) on_survivors: Option<()>,
+    pub(crate) leftovers: Option<()>,
 }
 
 pub(crate) enum Input {

@@ -131,6 +131,7 @@ async fn run_programs(
                     argv: options.program.clone(),
                     stdin: Input::Null,
                     item: Some(item.name().into()),
+                    is_service: true,
                     ..Invocation::default()
                 };
                 tasks.spawn(run_item(supervisor.clone(), invocation, Arc::new(item)));

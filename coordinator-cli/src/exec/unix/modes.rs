@@ -120,6 +120,13 @@ fn invocation(options: &Options) -> Invocation {
     }
 }
 
+fn service(options: &Options) -> Invocation {
+    Invocation {
+        is_service: true,
+        ..invocation(options)
+    }
+}
+
 async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcome {
     let node = supervisor.node();
     supervisor.track_lease("election", name);
@@ -135,7 +142,7 @@ async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcom
             node.id(),
             term.term().token
         );
-        let invocation = invocation(options);
+        let invocation = service(options);
         let end = supervise_lease(supervisor, &invocation, term.view(), Subject::Whole).await?;
         if let ControlFlow::Break(code) = final_code(supervisor, end) {
             return Ok(code);
@@ -209,13 +216,8 @@ async fn follow_assignment(
             () = supervisor.node.draining() => return Ok(None),
             () = holding.until_any() => {}
         }
-        let end = supervise_shards(
-            supervisor,
-            &invocation(options),
-            &mut holding,
-            change_signal,
-        )
-        .await?;
+        let end =
+            supervise_shards(supervisor, &service(options), &mut holding, change_signal).await?;
         if let ControlFlow::Break(code) = final_code(supervisor, end) {
             let shards = holding.shards();
             let report = async {

@@ -5,14 +5,14 @@ use std::io::{self, Seek as _, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use tokio::time::timeout;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::capture::Capture;
 use super::children::{MAX_BLOCKING_WAIT, MIN_POLL_INTERVAL, poll_intervals};
@@ -20,12 +20,12 @@ use super::folder::Folder;
 use super::holding::{Holding, Variables};
 use super::launcher::{self, Launch};
 use super::mark::Mark;
-use super::processes::describe_all;
+use super::processes::{describe_all, is_zombie};
 use super::releaser::TrackedGroup;
 use super::signals::{Received, is_caught};
 use super::supervisor::Supervisor;
 use super::terminal::Terminal;
-use super::tree::{Scope, Sweep, Tree};
+use super::tree::{Exempt, Scope, Sweep, Tree};
 use super::watchdog::Watchdog;
 use crate::exec::work::ITEM_VARIABLE;
 use crate::failure::Failure;
@@ -59,6 +59,8 @@ pub(crate) struct Invocation {
     pub(crate) schedule: Option<String>,
     /// The item that the command works on, if any.
     pub(crate) item: Option<String>,
+    /// Whether the command should keep running for as long as it has the lease.
+    pub(crate) is_service: bool,
     /// Whether the run lasts until its background processes have exited too.
     pub(crate) includes_background: bool,
     /// Whether daemons don't count as such background processes.
@@ -66,6 +68,8 @@ pub(crate) struct Invocation {
     /// Receives the output of one run, instead of the command inheriting ours.
     pub(crate) capture: Option<Arc<Capture>>,
     pub(crate) on_survivors: Option<SurvivorHook>,
+    /// Receives the names of the background processes, if only they remain when a run is stopped.
+    pub(crate) leftovers: Option<Arc<OnceLock<String>>>,
 }
 
 impl Invocation {
@@ -274,6 +278,7 @@ impl<'a> Program<'a> {
             timeout(interval, self.watchdog.changed()).await.ok();
         }
         self.phase = Phase::Finished;
+        self.name_daemons();
         self.watchdog.stop();
         match launcher::failure(self.folder.path()) {
             Some(reason) => Err(anyhow!(reason).context(Failure::NotExecutable)),
@@ -357,6 +362,22 @@ impl<'a> Program<'a> {
 
     fn fatal_signal(&self) -> Option<i32> {
         self.status?.signal()
+    }
+
+    fn name_daemons(&self) {
+        let mut daemons = self.tree.members(Exempt::Agents);
+        daemons.retain(|it| !is_zombie(*it));
+        if daemons.is_empty() {
+            return;
+        }
+        let names = describe_all(&daemons);
+        let message = format!("the program exited and left {names} running without the lease");
+        if self.invocation.is_service {
+            self.invocation
+                .warn(&format!("{message}; run servers in the foreground"));
+        } else {
+            info!(schedule = self.invocation.schedule.as_deref(), "{message}");
+        }
     }
 
     fn name_survivors(&mut self, processes: &[Pid], reason: &str) {

@@ -1,9 +1,9 @@
 //! Runs a program for a scheduled run, and reports the outcome to the schedule.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use coordinator_core::BoxError;
-use coordinator_node::__private::{failed_start, keep_output};
+use coordinator_node::__private::{explain_timeout, failed_start, keep_output};
 use coordinator_node::ScheduledRun;
 
 use super::holding::Subject;
@@ -30,8 +30,20 @@ pub(super) async fn execute(
     run: &ScheduledRun,
 ) -> Result<End, Aborted> {
     let subject = Subject::Due(run.due, run.attempt);
-    let invocation = &with_survivor_alert(supervisor, invocation, run);
+    let leftovers = Arc::new(OnceLock::new());
+    let invocation = &Invocation {
+        leftovers: Some(leftovers.clone()),
+        ..with_survivor_alert(supervisor, invocation, run)
+    };
     let end = supervise_lease(supervisor, invocation, run.lease.clone(), subject).await;
+    if let Some(names) = leftovers.get() {
+        // The names come last, because a long detail is truncated.
+        let reason = format!(
+            "only background processes remained (a daemon needs `leave-daemons` and its own \
+             session): {names}"
+        );
+        explain_timeout(run, reason);
+    }
     if let Some(capture) = &invocation.capture
         && let Some(output) = capture.finish().await
     {

@@ -198,7 +198,7 @@ struct Run<'a> {
     invocation: &'a Invocation,
     /// Reveals a SIGTERM to every process. It is `None` if one arrived before the program started.
     releaser: Option<Pid>,
-    /// When the main process exited.
+    /// When the main process exited, if the run then had to wait for background processes.
     exited_at: Option<Instant>,
     has_named_background: bool,
     holding: &'a mut Holding,
@@ -272,19 +272,26 @@ impl Run<'_> {
         }
     }
 
-    fn has_background_work(&mut self) -> bool {
-        let exempt = if self.invocation.leaves_daemons {
+    fn exempt(&self) -> Exempt {
+        if self.invocation.leaves_daemons {
             Exempt::Daemons
         } else {
             Exempt::Agents
-        };
-        if self.program.tree().is_empty(exempt) {
+        }
+    }
+
+    fn describe_background(&self) -> String {
+        describe_all(&self.program.tree().members(self.exempt()))
+    }
+
+    fn has_background_work(&mut self) -> bool {
+        if self.program.tree().is_empty(self.exempt()) {
             return false;
         }
         let waited = self.exited_at.get_or_insert_with(Instant::now).elapsed();
         if waited >= LINGER_WARNING_DELAY && !self.has_named_background {
             self.has_named_background = true;
-            let names = describe_all(&self.program.tree().members(exempt));
+            let names = self.describe_background();
             self.warn(&format!(
                 "the job's shell has exited, but the run is waiting for {names}; a daemon needs its \
                  own session (`setsid`) and the job setting `leave-daemons` to outlive a run"
@@ -384,6 +391,9 @@ impl Run<'_> {
     }
 
     fn terminate(&mut self, reason: Reason) {
+        if let (Some(_), Some(leftovers)) = (self.exited_at, &self.invocation.leftovers) {
+            leftovers.get_or_init(|| self.describe_background());
+        }
         if self.has_received_sigterm() {
             if self.invocation.schedule.is_some() {
                 self.warn(

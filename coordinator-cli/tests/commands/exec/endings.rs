@@ -150,6 +150,43 @@ fn a_crontab_job_that_reports_an_interruption_does_not_wait_for_its_background_w
     assert!(!jobs.is_running("a"));
 }
 
+#[test]
+fn a_daemon_that_is_left_running_is_named_in_the_log() {
+    for mode in MODES {
+        let jobs = Jobs::new();
+        let server = "#!/bin/sh\necho server=$$; read line < hold";
+        jobs.lab.script("server", server);
+        let mut member = start(&jobs, mode, "(setsid ./server 2>&1 &) | head -n 1");
+        let pid = member.after("server=");
+        let message = member.after("the program exited and left");
+        assert!(
+            message.contains(&format!("`server` (PID {pid})")),
+            "{message}"
+        );
+        let is_service = ["--elect", "--shards", "--dense", "--items"]
+            .iter()
+            .any(|it| mode.contains(it));
+        assert_eq!(
+            message.contains("foreground"),
+            is_service,
+            "{mode}: {message}"
+        );
+        member.child.signal(SIGTERM);
+        member.end();
+    }
+}
+
+#[test]
+fn processes_that_end_with_the_program_are_not_named_as_daemons() {
+    for ending in ["exit 0", "exit 1", "exit 143"] {
+        let jobs = Jobs::new();
+        let script = format!("cat hold & {ending}");
+        let mut leader = jobs.lab.exec("--elect a --ttl 30s", &script);
+        leader.end();
+        assert!(!leader.seen.contains("and left"), "{}", leader.seen);
+    }
+}
+
 mod extended {
     use super::*;
 

@@ -5,6 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
+use serde_json::Value;
 
 use crate::exec::cron::fixture::wait_for;
 use crate::exec::interruptions::Jobs;
@@ -53,6 +54,32 @@ fn a_run_that_outlasts_its_shell_names_what_it_waits_for() {
         let names = member.after("the run is waiting for");
         assert!(names.contains(&format!("` (PID {pid})")), "{names}");
         assert_eq!(member.seen.matches("<run>").count(), 1);
+    }
+}
+
+#[test]
+fn a_timeout_names_the_leftover_processes_only_if_the_shell_has_exited() {
+    let daemon = "(setsid ./master &)";
+    for (command, is_named) in [
+        (daemon.to_owned(), true),
+        // Their names alone would fill the detail.
+        ([daemon; 12].join("; "), true),
+        (format!("{daemon}; cat hold"), false),
+    ] {
+        let jobs = Jobs::new();
+        jobs.lab.script("master", "#!/bin/sh\nread line < hold");
+        let _member = start_cron(&jobs, "timeout=2s", &command);
+        // On a slow machine, a run can time out before the shell exits.
+        wait_for("the detail of a timeout", || {
+            let output = jobs.lab.command("schedule history job --json").output();
+            let runs: Vec<Value> = serde_json::from_slice(&output.unwrap().stdout).ok()?;
+            let mut details = runs.iter().filter_map(|run| run["detail"].as_str());
+            let detail = details.next_back()?;
+            let reason = detail.strip_prefix("timed out after 2s").unwrap();
+            assert!(is_named || reason.is_empty(), "{detail}");
+            let names_both = reason.contains("`master` (PID") && reason.contains("`leave-daemons`");
+            (names_both == is_named).then_some(())
+        });
     }
 }
 
