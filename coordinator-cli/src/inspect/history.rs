@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use coordinator_node::Operator;
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
@@ -12,7 +12,8 @@ use serde_json::json;
 use super::controls;
 use super::fleet::{self, Keyspace, none, time_of};
 use super::output::{Output, counted, date_time, print, print_json, ranges, readable};
-use super::work::{WORK_HELP, WorkName};
+use super::work::{Located, WORK_HELP, WorkName};
+use crate::failure::Failure;
 
 pub(super) const HISTORY_HINT: &str =
     "only `coordinator exec` and nodes built with `keep_history()` record changes";
@@ -192,7 +193,7 @@ impl History {
 
 #[derive(clap::Args)]
 pub(crate) struct Why {
-    #[arg(help = WORK_HELP)]
+    #[arg(help = WORK_HELP, value_parser = parse_work)]
     work: WorkName,
     #[command(flatten)]
     output: Output,
@@ -200,7 +201,7 @@ pub(crate) struct Why {
 
 impl Why {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
-        let located = self.work.locate(operator).await?;
+        let located = self.locate(operator).await?;
         let (keyspace, mut shard) = (located.keyspace.name.as_str(), located.current()?.clone());
         let fleet = controls::marked_fleet(operator).await?;
         let marked = fleet.keyspace(keyspace);
@@ -246,4 +247,39 @@ impl Why {
         let if_empty = format!("no moves found; old entries are discarded, and {HISTORY_HINT}");
         table(self.output, &moves, &[], &if_empty)
     }
+
+    /// A schedule's name can look like a shard or an item, as in `reports/daily`.
+    async fn locate(&self, operator: &Operator) -> Result<Located> {
+        let error = match self.work.locate(operator).await {
+            Ok(located) => return Ok(located),
+            Err(error) => error,
+        };
+        let name = self.work.as_str();
+        if operator.schedule(name).report().await.is_err() {
+            return Err(error);
+        }
+        let hint = anyhow!("that is a schedule; run {}", schedule_history(name));
+        Err(match error.downcast_ref::<Failure>() {
+            Some(failure) => hint.context(*failure),
+            None => hint,
+        })
+    }
+}
+
+fn parse_work(text: &str) -> Result<WorkName, String> {
+    text.parse().map_err(|error| {
+        let command = schedule_history(text);
+        format!("{error}; for a schedule or crontab job, run {command}")
+    })
+}
+
+fn schedule_history(name: &str) -> String {
+    // Other text may need quoting, or contain a password.
+    let is_plain = |it: char| it.is_alphanumeric() || "-_./".contains(it);
+    let name = if name.chars().all(is_plain) {
+        name
+    } else {
+        "NAME"
+    };
+    format!("`coordinator schedule history {name}`")
 }

@@ -202,6 +202,23 @@ async fn previews_and_usage_errors_need_no_store() {
 }
 
 #[tokio::test]
+async fn why_refers_a_schedule_to_its_history() {
+    let scene = Scene::new().await;
+    for (name, code) in [("backup", 2), ("reports/daily", 2), ("2030", 1)] {
+        scene.add_overdue(name).await;
+        let command = format!("schedule history {name}");
+        let hint = format!("run `coordinator {command}`");
+        let why = format!("why {name}");
+        scene.fleet.assert_output(&why, code, &hint).await;
+        scene.fleet.assert_output(&command, 0, "").await;
+    }
+    let other = scene.fleet.assert_output("why reports/weekly", 2, "").await;
+    assert!(!other.contains("schedule"), "{other}");
+    let pasted = "why password=s3cret";
+    scene.fleet.assert_output(pasted, 2, "history NAME`").await;
+}
+
+#[tokio::test]
 async fn every_printed_time_is_labeled_with_its_zone() {
     let scene = Scene::new().await;
     let _worker = scene.fleet.worker("b").await;
