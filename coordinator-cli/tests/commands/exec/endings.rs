@@ -125,8 +125,9 @@ fn a_forwarded_notification_is_not_held_against_a_later_exit() {
     for mode in MODES.into_iter().filter(|it| *it != CRON) {
         for (signal, code) in [(SIGUSR1, 3), (SIGUSR2, 140), (SIGWINCH, 156)] {
             let jobs = Jobs::new();
-            let ending =
-                format!("trap : USR1 USR2 WINCH; cat hold & echo ready; wait; exit {code}");
+            let ending = format!(
+                r#"cat hold & trap "kill $!" USR1 USR2 WINCH; echo ready; wait; exit {code}"#
+            );
             let mut member = start(&jobs, mode, &ending);
             member.after("ready");
             member.child.signal(signal);

@@ -26,13 +26,13 @@ for it in signal.SIGINT, signal.SIGQUIT: signal.signal(it, signal.SIG_DFL)
 pty.spawn(sys.argv[1:])";
     let script = r#""$0" exec --lock a --ttl 30s -- sh -c "$1"; echo "code=$?""#;
     let prelude = "(setsid ./job a < /dev/null 2>&1 &) | head -n 1; read line";
-    let idle = "cat hold & echo ready; wait";
     // Like `psql`, this program clears the line and carries on.
-    let handles = |code| format!("trap : INT QUIT; {idle}; sh -c 'exit {code}'; exit");
+    let handles =
+        |code| format!(r#"cat hold & trap "kill $!" INT QUIT; echo ready; wait; exit {code}"#);
     // The last two columns are the code that the script sees, and whether the daemon survives.
     for (program, keys, code, survives) in [
         ("echo ready; exec cat".into(), CTRL_C, None, false),
-        (idle.into(), CTRL_C, None, false),
+        ("cat hold & echo ready; wait".into(), CTRL_C, None, false),
         (handles(0), CTRL_C, Some("0"), true),
         (handles(3), CTRL_C, Some("3"), true),
         (handles(3), CTRL_BACKSLASH, Some("3"), true),

@@ -73,11 +73,10 @@ fn a_timeout_names_the_leftover_processes_only_if_the_shell_has_exited() {
         wait_for("the detail of a timeout", || {
             let output = jobs.lab.command("schedule history job --json").output();
             let runs: Vec<Value> = serde_json::from_slice(&output.unwrap().stdout).ok()?;
-            let mut details = runs.iter().filter_map(|run| run["detail"].as_str());
-            let detail = details.next_back()?;
-            let reason = detail.strip_prefix("timed out after 2s").unwrap();
-            assert!(is_named || reason.is_empty(), "{detail}");
-            let names_both = reason.contains("`master` (PID") && reason.contains("`leave-daemons`");
+            let timed_out = runs.iter().rfind(|run| run["outcome"] == "timed_out")?;
+            let detail = timed_out["detail"].as_str().unwrap();
+            assert!(is_named || detail == "timed out after 2s", "{detail}");
+            let names_both = detail.contains("`master` (PID") && detail.contains("`leave-daemons`");
             (names_both == is_named).then_some(())
         });
     }
