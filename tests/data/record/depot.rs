@@ -1,27 +1,32 @@
 //! Writes the store's settings, and the group `depot`: failure reports, and the state of crontab jobs.
 
+use std::mem::forget;
+use std::path::Path;
 use std::time::Duration;
 
 use coordinator_core::{Backend, StoreChange};
-use coordinator_node::__private::{Origin, crontab_job, crontabs, keep_output};
+use coordinator_node::__private::{Origin, crontab_job, crontab_problem, crontabs, keep_output};
 use coordinator_node::{Node, Operator, ShardConfig, connect};
 use tokio::sync::oneshot;
 
 use crate::inventory::{DEPOT, depot};
-use crate::{LONG_TTL, NODE_TTL, Result, until_listed};
+use crate::{LONG_TTL, NODE_TTL, Result, moves, until_listed};
 
 /// Makes a job run only on request.
 const RARELY: &str = "0 3 29 2 *";
 
-/// Creates the store with a lower `max_ttl` than the one in `url`, and then raises it.
-pub(crate) async fn create_store(url: &str) -> Result {
+/// Creates the store with a lower `max_ttl` than the one in `url`, moves groups, and then raises it.
+pub(crate) async fn create_store(url: &str, exports: &Path) -> Result {
     let setting = format!("max_ttl_seconds={}", LONG_TTL.as_secs());
     let first = connect(&url.replace(&setting, "max_ttl_seconds=60")).await?;
     // Some stores record nothing until the first grant.
-    let node = Node::builder(DEPOT).backend(first).member("founder");
+    let node = Node::builder(DEPOT)
+        .backend(first.clone())
+        .member("founder");
     let node = node.start().await?;
     node.lock("first").acquire().await?.release().await?;
     node.shutdown().await?;
+    moves::write(&first, exports).await?;
     let locks = connect(url).await?.locks.ok_or("no locks")?;
     assert_eq!(locks.store_status().await?.max_ttl.as_secs(), 60);
     Ok(locks
@@ -53,6 +58,10 @@ pub(crate) async fn run_nodes(backend: &Backend) -> Result {
     invoices(&lea, &operator).await?;
     until(&["last failure", "no such customer"]).await?;
     renamed_job(&lea, &operator).await?;
+    let problem = crontab_problem(&lea, "reload");
+    problem.set(Some("line 4: invalid minute"));
+    forget(problem);
+    until(&["crontab problem"]).await?;
     until(&["failure of feeds on max", "list differs"]).await
 }
 
@@ -145,10 +154,14 @@ async fn renamed_job(node: &Node, operator: &Operator) -> Result {
         is_removed: true,
         ..old.clone()
     };
-    let names = ["old-sync", "new-sync", "fallback", "removed"].map(String::from);
+    let left = Origin {
+        path: "-c0ffee42".into(),
+        ..origin(&["beef0001"], 5)
+    };
+    let names = ["old-sync", "new-sync", "fallback", "removed", "left"].map(String::from);
     let origins: Vec<_> = names
         .into_iter()
-        .zip([old, new, fallback, removed])
+        .zip([old, new, fallback, removed, left])
         .collect();
     store.edit(|rows| rows.extend(origins.clone())).await?;
     until_listed(

@@ -2,17 +2,20 @@
 //!
 //! `record STORE DIRECTORY` starts a server, runs the three commands below, and dumps the data.
 //!
-//! `record create URL` creates the store. `record nodes URL` runs nodes and exits without shutting
-//! them down. `record rest URL` writes the remaining data, waits until those nodes have expired, and
-//! prints the manifest.
+//! `record create URL EXPORTS` creates the store and moves groups. `record nodes URL` runs nodes and
+//! exits without shutting them down. `record rest URL EXPORTS` writes the remaining data, waits until
+//! those nodes have expired, and prints the manifest. Export files go in the directory `EXPORTS`.
 
 mod depot;
 mod inventory;
+mod moves;
+mod office;
 mod plant;
 mod stores;
 
 use std::collections::BTreeMap;
 use std::mem::forget;
+use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use coordinator_core::{
@@ -36,16 +39,17 @@ const POLL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn main() -> Result {
-    let arguments: Vec<_> = std::env::args().collect();
-    let [_, command, argument] = &arguments[..] else {
-        return Err("usage: record STORE DIRECTORY".into());
-    };
+    let arguments: Vec<_> = std::env::args().skip(1).collect();
+    let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
     let runtime = Runtime::new()?;
-    match command.as_str() {
-        "create" => runtime.block_on(depot::create_store(argument))?,
-        "nodes" => runtime.block_on(run_nodes(argument))?,
-        "rest" => println!("{:#}", runtime.block_on(write_rest(argument))?),
-        store => return stores::record(store, argument.as_ref()),
+    match arguments[..] {
+        ["create", url, exports] => runtime.block_on(depot::create_store(url, exports.as_ref()))?,
+        ["nodes", url] => runtime.block_on(run_nodes(url))?,
+        ["rest", url, exports] => {
+            println!("{:#}", runtime.block_on(write_rest(url, exports.as_ref()))?);
+        }
+        [store, directory] => return stores::record(store, directory.as_ref()),
+        _ => return Err("usage: record STORE DIRECTORY".into()),
     }
     // Skip the destructors, which would release leases.
     std::process::exit(0)
@@ -53,13 +57,14 @@ fn main() -> Result {
 
 async fn run_nodes(url: &str) -> Result {
     let backend = connect(url).await?;
+    office::write(&backend, url).await?;
     depot::run_nodes(&backend).await?;
     plant::run_nodes(&backend).await?;
-    let ann = start(&backend, "ann").await?;
+    let ann = start(&backend, SHOP, "ann").await?;
     ann.lock("import").acquire().await?.release().await?;
     forget(ann.election("leader").campaign().await?);
     until(&backend, &["position [order 3]"]).await?;
-    let bob = start(&backend, "bob").await?;
+    let bob = start(&backend, SHOP, "bob").await?;
     let schedule = bob.schedule("report", "* * * * * *");
     let schedule = schedule.time_zone("Europe/Berlin");
     tokio::spawn(schedule.run(async |_| Err("the printer is offline".into())));
@@ -71,8 +76,8 @@ async fn run_nodes(url: &str) -> Result {
     until(&backend, &["printer is offline"]).await
 }
 
-async fn start(backend: &Backend, name: &str) -> Result<Node> {
-    let node = Node::builder(SHOP).backend(backend.clone()).member(name);
+async fn start(backend: &Backend, group: &str, name: &str) -> Result<Node> {
+    let node = Node::builder(group).backend(backend.clone()).member(name);
     let node = node.ttl(NODE_TTL).keep_history().start().await?;
     let (fixed, dense) = (node.clone(), node.clone());
     tokio::spawn(async move {
@@ -137,7 +142,7 @@ async fn settled_inventory(backend: &Backend, url: &str) -> Result<Vec<String>> 
     }
 }
 
-async fn write_rest(url: &str) -> Result<Value> {
+async fn write_rest(url: &str, exports: &Path) -> Result<Value> {
     // The leases must outlive this process.
     coordinator_node::sqlite::__private::withhold_liveness_proofs();
     let backend = connect(url).await?;
@@ -157,16 +162,21 @@ async fn write_rest(url: &str) -> Result<Value> {
     let cursor = messages(&backend).await?;
     let plant = plant::write_rest(&backend, floor + 6_000).await?;
     depot::promise(&backend, url).await?;
-    let inventory = settled_inventory(&backend, url).await?;
+    // An export counts as a backup until the nodes have expired.
+    settled_inventory(&backend, url).await?;
+    let depot = inventory::depot_from_outside(&backend).await?;
+    let groups = moves::write_rest(&backend, exports).await?;
     let schedule = ScheduleState::read(&backend, &SHOP.into(), "report").await?;
     let last_run = schedule.and_then(|state| state.last).ok_or("no run")?;
     assert!(!history(&backend, SHOP).await?.is_empty());
+    let inventory = settled_inventory(&backend, url).await?;
     Ok(json!({
         "numbers": numbers,
         "cursor": cursor,
         "last_due_millis": last_run.due.as_millisecond(),
         "plant": plant,
-        "depot": inventory::depot_from_outside(&backend).await?,
+        "depot": depot,
+        "groups": groups,
         "inventory": inventory,
         "recorded_at_micros": u64::try_from(UNIX_EPOCH.elapsed()?.as_micros())?,
     }))

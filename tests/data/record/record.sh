@@ -15,12 +15,15 @@ if ! git -C "$checkout" diff --quiet HEAD; then
 fi
 
 sources=$checkout/tests/integration/examples/record
+host=$checkout/bindings/bridge/examples/schedule-set-host.rs
+parents=("$(dirname "$sources")" "$(dirname "$host")")
 scratch=$(mktemp -d)
-trap 'rm -rf "$scratch" "$sources"; rmdir --ignore-fail-on-non-empty "$(dirname "$sources")"' EXIT
-mkdir -p "$sources"
+trap 'rm -rf "$scratch" "$sources" "$host"; rmdir --ignore-fail-on-non-empty "${parents[@]}"' EXIT
+mkdir -p "$sources" "${parents[@]}"
 cp "$here"/*.rs "$here/../../integration/tests/released/inventory.rs" "$sources"
+cp "$here/../../integration/src/bin/schedule-set-host.rs" "$host"
 
-(cd "$checkout" && cargo build --workspace --all-features --example record)
+(cd "$checkout" && cargo build --workspace --all-features --example record --example schedule-set-host)
 for store in postgres redis sqlite mysql kubernetes; do
     "${CARGO_TARGET_DIR:-$checkout/target}/debug/examples/record" "$store" "$scratch"
 done

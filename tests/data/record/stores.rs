@@ -31,15 +31,17 @@ const POSTGRES_NOISE: &[&str] = &[
     "SET default_table_access_method ",
 ];
 
-/// Writes a store's dump and manifest to the directory `out`.
+/// Writes a store's dump, exports and manifest to the directory `out`.
 pub(crate) fn record(store: &str, out: &Path) -> Result {
     let write_data = |url: &str| {
         let separator = if url.contains('?') { '&' } else { '?' };
         let url = format!("{url}{separator}max_ttl_seconds={}", LONG_TTL.as_secs());
         let program = std::env::current_exe()?;
-        output(Command::new(&program).args(["create", &url]))?;
+        let exports = out.join(format!("{store}.exports"));
+        fs::create_dir(&exports)?;
+        output(Command::new(&program).args(["create", &url]).arg(&exports))?;
         output(Command::new(&program).args(["nodes", &url]))?;
-        let manifest = output(Command::new(&program).args(["rest", &url]))?;
+        let manifest = output(Command::new(&program).args(["rest", &url]).arg(&exports))?;
         Ok(fs::write(
             out.join(format!("{store}.manifest.json")),
             manifest,

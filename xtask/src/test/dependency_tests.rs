@@ -29,6 +29,7 @@ fn crates(mut tree: Command) -> BTreeMap<String, BTreeSet<String>> {
 fn only_the_slow_tier_compiles_mysql_kubernetes_and_the_bindings() {
     let [quick, slow] = quick_and_slow();
     for name in [
+        "coordinator-bridge",
         "coordinator-clockless-sim",
         "coordinator-controller-example",
         "coordinator-kubernetes",
@@ -63,7 +64,7 @@ fn both_tiers_enable_the_same_features_otherwise() {
     for (name, quick) in quick {
         if name.starts_with("coordinator-") || foundations.contains(&name.as_str()) {
             let mut missing = &slow[&name] - &quick;
-            missing.retain(|it| it != "mysql" && !it.starts_with("kubernetes"));
+            missing.retain(|it| it != "bridge" && it != "mysql" && !it.starts_with("kubernetes"));
             assert!(
                 missing.is_empty(),
                 "enable {missing:?} of {name} in tests/docs/Cargo.toml"

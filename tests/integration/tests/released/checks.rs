@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::inventory::{FLEET, SHOP, depot_from_outside, history, inventory};
+use crate::inventory::{FLEET, SHOP, depot_from_outside, durable, history, inventory};
 use crate::recording::{MAX_TTL, Manifest, Server};
 
 /// The timeout for detecting hangs.
@@ -36,7 +36,14 @@ pub(crate) async fn the_depot_is_read_back(backend: &Backend, manifest: &Manifes
     }
 }
 
-fn is_the_same(found: &[String], recorded: &[String]) {
+/// Like [`everything_is_read_back`], for a group that was exported or marked.
+pub(crate) async fn the_group_is_read_back(backend: &Backend, manifest: &Manifest, group: &str) {
+    let found = durable(backend, group).await;
+    let found = found.expect("the data should be readable");
+    is_the_same(&found, &manifest.groups[group]);
+}
+
+pub(crate) fn is_the_same(found: &[String], recorded: &[String]) {
     let only_in = |these: &[String], those: &[String]| -> Vec<String> {
         these
             .iter()

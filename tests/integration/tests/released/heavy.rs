@@ -41,6 +41,18 @@ macro_rules! recording {
 
 #[cfg(feature = "kubernetes")]
 recording!(
+    kubernetes_ce084ac7,
+    "ce084ac7",
+    super::kubernetes::Kubernetes
+);
+#[cfg(feature = "mysql")]
+recording!(mysql_ce084ac7, "ce084ac7", super::mysql::MySql);
+recording!(postgres_ce084ac7, "ce084ac7", super::postgres::Postgres);
+recording!(redis_ce084ac7, "ce084ac7", super::redis::Redis);
+recording!(sqlite_ce084ac7, "ce084ac7", super::sqlite::Sqlite);
+
+#[cfg(feature = "kubernetes")]
+recording!(
     kubernetes_0ddda720,
     "0ddda720",
     super::kubernetes::Kubernetes

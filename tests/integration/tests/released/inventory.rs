@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 use coordinator_core::{
     Backend, BoxError, Document, EndReason, Group, Key, Layout, MemberId, MemberState, Slot, Work,
 };
-use coordinator_node::__private::{crontabs, failure_reports};
+use coordinator_node::__private::{CRONTAB_PROBLEM, crontabs, failure_reports};
 use coordinator_node::{Node, Operator, RunEntry, ScheduleState, ScheduleStatus};
 
 type Lines = Result<Vec<String>, BoxError>;
@@ -21,6 +21,16 @@ pub(crate) const FLEET: &str = "fleet";
 pub(crate) const PLANT: &str = "plant";
 /// The group with failure reports and crontab jobs. It is empty before 0.1.3.
 pub(crate) const DEPOT: &str = "depot";
+/// The group with a schedule set. It is empty before 0.1.4, as are the next five.
+pub(crate) const OFFICE: &str = "office";
+/// The source and the target of a move.
+pub(crate) const FINISHED_MOVE: (&str, &str) = ("moved-from", "moved-to");
+/// The source and the target of a move that was interrupted.
+pub(crate) const INTERRUPTED_MOVE: (&str, &str) = ("moving-from", "moving-to");
+/// The group that was imported from an export of the finished move's source.
+pub(crate) const RESTORED: &str = "restored";
+/// Where the marks of both sources say that the group went.
+pub(crate) const LOCATION: &str = "the new cluster";
 /// Every item that has been in the item set `tenants`.
 pub(crate) const TENANTS: [&str; 5] = ["acme", "globex", "hooli", "initech/eu", "Müller & Co"];
 
@@ -49,6 +59,58 @@ async fn plant(backend: &Backend) -> Lines {
     lines.extend(schedule_reports(&operator).await?);
     let history = history(backend, PLANT).await?;
     lines.extend(history.iter().map(|line| format!("{PLANT} {line}")));
+    Ok(lines)
+}
+
+/// Lists the part of a group that a move preserves. Releases before 0.1.4 can't do this.
+pub(crate) async fn durable(backend: &Backend, group: &str) -> Lines {
+    let operator = Node::builder(group).backend(backend.clone());
+    let operator = operator.operator().await?;
+    let mut lines = layouts(backend, operator.group()).await?;
+    lines.extend(positions(backend, operator.group()).await?);
+    lines.extend(controls(&operator).await?);
+    lines.extend(schedule_reports(&operator).await?);
+    lines.extend(history(backend, group).await?);
+    Ok(lines)
+}
+
+async fn layouts(backend: &Backend, group: &Group) -> Lines {
+    let store = backend.assignments.as_ref().ok_or("no assignments")?;
+    let mut lines = Vec::new();
+    for keyspace in store.keyspaces(group).await? {
+        let Some(stored) = store.load(group, &keyspace).await? else {
+            continue;
+        };
+        let document = Document::decode(stored.epoch, &stored.document)?;
+        match document.items() {
+            Some(items) => lines.extend(items.map(|(_, it)| format!("item of {keyspace}: {it}"))),
+            None => lines.push(format!(
+                "keyspace {keyspace}: {} by {}",
+                document.layout, document.routing
+            )),
+        }
+    }
+    lines.sort();
+    Ok(lines)
+}
+
+/// Lists the checkpoints of shards and items.
+async fn positions(backend: &Backend, group: &Group) -> Lines {
+    let store = backend.checkpoints.as_ref().ok_or("no checkpoints")?;
+    let mut keyspaces = store.checkpoint_keyspaces(group).await?.names;
+    for internal in ["coordinator:", "schedule/"] {
+        keyspaces.retain(|it| !it.as_str().starts_with(internal));
+    }
+    let mut lines = Vec::new();
+    for keyspace in keyspaces {
+        for (shard, stored) in store.list(group, &keyspace).await? {
+            lines.push(format!(
+                "checkpoint {keyspace} {shard}: fence {}, position [{}]",
+                stored.fence,
+                list(&stored.position)
+            ));
+        }
+    }
     Ok(lines)
 }
 
@@ -81,6 +143,9 @@ pub(crate) async fn depot(node: &Node, operator: &Operator) -> Lines {
 async fn failures(operator: &Operator) -> Lines {
     let reports = failure_reports(operator).await?.into_iter();
     let lines = reports.map(|it| {
+        if let Some(stage) = it.keyspace.as_str().strip_prefix(CRONTAB_PROBLEM) {
+            return format!("crontab problem on {}: {stage} [{}]", it.member, it.error);
+        }
         let work = it.work.iter().map(|(work, count)| match work {
             Work::Shard(shard) => format!("shard {shard} {count} times"),
             Work::Item(item) => format!("item `{item}` {count} times"),

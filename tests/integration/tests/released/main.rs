@@ -1,6 +1,21 @@
 //! Checks that this build can open the data written by each release. `tests/data/README.md`
 //! explains how to add a recording.
 //!
+//! # 0.1.4 (`ce084ac7`)
+//!
+//! All five stores hold the data listed for 0.1.3, and also these groups:
+//!
+//! | group | contents |
+//! |---|---|
+//! | `office` | The schedule set `reports`, as the bridge stores it. One row has a time zone, one is paused, and one has never run. One run failed. |
+//! | `moved-from`, `moved-to` | The source and the target of a finished move, with two keyspaces, checkpoints, history and a schedule |
+//! | `moving-from`, `moving-to` | The same for a move that was interrupted while it verified its copy |
+//! | `restored` | An import of `moved-from`'s export. Its schedule has a doubt about the runs since the export. |
+//! | `depot` | In addition, a rejected crontab reload, and the origin of a job that has left its file |
+//!
+//! Each store also has export files of `shop`, `plant`, `depot`, `office` and `moved-from`. The
+//! one of `plant` is a backup, because `kim` is live.
+//!
 //! # 0.1.3 (`0ddda720`)
 //!
 //! All five stores hold the data listed for 0.1.2, and also the store's settings and the group
@@ -92,10 +107,13 @@
 )]
 
 mod checks;
+mod exports;
 mod heavy;
 mod inventory;
 mod items;
+mod moves;
 mod recording;
 mod scenarios;
 mod schedule;
+mod schedule_set;
 mod shared_locks;

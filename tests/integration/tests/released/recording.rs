@@ -1,10 +1,13 @@
 //! Loads the files that a release wrote, and adjusts them so that the tests pass on any date.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use coordinator_core::{Backend, Cursor};
+use coordinator_node::connect;
+use coordinator_node::memory::MemoryStore;
 use serde::Deserialize;
 
 /// The `max_ttl` of the recordings, and the TTL of everything that is live in them. No test runs
@@ -32,7 +35,20 @@ pub(crate) trait Store: Sized {
     /// Loads the data as if it had just been written. Returns `None` if there is no server.
     async fn load(recording: &Recording, server: Server) -> Option<Self>;
 
-    async fn connect(&self) -> Backend;
+    /// Returns the store's URL, without `max_ttl`.
+    fn url(&self) -> String;
+
+    fn url_with_max_ttl(&self) -> String {
+        with_query(
+            &self.url(),
+            &format!("max_ttl_seconds={}", MAX_TTL.as_secs()),
+        )
+    }
+
+    async fn connect(&self) -> Backend {
+        let backend = connect(&self.url_with_max_ttl()).await;
+        backend.expect("this build should open the store")
+    }
 
     /// Returns the cursor after the first message, or `None` if the bus is not durable.
     fn cursor(&self) -> Option<Cursor>;
@@ -61,7 +77,16 @@ pub(crate) struct Manifest {
     pub(crate) plant: Option<Plant>,
     /// The inventory of the store's settings and the group `depot`, if the release has those.
     pub(crate) depot: Option<Vec<String>>,
+    /// The inventory of each group that was exported or marked. It is empty before 0.1.4.
+    #[serde(default)]
+    pub(crate) groups: BTreeMap<String, Vec<String>>,
     pub(crate) recorded_at_micros: u64,
+}
+
+impl Manifest {
+    pub(crate) fn recorded_at_millis(&self) -> u64 {
+        self.recorded_at_micros / 1_000
+    }
 }
 
 /// The last tokens of the released locks in the group `plant`, which are adjusted like the
@@ -97,15 +122,20 @@ pub(crate) struct Recording {
     /// than the recording time.
     pub(crate) age_micros: i64,
     folder: PathBuf,
+    store: &'static str,
     /// Strings to replace in the data, in order.
     replacements: Vec<(String, String)>,
 }
 
 impl Recording {
     pub(crate) fn open<S: Store>(release: &str) -> Self {
+        Self::of(release, S::NAME)
+    }
+
+    pub(crate) fn of(release: &str, store: &'static str) -> Self {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../data");
         let folder = folder.join(release);
-        let text = fs::read(folder.join(format!("{}.manifest.json", S::NAME)))
+        let text = fs::read(folder.join(format!("{store}.manifest.json")))
             .expect("failed to read the manifest");
         let parse =
             |text: &[u8]| serde_json::from_slice::<Manifest>(text).expect("invalid manifest");
@@ -132,6 +162,7 @@ impl Recording {
             age_micros: now - manifest.recorded_at_micros.cast_signed(),
             manifest,
             folder,
+            store,
             replacements,
         };
         recording.manifest = parse(&recording.edit(&text));
@@ -145,6 +176,12 @@ impl Recording {
 
     pub(crate) fn read(&self, file: &str) -> Vec<u8> {
         fs::read(self.folder.join(file)).expect("failed to read the recording")
+    }
+
+    /// Returns a group's export file. It has a checksum, so it is never adjusted.
+    pub(crate) fn export(&self, group: &str) -> String {
+        let file = self.read(&format!("{}.exports/{group}.jsonl", self.store));
+        String::from_utf8(file).expect("UTF-8")
     }
 
     /// Adds the offset to the [`Numbers`] and applies any replacements registered by `damage`.
@@ -168,6 +205,20 @@ impl Recording {
         runs.flat_map(|run| moved(run).unwrap_or_else(|| run.to_vec()))
             .collect()
     }
+}
+
+/// Returns an empty store whose clock starts at the time of the recording.
+pub(crate) fn memory_store(manifest: &Manifest) -> Backend {
+    MemoryStore::builder()
+        .start_time(UNIX_EPOCH + Duration::from_micros(manifest.recorded_at_micros))
+        .trust_empty_store(true)
+        .build()
+        .connect("test")
+}
+
+pub(crate) fn with_query(url: &str, parameters: &str) -> String {
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{separator}{parameters}")
 }
 
 /// Like `str::replace`, for data that is not UTF-8.

@@ -5,10 +5,11 @@ use std::panic::AssertUnwindSafe;
 use coordinator_core::{Backend, StoreChange};
 use futures_util::FutureExt;
 
+use crate::inventory::{INTERRUPTED_MOVE, OFFICE};
 use crate::items::the_items_resume_under_their_controls;
 use crate::recording::{Manifest, Plant, Recording, Server, Store};
 use crate::schedule::{the_requests_apply, the_schedule_resumes};
-use crate::{checks, shared_locks};
+use crate::{checks, moves, schedule_set, shared_locks};
 
 /// Text in a position, a member's metadata, a history entry and a schedule's last run.
 const TEXTS: &[&str] = &["order 2", "192.0.2.7", "released it", "printer"];
@@ -42,6 +43,14 @@ const ORIGIN_FIELDS: [(&str, &str, &str); 2] = [
         "certain false, fallback false, removed true",
     ),
 ];
+/// Changes to a row's run, a mark's location and phase, and two fields of a schedule's record.
+const GROUP_DAMAGE: [(&str, &str); 5] = [
+    ("mailbox is full", "mailbox is open"),
+    ("the new cluster", "the old cluster"),
+    ("importing ", "receiving "),
+    ("doubt", "guess"),
+    ("in_set", "is_row"),
+];
 
 /// Tests an upgrade, in which this build replaces all processes on the same store.
 pub(crate) async fn opens_in_place<S: Store>(release: &str) {
@@ -52,6 +61,7 @@ pub(crate) async fn opens_in_place<S: Store>(release: &str) {
     let (backend, manifest) = (store.connect().await, &recording.manifest);
     checks::everything_is_read_back(&backend, manifest).await;
     checks::the_depot_is_read_back(&backend, manifest).await;
+    the_groups_continue(&store, &backend, &recording).await;
     checks::the_holder_keeps_its_lease(&backend, manifest).await;
     checks::the_live_member_stays(&backend, manifest).await;
     work_continues(&store, &backend, manifest, Server::Same).await;
@@ -73,7 +83,27 @@ pub(crate) async fn opens_as_a_backup<S: Store>(release: &str) {
     let (backend, manifest) = (store.connect().await, &recording.manifest);
     checks::everything_is_read_back(&backend, manifest).await;
     checks::the_depot_is_read_back(&backend, manifest).await;
+    the_groups_continue(&store, &backend, &recording).await;
     work_continues(&store, &backend, manifest, Server::Other).await;
+}
+
+/// Checks the marks and the schedule set, which 0.1.4 added.
+async fn the_groups_continue<S: Store>(store: &S, backend: &Backend, recording: &Recording) {
+    let manifest = &recording.manifest;
+    if manifest.groups.is_empty() {
+        return;
+    }
+    for group in manifest.groups.keys() {
+        checks::the_group_is_read_back(backend, manifest, group).await;
+    }
+    Box::pin(moves::the_marks_turn_nodes_away(backend)).await;
+    Box::pin(moves::finished_copies_are_recognized(backend, recording)).await;
+    Box::pin(moves::the_interrupted_move_finishes::<S>(backend, manifest)).await;
+    Box::pin(moves::the_moved_group_resumes::<S>(backend, manifest)).await;
+    Box::pin(moves::the_import_keeps_its_doubt::<S>(backend, manifest)).await;
+    Box::pin(schedule_set::a_deleted_row_is_removed(backend, "initech")).await;
+    let url = store.url_with_max_ttl();
+    Box::pin(schedule_set::the_set_carries_on(&url, backend, manifest)).await;
 }
 
 async fn work_continues<S: Store>(
@@ -121,6 +151,9 @@ pub(crate) async fn damaged_text_fails_the_checks<S: Store>(release: &str) {
         reasons.push(reversed);
     }
     let depot_reasons = damage_the_depot::<S>(&mut recording);
+    for (text, replacement) in GROUP_DAMAGE {
+        recording.damage(text, replacement);
+    }
     recording.damage("second event", "xxxxxx event");
     recording.damage("(limit 3)", "(limit 4)");
     let Some(store) = S::load(&recording, Server::Same).await else {
@@ -133,6 +166,9 @@ pub(crate) async fn damaged_text_fails_the_checks<S: Store>(release: &str) {
         let check = checks::the_depot_is_read_back(backend, &recording.manifest);
         fails(&depot_reasons, check).await;
     }
+    if !recording.manifest.groups.is_empty() {
+        Box::pin(the_damaged_groups_fail::<S>(backend, &recording)).await;
+    }
     if let Some(cursor) = store.cursor() {
         let check = checks::a_reader_resumes(backend, cursor, Server::Same);
         fails(&["xxxxxx event"], check).await;
@@ -144,6 +180,22 @@ pub(crate) async fn damaged_text_fails_the_checks<S: Store>(release: &str) {
         let check = the_items_resume_under_their_controls(backend);
         fails(&["the wrong position"], check).await;
     }
+}
+
+/// Asserts that the checks report each part of [`GROUP_DAMAGE`].
+async fn the_damaged_groups_fail<S: Store>(backend: &Backend, recording: &Recording) {
+    let manifest = &recording.manifest;
+    let check = checks::the_group_is_read_back(backend, manifest, OFFICE);
+    fails(&["the mailbox is open"], check).await;
+    let reasons = [
+        "`the old cluster`".to_owned(),
+        format!("has closed group `{}`", INTERRUPTED_MOVE.1),
+    ];
+    fails(&reasons, moves::the_marks_turn_nodes_away(backend)).await;
+    let check = moves::the_import_keeps_its_doubt::<S>(backend, manifest);
+    fails(&["the doubt was lost"], check).await;
+    let check = schedule_set::a_deleted_row_is_removed(backend, "acme");
+    fails(&["`acme` wasn't removed"], check).await;
 }
 
 /// Damages each kind of data that 0.1.3 added, and returns what the check must report.

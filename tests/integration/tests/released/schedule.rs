@@ -17,11 +17,7 @@ use crate::recording::{Manifest, Plant, Store};
 pub(crate) async fn the_schedule_resumes<S: Store>(backend: &Backend, manifest: &Manifest) {
     let last_due = manifest.last_due_millis.cast_signed();
     let backend = rewind::<S>(backend, manifest.last_due_millis);
-    let first_run = run_once(&backend, SHOP, |node| {
-        node.schedule("report", "* * * * * *")
-            .time_zone("Europe/Berlin")
-    });
-    let first_run = first_run.await;
+    let first_run = run_once(&backend, SHOP, every_second).await;
 
     let runs = report(&operator(&backend, SHOP).await.schedule("report"))
         .await
@@ -44,7 +40,7 @@ pub(crate) async fn the_requests_apply<S: Store>(
     manifest: &Manifest,
     plant: &Plant,
 ) {
-    let backend = rewind::<S>(backend, manifest.recorded_at_micros / 1_000);
+    let backend = rewind::<S>(backend, manifest.recorded_at_millis());
     let schedule = |node: &Node| node.schedule("backup", "*/2 * * * * *");
     let run = run_once(&backend, PLANT, schedule).await;
     assert_eq!(run.due, plant.requested_run, "the wrong run started");
@@ -68,6 +64,24 @@ pub(crate) async fn the_requests_apply<S: Store>(
     backup.resume().await.expect("resume failed");
     let run = run_once(&backend, PLANT, schedule).await;
     assert!(!run.is_manual, "the requested run was repeated");
+}
+
+/// Runs the schedule `report` once, and returns what became of the run that was due next.
+pub(crate) async fn outcome_of_the_missed_run(
+    backend: &Backend,
+    group: &str,
+) -> Option<RunOutcome> {
+    let schedule = operator(backend, group).await.schedule("report");
+    let missed = report(&schedule).await.state.next;
+    run_once(backend, group, every_second).await;
+    let runs = report(&schedule).await.runs;
+    let run = runs.iter().find(|run| Some(run.due) == missed);
+    run.map(|run| run.outcome)
+}
+
+fn every_second(node: &Node) -> Schedule {
+    node.schedule("report", "* * * * * *")
+        .time_zone("Europe/Berlin")
 }
 
 async fn report(schedule: &ScheduleControl) -> ScheduleReport {
@@ -104,7 +118,7 @@ async fn run_once(backend: &Backend, group: &str, schedule: impl Fn(&Node) -> Sc
     run.expect("a run should start")
 }
 
-fn rewind<S: Store>(backend: &Backend, start_millis: u64) -> Backend {
+pub(crate) fn rewind<S: Store>(backend: &Backend, start_millis: u64) -> Backend {
     let clock = Rewound {
         has_clock: S::HAS_CLOCK,
         start_millis,

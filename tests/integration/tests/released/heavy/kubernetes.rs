@@ -1,19 +1,18 @@
 //! Creates the recorded Leases in a new namespace.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coordinator_core::{Backend, Cursor};
+use coordinator_core::Cursor;
 use coordinator_node::kubernetes::kube::api::{
     ApiResource, DeleteParams, DynamicObject, GroupVersionKind, PostParams,
 };
 use coordinator_node::kubernetes::kube::config::Kubeconfig;
 use coordinator_node::kubernetes::kube::{Api, Client, Config, ResourceExt as _};
-use coordinator_node::kubernetes::{KubernetesBackend, KubernetesConfig};
 use coordinator_servers::Kubernetes as ControlPlane;
 use futures_util::{StreamExt as _, stream};
 use serde_json::Value;
 
 use crate::checks;
-use crate::recording::{MAX_TTL, Recording, Server, Store};
+use crate::recording::{Recording, Server, Store};
 use crate::scenarios::{a_damaged_copy_is_misread, fails};
 
 const IDENTITY: &str = "coordinator-identity";
@@ -62,10 +61,8 @@ impl Store for Kubernetes {
         Some(store)
     }
 
-    async fn connect(&self) -> Backend {
-        let config = KubernetesConfig::from_url(&self.url).expect("a URL");
-        let backend = KubernetesBackend::connect(config.max_ttl(MAX_TTL)).await;
-        backend.expect("this build should open the Leases").into()
+    fn url(&self) -> String {
+        self.url.clone()
     }
 
     fn cursor(&self) -> Option<Cursor> {
@@ -148,7 +145,7 @@ async fn writes_the_recorded_metadata(mut store: Kubernetes, recording: &Recordi
 
 #[tokio::test]
 async fn a_new_lease_has_the_metadata_of_every_release() {
-    for recording in ["39d64bfd", "0ddda720"].map(Recording::open::<Kubernetes>) {
+    for recording in ["39d64bfd", "0ddda720", "ce084ac7"].map(Recording::open::<Kubernetes>) {
         if let Some(store) = Kubernetes::empty() {
             writes_the_recorded_metadata(store, &recording).await;
         }

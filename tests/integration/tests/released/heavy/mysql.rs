@@ -4,19 +4,18 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use coordinator_core::{Backend, Cursor, Topic};
+use coordinator_core::{Cursor, Topic};
 use coordinator_node::Incoming;
-use coordinator_node::mysql::{MySqlBackend, MySqlConfig};
 use coordinator_servers::MySql as MySqlServer;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, MySqlConnection, Row as _};
 
 use crate::checks::{self, in_time};
 use crate::inventory::SHOP;
-use crate::recording::{MAX_TTL, Recording, Server, Store};
+use crate::recording::{Recording, Server, Store};
 use crate::scenarios::{a_damaged_copy_is_misread, fails};
 
 /// The releases that support MySQL.
-const RELEASES: [&str; 2] = ["39d64bfd", "0ddda720"];
+const RELEASES: [&str; 3] = ["39d64bfd", "0ddda720", "ce084ac7"];
 
 /// Reads the uptime between two readings of the clock.
 const UPTIME: &str =
@@ -76,10 +75,8 @@ impl Store for MySql {
         Some(store)
     }
 
-    async fn connect(&self) -> Backend {
-        let config = MySqlConfig::from_url(&self.url).expect("a URL");
-        let backend = MySqlBackend::connect(config.max_ttl(MAX_TTL)).await;
-        backend.expect("this build should open the tables").into()
+    fn url(&self) -> String {
+        self.url.clone()
     }
 
     fn cursor(&self) -> Option<Cursor> {

@@ -1,15 +1,15 @@
 //! Loads a dump into a new schema.
 
-use coordinator_core::{Backend, Cursor};
+use coordinator_core::Cursor;
 use coordinator_harness::{Schema, fresh_schema};
 use coordinator_integration::postgres::client;
-use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill};
+use coordinator_postgres::PostgresConfig;
 use tokio_postgres::Client;
 use tokio_postgres::types::FromSql;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::checks;
-use crate::recording::{MAX_TTL, Recording, Server, Store};
+use crate::recording::{Recording, Server, Store, with_query};
 
 /// Advances this server's transaction IDs past those in the log.
 const PASS_LOGGED_TRANSACTIONS: &str = "do $do$ begin
@@ -137,10 +137,12 @@ impl Store for Postgres {
         Some(Self { dump, cursor })
     }
 
-    async fn connect(&self) -> Backend {
-        let config = self.dump.config().max_ttl(MAX_TTL).spill(Spill::Always);
-        let backend = PostgresBackend::connect(config).await;
-        backend.expect("this build should open the schema").into()
+    fn url(&self) -> String {
+        let schema = &self.dump.schema;
+        with_query(
+            schema.url(),
+            &format!("schema={}&spill=always", schema.name()),
+        )
     }
 
     fn cursor(&self) -> Option<Cursor> {

@@ -1,12 +1,11 @@
 //! Replays a list of commands into a new namespace.
 
-use coordinator_core::{Backend, Cursor};
+use coordinator_core::Cursor;
 use coordinator_harness::redis::{Space, fresh_space};
-use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::RedisConnection;
 
 use crate::checks;
-use crate::recording::{MAX_TTL, Recording, Server, Store, replace};
+use crate::recording::{MAX_TTL, Recording, Server, Store, replace, with_query};
 
 /// A cursor contains this many characters of the server's run ID.
 const RUN_ID_IN_CURSOR: usize = 16;
@@ -65,12 +64,9 @@ impl Store for Redis {
         Some(Self { space, cursor })
     }
 
-    async fn connect(&self) -> Backend {
-        let config = RedisConfig::new(self.space.url()).namespace(self.space.name());
-        let backend = RedisBackend::connect(config.max_ttl(MAX_TTL).durable(true)).await;
-        backend
-            .expect("this build should open the namespace")
-            .into()
+    fn url(&self) -> String {
+        let parameters = format!("namespace={}&durable=true", self.space.name());
+        with_query(self.space.url(), &parameters)
     }
 
     fn cursor(&self) -> Option<Cursor> {

@@ -3,13 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use coordinator_core::{Backend, Cursor};
-use coordinator_node::sqlite::SqliteConfig;
+use coordinator_core::Cursor;
 use rusqlite::Connection;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::recording::{MAX_TTL, Recording, Server, Store, replace};
+use crate::recording::{Recording, Server, Store, replace};
 
 const FILE: &str = "sqlite.db";
 const SIDECAR: &str = "sqlite.db-run";
@@ -35,12 +34,8 @@ impl Store for Sqlite {
         Some(Self(directory))
     }
 
-    async fn connect(&self) -> Backend {
-        let config = SqliteConfig::new(self.0.path().join(FILE)).max_ttl(MAX_TTL);
-        config
-            .connect()
-            .await
-            .expect("this build should open the file")
+    fn url(&self) -> String {
+        format!("sqlite:{}", self.0.path().join(FILE).display())
     }
 
     fn cursor(&self) -> Option<Cursor> {

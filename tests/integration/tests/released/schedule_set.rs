@@ -1,0 +1,96 @@
+//! Continues the recorded schedule set through this build's bridge.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use coordinator_core::Backend;
+use coordinator_node::__private::schedule_set;
+use coordinator_node::Node;
+use serde_json::json;
+use tokio::process::Command;
+use tokio::time::sleep;
+
+use crate::checks::{in_time, operator};
+use crate::inventory::{OFFICE, durable};
+use crate::recording::Manifest;
+
+const PAUSED: &str = "reports/globex|eu";
+const POLL: Duration = Duration::from_millis(100);
+
+/// Asserts that the set can remove a recorded row's schedule, which it only does for its own.
+pub(crate) async fn a_deleted_row_is_removed(backend: &Backend, row: &str) {
+    let node = Node::builder(OFFICE).backend(backend.clone());
+    let node = node.start().await.expect("the node should start");
+    let set = schedule_set(&node, "reports".into());
+    let rows = async || {
+        set.stored_rows()
+            .await
+            .expect("the rows should be readable")
+    };
+    let before = rows().await;
+    let removed = set.remove([row.into()].into()).await;
+    removed.expect("the removal failed");
+    let after = rows().await;
+    node.shutdown().await.expect("shutdown failed");
+    assert!(before.contains(row), "`{row}` is not in {before:?}");
+    assert!(!after.contains(row), "`{row}` wasn't removed");
+}
+
+/// Asserts that the other rows keep their items, their histories and the pause.
+pub(crate) async fn the_set_carries_on(url: &str, backend: &Backend, manifest: &Manifest) {
+    let rows = json!([
+        {"name": "acme", "cron": "* * * * * *", "time_zone": "Europe/Berlin"},
+        {"name": "globex|eu", "cron": "* * * * * *"},
+        {"name": "hooli", "cron": "0 3 29 2 *"},
+    ]);
+    let mut host = Command::new(env!("CARGO_BIN_EXE_schedule-set-host"))
+        .args([url, OFFICE, "otto", &rows.to_string()])
+        .stdin(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .expect("the host should start");
+    // The new row shows that the planner has stored this build's items.
+    until(backend, &["schedule reports/hooli"]).await;
+    let operator = operator(backend, OFFICE).await;
+    for name in ["reports/acme", PAUSED] {
+        let requested = operator.schedule(name).run_now().await;
+        requested.expect("the request failed");
+        until(backend, &[name, "on [otto]", "manual true"]).await;
+    }
+    // Waiting closes the host's input.
+    let status = in_time(host.wait()).await.expect("wait failed");
+    assert!(status.success(), "the host failed: {status}");
+
+    let found = durable(backend, OFFICE).await;
+    let found = found.expect("the data should be readable");
+    let is_paused = has_line(&found, &[PAUSED, "paused true"]);
+    let has_run = has_line(&found, &[PAUSED, "on [otto]", "manual false"]);
+    assert!(is_paused && !has_run, "the pause was lost: {found:#?}");
+    let lost: Vec<_> = manifest.groups[OFFICE]
+        .iter()
+        .filter(|line| line.starts_with("item") || line.contains("on [nia]"))
+        .filter(|line| !line.contains("initech") && !found.contains(line))
+        .collect();
+    assert!(lost.is_empty(), "the set lost {lost:#?}");
+}
+
+/// Waits for an inventory line that contains all of `texts`.
+async fn until(backend: &Backend, texts: &[&str]) {
+    in_time(async {
+        loop {
+            let lines = durable(backend, OFFICE).await;
+            let lines = lines.expect("the data should be readable");
+            if has_line(&lines, texts) {
+                return;
+            }
+            sleep(POLL).await;
+        }
+    })
+    .await;
+}
+
+fn has_line(lines: &[String], texts: &[&str]) -> bool {
+    lines
+        .iter()
+        .any(|line| texts.iter().all(|text| line.contains(text)))
+}
