@@ -5,7 +5,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinator_core::{percent_decoded, without_passwords};
+use coordinator_core::__private::quoted_parameter;
+use coordinator_core::percent_decoded;
 
 use crate::duration::parse_duration;
 
@@ -186,9 +187,9 @@ impl Query {
         self.take_with(&["max_ttl", "max_ttl_seconds"], Duration::parse)
     }
 
-    /// Fails if a parameter is left that isn't in one of the `ignored` lists. `page` is the manual's
-    /// page for the store.
-    pub fn finish(&self, ignored: &[&[&str]], page: &str) -> UrlResult {
+    /// Fails if a parameter is left that isn't in one of the `ignored` lists. `store` is the
+    /// store's section in the manual's list of parameters.
+    pub fn finish(&self, ignored: &[&[&str]], store: &str) -> UrlResult {
         let ignored = ignored.concat();
         match self.0.iter().find(|it| !ignored.contains(&&*it.name)) {
             None => Ok(()),
@@ -197,8 +198,8 @@ impl Query {
                  the password in a `key=value` string",
             )),
             Some(unknown) => Err(UrlError::Other(format!(
-                "unknown parameter `{}`; see docs/{page}.md for the supported parameters",
-                without_passwords(&unknown.name)
+                "unknown parameter `{}`; see docs/url-parameters.md#{store} for the supported ones",
+                quoted_parameter(&unknown.name)
             ))),
         }
     }
@@ -221,18 +222,12 @@ impl Parameter {
 
     /// Returns the error for an invalid value.
     pub fn expected(&self, what: &str) -> UrlError {
-        // Node's drivers take TLS options as JSON, which can include a key and its passphrase.
-        let shown = if self.follows_password || self.value.starts_with('{') {
-            "***"
+        let shown = if self.follows_password {
+            "***".to_owned()
         } else {
-            &self.value
+            quoted_parameter(&self.value)
         };
-        // If a `&` was mistyped, the value includes later parameters.
-        UrlError::Value(
-            self.name,
-            without_passwords(shown),
-            format!("expected {what}"),
-        )
+        UrlError::Value(self.name, shown, format!("expected {what}"))
     }
 }
 

@@ -19,14 +19,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use coordinator_core::__private::only_scheme;
 use coordinator_core::{Group, with_causes, without_passwords};
+use coordinator_node::__private::shown_url;
 use coordinator_node::LoginRefused;
 use tokio::time::timeout;
 
 use self::report::{Level, Report};
 use crate::failure::Failure;
 use crate::inspect::state::find_mark;
-use crate::store_kind::StoreKind;
+use crate::store_kind::{BadUrl, StoreKind};
 use crate::target::Target;
 
 /// The overall timeout, long enough to get past unreachable hosts in a multi-host URL.
@@ -104,6 +106,11 @@ impl Doctor {
             anyhow::Ok(())
         };
         let outcome = timeout(TIMEOUT, Box::pin(checks)).await;
+        match &outcome {
+            Ok(Err(error)) if error.is::<BadUrl>() => report.set_store(&only_scheme(&url)),
+            Ok(Err(error)) => report.set_store(&shown_url(&url, error.as_ref())),
+            Ok(Ok(())) | Err(_) => {}
+        }
         let check = if report.reached {
             "store"
         } else {

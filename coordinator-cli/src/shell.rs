@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::error::{ContextKind, ContextValue};
+use coordinator_core::__private::only_scheme;
 use coordinator_core::without_passwords;
 
 #[derive(clap::Subcommand)]
@@ -72,7 +73,7 @@ pub(crate) fn parse<P: clap::Parser>() -> P {
         }
         for kind in [InvalidArg, InvalidSubcommand, InvalidValue] {
             if let Some(ContextValue::String(text)) = error.get(kind)
-                && let hidden = crate::log::escaped(&without_passwords(text))
+                && let hidden = crate::log::escaped(&redacted(text))
                 && hidden != *text
             {
                 error.insert(kind, ContextValue::String(hidden));
@@ -81,4 +82,13 @@ pub(crate) fn parse<P: clap::Parser>() -> P {
         }
         error.exit()
     })
+}
+
+/// A URL in the wrong place never reaches a store's parser, so it may have a password anywhere.
+fn redacted(argument: &str) -> String {
+    if argument.contains("://") {
+        only_scheme(argument)
+    } else {
+        without_passwords(argument)
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use coordinator_core::without_passwords;
+use coordinator_core::__private::only_scheme;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreKind {
@@ -43,7 +43,7 @@ impl StoreKind {
             {
                 Self::Redis
             }
-            _ => return Err(bad_url(url)),
+            _ => return Err(bad_url(only_scheme(url))),
         })
     }
 }
@@ -85,9 +85,9 @@ impl fmt::Display for BadUrl {
 
 impl std::error::Error for BadUrl {}
 
-pub(crate) fn bad_url(url: &str) -> anyhow::Error {
+pub(crate) fn bad_url(redacted: String) -> anyhow::Error {
     anyhow::Error::new(BadUrl {
-        redacted: without_passwords(url),
+        redacted,
         argument: "--backend or COORDINATOR_URL",
     })
 }

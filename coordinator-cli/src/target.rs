@@ -8,7 +8,7 @@ use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
-use coordinator_core::{Backend, without_passwords};
+use coordinator_core::Backend;
 use coordinator_node::StartError;
 #[cfg(feature = "kubernetes")]
 use coordinator_node::kubernetes::{self, KubernetesBackend, KubernetesConfig};
@@ -93,7 +93,9 @@ impl Target {
     pub(crate) fn url(&self) -> anyhow::Result<String> {
         match &self.backend {
             // An in-memory store can't be shared with other processes.
-            Some(url) if url.starts_with("memory:") => Err(bad_url(url).context(Failure::NoStore)),
+            Some(url) if url.starts_with("memory:") => {
+                Err(bad_url("memory:".into()).context(Failure::NoStore))
+            }
             Some(url) => Ok(url.clone()),
             None => local_url().context(Failure::NoStore),
         }
@@ -166,8 +168,7 @@ impl Target {
         access: Access,
         writes: Writes,
     ) -> anyhow::Result<Backend> {
-        let config = SqliteConfig::from_url(url)
-            .with_context(|| format!("cannot open `{}`", without_passwords(url)))?;
+        let config = SqliteConfig::from_url(url)?;
         let path = config.path();
         let is_missing = path.try_exists().is_ok_and(|exists| !exists);
         if matches!(access, Access::Restore | Access::Administer) && is_unused(path) {

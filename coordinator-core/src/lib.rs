@@ -155,7 +155,7 @@ pub mod __private {
     pub use crate::time::NextChange;
     #[cfg(feature = "serde")]
     pub use crate::time::serialize_seconds;
-    pub use crate::urls::{split_scheme, unquotable_query};
+    pub use crate::urls::{only_scheme, quoted_parameter, split_scheme, unquotable_query};
 }
 
 use renamed::renamed;

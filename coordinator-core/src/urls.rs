@@ -18,39 +18,56 @@ const TEXT_PARAMETERS: [&str; 7] = [
 /// Everything after a password parameter is omitted because it could be part of the password. Very
 /// long results are truncated.
 pub fn without_passwords(url: &str) -> String {
-    let (scheme, rest) = match split_scheme(url) {
-        Some((scheme, rest)) => (format!("{scheme}://"), rest),
-        None => (String::new(), url),
+    let head = url.split('@').next().unwrap_or_default();
+    let shown = match split_scheme(url) {
+        Some((scheme, rest)) => format!("{scheme}://{}", redact_location(scheme, rest)),
+        // A `key=value` string has no `user:password@` part, but a value may be a URL.
+        None if head.contains('=') => redact_parameters(&cut_after(url, url.find("://"))),
+        None => redact_location("", url),
     };
-    // A `key=value` connection string has no `user:password@` part, but a URL without a scheme may.
-    let is_list = scheme.is_empty()
-        && rest
-            .split('@')
-            .next()
-            .is_some_and(|head| head.contains('='));
-    let end = Some(rest)
-        .filter(|_| !is_list)
-        .and_then(|rest| end_of_login(rest).or_else(|| end_of_ambiguous_login(rest)));
-    let Some(first) = end else {
-        return excerpt(&format!("{scheme}{}", redact_parameters(rest))).into_owned();
+    excerpt(&shown).into_owned()
+}
+
+/// Describes a store setting that didn't parse, by its scheme alone.
+///
+/// Such a setting can have a password anywhere, so [`without_passwords`] isn't enough.
+pub fn only_scheme(setting: &str) -> String {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "+-._".contains(it);
+    match setting.split_once("://") {
+        Some((scheme, _)) if scheme.chars().all(is_allowed) => format!("{}://***", excerpt(scheme)),
+        _ if setting.is_empty() => String::new(),
+        _ => "***".to_owned(),
+    }
+}
+
+/// Quotes a parameter's name or value that didn't parse, up to its first `=` or `:`.
+///
+/// After a mistyped separator, the text includes later parameters, and one may be a password.
+pub fn quoted_parameter(text: &str) -> String {
+    excerpt(&cut_after(text, text.find(['=', ':']))).into_owned()
+}
+
+/// Hides everything after the ASCII character at `position`.
+fn cut_after(text: &str, position: Option<usize>) -> String {
+    position.map_or_else(|| text.to_owned(), |at| format!("{}***", &text[..=at]))
+}
+
+/// Redacts `rest`, the text after `://`.
+fn redact_location(scheme: &str, rest: &str) -> String {
+    let Some(first) = end_of_login(rest).or_else(|| end_of_ambiguous_login(rest)) else {
+        return redact_parameters(rest);
     };
     // A password can contain both `@` and `/`, so any later `@` could be the end of the credentials.
     let last = rest.rfind('@').unwrap_or(first);
     let query = rest.find('?').unwrap_or(first);
     let is_in_value = first < query && query < last && rest[query..last].contains('=');
     let may_be_parameter = is_in_value && rest[..last].contains(':');
-    let (login, location) =
-        if may_be_parameter || password_in(&rest[query.min(first)..last]).is_some() {
-            // The text on either side of that `@` could belong to a password, and may not be a host.
-            let login = redact_parameters(&redact_login(&scheme, &rest[..first]));
-            (login, "@***".to_owned())
-        } else {
-            (
-                redact_login(&scheme, &rest[..last]),
-                redact_parameters(&rest[last..]),
-            )
-        };
-    excerpt(&format!("{scheme}{login}{location}")).into_owned()
+    if may_be_parameter || password_in(&rest[query.min(first)..last]).is_some() {
+        // The text on either side of that `@` could belong to a password, and may not be a host.
+        redact_parameters(&redact_login(scheme, &rest[..first])) + "@***"
+    } else {
+        redact_login(scheme, &rest[..last]) + &redact_parameters(&rest[last..])
+    }
 }
 
 /// Splits a URL at `://`. Returns `None` for a `key=value` string, whose password may contain that.
@@ -83,10 +100,7 @@ fn has_invalid_port(rest: &str) -> bool {
 }
 
 fn redact_parameters(location: &str) -> String {
-    match password_in(location) {
-        Some(at) => format!("{}***", &location[..at]),
-        None => location.to_owned(),
-    }
+    cut_after(location, password_in(location))
 }
 
 /// Returns the position of the `@` that ends the credentials in `rest`, the text after `://`. This
@@ -163,8 +177,7 @@ fn redact_login(scheme: &str, login: &str) -> String {
     }
 }
 
-/// Returns the offset of the first parameter value that may be a password, based on the parameter's
-/// name.
+/// Returns the position of the `=` in the first parameter whose name suggests a password.
 fn password_in(text: &str) -> Option<usize> {
     let lower = text.to_ascii_lowercase();
     let is_password = |before: &str| {
@@ -180,8 +193,7 @@ fn password_in(text: &str) -> Option<usize> {
             && (after.contains("pass") || after.contains("key"))
     };
     let mut signs = lower.match_indices('=').map(|(at, _)| at);
-    let at = signs.find(|&at| is_password(&lower[..at]) || is_secret_json(&lower[at..]))?;
-    Some(at + 1)
+    signs.find(|&at| is_password(&lower[..at]) || is_secret_json(&lower[at..]))
 }
 
 #[cfg(test)]
@@ -243,6 +255,7 @@ mod tests {
                 "postgres://h/db?user=a&pwd=***",
             ),
             ("me:secret@h:5432/db", "me:***@h:5432/db"),
+            ("URL=postgres://me:secret@h/db", "URL=postgres:***"),
             (
                 "host=h;user=a;password=s@cret",
                 "host=h;user=a;password=***",
@@ -263,6 +276,22 @@ mod tests {
             "",
         ] {
             assert_eq!(without_passwords(url), url);
+        }
+    }
+
+    #[test]
+    fn only_a_well_formed_scheme_is_shown_of_a_setting_that_did_not_parse() {
+        for (setting, shown) in [
+            (
+                "prisma+postgres://h/?api_key=secret",
+                "prisma+postgres://***",
+            ),
+            (r#"{"password":"secret","url":"redis://h"}"#, "***"),
+            ("redis-cli -a secret -u redis://h", "***"),
+            ("se:cret", "***"),
+            ("", ""),
+        ] {
+            assert_eq!(only_scheme(setting), shown);
         }
     }
 

@@ -11,6 +11,7 @@ pub use crate::lock::{LockKeys, LockLease, LockLeaseKind};
 use crate::node::Node;
 use crate::node::builder::NodeBuilder;
 use crate::node::operator::Operator;
+pub use crate::node::shown_url::shown_url;
 pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
 pub use crate::runtime::failure_reports::{FailureReport, redacted};

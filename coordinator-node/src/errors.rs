@@ -21,7 +21,7 @@ pub enum ConnectError {
          `kubernetes:…`, `sqlite:…` or `memory:`"
     )]
     BadUrl {
-        /// The URL, with its password redacted.
+        /// The URL's scheme, if it has one. The rest is hidden, because it may contain a password.
         url: String,
     },
     /// The backend's Cargo feature is not enabled.
@@ -44,7 +44,7 @@ pub enum ConnectError {
     /// A setting is invalid, or the store rejected the connection. Not retryable.
     #[error("{}", with_causes(&**source))]
     Rejected {
-        /// The URL, with its password redacted.
+        /// The URL, with its password redacted. Of an invalid URL, only the scheme is shown.
         url: String,
         /// The backend's error.
         source: BoxError,

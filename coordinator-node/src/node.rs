@@ -8,6 +8,7 @@ pub(crate) mod inner;
 #[cfg(feature = "memory")]
 mod memory_stores;
 pub(crate) mod operator;
+pub(crate) mod shown_url;
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Server-side identifiers: the schema, its channel, 128-bit row IDs and 64-bit advisory lock keys.
 
-use coordinator_core::without_passwords;
+use coordinator_core::__private::quoted_parameter;
 use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -28,7 +28,7 @@ impl Schema {
             Ok(Self(name.to_owned()))
         } else {
             Err(ConnectError::BadSchema {
-                schema: without_passwords(name),
+                schema: quoted_parameter(name),
             })
         }
     }

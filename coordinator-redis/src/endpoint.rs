@@ -18,6 +18,7 @@ use coordinator_backend_kit::__private::TlsMode::{Require, VerifyCa, VerifyFull}
 use coordinator_backend_kit::__private::{
     FromParameter, Query, TlsSettings, UrlError, UrlResult, reject_or_warn,
 };
+use coordinator_core::__private::only_scheme;
 use coordinator_core::{has_stray_question_mark, percent_decoded};
 
 use self::dialects::{ALIASES, IGNORED, SWITCHES, VERIFICATION};
@@ -158,7 +159,8 @@ impl Endpoint {
             "-cluster" | "+cluster" => (Topology::Cluster, path.as_str()),
             _ => {
                 return Err(UrlError::Other(format!(
-                    "unknown scheme `{scheme}://`; expected `redis://host:port`"
+                    "unknown scheme in `{}`; expected `redis://host:port`",
+                    only_scheme(&format!("{scheme}://"))
                 )));
             }
         };

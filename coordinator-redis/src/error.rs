@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::UrlError;
 use coordinator_backend_kit::LoginRefused;
+use coordinator_core::__private::quoted_parameter;
 use coordinator_core::__private::{excerpt, unquotable_query};
-use coordinator_core::{BoxError, with_causes, without_passwords};
+use coordinator_core::{BoxError, with_causes};
 
 /// An error from connecting to Redis.
 ///
@@ -240,8 +241,7 @@ impl ConnectError {
     ) -> Self {
         Self::BadSetting {
             setting,
-            // If a `&` was mistyped, the value includes later parameters, possibly a password.
-            given: without_passwords(&given.to_string()),
+            given: quoted_parameter(&given.to_string()),
             wanted: wanted.to_string(),
         }
     }

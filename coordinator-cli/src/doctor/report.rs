@@ -60,6 +60,10 @@ impl Report {
         }
     }
 
+    pub(super) fn set_store(&mut self, store: &str) {
+        self.store = printable(store);
+    }
+
     pub(super) fn add(
         &mut self,
         level: Level,

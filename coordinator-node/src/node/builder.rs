@@ -10,7 +10,7 @@ use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming, MAX_TTL, MIN_TTL};
 use coordinator_core::{
-    Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MemberId, Profile, without_passwords,
+    Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MemberId, Profile,
 };
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -293,9 +293,8 @@ impl NodeBuilder {
             (None, Some(url)) => {
                 Ok(connect_within(&url, self.credentials.take(), self.wait_for_store).await?)
             }
-            (Some(_), Some(url)) => {
-                let url = without_passwords(&url);
-                let error = format!("both `backend` and `url` (`{url}`) are set; set only one");
+            (Some(_), Some(_)) => {
+                let error = "both `backend` and `url` are set; set only one";
                 Err(self.rejected("backend", error))
             }
             (None, None) => {

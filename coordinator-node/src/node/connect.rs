@@ -2,7 +2,8 @@
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::CredentialProvider;
-use coordinator_core::{Backend, without_passwords};
+use coordinator_core::__private::only_scheme;
+use coordinator_core::Backend;
 
 use crate::errors::{ConnectError, NoRuntime};
 use crate::runtime::opened_store::StoreHandle;
@@ -45,7 +46,7 @@ fn required_feature(url: &str) -> Option<(&'static str, &str)> {
     Some(match url.split_once(':').map(|(scheme, _)| scheme) {
         Some("memory") => ("memory", "memory"),
         Some("sqlite" | "sqlite3" | "sqlite+aiosqlite" | "sqlite+pysqlite") => ("sqlite", "sqlite"),
-        Some(scheme) if is_mysql(scheme) => ("mysql", scheme),
+        Some(scheme) if is_mysql(scheme) => ("mysql", without_driver(scheme)),
         Some("kubernetes") => ("kubernetes", "kubernetes"),
         _ if is_postgres(url) => ("postgres", "postgres"),
         Some(scheme) if is_redis(scheme) => ("redis", "redis"),
@@ -64,7 +65,7 @@ pub(crate) fn connect_store(
 ) -> Precompiled<'_, Result<(Backend, StoreHandle), ConnectError>> {
     Precompiled::new(async move {
         let Some((feature, scheme)) = required_feature(url) else {
-            let url = without_passwords(url);
+            let url = only_scheme(url);
             return Err(ConnectError::BadUrl { url });
         };
         match feature {
@@ -72,7 +73,7 @@ pub(crate) fn connect_store(
             "memory" => Ok((super::memory_stores::connect(&url["memory:".len()..]), None)),
             _ if feature != "memory" && NoRuntime::check().is_err() => {
                 Err(ConnectError::Rejected {
-                    url: without_passwords(url),
+                    url: only_scheme(url),
                     source: NoRuntime.into(),
                 })
             }
@@ -125,11 +126,14 @@ pub(crate) fn connect_store(
 
 /// Returns `true` for a MySQL scheme. The backend validates the driver after a `+`.
 fn is_mysql(scheme: &str) -> bool {
-    let base = scheme.split('+').next().unwrap_or_default();
     matches!(
-        base,
+        without_driver(scheme),
         "mysql" | "mariadb" | "mysql2" | "mysqlgis" | "trilogy"
     )
+}
+
+fn without_driver(scheme: &str) -> &str {
+    scheme.split('+').next().unwrap_or_default()
 }
 
 /// Returns `true` for a Postgres URL, or a connection string such as `host=… dbname=…`.
@@ -167,18 +171,20 @@ fn connected<E: Into<coordinator_core::BoxError>>(
 ) -> Result<(Backend, StoreHandle), ConnectError> {
     use crate::runtime::opened_store::OpenedStore;
 
-    let url = without_passwords(url);
-    match store {
-        Ok((backend, store)) => Ok((backend, Some(OpenedStore(std::sync::Arc::new(store))))),
-        Err(error) if is_transient(&error) => Err(ConnectError::Unavailable {
-            url,
-            source: error.into(),
-        }),
-        Err(error) => Err(ConnectError::Rejected {
-            url,
-            source: error.into(),
-        }),
-    }
+    let error = match store {
+        Ok((backend, store)) => {
+            return Ok((backend, Some(OpenedStore(std::sync::Arc::new(store)))));
+        }
+        Err(error) => error,
+    };
+    let is_transient = is_transient(&error);
+    let source = error.into();
+    let url = super::shown_url::shown_url(url, &*source);
+    Err(if is_transient {
+        ConnectError::Unavailable { url, source }
+    } else {
+        ConnectError::Rejected { url, source }
+    })
 }
 
 #[cfg(test)]
@@ -239,13 +245,31 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn no_part_of_the_error_shows_a_setting_that_did_not_parse() {
+        for setting in [
+            r#"{"username":"app","password":"s3cret"}"#,
+            "DATABASE_URL=postgres://app:s3cret@db/app",
+            "prisma+postgres://db/?api_key=s3cret",
+            "postgres://db/app?api_key=s3cret",
+            "redis://db?token=s3cret",
+            "mysql://db/app?token=s3cret",
+            "sqlite:fleet.db?key=s3cret",
+            "kubernetes:?token=s3cret",
+        ] {
+            let error = connect(setting).await.expect_err("URL should be invalid");
+            let text = format!("{error} {error:?}");
+            assert!(!text.contains("s3cret"), "{text}");
+        }
+    }
+
+    #[tokio::test]
     async fn an_unsupported_url_lists_the_supported_schemes() {
         let error = connect("oracle://me:secret@host/db")
             .await
             .expect_err("scheme should be unsupported");
         let text = error.to_string();
         assert!(
-            text.contains("`oracle://me:***@host/db`") && text.contains("`memory:`"),
+            text.contains("`oracle://***`") && text.contains("`memory:`"),
             "{text}"
         );
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::inspect::fixture::{Fleet, ODD_NAME, with_timeout};
+use crate::lab::Lab;
 
 /// Each command's expected exit code and message for an empty group.
 pub(crate) const COMMANDS: [(&str, i32, &str); 26] = [
@@ -67,6 +68,49 @@ async fn every_command_has_examples_and_rejects_a_bad_url_or_empty_group() {
                 .contains("secret")
         );
     }
+}
+
+#[test]
+fn a_store_setting_that_does_not_parse_is_never_quoted() {
+    let lab = Lab::new();
+    lab.expect("migrate", 0, "");
+    for setting in [
+        r#"{"username":"app","password":"s3cret"}"#,
+        r#"{"password":"s3cret","url":"redis://db"}"#,
+        "s3cret",
+        "app/s3cret@db",
+        "DATABASE_URL=postgres://app:s3cret@db/app",
+        "database_url=postgres://app:s3cret@db/app",
+        "prisma+postgres://db/?api_key=s3cret",
+        "redis-cli -a s3cret -u redis://db",
+        "redis.example.com:6380,token=s3cret",
+        "postgres+s3cret x://db",
+        "postgres://app:s3cret/app",
+        "postgres://db/app?api_key=s3cret",
+        "postgres://db/app?token:s3cret",
+        "postgres://db/app?sslmode=require;token=s3cret",
+        "postgres://db/app?schema=app;token=s3cret",
+        "host=db token=s3cret",
+        "redis://db?token=s3cret",
+        "redis://db?namespace=app token=s3cret",
+        "mysql://db/app?token=s3cret",
+        "sqlite:fleet.db?key=s3cret",
+        "kubernetes:?token=s3cret",
+    ] {
+        for words in [
+            "status --backend",
+            "doctor --backend",
+            "doctor --json --backend",
+            "move",
+        ] {
+            let output = lab.command(words).arg(setting).output().unwrap();
+            let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            assert_eq!(output.status.code(), Some(69), "{words} {setting}: {text}");
+            assert!(!text.contains("s3cret"), "{words} {setting}: {text}");
+        }
+    }
+    let misplaced = "migrate prisma+postgres://db/?api_key=s3cret";
+    lab.expect(misplaced, 2, "'prisma+postgres://***'");
 }
 
 #[tokio::test]

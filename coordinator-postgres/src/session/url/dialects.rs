@@ -4,7 +4,7 @@
 use coordinator_backend_kit::__private::{
     Parameter, Query, UrlError, UrlResult, leniently_decoded,
 };
-use coordinator_core::__private::excerpt;
+use coordinator_core::__private::only_scheme;
 
 const SCHEMES: [&str; 4] = ["postgres", "postgresql", "postgis", "pgsql"];
 
@@ -57,8 +57,8 @@ pub(super) fn is_postgres(scheme: &str) -> UrlResult<bool> {
     match scheme.split_once('+') {
         Some((base, driver)) if SCHEMES.contains(&base) && !DRIVERS.contains(&driver) => {
             Err(UrlError::Other(format!(
-                "unknown driver `+{}` in the scheme; use `postgres://`, and `sslmode` for TLS",
-                excerpt(driver)
+                "unknown driver in `{}`; use `postgres://`, and `sslmode` for TLS",
+                only_scheme(&format!("{scheme}://"))
             )))
         }
         split => Ok(SCHEMES.contains(&split.map_or(scheme, |(base, _)| base))),
