@@ -23,7 +23,7 @@ const PLACED: Topic<Json<OrderPlaced>> = Topic::new("orders/placed");
 
 const TABLES: [&str; 3] = [
     "create table orders (id bigint primary key)",
-    "create table shipments (id bigint primary key)",
+    "create table shipments (id bigint primary key, place bigserial)",
     "create table followed (one boolean primary key default true, cursor text)",
 ];
 
@@ -97,7 +97,7 @@ async fn main() -> anyhow::Result<()> {
         // The consumer is restarted in each round, but doesn't miss any messages.
         timeout(limit, ship(&node.bus(), pool, last)).await??;
     }
-    let shipped: Vec<i64> = sqlx::query_scalar("select id from shipments order by id")
+    let shipped: Vec<i64> = sqlx::query_scalar("select id from shipments order by place")
         .fetch_all(pool)
         .await?;
     ensure!(shipped == [1, 2, 4, 5, 7, 8], "shipped: {shipped:?}");

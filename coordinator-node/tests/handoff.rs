@@ -445,7 +445,7 @@ async fn members_with_generated_names_get_shards() {
 mod extended {
     use super::*;
 
-    /// H4, H5, H12, H15: ONE-OWNER holds while random faults are injected, and ALL-OWNED holds
+    /// H4, H5, H12: ONE-OWNER holds while random faults are injected, and ALL-OWNED holds
     /// after they stop.
     #[tokio::test(start_paused = true)]
     async fn random_faults_never_give_a_shard_two_owners_and_leave_none_without() {

@@ -45,7 +45,7 @@ impl on_store::Projector for Projector {
         {
             simulate_work(batch, &ownership).await;
             let mut tx = self.pool.begin().await?;
-            stored_data::write_batch(&mut tx, index, position, batch).await?;
+            stored_data::write_batch(&mut tx, index, batch).await?;
             position += batch.len();
             shard.save_in(&mut tx, position).await?;
             tx.commit().await?;

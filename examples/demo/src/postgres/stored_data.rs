@@ -13,16 +13,17 @@ use crate::on_store::FakeGuard;
 use crate::source::Timed;
 use crate::watch::Store;
 
-/// There is deliberately no unique constraint on events, so that duplicates would be visible.
+/// There is deliberately no unique constraint on events, so that duplicates would be visible. The
+/// database assigns `place`, so that batches that commit out of order would be visible too.
 const TABLES: [&str; 2] = [
-    "create table folded (shard integer not null, place bigint not null, seq bigint not null)",
+    "create table folded (shard integer not null, place bigserial, seq bigint not null)",
     "create table totals (shard integer, author text, commits bigint not null, files bigint not null, \
      insertions bigint not null, deletions bigint not null, primary key (shard, author))",
 ];
 
 const INSERT_FOLDED: &str = "\
-    insert into folded (shard, place, seq) \
-    select $1, $2 + nth, seq from unnest($3::bigint[]) with ordinality as t (seq, nth)";
+    insert into folded (shard, seq) \
+    select $1, seq from unnest($2::bigint[]) with ordinality as t (seq, nth) order by nth";
 
 const UPSERT_TOTALS: &str = "\
     insert into totals as t \
@@ -42,11 +43,10 @@ pub(super) async fn create(pool: &PgPool) -> sqlx::Result<()> {
     Ok(())
 }
 
-/// Inserts a batch of a shard's events, starting at position `position`.
+/// Inserts a batch of a shard's events.
 pub(super) async fn write_batch(
     tx: &mut PgTransaction<'_>,
     shard: usize,
-    position: usize,
     batch: &[Timed],
 ) -> anyhow::Result<()> {
     let events = || batch.iter().map(|timed| &timed.event);
@@ -54,7 +54,6 @@ pub(super) async fn write_batch(
     let shard = i32::try_from(shard)?;
     sqlx::query(INSERT_FOLDED)
         .bind(shard)
-        .bind(i64::try_from(position)?)
         .bind(seqs)
         .execute(&mut **tx)
         .await?;
@@ -116,7 +115,6 @@ impl Store for StoredData {
         let mut tx = self.pool.begin().await?;
         sqlx::query(INSERT_FOLDED)
             .bind(i32::try_from(late_write.shard)?)
-            .bind(0_i64)
             .bind(vec![0_i64])
             .execute(&mut *tx)
             .await?;
@@ -138,7 +136,7 @@ impl Store for StoredData {
             ledger.folded = self.position(shard).await?;
         }
         let folded: Vec<(i32, i64)> =
-            sqlx::query_as("select shard, seq from folded order by shard, place, seq")
+            sqlx::query_as("select shard, seq from folded order by shard, place")
                 .fetch_all(&self.pool)
                 .await?;
         for (shard, seq) in folded {

@@ -111,7 +111,9 @@ async fn b8_accepted_messages_survive_a_restart_with_persistence() -> Tested {
         );
         assert!(lost.is_empty(), "accepted but not delivered: {lost:?}");
         // A new store identity counts as a new log, so the last messages may be delivered again (U15).
-        assert!(numbers.len() >= delivered.len());
+        let mut seen = BTreeSet::new();
+        let first_deliveries: Vec<_> = numbers.into_iter().filter(|it| seen.insert(*it)).collect();
+        rise(&first_deliveries);
     }
     Ok(())
 }
