@@ -12,6 +12,7 @@ use crate::checkpoints::Checkpoints;
 use crate::config::PostgresConfig;
 use crate::connections::Connections;
 use crate::error::ConnectError;
+use crate::event_table::EventTable;
 use crate::leases::LeaseStore;
 use crate::liveness::Liveness;
 use crate::members::Members;
@@ -82,6 +83,15 @@ impl PostgresBackend {
     pub fn outbox(&self, group: impl Into<Group>, origin: impl Into<MemberId>) -> Option<Outbox> {
         let bus = self.bus.clone()?;
         Some(Outbox::new(bus, group.into(), origin.into()))
+    }
+
+    /// Returns a handle for reading one of your tables in the order of its ID `column`, which a
+    /// sequence must fill.
+    ///
+    /// Write `table` as you would in SQL, such as `events` or `billing."Event"`. It must be in this
+    /// backend's database.
+    pub fn event_table(&self, table: impl Into<String>, column: impl Into<String>) -> EventTable {
+        EventTable::new(&self.connections, table.into(), column.into())
     }
 
     /// Returns an ID for the cluster, database and schema.

@@ -180,6 +180,7 @@ mod config;
 mod connections;
 mod data_check;
 mod error;
+mod event_table;
 mod fence;
 mod guarantees;
 mod janitor;
@@ -213,6 +214,7 @@ pub use bus::{Outbox, OutboxStatement};
 pub use config::{Cursors, Leases, PostgresConfig, Spill, Takeover};
 pub use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
 pub use error::ConnectError;
+pub use event_table::{EventTable, TableError};
 pub use fence::{Fence, FenceError, FenceStatement, SaveIn};
 #[doc(hidden)]
 pub use probe::{NetworkPath, Probe};

@@ -20,8 +20,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         let name = page.file_stem().unwrap_or_default().to_string_lossy();
         let name = name.replace('-', "_");
         let text = fs::read_to_string(&page)?;
-        for (number, (mark, source)) in marked_programs(&text).enumerate() {
-            let test = format!("super::check(module_path!(), main, {source:?}, {mark:?})");
+        for (number, (mark, setup, source)) in marked_programs(&text).enumerate() {
+            let test =
+                format!("super::check(module_path!(), main, {source:?}, {mark:?}, {setup:?})");
             writeln!(code, "mod {name}_{number} {{\n{source}")?;
             writeln!(
                 code,
@@ -37,11 +38,16 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(fs::write(file, code)?)
 }
 
-/// Returns each mark, with the first Rust code block between it and the next heading.
-fn marked_programs(page: &str) -> impl Iterator<Item = (&str, &str)> {
+/// Returns each mark, the SQL block that directly follows it, if any, and the first Rust code block
+/// between it and the next heading.
+fn marked_programs(page: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     page.split("<!-- CI: ").skip(1).filter_map(|marked| {
         let (mark, rest) = marked.split_once(" -->")?;
         let (_, code) = rest.split("\n## ").next()?.split_once("```rust,no_run\n")?;
-        Some((mark, code.split_once("```")?.0))
+        let setup = rest
+            .trim_start()
+            .strip_prefix("```sql")
+            .and_then(|it| it.split("```").next());
+        Some((mark, setup.unwrap_or_default(), code.split_once("```")?.0))
     })
 }

@@ -10,6 +10,7 @@ mod bridge;
 mod callbacks;
 mod connection;
 mod error;
+mod event_tables;
 mod events;
 mod fence;
 mod fork;

@@ -43,6 +43,8 @@ pub(crate) enum Operation {
     Draining {
         lease: Handle,
     },
+    /// Returns the ID up to which a table is safe to read, or null when the work should drain.
+    WaitForRows(WaitForRows),
     /// Returns the checkpoint of a shard or item as text, or null.
     Load {
         lease: Handle,
@@ -420,4 +422,14 @@ pub(crate) enum FenceAction {
     Fence,
     Load,
     Save(String),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct WaitForRows {
+    pub(crate) lease: Handle,
+    pub(crate) table: String,
+    pub(crate) column: String,
+    /// IDs are sent as text, because JavaScript would round a large number.
+    pub(crate) after: String,
 }

@@ -78,6 +78,12 @@ async fn run(
             session.leases.get(lease)?.tick(due, period.0).await?.into()
         }
         Operation::Draining { lease } => session.leases.get(lease)?.draining().await?.into(),
+        Operation::WaitForRows(request) => {
+            let held = session.leases.get(request.lease)?;
+            let node = connection.now()?;
+            let tables = &session.event_tables;
+            tables.wait_for_rows(&node, &held, request).await?.into()
+        }
         Operation::Load { lease } => session.leases.get(lease)?.load().await?.into(),
         Operation::Save { lease, position } => {
             session.leases.get(lease)?.save(position).await?.into()

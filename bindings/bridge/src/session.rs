@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::callbacks::Callbacks;
 use crate::connection::Connection;
+use crate::event_tables::EventTables;
 use crate::events::Events;
 use crate::fence::Fenced;
 use crate::leases::Leases;
@@ -25,6 +26,7 @@ pub(crate) struct Session {
     pub(crate) callbacks: Arc<Callbacks>,
     pub(crate) services: Arc<Registry>,
     pub(crate) fenced: Fenced,
+    pub(crate) event_tables: EventTables,
     /// Don't enter this on a host's thread. That panics once the thread's locals are destroyed,
     /// which uWSGI does before it finalizes Python.
     runtime: Mutex<Option<runtime::Handle>>,
@@ -44,6 +46,7 @@ impl Session {
             connection: Arc::new(Connection::new()),
             services: Arc::default(),
             fenced: Fenced::default(),
+            event_tables: EventTables::default(),
             runtime: Mutex::new(Some(runtime.handle().clone())),
             metrics: OnceLock::new(),
             operations: Table::default(),

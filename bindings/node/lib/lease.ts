@@ -1,6 +1,6 @@
 import { inspect, type InspectOptions } from 'node:util'
 
-import { duration } from './arguments.js'
+import { duration, expect, isRecord, text } from './arguments.js'
 import type { Bridge, Grant, Request } from './bridge.js'
 import { isAbortOf, LeaseLostError } from './errors.js'
 import { fence, type PostgresClient, type QueryFunction } from './fence.js'
@@ -113,6 +113,36 @@ export class Lease {
     const tick = { lease: this.handle, period: duration(period, 'period') }
     let due: unknown
     while ((due = await this.request({ tick: { ...tick, due } })) !== null) yield
+  }
+
+  /**
+   * Waits until a Postgres table has rows above the ID `after` that are safe to read. Returns the
+   * highest safe ID, or `null` when the work should drain. Read the rows up to that ID in a
+   * transaction that begins afterward.
+   *
+   * `table` must be in the node's own database, and a sequence must fill its `column`, which
+   * defaults to `id`.
+   *
+   * @throws {LeaseLostError} If the lease is lost.
+   * @throws {InvalidError} If the table is missing or unsuitable.
+   */
+  async waitForRows(
+    table: string,
+    options: { after: number | bigint; column?: string },
+  ): Promise<bigint | null> {
+    expect(isRecord(options), 'options', 'an object such as `{ after: position }`')
+    const { after, column = 'id', ...unknown } = options
+    expect(Object.keys(unknown).length === 0, 'the options', 'only `after` and `column`')
+    expect(typeof after === 'bigint' || Number.isSafeInteger(after), 'after', 'an integer or a bigint')
+    const bound = await this.request({
+      wait_for_rows: {
+        lease: this.handle,
+        table: text(table, 'table'),
+        column: text(column, 'column'),
+        after: String(after),
+      },
+    })
+    return bound === null ? null : BigInt(bound as string)
   }
 
   /** Resets the timer of this lease's `stallLimit`. Throws if the lease has ended. */

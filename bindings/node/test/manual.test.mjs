@@ -8,7 +8,7 @@ import { POSTGRES, postgresClient } from './support/stores.mjs'
 
 const MANUAL = join(ROOT, '../../docs')
 
-/** @returns {{ name: string, source: string, prints: string, exits: boolean }[]} */
+/** @returns {{ name: string, source: string, prints: string, exits: boolean, setup: string }[]} */
 function programs() {
   const pages = readdirSync(MANUAL).filter(name => name.endsWith('.md'))
   const found = pages.flatMap(page => {
@@ -17,7 +17,8 @@ function programs() {
       const [mark] = marked.split(' -->')
       const source = marked.split('\n## ')[0].match(/```js\n(.*?)```/s)?.[1]
       const [prints, exits] = [mark.split('"')[1], mark.endsWith('and exits')]
-      return source ? [{ name: `program ${number} of ${page}`, source, prints, exits }] : []
+      const setup = marked.slice(mark.length).match(/^ -->\s*```sql\n(.*?)```/s)?.[1] ?? ''
+      return source ? [{ name: `program ${number} of ${page}`, source, prints, exits, setup }] : []
     })
   })
   assert.ok(found.length > 0, 'the manual has no marked Node programs')
@@ -25,7 +26,7 @@ function programs() {
 }
 
 /** Points the test at a new database that has the tables that the programs read. */
-async function useDatabase(t) {
+async function useDatabase(t, setup) {
   const [admin, name] = [await postgresClient(t), unique()]
   await admin.query(`create database ${name}`)
   t.defer(() => admin.query(`drop database ${name} with (force)`))
@@ -34,14 +35,14 @@ async function useDatabase(t) {
   const client = new Client(t.url)
   await client.connect()
   await client
-    .query(`create table tenants as select 'acme' as id, '@every 1s' as cron`)
+    .query(`create table tenants as select 'acme' as id, '@every 1s' as cron; ${setup}`)
     .finally(() => client.end())
 }
 
-for (const { name, source, prints, exits } of programs()) {
+for (const { name, source, prints, exits, setup } of programs()) {
   const needsDatabase = source.includes('DATABASE_URL')
   test(`${name} prints "${prints}"`, needsDatabase ? POSTGRES : {}, async t => {
-    if (needsDatabase) await useDatabase(t)
+    if (needsDatabase) await useDatabase(t, setup)
     // Inside the project, the program can import its dependencies.
     const directory = t.directory(ROOT)
     writeFileSync(join(directory, 'program.mjs'), source)

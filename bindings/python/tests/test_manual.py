@@ -23,6 +23,7 @@ class Program(NamedTuple):
     source: str
     prints: str
     exits: bool
+    setup: str
 
 
 def programs() -> list[Program]:
@@ -32,17 +33,19 @@ def programs() -> list[Program]:
             mark, rest = marked.split("\n## ")[0].split(" -->", 1)
             if code := re.search(r"```python\n(.*?)```", rest, re.S):
                 prints, exits = mark.split('"')[1], mark.endswith("and exits")
-                found.append(Program(f"{page.stem}-{number}", code[1], prints, exits))
+                sql = re.match(r"\s*```sql\n(.*?)```", rest, re.S)
+                setup = sql[1] if sql else ""
+                found.append(Program(f"{page.stem}-{number}", code[1], prints, exits, setup))
     assert found, "the manual has no marked Python programs"
     return found
 
 
 @pytest.fixture
-def database_url(postgres: psycopg.Connection, unique: str) -> Iterator[str]:
+def database_url(postgres: psycopg.Connection, unique: str, example: Program) -> Iterator[str]:
     postgres.execute(f"create database {unique}")
     url = urlsplit(setting("POSTGRES_URL"))._replace(scheme="postgresql", path=unique).geturl()
     with psycopg.connect(url) as connection:
-        connection.execute(TABLES)
+        connection.execute(f"{TABLES}; {example.setup}")
     yield url
     postgres.execute(f"drop database {unique} with (force)")
 

@@ -278,7 +278,8 @@ begin
         end if;
         horizon := pg_snapshot_xmin(pg_current_snapshot());
         with fresh as (
-            select log.xid, log.id, row_number() over (order by log.xid, log.id) as place
+            -- A row's ID is drawn when it is published, but its transaction's ID may be older (U25).
+            select log.xid, log.id, row_number() over (order by log.id) as place
             from {schema}.log
             -- A promoted standby may reuse transaction IDs.
             where log.topic = one and log.number is null

@@ -12,6 +12,7 @@
 --   shards.sql         assignments and checkpoints
 --   documents.sql      decoding of assignments for the `owners` view
 --   fences.sql         fencing for application transactions
+--   tables.sql         reading an application's table in ID order
 --   bus.sql            publishing from SQL and reading the durable log
 --   topic_ids.sql      the hash function for topic IDs
 --   identity.sql       data loss and clock steps
@@ -69,3 +70,4 @@
 --   CO002              the fencing token is stale
 --   CO003              the fenced key is unknown
 --   CO004              the lease belongs to a different store
+--   CO005              the application's table can't be read safely in ID order

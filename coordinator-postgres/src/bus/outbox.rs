@@ -29,8 +29,9 @@ const INSERT: &str = "insert into {schema}.log \
 /// committing: this process watches for the commit and wakes the subscribers. If the process
 /// crashes before it can do so, subscribers still receive the message within a second.
 ///
-/// Messages within a transaction are delivered in order. Across transactions, messages are ordered
-/// by each transaction's first write.
+/// Messages within a transaction are delivered in order. By default, transactions are ordered
+/// by their first write, which may not be the order of their commits. For messages
+/// that follow the order of a row's updates, use [`Cursors::Counter`](crate::Cursors::Counter).
 ///
 /// # Examples
 /// This example uses tokio-postgres. See [`PgTx`] for the other supported clients, and

@@ -2,7 +2,7 @@
 
 /// The schema version this build requires. Newer versions also work because migrations are
 /// additive.
-pub(crate) const VERSION: i32 = 5;
+pub(crate) const VERSION: i32 = 6;
 
 #[rustfmt::skip]
 pub(super) const STEPS: &[super::Step] = &[
@@ -62,5 +62,9 @@ pub(super) const STEPS: &[super::Step] = &[
         include_str!("../../sql/0005/50_functions.generated.sql"),
         include_str!("../../sql/0005/60_older_listeners.sql"),
         include_str!("../../sql/0005/90_privileges.generated.sql"),
+    ]),
+    (6, &[
+        include_str!("../../sql/0006/50_functions.generated.sql"),
+        include_str!("../../sql/0006/90_privileges.generated.sql"),
     ]),
 ];

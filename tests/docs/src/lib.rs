@@ -49,6 +49,8 @@ mod pages {
     mod shards {}
     #[doc = include_str!("../../../docs/sqlite.md")]
     mod sqlite {}
+    #[doc = include_str!("../../../docs/tables.md")]
+    mod tables {}
     #[doc = include_str!("../../../docs/testing-your-code.md")]
     mod testing_your_code {}
     #[doc = include_str!("../../../docs/voting.md")]

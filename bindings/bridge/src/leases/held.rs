@@ -194,18 +194,26 @@ impl HeldLease {
         period: Duration,
     ) -> Result<Option<f64>, Error> {
         let due = due.unwrap_or_else(|| self.acquired.elapsed());
-        let wait = async {
-            tokio::select! {
-                biased;
-                () = self.service_stopping() => None,
-                ticked = self.view.until_drain(sleep_until(self.acquired + due)) => ticked,
-            }
-        };
-        let ticked = self.while_held(wait).await?;
+        let ticked = self.until_drain(sleep_until(self.acquired + due)).await?;
         // A tick that is more than a period late restarts the timer, so that two never coincide.
         let (now, next) = (self.acquired.elapsed(), due + period);
         let next = if next > now { next } else { now + period };
         Ok(ticked.map(|()| next.as_secs_f64()))
+    }
+
+    /// Awaits `future`, or returns `None` when the work should drain.
+    pub(crate) async fn until_drain<F: Future>(
+        &self,
+        future: F,
+    ) -> Result<Option<F::Output>, Error> {
+        let wait = async {
+            tokio::select! {
+                biased;
+                () = self.service_stopping() => None,
+                output = self.view.until_drain(future) => output,
+            }
+        };
+        self.while_held(wait).await
     }
 
     pub(crate) async fn draining(&self) -> Result<(), Error> {

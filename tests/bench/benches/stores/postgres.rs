@@ -3,6 +3,7 @@
 pub(crate) mod baseline;
 mod baseline_lock;
 mod durable;
+mod event_table;
 mod failover;
 mod handoff;
 mod held;
@@ -105,6 +106,13 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("shards/topic", |bench| {
         let url = format!("{}&spill=always", bench.namespace("sharded_topic"));
         Box::pin(sharded_topic::measure(bench.effort, url))
+    }),
+    ("table/backlog", |bench| {
+        Box::pin(event_table::backlog(bench))
+    }),
+    ("table/delay", |bench| Box::pin(event_table::delay(bench))),
+    ("table/writers", |bench| {
+        Box::pin(event_table::writers(bench))
     }),
     ("exec/handoff", |bench| {
         Box::pin(exec_shards::handoff(bench.effort, bench.namespace("exec")))

@@ -8,6 +8,7 @@ mod deaths;
 mod dropped;
 mod early_renewals;
 mod emptied;
+mod event_tables;
 mod extended;
 mod failed_requests;
 mod fences;

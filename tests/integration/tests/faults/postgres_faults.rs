@@ -11,6 +11,7 @@ mod connections;
 mod differences;
 mod elections;
 mod errors;
+mod event_tables;
 mod kit;
 mod locks;
 #[path = "common/on_servers/mod.rs"]

@@ -47,6 +47,18 @@ class Lease(LoopLease):
             self.check()
             yield
 
+    async def wait_for_rows(self, table: str, *, after: int, column: str = "id") -> int | None:
+        """Wait until a Postgres table has rows above the ID `after` that are safe to read.
+
+        Returns the highest safe ID, or `None` when the work should drain. Read the rows up to that
+        ID in a transaction that begins afterward. `table` must be in the node's own database, and
+        a sequence must fill its `column`. Raises `Invalid` if the table is unsuitable.
+        """
+        request = self._request("wait_for_rows", table=table, column=column, after=str(after))
+        bound = await self._session.run(request)
+        self.check()
+        return None if bound is None else int(bound)
+
     async def wait_for_drain(self) -> None:
         """Wait until the work should wrap up for a shutdown or handoff."""
         await self._session.run(self._request("draining"))

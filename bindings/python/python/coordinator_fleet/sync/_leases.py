@@ -41,6 +41,18 @@ class Lease(BaseLease["ThreadSession"]):
             self.check()
             yield
 
+    def wait_for_rows(self, table: str, *, after: int, column: str = "id") -> int | None:
+        """Wait until a Postgres table has rows above the ID `after` that are safe to read.
+
+        Returns the highest safe ID, or `None` when the work should drain. Read the rows up to that
+        ID in a transaction that begins afterward. `table` must be in the node's own database, and
+        a sequence must fill its `column`. Raises `Invalid` if the table is unsuitable.
+        """
+        request = self._request("wait_for_rows", table=table, column=column, after=str(after))
+        bound = self._wait(request)
+        self.check()
+        return None if bound is None else int(bound)
+
     def wait_for_drain(self, timeout: Duration | None = None) -> bool:
         """Wait until the work should wrap up. Returns `False` if `timeout` passes first."""
         try:

@@ -105,7 +105,7 @@ impl Rates {
 
 /// Returns the mean percentage drop from the first to the second value of each pair, and its
 /// confidence interval.
-fn slower(pairs: impl Iterator<Item = (f64, f64)>) -> (f64, f64, f64) {
+pub(super) fn slower(pairs: impl Iterator<Item = (f64, f64)>) -> (f64, f64, f64) {
     let logs: Vec<f64> = pairs.map(|(without, with)| (with / without).ln()).collect();
     let count = logs.len() as f64;
     let mean = logs.iter().sum::<f64>() / count;

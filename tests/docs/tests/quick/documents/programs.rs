@@ -36,7 +36,13 @@ const IS_CHILD: &str = "COORDINATOR_TEST_RUN_MAIN";
 const DEADLINE: Duration = Duration::from_secs(60);
 const TABLES: &str = "create table tenants as select 'acme' as id";
 
-fn check(module: &str, main: fn() -> anyhow::Result<()>, source: &str, mark: &str) -> TestResult {
+fn check(
+    module: &str,
+    main: fn() -> anyhow::Result<()>,
+    source: &str,
+    mark: &str,
+    setup: &str,
+) -> TestResult {
     if env::var_os(IS_CHILD).is_some() {
         return Ok(main()?);
     }
@@ -55,7 +61,7 @@ fn check(module: &str, main: fn() -> anyhow::Result<()>, source: &str, mark: &st
     let name = format!("manual_{}_{suffix}", process::id());
     let url = Path::new(server.split('?').next().unwrap_or_default()).with_file_name(&name);
     execute(&server, &format!("create database {name}"))?;
-    let result = execute(&url.to_string_lossy(), TABLES)
+    let result = execute(&url.to_string_lossy(), &format!("{TABLES}; {setup}"))
         .and_then(|()| run(command.env("DATABASE_URL", &url), source, mark));
     execute(&server, &format!("drop database {name} with (force)"))?;
     result

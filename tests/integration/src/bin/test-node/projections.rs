@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use coordinator_node::{BoxError, Node, OwnedShard};
-use coordinator_postgres::SaveIn;
+use coordinator_postgres::{EventTable, SaveIn};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgPool};
 
@@ -14,7 +14,8 @@ use crate::{print_line, shards};
 /// Runs this node's shards. Each repeatedly calls a SQL function with its shard number and current
 /// position, and saves the returned position.
 ///
-/// Settings: `by` (the function), `pool` (the application's database URL) and `drain`.
+/// Settings: `by` (the function), `pool` (the application's database URL) and `drain`. With `table`,
+/// each call waits for rows in that table, and also gets the table's safe ID.
 pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
     let url = command
         .text("pool")
@@ -22,15 +23,23 @@ pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
     let by = command
         .text("by")
         .ok_or("`project` requires `by=FUNCTION`")?;
-    let step = format!("select {by}($1, $2)");
     let options = PgPoolOptions::new().max_connections(4);
     let pool = options
         .acquire_timeout(Duration::from_secs(5))
         .connect(url)
         .await?;
     let config = shards::config(&command)?.restart_at_most(Duration::from_millis(500));
-    let work = move |shard| project(shard, pool.clone(), step.clone());
-    node.run_shards(config, work).await?;
+    if let Some(table) = command.text("table") {
+        let postgres = node.postgres().ok_or("`table` requires Postgres")?;
+        let events = postgres.event_table(table, "id");
+        let step = format!("select {by}($1, $2, $3)");
+        let work = move |shard| consume(shard, events.clone(), pool.clone(), step.clone());
+        node.run_shards(config, work).await?;
+    } else {
+        let step = format!("select {by}($1, $2)");
+        let work = move |shard| project(shard, pool.clone(), step.clone());
+        node.run_shards(config, work).await?;
+    }
     Ok(())
 }
 
@@ -43,6 +52,35 @@ async fn project(shard: OwnedShard, pool: PgPool, step: String) -> Result<(), Bo
         let step = sqlx::query_scalar(AssertSqlSafe(step.clone()));
         let upto: i64 = step.bind(number).bind(from).fetch_one(&mut *tx).await?;
         shard.save_in(&mut tx, upto).await?;
+        tx.commit().await?;
+    }
+    Ok(())
+}
+
+/// Follows the recipe in `docs/tables.md`.
+async fn consume(
+    shard: OwnedShard,
+    events: EventTable,
+    pool: PgPool,
+    step: String,
+) -> Result<(), BoxError> {
+    let number = i32::from(shard.id().get());
+    print_line(format_args!("projects {number}"));
+    let mut position: i64 = 0;
+    while let Some(bound) = shard.until_drain(events.wait_for_rows(position)).await {
+        let mut tx = pool
+            .begin_with("begin isolation level repeatable read")
+            .await?;
+        position = shard.load_in(&mut tx).await?.unwrap_or(0);
+        // A pooler may not keep named statements.
+        position = sqlx::query_scalar(AssertSqlSafe(step.clone()))
+            .persistent(false)
+            .bind(number)
+            .bind(position)
+            .bind(bound?)
+            .fetch_one(&mut *tx)
+            .await?;
+        shard.save_in(&mut tx, position).await?;
         tx.commit().await?;
     }
     Ok(())

@@ -18,6 +18,7 @@ struct PriceChanged {
 }
 
 const PRICES: Topic<Json<PriceChanged>> = Topic::new("prices");
+const CHANGED: Topic<String> = Topic::new("changed");
 
 /// Returns the `language` code blocks under `heading`, adapted to the test's schema.
 fn blocks(schema: &Schema, heading: &str, language: &str) -> Vec<String> {
@@ -52,22 +53,25 @@ async fn subscribers_get_what_the_page_publishes() -> Result<()> {
         let url = format!("{}?schema={}&spill={spill}", schema.url(), schema.name());
         let node = Node::builder("shop").url(url).start().await?;
         let mut prices = node.bus().subscribe(&PRICES).await?;
+        let mut changed = node.bus().subscribe(&CHANGED).await?;
         let server = client(schema.url()).await;
         let products = "create temporary table products as select '4711' as sku, 500 as cents";
         server.batch_execute(products).await?;
 
-        let mut expected = Vec::new();
-        for (block, cents) in blocks(&schema, "Publishing from SQL", "sql")
-            .iter()
-            .zip([999, 899])
-        {
-            server.batch_execute(block).await.context(block.clone())?;
-            expected.push(cents);
-        }
+        let blocks = blocks(&schema, "Publishing from SQL", "sql");
         ensure!(
-            expected.len() == 2,
+            blocks.len() == 2,
             "the number of examples on the page changed"
         );
+        for block in blocks {
+            server.batch_execute(&block).await.context(block)?;
+        }
+        let Some(Incoming::Message(message)) = timeout(LONG, changed.next()).await? else {
+            anyhow::bail!("the changed product did not arrive");
+        };
+        assert_eq!(message.payload, "4711");
+
+        let mut expected = vec![999];
         for language in ["python", "js"] {
             let message = r#"{"sku": "4711", "cents": 999}"#;
             for statement in statements(&schema, language) {
@@ -78,7 +82,7 @@ async fn subscribers_get_what_the_page_publishes() -> Result<()> {
             }
         }
         ensure!(
-            expected.len() == 4,
+            expected.len() == 3,
             "the number of examples on the page changed"
         );
         for cents in expected {

@@ -1,0 +1,50 @@
+//! The application's tables that the host's work waits for.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use coordinator_node::Node;
+use coordinator_node::core::with_causes;
+use coordinator_node::postgres::EventTable;
+
+use crate::error::{Error, Kind};
+use crate::leases::HeldLease;
+use crate::protocol::WaitForRows;
+use crate::table::lock;
+
+/// One handle for each table and column, so that all of the node's work shares its queries.
+#[derive(Default)]
+pub(crate) struct EventTables(Mutex<BTreeMap<(String, String), EventTable>>);
+
+impl EventTables {
+    /// Returns the table's safe ID as text, or `None` when the work should drain.
+    pub(crate) async fn wait_for_rows(
+        &self,
+        node: &Node,
+        held: &HeldLease,
+        request: WaitForRows,
+    ) -> Result<Option<String>, Error> {
+        let after = request.after.parse().map_err(|_| {
+            Error::new(Kind::Invalid, "`after` must be an ID that fits in a bigint")
+        })?;
+        let table = self.get(node, request.table, request.column)?;
+        let bound = held.until_drain(table.wait_for_rows(after)).await?;
+        let bound = bound
+            .transpose()
+            .map_err(|error| Error::new(Kind::Invalid, with_causes(&error)))?;
+        Ok(bound.map(|id| id.to_string()))
+    }
+
+    fn get(&self, node: &Node, table: String, column: String) -> Result<EventTable, Error> {
+        let postgres = node.postgres().ok_or_else(|| {
+            let message =
+                "waiting for rows requires a node on the Postgres database that has the table";
+            Error::new(Kind::Invalid, message)
+        })?;
+        let mut tables = lock(&self.0);
+        let handle = tables
+            .entry((table, column))
+            .or_insert_with_key(|(table, column)| postgres.event_table(table, column));
+        Ok(handle.clone())
+    }
+}

@@ -1,0 +1,213 @@
+-- Reading an application's table in ID order, without skipping a row that commits late (C3 to C5).
+
+-- Sets `id` to an ID up to which the table's rows are final, or to null if the table has no such
+-- row. Waits for the transactions that may still commit a lower ID.
+--
+-- This is a procedure that commits, so it can't run in a query or a transaction whose snapshot is
+-- older than the wait.
+create or replace procedure {schema}.safe_id(
+    the_table text, the_column text default 'id', inout id bigint default null
+)
+language plpgsql as $$
+declare
+    seen record;
+    pause float8 := 0.002;
+    warn_at timestamptz := clock_timestamp() + interval '5 seconds';
+begin
+    call {schema}.call_safe_id_outside_a_transaction();
+    select * into seen from {schema}.observe_table(the_table, the_column, null);
+    id := seen.candidate;
+    if id is distinct from seen.highest then
+        raise notice '% has IDs that are ahead of its sequence, which can''t be read yet', the_table
+            using hint = 'Advance the sequence with setval.';
+    end if;
+    -- Release the lock on the sequence, or two readers would wait for each other.
+    commit;
+    while seen.writers <> '{}' loop
+        perform pg_catalog.pg_sleep(pause);
+        pause := least(pause * 2, 0.1);
+        exit when not seen.writers && {schema}.sequence_writers(seen.id_sequence);
+        if clock_timestamp() >= warn_at then
+            raise warning 'reading % is waiting for %', the_table,
+                {schema}.describe_writers(the_table, the_column, seen.writers);
+            warn_at := 'infinity';
+        end if;
+        commit;
+    end loop;
+    commit;
+end $$;
+
+-- Fails inside a transaction block. The server's error can't be caught or reworded, but it quotes
+-- this procedure's name.
+create or replace procedure {schema}.call_safe_id_outside_a_transaction()
+language plpgsql as $$
+begin
+    commit;
+end $$;
+
+-- Lists the open and prepared transactions that have drawn an ID for a table, oldest first.
+create or replace function {schema}.table_writers(the_table text, the_column text default 'id')
+returns table (
+    pid integer, gid text, role name, application_name text, state text, since timestamptz,
+    virtualtransaction text
+) language plpgsql volatile as $$
+#variable_conflict use_column
+declare
+    id_sequence constant regclass := {schema}.id_sequence(the_table, the_column);
+begin
+    return query
+        with locks as materialized (select * from pg_catalog.pg_locks)
+        select held.pid, prepared.gid, coalesce(activity.usename, prepared.owner),
+            activity.application_name, activity.state,
+            coalesce(activity.xact_start, prepared.prepared) as began, held.virtualtransaction
+        from locks as held
+        left join pg_catalog.pg_stat_activity as activity on activity.pid = held.pid
+        left join lateral (
+            select one.* from pg_catalog.pg_prepared_xacts as one
+            join locks as own on own.transactionid = one.transaction and own.pid is null
+            where own.virtualtransaction = held.virtualtransaction limit 1
+        ) as prepared on true
+        where held.relation = id_sequence and held.mode = 'RowExclusiveLock'
+            and held.virtualtransaction = any ({schema}.sequence_writers(id_sequence))
+        order by began;
+end $$;
+
+-- Names the given writers for a warning. Returns null if they have all ended.
+create or replace function {schema}.describe_writers(the_table text, the_column text, writers text[])
+returns text language sql volatile as $$
+    select string_agg(
+        coalesce('prepared transaction ' || quote_literal(one.gid), 'server process ' || one.pid)
+            || coalesce(' of ' || one.role, ''), ', ')
+    from {schema}.table_writers(the_table, the_column) as one
+    where one.virtualtransaction = any (writers)
+$$;
+
+-- Calls `observe_table` for a client that keeps the results and never waits on the server (C5).
+-- `generation` changes whenever IDs may be drawn again: after a restart, or a reset of the sequence.
+create or replace function {schema}.poll_table(
+    the_table text, the_column text, known bigint,
+    out generation text, out highest bigint, out candidate bigint, out writers text[]
+)
+language sql volatile set lock_timeout = '1s' as $$
+    select {schema}.session_identity() || '/' || pg_catalog.pg_relation_filenode(seen.id_sequence),
+        seen.highest, seen.candidate, seen.writers
+    from {schema}.observe_table(the_table, the_column, known) as seen
+$$;
+
+-- Returns the highest visible ID, and the highest one that the sequence has issued (`candidate`).
+-- All IDs up to `candidate` are final once `writers` have ended (C3). Reading `pg_locks` is costly,
+-- so `writers` is null unless `candidate` is above `known`.
+create or replace function {schema}.observe_table(
+    the_table text, the_column text, known bigint,
+    out id_sequence regclass, out highest bigint, out candidate bigint, out writers text[]
+)
+language plpgsql volatile set jit = off as $$
+declare
+    query text;
+    drawn bigint;
+begin
+    id_sequence := {schema}.id_sequence(the_table, the_column);
+    query := format('select max(%I) from %s', the_column, the_table::regclass);
+    execute query into highest;
+    candidate := highest;
+    if highest is null or highest <= known then
+        return;
+    end if;
+    -- Selecting from the sequence could return a value that is up to 32 too high. This function is
+    -- exact, but makes us look like a writer until the transaction ends.
+    drawn := pg_catalog.pg_sequence_last_value(id_sequence);
+    if drawn is null or drawn < highest then
+        execute query || format(' where %I <= $1', the_column) into candidate using drawn;
+    end if;
+    if candidate is null or candidate <= known then
+        return;
+    end if;
+    writers := {schema}.sequence_writers(id_sequence);
+end $$;
+
+-- Returns the virtual IDs of the other transactions that have used a sequence. `nextval` holds this
+-- lock until the transaction ends, even if a savepoint is rolled back or the transaction is prepared.
+create or replace function {schema}.sequence_writers(id_sequence regclass)
+returns text[] language sql volatile as $$
+    select array(
+        select held.virtualtransaction from pg_catalog.pg_locks as held
+        where held.relation = id_sequence and held.mode = 'RowExclusiveLock' and held.granted
+            and held.pid is distinct from pg_catalog.pg_backend_pid()
+            and held.database = (select d.oid from pg_catalog.pg_database as d
+                where d.datname = pg_catalog.current_database()))
+$$;
+
+-- Returns the sequence that numbers a table's rows. Raises `CO005` if reading the table in ID order
+-- can't be made safe (C4).
+create or replace function {schema}.id_sequence(the_table text, the_column text)
+returns regclass language plpgsql volatile as $$
+declare
+    relation constant regclass := pg_catalog.to_regclass(the_table);
+    col record;
+    id_sequence regclass;
+    problem text;
+begin
+    if pg_catalog.pg_is_in_recovery() then
+        raise exception 'a standby cannot see the open transactions; connect to the primary'
+            using errcode = 'read_only_sql_transaction';
+    end if;
+    select a.attnum, a.atttypid, d.oid as default_id,
+            pg_catalog.pg_get_expr(d.adbin, d.adrelid) as expression into col
+        from pg_catalog.pg_attribute as a
+        left join pg_catalog.pg_attrdef as d on d.adrelid = a.attrelid and d.adnum = a.attnum
+        where a.attrelid = relation and a.attname = the_column and not a.attisdropped;
+    if relation is null then
+        problem := 'the table does not exist; qualify its name if it isn''t in the search path';
+    elsif col.attnum is null then
+        problem := 'the column does not exist; pass the name of the table''s ID column';
+    elsif col.default_id is null then
+        id_sequence := pg_catalog.pg_get_serial_sequence(relation::text, the_column);
+    elsif col.expression ~ '^nextval\(''([^'']|'''')*''::regclass\)$' then
+        select d.refobjid into id_sequence from pg_catalog.pg_depend as d
+            join pg_catalog.pg_sequence as s on s.seqrelid = d.refobjid
+            where d.classid = 'pg_catalog.pg_attrdef'::regclass and d.objid = col.default_id
+                and d.refclassid = 'pg_catalog.pg_class'::regclass;
+    end if;
+    problem := coalesce(problem, case
+        when id_sequence is null
+            or col.atttypid not in ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
+        then 'its values are not integers from a sequence; use a bigserial or identity column'
+        when not pg_catalog.has_column_privilege(relation, the_column, 'select')
+        then format('run `grant select on %s to %I`', {schema}.qualified_name(relation), current_user)
+        else {schema}.sequence_problem(id_sequence)
+    end);
+    if problem is not null then
+        raise exception 'cannot read "%" in order of "%": %', the_table, the_column, problem
+            using errcode = 'CO005';
+    end if;
+    return id_sequence;
+end $$;
+
+-- Says why a sequence's IDs don't show the order in which they were drawn, or returns null (C4).
+create or replace function {schema}.sequence_problem(id_sequence regclass)
+returns text language plpgsql volatile as $$
+declare
+    full_name constant text := {schema}.qualified_name(id_sequence);
+begin
+    return (select case
+        when s.seqcache > 1 then format('sessions cache IDs, and use them out of order; '
+            'run `alter sequence %s cache 1`', full_name)
+        when s.seqcycle then format('IDs wrap around; run `alter sequence %s no cycle`', full_name)
+        when s.seqincrement <> 1 then format('sequence %s has an increment of %s; make your ORM '
+            'draw one ID per row, and set the increment to 1', full_name, s.seqincrement)
+        when c.relpersistence <> 'p' then format('sequence %s starts over after a crash; '
+            'use a logged table and sequence', full_name)
+        when not pg_catalog.has_sequence_privilege(id_sequence, 'usage, select')
+        then format('run `grant usage on sequence %s to %I`', full_name, current_user)
+        when pg_catalog.current_setting('server_version_num') = '140000'
+            and pg_catalog.current_setting('max_prepared_transactions') <> '0'
+        then 'Postgres 14.0 changes a transaction''s virtual ID when it is prepared; upgrade it'
+    end from pg_catalog.pg_sequence as s join pg_catalog.pg_class as c on c.oid = s.seqrelid
+    where s.seqrelid = id_sequence);
+end $$;
+
+-- Returns a relation's name for a statement that may run with another `search_path`.
+create or replace function {schema}.qualified_name(relation regclass)
+returns text language sql stable as $$
+    select (pg_catalog.pg_identify_object('pg_catalog.pg_class'::regclass, relation, 0)).identity
+$$;

@@ -1,0 +1,263 @@
+//! Consuming a table with eight shards. The baseline has the same shards and checkpoints, but reads
+//! `id > position`, which can skip rows.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coordinator_node::{Node, OwnedShard, ShardConfig, WorkResult};
+use coordinator_postgres::{EventTable, PostgresBackend, PostgresConfig, SaveIn as _};
+use futures_util::future::try_join_all;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tokio_postgres::NoTls;
+
+use super::Bench;
+use super::baseline::{Session, session};
+use super::host::slower;
+use crate::figure::{Figure, Target, Unit, median};
+use crate::messages::rate;
+use crate::nodes::TIMEOUT;
+
+const SHARDS: u16 = 8;
+const BATCH: usize = 50;
+const BACKLOG: u32 = 100_000;
+const WRITERS: usize = 8;
+/// How long the baseline sleeps when it finds no rows. Coordinator polls a busy table as often.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+const READ: &str = "SELECT id, extract(epoch FROM clock_timestamp() - at)::float8 FROM events \
+    WHERE id > $1 AND id <= $2 AND account % 8 = $3 ORDER BY id LIMIT 50";
+const INSERT: &str = "INSERT INTO events (account) VALUES (floor(random() * 800))";
+
+#[derive(Clone, Copy)]
+enum Reader {
+    Baseline,
+    Ours,
+}
+
+/// A node that reads the table, and records each event's age in seconds.
+struct Consumer {
+    node: Node,
+    task: JoinHandle<anyhow::Result<()>>,
+    ages: watch::Receiver<Vec<f64>>,
+}
+
+impl Consumer {
+    /// Starts reading after the ID `start`, and returns once every shard is running.
+    async fn start(bench: &Bench, reader: Reader, start: i64) -> anyhow::Result<Self> {
+        let config = PostgresConfig::new(bench.url()).schema("event_table");
+        let backend = PostgresBackend::connect(config).await?;
+        let table = match reader {
+            Reader::Baseline => None,
+            Reader::Ours => Some(backend.event_table("events", "id")),
+        };
+        let group = format!("bench-{}", rand::random::<u64>());
+        let node = Node::builder(group).backend(backend).start().await?;
+        let (record, ages) = watch::channel(Vec::new());
+        let ready = Arc::new(tokio::sync::Barrier::new(usize::from(SHARDS) + 1));
+        let worker = Worker {
+            url: bench.url(),
+            table,
+            start,
+            ready: ready.clone(),
+            record,
+        };
+        let sharding = node.sharding(ShardConfig::new("events", SHARDS));
+        let task = tokio::spawn(async { Ok(sharding.run(move |shard| worker.run(shard)).await?) });
+        timeout(TIMEOUT, ready.wait()).await?;
+        Ok(Self { node, task, ages })
+    }
+
+    async fn until_read(&mut self, count: usize) -> anyhow::Result<Vec<f64>> {
+        let ages = timeout(TIMEOUT, self.ages.wait_for(|ages| ages.len() >= count)).await??;
+        Ok(ages.clone())
+    }
+
+    async fn stop(self) -> anyhow::Result<()> {
+        self.node.shutdown().await?;
+        self.task.await?
+    }
+}
+
+#[derive(Clone)]
+struct Worker {
+    url: String,
+    /// `None` for the baseline.
+    table: Option<EventTable>,
+    start: i64,
+    ready: Arc<tokio::sync::Barrier>,
+    record: watch::Sender<Vec<f64>>,
+}
+
+impl Worker {
+    async fn run(self, shard: OwnedShard) -> WorkResult {
+        let (mut client, connection) = tokio_postgres::connect(&self.url, NoTls).await?;
+        tokio::spawn(connection);
+        let read = client.prepare(READ).await?;
+        let number = i32::from(shard.id().get());
+        self.ready.wait().await;
+        let mut position = self.start;
+        let mut is_behind = true;
+        while let Some(bound) = shard.until_drain(self.bound(position, is_behind)).await {
+            let bound = bound?;
+            let mut tx = client.transaction().await?;
+            let loaded = shard.load_in(&mut tx).await?.unwrap_or(self.start);
+            let rows = tx.query(&read, &[&loaded, &bound, &number]).await?;
+            is_behind = rows.len() == BATCH;
+            position = if is_behind || self.table.is_none() {
+                rows.last().map_or(loaded, |row| row.get(0))
+            } else {
+                loaded.max(bound)
+            };
+            if position > loaded {
+                shard.save_in(&mut tx, position).await?;
+            }
+            tx.commit().await?;
+            let ages = rows.iter().map(|row| row.get::<_, f64>(1));
+            self.record.send_modify(|all| all.extend(ages));
+        }
+        Ok(())
+    }
+
+    async fn bound(&self, position: i64, is_behind: bool) -> anyhow::Result<i64> {
+        if let Some(table) = &self.table {
+            return Ok(table.wait_for_rows(position).await?);
+        }
+        if !is_behind {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(i64::MAX)
+    }
+}
+
+async fn create_table(bench: &Bench, rows: u32) -> anyhow::Result<Arc<Session>> {
+    let admin = session(&bench.url()).await?;
+    let create = format!(
+        "DROP TABLE IF EXISTS events; \
+         CREATE TABLE events (id bigserial PRIMARY KEY, account int, at timestamptz DEFAULT clock_timestamp()); \
+         INSERT INTO events (account) SELECT n % 800 FROM generate_series(1, {rows}) n"
+    );
+    admin.batch_execute(&create).await?;
+    admin.batch_execute("VACUUM ANALYZE events").await?;
+    Ok(admin)
+}
+
+async fn last_id(admin: &Session) -> anyhow::Result<i64> {
+    Ok(admin
+        .query_one("SELECT max(id) FROM events", &[])
+        .await?
+        .get(0))
+}
+
+/// Reads the last [`BACKLOG`] rows of a table, and then of one that is ten times as large.
+pub(super) async fn backlog(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
+    let mut figures = Vec::new();
+    for rows in [BACKLOG, 10 * BACKLOG] {
+        create_table(bench, rows).await?;
+        let catch_up = async |reader| {
+            let mut consumer = Consumer::start(bench, reader, i64::from(rows - BACKLOG)).await?;
+            let began = Instant::now();
+            consumer.until_read(BACKLOG as usize).await?;
+            let rate = rate(BACKLOG.into(), began.elapsed());
+            consumer.stop().await?;
+            anyhow::Ok(rate)
+        };
+        let mut rounds = Vec::new();
+        for _ in 0..bench.rounds(7) {
+            rounds.push((
+                catch_up(Reader::Baseline).await?,
+                catch_up(Reader::Ours).await?,
+            ));
+        }
+        let label = format!("backlog in a table of {rows} rows; baseline: `id > position`");
+        figures.push(Figure::paired(
+            &label,
+            Unit::PerSecond,
+            &rounds,
+            Target::RatioAtLeast(0.8),
+        ));
+    }
+    Ok(figures)
+}
+
+/// Measures the time from an insert until its row is read.
+pub(super) async fn delay(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
+    let admin = create_table(bench, BACKLOG).await?;
+    let mut figures = Vec::new();
+    for (label, events, pause_ms) in [
+        ("about 100 inserts/s", 500, 10),
+        ("an idle table", 15, 1_500),
+    ] {
+        let median_age = async |reader| {
+            let mut consumer = Consumer::start(bench, reader, last_id(&admin).await?).await?;
+            for _ in 0..events {
+                let pause = rand::random_range(pause_ms * 8 / 10..=pause_ms * 12 / 10);
+                sleep(Duration::from_millis(pause)).await;
+                admin.batch_execute(INSERT).await?;
+            }
+            let ages = consumer.until_read(events).await?;
+            consumer.stop().await?;
+            anyhow::Ok(median(ages))
+        };
+        let rounds = [(
+            median_age(Reader::Baseline).await?,
+            median_age(Reader::Ours).await?,
+        )];
+        let label = format!("median delay, {label}");
+        figures.push(Figure::paired(
+            &label,
+            Unit::Seconds,
+            &rounds,
+            Target::AtMost(0.1),
+        ));
+    }
+    Ok(figures)
+}
+
+/// Compares the rate of eight writers, which insert continuously, beside each reader.
+pub(super) async fn writers(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
+    let admin = create_table(bench, BACKLOG).await?;
+    let url = bench.url();
+    let sessions = try_join_all((0..WRITERS).map(|_| session(&url))).await?;
+    let mut ages = Vec::new();
+    let mut write_beside = async |reader| {
+        let consumer = Consumer::start(bench, reader, last_id(&admin).await?).await?;
+        let began = Instant::now();
+        let write = async |session: &Arc<Session>| {
+            let mut count = 0;
+            while began.elapsed() < Duration::from_millis(500) {
+                session.batch_execute(INSERT).await?;
+                count += 1;
+            }
+            anyhow::Ok(count)
+        };
+        let counts = try_join_all(sessions.iter().map(write)).await?;
+        let rate = rate(counts.iter().sum(), began.elapsed());
+        if let Reader::Ours = reader {
+            ages.extend_from_slice(&consumer.ages.borrow());
+        }
+        consumer.stop().await?;
+        anyhow::Ok(rate)
+    };
+    let mut rounds = Vec::new();
+    for _ in 0..bench.rounds(60) {
+        rounds.push((
+            write_beside(Reader::Baseline).await?,
+            write_beside(Reader::Ours).await?,
+        ));
+    }
+    let (mean, min, max) = slower(rounds.into_iter());
+    let label = format!(
+        "slowdown of the writers, relative to `id > position`; 95% CI: {min:.1}% to {max:.1}%"
+    );
+    Ok(vec![
+        Figure::alone(label, Unit::Percent, mean, Target::AtMost(2.0)).judged_by(max),
+        Figure::alone(
+            "median delay, 8 continuous writers",
+            Unit::Seconds,
+            median(ages),
+            Target::AtMost(0.1),
+        ),
+    ])
+}
