@@ -133,7 +133,11 @@ export class Lease {
     expect(isRecord(options), 'options', 'an object such as `{ after: position }`')
     const { after, column = 'id', ...unknown } = options
     expect(Object.keys(unknown).length === 0, 'the options', 'only `after` and `column`')
-    expect(typeof after === 'bigint' || Number.isSafeInteger(after), 'after', 'an integer or a bigint')
+    expect(
+      typeof after === 'bigint' || Number.isSafeInteger(after),
+      'after',
+      'an integer or a bigint',
+    )
     const bound = await this.request({
       wait_for_rows: {
         lease: this.handle,

@@ -13,7 +13,11 @@ test('connect rejects bad arguments', async () => {
   for (const [url, options, message] of [
     [undefined, { group }, /url must be a string/],
     ['oracle://me:hunter2@127.0.0.1/db', { group }, /unsupported store URL `oracle:..\*\*\*`/],
-    ['{"username":"app","password":"hunter2"}', { group }, /unsupported store URL `\*\*\*`; expected/],
+    [
+      '{"username":"app","password":"hunter2"}',
+      { group },
+      /unsupported store URL `\*\*\*`; expected/,
+    ],
     ['memory:', undefined, /`group` option/],
     ['memory:', null, /options must be an object/],
     ['memory:', { group: '' }, /group/],
