@@ -169,7 +169,8 @@ export class Lease {
 
   /** @internal Doesn't call the getters, which can record a run as interrupted. */
   [inspect.custom](depth: number, options: InspectOptions): string {
-    return inspect(this, { ...options, depth, getters: false, customInspect: false })
+    const fields = Object.fromEntries(Object.entries(this))
+    return `${this.constructor.name} ${inspect(fields, { ...options, depth })}`
   }
 
   /** @internal */

@@ -24,6 +24,8 @@ test('every object works after it has been printed', async t => {
   await held.release()
   examine(held)
   assert.equal(inspect(held), "Lock { key: 'test/lock/a', service: null }")
+  held.login = { password: 'hunter2', [inspect.custom]: () => 'hidden' }
+  assert.match(inspect(held), /login: hidden/)
   assert.equal((await messages.next()).value.text, 'one')
   await until(() => leadership.isLeader)
 })

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager, nullcontext
@@ -192,12 +193,23 @@ async def test_acquire_must_be_awaited(node: Any) -> None:
     with pytest.raises(TypeError, match=r"await lock\.acquire"):
         bool(node.try_lock("a").acquire())
     with pytest.raises(TypeError, match=r"await lock\.acquire"):
+        all(node.try_lock(name).acquire() for name in "ab")
+    with pytest.raises(TypeError, match=r"await lock\.acquire"):
+        bool(await asyncio.to_thread(node.try_lock("a").acquire))
+    with pytest.raises(TypeError, match=r"await lock\.acquire"):
         async with node.lock("a").acquire():
             pass
     held = await asyncio.create_task(node.lock("a").acquire())
     with pytest.raises(asyncio.TimeoutError):
         await asyncio.wait_for(node.lock("a").acquire(), 0.01)
     await held.release()
+
+
+def test_a_lock_that_a_lookup_created_can_be_tested(blocking: sync.Node) -> None:
+    locks = defaultdict(partial(blocking.lock, "a"))
+    if locks[1]:
+        with locks[1]:
+            assert not is_free(blocking)
 
 
 def test_a_lock_releases_only_what_this_thread_acquired(blocking: sync.Node) -> None:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any, Generic, ParamSpec, TypeVar, cast
 
-from .._core.callers import calling_generator, site_of
+from .._core.callers import calling_generator
 from .._core.errors import Closed, CoordinatorError
 from .._core.functions import check_has_run
 from .._core.lock_state import BaseLock
@@ -114,8 +113,7 @@ class CheckedLock(Lock[HeldT]):
         self._creator = None
         if args or options:
             self._reject_arguments()
-        # The first frame belongs to `mark_async`.
-        return Acquisition(super().acquire(), site_of(sys._getframe(1).f_back))
+        return Acquisition(super().acquire())
 
 
 class TryLock(CheckedLock[Lease | None]):

@@ -9,8 +9,6 @@ from functools import partial, update_wrapper
 from types import CoroutineType, MethodType
 from typing import Any, NoReturn, TypeVar, cast
 
-from .._core.callers import CallSite
-
 T = TypeVar("T")
 MethodT = TypeVar("MethodT", bound=Callable[..., Any])
 
@@ -21,9 +19,8 @@ class Acquisition(Coroutine[Any, Any, T]):
     # Code that only awaits what passes `inspect.iscoroutine` would otherwise skip the lock.
     __class__ = CoroutineType  # type: ignore[assignment]
 
-    def __init__(self, coroutine: Coroutine[Any, Any, T], creator: CallSite | None) -> None:
+    def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
         self._coroutine = coroutine
-        self._creator = creator and creator[0]
 
     def __await__(self) -> Generator[Any, None, T]:
         return self._coroutine.__await__()
@@ -42,13 +39,13 @@ class Acquisition(Coroutine[Any, Any, T]):
 
     def __getattr__(self, name: str) -> Any:
         # Debuggers and AnyIO read attributes such as `cr_frame`.
-        return getattr(self._coroutine, name)
+        return getattr(object.__getattribute__(self, "_coroutine"), name)
 
     def __bool__(self) -> bool:
-        # Other code knows that this is a coroutine, and may test it, as a task's `repr` does.
+        # asyncio tests a task's coroutine when it prints the task.
         frame = sys._getframe().f_back
-        is_creator = frame and frame.f_code is self._creator
-        if is_creator and inspect.getcoroutinestate(self._coroutine) == inspect.CORO_CREATED:
+        is_asyncio = frame and frame.f_globals.get("__package__") == "asyncio"
+        if not is_asyncio and inspect.getcoroutinestate(self._coroutine) == inspect.CORO_CREATED:
             self._reject()
         return True
 

@@ -56,7 +56,11 @@ def use_of_result(call: CallSite | None, frame: FrameType | None) -> str | None:
     """Return how `frame` is consuming the result of `call`, or `None` if it isn't doing so now."""
     if not call or not frame or frame.f_code is not call[0]:
         return None
-    match [name for start, name in _instructions(call[0]) if call[1] < start <= frame.f_lasti]:
+    instructions = _instructions(call[0])
+    # Any other instruction, such as a subscript, may have returned an object that it also stored.
+    if "CALL" not in [name for start, name in instructions if start <= call[1]][-1]:
+        return None
+    match [name for start, name in instructions if call[1] < start <= frame.f_lasti]:
         case ["POP_TOP"]:
             return "discard"
         case ["GET_AWAITABLE"]:
