@@ -12,7 +12,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use tokio::time::timeout;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::capture::Capture;
 use super::children::{MAX_BLOCKING_WAIT, MIN_POLL_INTERVAL, poll_intervals};
@@ -375,8 +375,11 @@ impl<'a> Program<'a> {
         if self.invocation.is_service {
             self.invocation
                 .warn(&format!("{message}; run servers in the foreground"));
+        } else if let Some(schedule) = self.invocation.schedule.as_deref() {
+            info!(schedule, "{message}");
         } else {
-            info!(schedule = self.invocation.schedule.as_deref(), "{message}");
+            // As with `flock`, a successful run prints nothing, or the system's cron would mail it.
+            debug!("{message}");
         }
     }
 

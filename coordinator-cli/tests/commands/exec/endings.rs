@@ -153,7 +153,8 @@ fn a_crontab_job_that_reports_an_interruption_does_not_wait_for_its_background_w
 
 #[test]
 fn a_daemon_that_is_left_running_is_named_in_the_log() {
-    for mode in MODES {
+    let is_one_off = |mode: &&str| mode.contains("--lock") || mode.contains("--semaphore");
+    for mode in MODES.into_iter().filter(|it| !is_one_off(it)) {
         let jobs = Jobs::new();
         let server = "#!/bin/sh\necho server=$$; read line < hold";
         jobs.lab.script("server", server);
@@ -175,6 +176,15 @@ fn a_daemon_that_is_left_running_is_named_in_the_log() {
         member.child.signal(SIGTERM);
         member.end();
     }
+}
+
+/// The system's cron would mail any output.
+#[test]
+fn a_daemon_that_is_started_under_a_lock_is_not_logged() {
+    let jobs = Jobs::new();
+    let mut deploy = jobs.lab.exec("--lock a --ttl 30s", START_DAEMON);
+    assert!(deploy.end().success() && jobs.is_running("a"));
+    assert!(!deploy.seen.contains("coordinator:"), "{}", deploy.seen);
 }
 
 #[test]
