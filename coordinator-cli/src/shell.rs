@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::error::{ContextKind, ContextValue};
-use coordinator_core::__private::only_scheme;
+use coordinator_core::__private::{only_scheme, quoted_parameter};
 use coordinator_core::without_passwords;
 
 #[derive(clap::Subcommand)]
@@ -73,7 +73,7 @@ pub(crate) fn parse<P: clap::Parser>() -> P {
         }
         for kind in [InvalidArg, InvalidSubcommand, InvalidValue] {
             if let Some(ContextValue::String(text)) = error.get(kind)
-                && let hidden = crate::log::escaped(&redacted(text))
+                && let hidden = crate::log::escaped(&redacted(kind, text))
                 && hidden != *text
             {
                 error.insert(kind, ContextValue::String(hidden));
@@ -84,11 +84,14 @@ pub(crate) fn parse<P: clap::Parser>() -> P {
     })
 }
 
-/// A URL in the wrong place never reaches a store's parser, so it may have a password anywhere.
-fn redacted(argument: &str) -> String {
+/// A store setting in the wrong place never reaches a parser, so it may have a password anywhere.
+fn redacted(kind: ContextKind, argument: &str) -> String {
     if argument.contains("://") {
         only_scheme(argument)
-    } else {
+    } else if kind == ContextKind::InvalidValue {
+        // The mistake may be anywhere in an option's value, as in `--listen host:http`.
         without_passwords(argument)
+    } else {
+        quoted_parameter(argument)
     }
 }

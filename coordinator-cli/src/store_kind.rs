@@ -77,7 +77,7 @@ impl fmt::Display for BadUrl {
         write!(
             f,
             "invalid store URL `{}`; set {} to sqlite:FILE, postgres://…, redis://…, mysql://… or \
-             kubernetes:",
+             kubernetes:, with nothing before the scheme",
             self.redacted, self.argument
         )
     }

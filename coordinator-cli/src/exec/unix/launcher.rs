@@ -12,7 +12,7 @@ use std::process::{self, Command, ExitCode};
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, anyhow, ensure};
-use coordinator_core::without_passwords;
+use coordinator_core::__private::quoted_parameter;
 use fork::Fork;
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::unistd::{AccessFlags, Pid, access, setpgid};
@@ -233,7 +233,8 @@ fn interpreter(program: &OsStr) -> Option<String> {
 /// Checks that the program exists, so a typo fails now instead of during a failover or scheduled
 /// run.
 pub(super) fn check(program: &OsStr) -> anyhow::Result<()> {
-    let name = without_passwords(&program.to_string_lossy());
+    // The program may be a misplaced URL or `NAME=value`.
+    let name = quoted_parameter(&program.to_string_lossy());
     let Some(files) = candidates(program) else {
         return Ok(());
     };
@@ -250,7 +251,7 @@ pub(super) fn check(program: &OsStr) -> anyhow::Result<()> {
     }
     let advice = if Path::new(program).is_file() {
         format!("did you mean `./{name}`?")
-    } else if name.contains(' ') {
+    } else if program.to_string_lossy().contains(' ') {
         "to run a shell command, use `-- sh -c '…'`".into()
     } else {
         "check the spelling and your PATH".into()

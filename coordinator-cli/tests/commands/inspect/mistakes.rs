@@ -95,6 +95,7 @@ fn a_store_setting_that_does_not_parse_is_never_quoted() {
         "redis://db?namespace=app token=s3cret",
         "mysql://db/app?token=s3cret",
         "sqlite:fleet.db?key=s3cret",
+        "sqlite:fleet.db\nDB=postgres://app:s3cret@db/app",
         "kubernetes:?token=s3cret",
     ] {
         for words in [
@@ -109,8 +110,16 @@ fn a_store_setting_that_does_not_parse_is_never_quoted() {
             assert!(!text.contains("s3cret"), "{words} {setting}: {text}");
         }
     }
-    let misplaced = "migrate prisma+postgres://db/?api_key=s3cret";
-    lab.expect(misplaced, 2, "'prisma+postgres://***'");
+    for misplaced in [
+        r#"{"password":"s3cret"}"#,
+        "TOKEN=s3cret",
+        "prisma://db/?key=s3cret",
+    ] {
+        for (words, code) in [("migrate", 2), ("exec --lock a --", 127)] {
+            let text = lab.expect(&format!("{words} {misplaced}"), code, "***");
+            assert!(!text.contains("s3cret"), "{text}");
+        }
+    }
 }
 
 #[tokio::test]
