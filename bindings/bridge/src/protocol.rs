@@ -72,6 +72,8 @@ pub(crate) enum Operation {
     /// that are already queued, so keep it pending if its caller gives up.
     Next {
         stream: Handle,
+        /// Returns one item at a time, and ends the stream when this lease's work should drain.
+        lease: Option<Handle>,
     },
 }
 

@@ -115,9 +115,13 @@ async fn run(
             let stream = Box::pin(Stream::open(&node, source)).await?;
             session.streams.insert(id, Arc::new(stream)).into()
         }
-        Operation::Next { stream } => match session.streams.get(stream) {
+        Operation::Next { stream, lease } => match session.streams.get(stream) {
             Some(stream) => {
-                let (items, payloads) = stream.next().await.into_iter().unzip();
+                let batch = match lease {
+                    Some(lease) => stream.next_under(&*session.leases.get(lease)?).await?,
+                    None => stream.next().await,
+                };
+                let (items, payloads) = batch.into_iter().unzip();
                 return Ok((Value::Array(items), payloads));
             }
             None => json!([]),

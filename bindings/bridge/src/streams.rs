@@ -3,13 +3,14 @@
 use coordinator_node::core::check_name;
 use coordinator_node::{Bytes, Cursor, ElectionConfig, Node, Start, Topic};
 use futures_util::StreamExt as _;
-use futures_util::stream::{BoxStream, iter, unfold};
+use futures_util::stream::{BoxStream, Fuse, iter, unfold};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, Kind};
 use crate::json;
+use crate::leases::HeldLease;
 use crate::protocol::{Source, StartAt};
 
 const MAX_BATCH: usize = 128;
@@ -18,7 +19,7 @@ const MAX_BATCH: usize = 128;
 type Item = (Value, Bytes);
 
 pub(crate) struct Stream {
-    batches: Mutex<BoxStream<'static, Vec<Item>>>,
+    items: Mutex<Fuse<BoxStream<'static, Item>>>,
     pub(crate) closed: CancellationToken,
 }
 
@@ -65,16 +66,30 @@ impl Stream {
                 vacancy.chain(terms(node, config)).boxed()
             }
         };
-        let batches = Mutex::new(items.ready_chunks(MAX_BATCH).boxed());
         Ok(Self {
-            batches,
+            items: Mutex::new(items.fuse()),
             closed: CancellationToken::new(),
         })
     }
 
     /// Returns the next items, or none if the stream has ended.
     pub(crate) async fn next(&self) -> Vec<Item> {
-        let batch = async { self.batches.lock().await.next().await };
+        self.take(MAX_BATCH).await
+    }
+
+    /// Returns the next item, or none if the stream has ended or the lease's work should drain.
+    ///
+    /// A batch would delay a handoff until the host had worked through it, and would keep an event
+    /// loop from handling SIGTERM meanwhile.
+    pub(crate) async fn next_under(&self, lease: &HeldLease) -> Result<Vec<Item>, Error> {
+        Ok(lease.until_drain(self.take(1)).await?.unwrap_or_default())
+    }
+
+    async fn take(&self, limit: usize) -> Vec<Item> {
+        let batch = async {
+            let mut items = self.items.lock().await;
+            items.by_ref().ready_chunks(limit).next().await
+        };
         self.closed
             .run_until_cancelled(batch)
             .await

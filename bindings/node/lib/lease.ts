@@ -4,6 +4,7 @@ import { duration, expect, isRecord, text } from './arguments.js'
 import type { Bridge, Grant, Request } from './bridge.js'
 import { isAbortOf, LeaseLostError } from './errors.js'
 import { fence, type PostgresClient, type QueryFunction } from './fence.js'
+import { Stream } from './stream.js'
 
 /** A callback that runs under a lease. The lease is released when the callback settles. */
 export type Work<L, T = unknown> = (lease: L) => T | PromiseLike<T>
@@ -113,6 +114,17 @@ export class Lease {
     const tick = { lease: this.handle, period: duration(period, 'period') }
     let due: unknown
     while ((due = await this.request({ tick: { ...tick, due } })) !== null) yield
+  }
+
+  /**
+   * Makes a subscription or watch last only as long as this lease, and returns it.
+   *
+   * The stream ends when the work should drain, and throws `LeaseLostError` if the lease is lost.
+   * Either way, it closes and discards its unread items. Waiting for an item counts as progress.
+   */
+  untilDrain<T>(stream: Stream<T>): Stream<T> {
+    expect(stream instanceof Stream, 'stream', 'a watch, or the result of `await node.subscribe`')
+    return stream.tie(this)
   }
 
   /**

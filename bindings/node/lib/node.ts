@@ -265,7 +265,11 @@ export class Node implements AsyncDisposable {
     })
   }
 
-  /** Subscribes to a topic. Once this resolves, each message is delivered or reported in a gap. */
+  /**
+   * Subscribes to a topic. Once this resolves, each message is delivered or reported in a gap.
+   *
+   * The stream outlasts any lease. In a leader's work, pass it to `Lease.untilDrain`.
+   */
   async subscribe(topic: string, options?: SubscribeOptions): Promise<Stream<Message | Gap>> {
     const source = { topic: args.text(topic, 'topic'), ...convert(SUBSCRIBE, options) }
     return new Stream(this.#bridge, { topic: source }, options?.signal, decodeIncoming).opened()

@@ -1,7 +1,18 @@
+import { setMaxListeners } from 'node:events'
+
+import { expect } from './arguments.js'
 import type { Bridge, Request } from './bridge.js'
 import { ClosedError } from './errors.js'
 
 type Decode<T> = (item: unknown, payload: Buffer) => T
+
+/** What a stream needs from the lease that it is tied to. */
+interface Holder {
+  readonly bridge: Bridge
+  readonly handle: number
+  readonly signal: AbortSignal
+  check(): void
+}
 
 /**
  * A subscription or watch, to read with `for await`. It ends when you leave the loop, call `close`,
@@ -14,6 +25,7 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
   readonly #opened: Promise<unknown>
   readonly #onAbort = () => this.close()
   #id?: number
+  #lease?: Holder
   #items: T[] = []
   #fetching?: Promise<void>
   #isClosed = false
@@ -35,10 +47,26 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
     return this
   }
 
+  /** @internal Makes the stream end with a lease's work. */
+  tie(lease: Holder): this {
+    expect(lease.bridge === this.#bridge, 'stream', "from this lease's node")
+    this.#signal?.throwIfAborted()
+    const isUnused = !this.#isClosed && !this.#lease && !this.#fetching
+    expect(isUnused, 'stream', 'open and not in use; open a new one for each lease')
+    this.#lease = lease
+    // Work that throws before its loop would otherwise leave the stream open.
+    setMaxListeners(0, lease.signal)
+    lease.signal.addEventListener('abort', this.#onAbort)
+    if (lease.signal.aborted) this.close()
+    return this
+  }
+
   /** Waits for the next item. */
   async next(): Promise<IteratorResult<T, undefined>> {
     while (!this.#isClosed && this.#items.length === 0) await (this.#fetching ??= this.#fetch())
     this.#signal?.throwIfAborted()
+    // The lease can end while an item is queued.
+    this.#lease?.check()
     if (this.#isClosed) return { done: true, value: undefined }
     return { done: false, value: this.#items.shift() as T }
   }
@@ -49,6 +77,7 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
     this.#isClosed = true
     this.#items = []
     this.#signal?.removeEventListener('abort', this.#onAbort)
+    this.#lease?.signal.removeEventListener('abort', this.#onAbort)
     if (this.#id !== undefined) this.#bridge.call({ cancel: { id: this.#id } })
   }
 
@@ -84,7 +113,8 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
     return new Promise((resolve, reject) => {
       const decode = (items: unknown, payloads: Buffer[]) =>
         resolve(payloads.map((payload, i) => this.#decode((items as unknown[])[i], payload)))
-      this.#bridge.start({ next: { stream: this.#id } }, { resolve: decode, reject })
+      const next = { stream: this.#id, lease: this.#lease?.handle }
+      this.#bridge.start({ next }, { resolve: decode, reject })
     })
   }
 }

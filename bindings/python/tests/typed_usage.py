@@ -28,6 +28,7 @@ async def asyncio_api() -> None:
 def blocking_api(node: sync.Node) -> None:
     with node.lock("a") as held:
         assert_type(held, sync.Lease)
+        assert_type(held.until_drain(node.subscribe("topic")).get(), Message | Gap)
 
     node.lock("a").acquire(blocking=False)  # type: ignore[call-arg]
     node.lock("a").locked()  # type: ignore[attr-defined]

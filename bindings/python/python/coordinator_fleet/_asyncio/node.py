@@ -127,6 +127,8 @@ class Node(
     ) -> Stream[Message | Gap]:
         """Return a stream of a topic's messages, with a `Gap` wherever some may have been lost.
 
+        The stream outlasts any lease. In a leader's work, pass it to `Lease.until_drain`.
+
         Args:
             topic: The topic's name within the group.
             after: Resumes after the message with this cursor. Requires a durable bus.

@@ -6,7 +6,7 @@ from collections.abc import Generator
 from contextlib import suppress
 from typing import Any
 
-from .._core.errors import Closed
+from .._core.errors import Closed, LeaseLost
 from .._core.streams import BaseStream, T
 from .session import LoopSession
 
@@ -36,11 +36,16 @@ class Stream(BaseStream[LoopSession, T]):
         return self
 
     async def __anext__(self) -> T:
-        if not self._items:
-            self._session.check_loop()
-            with suppress(Closed):
-                while operation := self._fill():
-                    await self._session.wait(operation)
+        try:
+            if not self._items:
+                self._session.check_loop()
+                with suppress(Closed):
+                    while operation := self._fill():
+                        await self._session.wait(operation)
+            self._check_lease()
+        except LeaseLost:
+            self.close()
+            raise
         if not self._items:
             raise StopAsyncIteration
         return self._items.popleft()

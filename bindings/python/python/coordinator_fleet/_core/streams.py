@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from .errors import Invalid
-from .lease import SessionT
+from .lease import BaseLease, SessionT
 from .operation import Operation
 from .protocol import Fields, Voters, encode, encode_voters, to_json
 from .values import Gap, Leader, Member, Message
@@ -27,6 +27,7 @@ class BaseStream(Generic[SessionT, T]):
         self._session = session
         self._items: deque[T] = deque()
         self._reading: Operation | None = None
+        self._lease: BaseLease[SessionT] | None = None
         self._is_open = False
         self._opened = session.start(request)
         self._is_open = True
@@ -54,8 +55,23 @@ class BaseStream(Generic[SessionT, T]):
         if self._items or not self._is_open:
             return None
         if not self._reading:
-            self._reading = self._session.start(encode("next", stream=self._opened.id))
+            lease = self._lease._handle if self._lease else None
+            self._reading = self._session.start(encode("next", stream=self._opened.id, lease=lease))
         return self._reading
+
+    def _check_lease(self) -> None:
+        """Call this last before returning an item, since the lease can end while it is queued."""
+        if self._lease:
+            self._lease.check()
+
+
+def tie(stream: BaseStream[SessionT, T], lease: BaseLease[SessionT]) -> None:
+    """Make a stream end with a lease's work."""
+    if not isinstance(stream, BaseStream) or stream._session is not lease._session:
+        raise Invalid("stream: expected a subscription or watch from this lease's node")
+    if not stream._is_open or stream._lease or stream._reading:
+        raise Invalid("stream: already closed or in use; open a new one for each lease")
+    stream._lease = lease
 
 
 def members() -> Source[list[Member]]:

@@ -19,6 +19,8 @@ from .._core.lease import (
     encode_position,
 )
 from .._core.protocol import Duration
+from .._core.streams import T, tie
+from ._stream import Stream
 
 if TYPE_CHECKING:
     from .._core.fence import Fencing
@@ -40,6 +42,15 @@ class Lease(BaseLease["ThreadSession"]):
         while (due := self._wait(self._request("tick", period=period, due=due))) is not None:
             self.check()
             yield
+
+    def until_drain(self, stream: Stream[T]) -> Stream[T]:
+        """Make a subscription or watch last only as long as this lease, and return it.
+
+        The stream ends when the work should drain, and raises `LeaseLost` if the lease is lost.
+        Either way, it closes and discards its unread items. Waiting for an item counts as progress.
+        """
+        tie(stream, self)
+        return stream
 
     def wait_for_rows(self, table: str, *, after: int, column: str = "id") -> int | None:
         """Wait until a Postgres table has rows above the ID `after` that are safe to read.

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
-from .._core.errors import Closed
+from .._core.errors import Closed, LeaseLost
 from .._core.protocol import Duration
 from .._core.streams import BaseStream, Source, T
 
@@ -40,8 +41,14 @@ class Stream(BaseStream["ThreadSession", T]):
     def get(self, timeout: Duration | None = None) -> T:
         """Return the next item. Raises `Timeout` if none arrives, or `Closed` at the end."""
         self._session.check_process()
-        while operation := self._fill():
-            self._session.wait(operation, timeout)
+        try:
+            while operation := self._fill():
+                with self._session.inactive(self._lease) if self._lease else nullcontext():
+                    self._session.wait(operation, timeout)
+            self._check_lease()
+        except LeaseLost:
+            self.close()
+            raise
         try:
             return self._items.popleft()
         except IndexError:
