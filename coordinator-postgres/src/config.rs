@@ -59,7 +59,7 @@ pub enum Takeover {
     Immediate,
 }
 
-/// How to send messages that don't fit in a single NOTIFY (7,999 bytes, including headers).
+/// How to send messages that don't fit in a single NOTIFY.
 ///
 /// | mode | fits in one NOTIFY | up to 64 KB | larger | durable |
 /// |---|---|---|---|---|
@@ -81,7 +81,9 @@ pub enum Spill {
     /// Each topic keeps one small row permanently, so that an old cursor can detect missed
     /// messages. Avoid generating thousands of topic names.
     Always,
-    /// Reject messages that don't fit in a single NOTIFY.
+    /// Reject messages that don't fit in a single NOTIFY with their headers. The limit is 7,800
+    /// bytes of text, or about 5,800 bytes of binary data. It is lower if the group, topic and
+    /// member names total more than about 100 bytes.
     Never,
 }
 

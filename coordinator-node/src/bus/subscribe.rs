@@ -176,6 +176,24 @@ impl<T: Payload> IntoFuture for Subscribe<T> {
 ///     Ok(())
 /// }
 /// ```
+///
+/// # Handling messages on the leader only
+/// Subscribe inside the term, and read with [`until_drain`](crate::Leadership::until_drain). The
+/// loop then ends when the leader should step down or loses its lease, even if messages are buffered.
+///
+/// ```
+/// use coordinator_node::{Leadership, Node, Topic, WorkResult};
+///
+/// const ORDERS: Topic<String> = Topic::new("orders");
+///
+/// async fn lead(node: &Node, term: &Leadership) -> WorkResult {
+///     let mut orders = node.bus().subscribe(&ORDERS).await?;
+///     while let Some(Some(incoming)) = term.until_drain(orders.next()).await {
+///         println!("{incoming:?}");
+///     }
+///     Ok(())
+/// }
+/// ```
 #[must_use = "dropping a subscription unsubscribes"]
 pub struct Subscription<T> {
     bus: Arc<Inner>,
