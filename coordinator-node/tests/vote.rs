@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::support::logs::Logs;
 use crate::support::{lead, node, pass, within};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{
@@ -266,6 +267,77 @@ async fn live_has_no_leader_without_its_store() {
     }
     let (_, leadership) = within(30.0, first(&both)).await;
     assert!(leadership.token().is_ok());
+}
+
+/// Returns the errors in a node's health report.
+fn failures(node: &Node) -> String {
+    let failures = node.health().failures.into_iter();
+    failures.map(|failure| failure.error).collect()
+}
+
+/// Campaigns for as long as the node runs.
+fn keep_leading(election: Election) {
+    tokio::spawn(election.run(async |term| {
+        while term.tick(Duration::from_secs(1)).await {}
+        Ok(())
+    }));
+}
+
+/// V12.
+#[tokio::test(start_paused = true)]
+async fn candidates_report_the_members_that_do_not_vote() {
+    for quorum in [Quorum::Live, Quorum::Urgent] {
+        let logs = Logs::capture();
+        let store = MemoryStore::new();
+        let config = ElectionConfig::new("e").by_vote(quorum);
+        let candidates = [node(&store, "a").await, node(&store, "b").await];
+        for node in &candidates {
+            keep_leading(node.election(config.clone()));
+        }
+        let leaders = || candidates.iter().flat_map(|it| it.health().work).count();
+        pass(20.0).await;
+        assert_eq!(leaders(), 1);
+        assert_eq!(logs.count(&["voting"]), 0);
+
+        let workers = [node(&store, "c").await, node(&store, "d").await];
+        pass(15.0).await;
+        assert_eq!(leaders(), 0);
+        let count = "only 2 of 4 members are voting, and a leader needs 3 votes \
+            (no answer from `c`, `d`)";
+        // The report doesn't change while a round's answers are in flight.
+        for _ in 0..600 {
+            for error in candidates.iter().map(failures) {
+                assert!(error.contains(count), "{error}");
+                assert!(error.contains("to another group"), "{error}");
+            }
+            pass(0.1).await;
+        }
+        assert_eq!(logs.count(&["vote failed", count, "to another group"]), 2);
+        assert_eq!(logs.count(&["store request failed"]), 0);
+
+        let _observer = workers[0].election(config).observe();
+        pass(20.0).await;
+        assert_eq!(leaders(), 1);
+        assert_eq!(candidates.each_ref().map(failures), ["", ""]);
+    }
+}
+
+/// V12: a voter that has crashed no longer counts as voting.
+#[tokio::test(start_paused = true)]
+async fn a_candidate_reports_the_fixed_voters_that_are_missing() {
+    let store = MemoryStore::new();
+    let nodes = three(&store).await;
+    let _observer = fixed(&nodes[1]).observe();
+    keep_leading(fixed(&nodes[0]));
+    pass(20.0).await;
+    assert_eq!(failures(&nodes[0]), "");
+
+    store.link("b").crash();
+    pass(15.0).await;
+    let error = failures(&nodes[0]);
+    let expected = "only 1 of 3 members is voting, and a leader needs 2 votes \
+        (no answer from `b`, `c`); start the missing voters";
+    assert!(error.contains(expected), "{error}");
 }
 
 /// E13, H17: shutdown is bounded even if the bus is disconnected.

@@ -7,6 +7,7 @@
 
 mod live;
 mod locks;
+mod turnout;
 mod voter;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,9 @@ pub enum Quorum {
     /// This mode is **safe**: there are never two leaders, regardless of partitions, restarts, or
     /// lost, delayed or duplicated messages.
     ///
+    /// Fencing tokens come from the voters' wall clocks, so keep those within one window of each
+    /// other. Otherwise, a token can be lower than an earlier one after voters restart.
+    ///
     /// Members that aren't listed can only observe. Use three or five voters; with two, both must
     /// be up. If your fleet changes size, use [`Quorum::Live`].
     ///
@@ -64,12 +68,16 @@ pub enum Quorum {
     ///
     /// This mode is as **safe** as a lease-based election, and fails over as quickly as a purely
     /// vote-based one.
+    ///
+    /// Every member of the group counts toward the majority, but only candidates and observers
+    /// vote. If they aren't a majority, there is no leader, and [`Health`](crate::Health) says why.
     Live,
     /// The leader only needs votes from a majority of the visible members. Use this when duplicate
     /// work is acceptable but downtime isn't.
     ///
     /// This mode is **not safe**: during a partition, each side elects its own leader. A new member
-    /// may also elect itself before it discovers the others.
+    /// may also elect itself before it discovers the others. Members are counted as for
+    /// [`Quorum::Live`].
     ///
     /// In simulations of a 30 s partition (five members, a 500 ms window and a 10 s membership
     /// TTL), there were two leaders for 21 s, starting when each side dropped the other from its

@@ -54,7 +54,7 @@ pub struct Health {
     /// The list ends with long-running work that is retrying a store error, such as a missing
     /// privilege or an outage of more than 3 s. These entries are removed as soon as a retry
     /// succeeds. Locks, elections and checkpoints that an open fenced transaction is blocking are
-    /// listed there too, with the transaction's session.
+    /// listed there too, with the transaction's session. So are elections with too few voters.
     pub failures: Vec<FailedWork>,
     /// Set while the store is reachable but rejects the node's credentials; `None` during an
     /// outage. The node keeps retrying, and recovers without a restart. If only occasional requests

@@ -29,6 +29,18 @@ const MAX_REMEMBERED: usize = 16_384;
 /// A campaign's name and TTL.
 type CampaignId = (String, Duration);
 
+/// The cause of an error that comes from an election's voters, so that the log doesn't blame the
+/// store.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct VoteFailed(String);
+
+impl VoteFailed {
+    pub(crate) fn new(why: &str) -> Self {
+        Self(why.to_owned())
+    }
+}
+
 /// The errors that a node's work is retrying.
 pub(crate) struct Recoveries {
     clock: Arc<dyn Clock>,
@@ -210,15 +222,19 @@ impl Recovery {
 
     fn report(&self, error: &(dyn Error + 'static)) {
         let (name, cause) = (&self.name, cause_of(error));
+        let is_vote = error.source().is_some_and(<dyn Error>::is::<VoteFailed>);
         let error = excerpt(&with_causes(error)).into_owned();
         let failure = FailedWork {
             name: name.clone(),
             error: error.clone(),
         };
-        if self.all.report(self.id, Reported { failure, cause }) {
-            warn!(%name, %error, "store request failed; retrying until it succeeds");
-        } else {
-            debug!(%name, %error, "store request failed again");
+        let is_news = self.all.report(self.id, Reported { failure, cause });
+        match (is_news, is_vote) {
+            (true, true) => warn!(%name, %error, "vote failed; retrying until it succeeds"),
+            (true, false) => {
+                warn!(%name, %error, "store request failed; retrying until it succeeds");
+            }
+            (false, _) => debug!(%name, %error, "request failed again"),
         }
     }
 

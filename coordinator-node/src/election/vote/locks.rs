@@ -14,6 +14,10 @@ use super::VoteConfig;
 use super::voter::{Candidacy, ElectionView, Voter};
 use crate::members::Membership;
 use crate::runtime::context::Context;
+use crate::runtime::recovery::VoteFailed;
+
+const UNDECIDED: &str = "no candidate has won the vote yet";
+const UNCONFIRMED: &str = "no quorum confirmed the term";
 
 /// Adapts a vote-based election to the lease interface, using the term number as the fencing token
 /// and the window as the TTL. It only grants leases on that election's key, and only to this node.
@@ -110,7 +114,8 @@ impl Votes {
 
     /// Assigns the current term to `claim`, once a quorum has confirmed it again.
     async fn take_term(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        let unconfirmed = || LockError::unavailable("acquire", &claim.key, "no quorum");
+        let unconfirmed =
+            || LockError::unavailable("acquire", &claim.key, VoteFailed::new(UNCONFIRMED));
         let term = self.voter.confirm().await.ok_or_else(unconfirmed)?;
         let token = FencingToken::new(term);
         let mut current = self.current.lock();
@@ -161,7 +166,7 @@ impl LockBackend for Votes {
             }
             (VoterStatus::Reigning { .. }, None) => self.take_term(claim).await,
             (VoterStatus::Following | VoterStatus::Campaigning, _) => {
-                let error = "no candidate has won the vote yet";
+                let error = VoteFailed::new(view.shortfall.as_deref().unwrap_or(UNDECIDED));
                 let undecided = || LockError::unavailable("acquire", &claim.key, error);
                 self.leader(&view)
                     .map(Acquisition::HeldBy)
@@ -181,7 +186,7 @@ impl LockBackend for Votes {
         match self.voter.confirm().await {
             Some(term) if term == token.get() => Ok(Renewal::Renewed),
             _ if is_current(self) => {
-                let error = "no quorum";
+                let error = VoteFailed::new(UNCONFIRMED);
                 Err(LockError::indeterminate("renew", &claim.key, error))
             }
             _ => Ok(Renewal::Lost),

@@ -1,7 +1,7 @@
 //! Drives the voting state machine on a task that runs from the election's first use until the node
 //! stops.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator_core::machine::vote::{
@@ -16,6 +16,7 @@ use futures_util::future::OptionFuture;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info, trace, warn};
 
+use super::turnout::Turnout;
 use super::{Quorum, ROUND_TRIP, VoteConfig};
 use crate::members::{Members, Membership};
 use crate::runtime::context::Context;
@@ -35,6 +36,8 @@ const SEND_QUEUE_CAPACITY: usize = 1_024;
 pub(super) struct ElectionView {
     pub(super) status: VoterStatus,
     pub(super) leader: Option<Leader>,
+    /// Why no candidate can win, if too few members are voting.
+    pub(super) shortfall: Option<String>,
 }
 
 /// The campaigns currently running on this node.
@@ -177,6 +180,7 @@ fn warn_if_two_voters(config: &VoteConfig) {
 struct Driver {
     context: Arc<Context>,
     machine: Vote,
+    turnout: Turnout,
     members: Option<Members>,
     fingerprint: ElectionFingerprint,
     label: String,
@@ -192,7 +196,7 @@ struct Driver {
     pending_confirmations: BTreeMap<u64, oneshot::Sender<Option<u64>>>,
     last_confirmation: u64,
     /// Members we have already logged a configuration mismatch for.
-    warned_members: std::collections::BTreeSet<MemberId>,
+    warned_members: BTreeSet<MemberId>,
 }
 
 impl Driver {
@@ -207,6 +211,7 @@ impl Driver {
         let electorate = vote.quorum.electorate();
         let fingerprint = ElectionFingerprint::new(&vote.key, &electorate, &vote.timing);
         let members = matches!(electorate, Electorate::Seen(_)).then(|| Members::new(membership));
+        let turnout = Turnout::new(context.member_id.clone(), electorate.clone());
         let config = Config {
             me: context.member_id.clone(),
             instance: context.instance,
@@ -219,6 +224,7 @@ impl Driver {
         let view = ElectionView {
             status: machine.status(at),
             leader: None,
+            shortfall: None,
         };
         let (group, name) = (&context.group, &vote.name);
         let broadcast_topic = Topic::named(scoped(group, "votes", name));
@@ -237,6 +243,7 @@ impl Driver {
             .check_at_least_every(vote.timing.clock_check_interval());
         Self {
             machine,
+            turnout,
             members,
             fingerprint,
             label: format!("election/{name}"),
@@ -250,7 +257,7 @@ impl Driver {
             view: watch::Sender::new(view),
             pending_confirmations: BTreeMap::new(),
             last_confirmation: 0,
-            warned_members: std::collections::BTreeSet::new(),
+            warned_members: BTreeSet::new(),
             context: context.clone(),
         }
     }
@@ -306,7 +313,10 @@ impl Driver {
         match self.fingerprint.open(bytes) {
             // Ignore messages addressed to an earlier instance of this member.
             Ok((_, Some(to))) if to != self.context.instance => {}
-            Ok((message, _)) => self.dispatch(Event::Received(message)),
+            Ok((message, _)) => {
+                self.turnout.heard_from(&message.from);
+                self.dispatch(Event::Received(message));
+            }
             Err(error) => {
                 let reason = match &error {
                     BadMessage::OtherElection { from } => {
@@ -341,12 +351,17 @@ impl Driver {
     fn update_voters(&mut self) {
         if let Some(members) = &self.members {
             let seen = members.current().into_iter().map(|member| member.id);
-            self.dispatch(Event::Seen(seen.collect()));
+            let seen: BTreeSet<_> = seen.collect();
+            self.turnout.set_members(seen.clone());
+            self.dispatch(Event::Seen(seen));
         }
     }
 
     fn update_campaign(&mut self) {
         let LocalCampaigns { count, floor } = *self.local_campaigns.borrow_and_update();
+        if count == 0 {
+            self.turnout.clear();
+        }
         self.dispatch(match count {
             0 => Event::StandDown,
             _ => Event::Stand { floor },
@@ -375,15 +390,25 @@ impl Driver {
             trace!(member = %self.context.member_id, ?action, "vote action");
             self.perform(action);
         }
+        let leader = self.machine.leader(at.now).cloned();
+        if leader.is_some() {
+            self.turnout.clear();
+        }
         self.view.send_if_different(ElectionView {
             status: self.machine.status(at),
-            leader: self.machine.leader(at.now).cloned(),
+            leader,
+            shortfall: self.turnout.shortfall(self.machine.quorum()),
         });
     }
 
     fn perform(&mut self, action: Action) {
         match action {
-            Action::Broadcast(body) => self.send(None, body),
+            Action::Broadcast(body) => {
+                if matches!(body, Body::PreVote { .. }) {
+                    self.turnout.start_round();
+                }
+                self.send(None, body);
+            }
             Action::Send { to, instance, body } => self.send(Some((to, instance)), body),
             Action::Won { term } => info!(election = self.label, term, "won the vote"),
             Action::Confirmed { request, term } => self.respond(request, Some(term)),
