@@ -364,6 +364,17 @@ pub(super) fn none(operator: &Operator, what: &str) -> String {
     )
 }
 
+/// Explains a missing leader. Only the voters know who leads an election that has no lease.
+pub(super) const VOTES_UNLISTED: &str =
+    "elections by vote aren't listed, unless their quorum is `live`";
+
+/// Builds the error for an election that has no lease in the store.
+pub(super) fn no_leader(operator: &Operator, election: &str, leaders: &[Lease]) -> anyhow::Error {
+    let names = leaders.iter().map(|it| &it.name);
+    let error = unknown(operator, "leader of", election, names);
+    anyhow!("{error}; {VOTES_UNLISTED}")
+}
+
 /// Builds an error for an unknown name, listing some valid ones.
 pub(super) fn unknown(
     operator: &Operator,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use coordinator_node::Operator;
 
-use super::fleet::{self, Lease, none};
+use super::fleet::{self, Lease, VOTES_UNLISTED, none};
 use super::output::{Output, UNCONFIRMED, age, label, pairs, ranges};
 use super::{controls, locks};
 
@@ -15,9 +15,10 @@ pub(super) async fn leaders(operator: &Operator, output: Output) -> Result<()> {
         ["ELECTION", "LEADER", "AGE", "TOKEN", "STATUS"],
         leaders.iter().map(row),
     );
+    let if_empty = format!("{}; {VOTES_UNLISTED}", none(operator, "leaders"));
     output
         .optional(&["STATUS"])
-        .table(&leaders, header, rows, &none(operator, "leaders"))
+        .table(&leaders, header, rows, &if_empty)
 }
 
 fn row(lease: &Lease) -> [String; 5] {

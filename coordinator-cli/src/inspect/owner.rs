@@ -75,8 +75,7 @@ impl LeaderOf {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let Some(leader) = operator.leader_of(&self.election).await? else {
             let leaders = fleet::leaders(operator).await?;
-            let names = leaders.iter().map(|it| &it.name);
-            return Err(fleet::unknown(operator, "leader of", &self.election, names));
+            return Err(fleet::no_leader(operator, &self.election, &leaders));
         };
         self.format
             .print(["ELECTION", "LEADER"], self.election, None, &leader)

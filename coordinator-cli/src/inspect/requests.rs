@@ -10,7 +10,7 @@ use coordinator_node::__private::sends_through_store;
 use coordinator_node::{Operator, TransferError};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fleet::{self, part, unknown};
+use super::fleet::{self, part};
 use super::output::print;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -82,8 +82,7 @@ impl<'a> Term<'a> {
             });
         }
         let leaders = fleet::leaders(operator).await?;
-        let names = leaders.iter().map(|it| &*it.name);
-        Err(unknown(operator, "leader of", election, names))
+        Err(fleet::no_leader(operator, election, &leaders))
     }
 
     /// Repeats the request until the term ends, and returns the next leader.
