@@ -8,6 +8,7 @@ mod messages;
 mod metrics;
 mod programs;
 mod samples;
+mod shard_hash;
 
 use std::collections::BTreeMap;
 use std::error::Error;
