@@ -4,7 +4,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 import { ROOT, setting, test, unique, until } from './support/harness.mjs'
-import { POSTGRES, postgresClient } from './support/stores.mjs'
+import { POSTGRES, postgresClient, REDIS, useRedis } from './support/stores.mjs'
 
 const MANUAL = join(ROOT, '../../docs')
 
@@ -41,13 +41,17 @@ async function useDatabase(t, setup) {
 
 for (const { name, source, prints, exits, setup } of programs()) {
   const needsDatabase = source.includes('DATABASE_URL')
-  test(`${name} prints "${prints}"`, needsDatabase ? POSTGRES : {}, async t => {
+  const needsRedis = source.includes('REDIS_URL')
+  const needs = (needsDatabase && POSTGRES) || (needsRedis && REDIS) || {}
+  test(`${name} prints "${prints}"`, needs, async t => {
     if (needsDatabase) await useDatabase(t, setup)
+    if (needsRedis) await useRedis(t)
     // Inside the project, the program can import its dependencies.
     const directory = t.directory(ROOT)
     writeFileSync(join(directory, 'program.mjs'), source)
     const members = source.includes('MEMBER') ? ['a', 'b'] : ['a']
-    const children = members.map(MEMBER => t.spawn(['program.mjs'], { MEMBER }, directory))
+    const env = needsRedis ? { REDIS_URL: t.url } : {}
+    const children = members.map(MEMBER => t.spawn(['program.mjs'], { ...env, MEMBER }, directory))
     await until(() => children.some(child => child.lines.some(line => line.includes(prints))))
     if (exits) assert.equal(await children[0].exited, 0)
   })

@@ -57,6 +57,8 @@ def test_the_program_prints_what_its_mark_says(
     env = dict(os.environ)
     if "DATABASE_URL" in example.source:
         env["DATABASE_URL"] = request.getfixturevalue("database_url")
+    if "REDIS_URL" in example.source:
+        env["REDIS_URL"] = request.getfixturevalue("redis_url")
     processes = [
         python("-c", example.source, cwd=tmp_path, env={**env, "MEMBER": member})
         for member in (["a", "b"] if "MEMBER" in example.source else ["a"])

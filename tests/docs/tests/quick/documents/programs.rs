@@ -11,7 +11,7 @@ use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 use std::{env, thread};
 
-use coordinator_harness::postgres;
+use coordinator_harness::{Redis, postgres};
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
 use crate::documents::TestResult;
@@ -51,6 +51,9 @@ fn check(
     command.args([&format!("{module}::runs"), "--exact", "--nocapture"]);
     let directory = tempfile::tempdir()?;
     command.env(IS_CHILD, "1").current_dir(&directory);
+    if source.contains("REDIS_URL") {
+        return run_on_redis(&mut command, source, mark);
+    }
     if !source.contains("DATABASE_URL") {
         return run(&mut command, source, mark);
     }
@@ -65,6 +68,15 @@ fn check(
         .and_then(|()| run(command.env("DATABASE_URL", &url), source, mark));
     execute(&server, &format!("drop database {name} with (force)"))?;
     result
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn run_on_redis(command: &mut Command, source: &str, mark: &str) -> TestResult {
+    let Some(server) = Redis::start(&[]).await? else {
+        return Ok(());
+    };
+    let url = format!("{}?trust_empty_store=true", server.url());
+    run(command.env("REDIS_URL", url), source, mark)
 }
 
 fn run(command: &mut Command, source: &str, mark: &str) -> TestResult {
