@@ -87,17 +87,23 @@ pub enum Start {
 
 /// The error returned when a subscription asks a non-durable bus to replay messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{given} requires a durable bus; use `Start::Now`, or add `spill=always` to the Postgres \
-     URL or `durable=true` to the Redis URL"
-)]
+#[error("{given} requires a durable bus; use `Start::Now`, or {remedy}")]
 pub struct NotDurable {
     given: &'static str,
+    remedy: &'static str,
 }
 
 impl Start {
     /// Returns an error unless this is [`Start::Now`]. Non-durable buses call this in `subscribe`.
     pub fn must_be_now(&self) -> Result<(), BusError> {
+        self.__must_be_now_or(
+            "add `spill=always` to the Postgres URL or `durable=true` to the Redis URL",
+        )
+    }
+
+    /// Like [`Start::must_be_now`], with other advice in the error. Not part of the public API.
+    #[doc(hidden)]
+    pub fn __must_be_now_or(&self, remedy: &'static str) -> Result<(), BusError> {
         let given = match self {
             Self::Now => return Ok(()),
             Self::After(_) => "`Start::After`",
@@ -106,7 +112,7 @@ impl Start {
         Err(BusError::rejected(
             "subscribe to",
             Topic::new("*"),
-            NotDurable { given },
+            NotDurable { given, remedy },
         ))
     }
 }

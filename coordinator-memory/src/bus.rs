@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{Frame, MemberId, Topic};
+use tokio::sync::Notify;
 
 use crate::feed_queue::{FeedQueue, Limits};
 use crate::link_state::LinkState;
@@ -22,6 +23,8 @@ pub(crate) struct Bus {
     routes: Mutex<Routes>,
     /// Whether the server is stopped.
     stopped: AtomicBool,
+    /// Wakes durable feeds when the log has grown.
+    pub(crate) appended: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -38,6 +41,8 @@ struct Subscriber {
     queue: Arc<FeedQueue>,
     link: Arc<LinkState>,
     process: Weak<PauseSwitch>,
+    /// Whether the subscriber gets stored frames from the log instead of its queue.
+    reads_log: bool,
 }
 
 impl Bus {
@@ -46,6 +51,7 @@ impl Bus {
             limits,
             routes: Mutex::default(),
             stopped: AtomicBool::new(false),
+            appended: Notify::new(),
         }
     }
 
@@ -85,6 +91,7 @@ impl Bus {
         topics: BTreeSet<Topic>,
         link: Arc<LinkState>,
         process: &Arc<PauseSwitch>,
+        reads_log: bool,
     ) -> (FeedId, Arc<FeedQueue>) {
         let queue = Arc::new(FeedQueue::new(self.limits));
         let mut routes = self.routes.lock();
@@ -98,6 +105,7 @@ impl Bus {
             queue: queue.clone(),
             link,
             process: Arc::downgrade(process),
+            reads_log,
         };
         routes.feeds.insert(id, subscriber);
         drop(routes);
@@ -121,11 +129,12 @@ impl Bus {
         }
     }
 
-    pub(crate) fn publish(&self, batch: &[Frame], from: &LinkState) {
+    /// `is_durable` is set if the publisher has also stored the frames (U20).
+    pub(crate) fn publish(&self, batch: &[Frame], from: &LinkState, is_durable: bool) {
         let routes = self.routes.lock();
         for subscriber in routes.subscribers_of(batch) {
             if !routes.is_partitioned(&from.name, &subscriber.link.name) {
-                subscriber.send(batch, from);
+                subscriber.send(batch, from, is_durable);
             }
         }
     }
@@ -150,12 +159,16 @@ impl Routes {
 
 impl Subscriber {
     /// Queues the frames that match this subscription, sampling faults per frame.
-    fn send(&self, batch: &[Frame], from: &LinkState) {
+    fn send(&self, batch: &[Frame], from: &LinkState, is_durable: bool) {
         let (faults, random) = (self.link.faults(), &self.link.random);
         let publisher_delay = from.faults().delay;
         let mut delayed = Vec::with_capacity(batch.len());
         for frame in batch {
-            if !self.topics.contains(&frame.topic) || random.chance(faults.bus_loss) {
+            let comes_from_log = is_durable && self.reads_log && !frame.topic.is_channel();
+            if comes_from_log
+                || !self.topics.contains(&frame.topic)
+                || random.chance(faults.bus_loss)
+            {
                 continue;
             }
             let copies = 1 + usize::from(random.chance(faults.duplicate));

@@ -25,6 +25,8 @@ pub(crate) struct Connection {
     pub(crate) link: Arc<LinkState>,
     pub(crate) process: Arc<SimProcess>,
     pub(crate) witness: Arc<Witness>,
+    /// Whether the bus writes to the log and reads from it.
+    pub(crate) is_durable: bool,
 }
 
 impl Connection {

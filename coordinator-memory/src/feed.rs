@@ -1,18 +1,29 @@
 //! The client side of the bus: publishing and feeds.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use coordinator_backend_kit::{StoreError, check_batch, check_topic};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
 };
+use tokio::time::{Instant, sleep_until};
 
 use crate::bus::FeedId;
 use crate::connection::Connection;
 use crate::faults::{Failure, Faults};
 use crate::feed_queue::FeedQueue;
+use crate::link_state::LinkState;
+use crate::log_reader::{BadCursor, LogReader};
 use crate::process::PauseSwitch;
 use crate::server::Server;
+
+/// The bindings replace the last clause, which only applies to Rust.
+const MAKE_DURABLE: &str = "make the memory store durable: add `durable=true` (`spill=always` for \
+                            Postgres) to the node's URL, or use `MemoryStore::connect_durable`";
+
+/// How many events a durable feed fetches in one simulated request.
+const EVENTS_PER_READ: usize = 256;
 
 #[async_trait]
 impl ClusterBus for Connection {
@@ -26,7 +37,10 @@ impl ClusterBus for Connection {
         let faults = self.reach_bus().await.map_err(failed)?;
         let delivery = faults.draw_publish(&self.link.random);
         if !delivery.request_lost {
-            self.server.bus.publish(batch, &self.link);
+            if self.is_durable {
+                self.store(batch);
+            }
+            self.server.bus.publish(batch, &self.link, self.is_durable);
         }
         if delivery.request_lost || delivery.reply_lost {
             return Err(failed(self.reply_timeout().await));
@@ -35,7 +49,12 @@ impl ClusterBus for Connection {
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        start.must_be_now()?;
+        if topics.iter().any(Topic::is_channel) {
+            start.__must_be_now_or("use a topic, because a channel's messages aren't stored")?;
+        }
+        if !self.is_durable {
+            start.__must_be_now_or(MAKE_DURABLE)?;
+        }
         let any = topics.first().cloned().unwrap_or(Topic::new("*"));
         for topic in topics {
             check_topic("subscribe to", topic)?;
@@ -43,21 +62,38 @@ impl ClusterBus for Connection {
         let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
         self.reach_bus().await.map_err(failed)?;
         let topics = topics.iter().cloned().collect();
+        let reader = self.is_durable.then(|| self.log_reader(&topics, &start));
+        let reader = reader
+            .transpose()
+            .map_err(|bad| BusError::rejected("subscribe to", &any, bad))?;
         let (link, process) = (self.link.clone(), self.process.pause_switch.clone());
-        let (id, queue) = self.server.bus.subscribe(topics, link, &process);
-        Ok(Box::new(MemoryFeed {
+        let (id, queue) = self
+            .server
+            .bus
+            .subscribe(topics, link, &process, self.is_durable);
+        let live = MemoryFeed {
             id,
             queue,
             server: self.server.clone(),
             process,
+        };
+        let Some(reader) = reader else {
+            return Ok(Box::new(live));
+        };
+        Ok(Box::new(DurableFeed {
+            live,
+            link: self.link.clone(),
+            reader,
+            fetched: VecDeque::new(),
+            arrival: Instant::now(),
         }))
     }
 
     fn capabilities(&self) -> Capabilities {
-        match self.server.settings.payload_limit {
-            Some(limit) => Capabilities::new().payload_limit(limit),
-            None => Capabilities::new(),
-        }
+        let mut capabilities = Capabilities::new();
+        capabilities.durable = self.is_durable;
+        capabilities.payload_limit = self.server.settings.payload_limit;
+        capabilities
     }
 }
 
@@ -70,6 +106,24 @@ impl Connection {
             return Err(Failure::Cut.into());
         }
         Ok(faults)
+    }
+
+    /// Appends the frames to the log. As on real stores, messages on channels aren't stored.
+    fn store(&self, batch: &[Frame]) {
+        let mut state = self.server.state.lock();
+        state.sweep_log(self.server.settings.retention);
+        for frame in batch.iter().filter(|frame| !frame.topic.is_channel()) {
+            state.store_message(frame);
+        }
+        drop(state);
+        self.server.bus.appended.notify_waiters();
+    }
+
+    fn log_reader(&self, topics: &BTreeSet<Topic>, start: &Start) -> Result<LogReader, BadCursor> {
+        let settings = &self.server.settings;
+        let mut state = self.server.state.lock();
+        state.sweep_log(settings.retention);
+        LogReader::new(topics.clone(), start, settings, &state.data)
     }
 }
 
@@ -94,5 +148,61 @@ impl Feed for MemoryFeed {
 impl Drop for MemoryFeed {
     fn drop(&mut self) {
         self.server.bus.unsubscribe(self.id);
+    }
+}
+
+/// Reads stored messages from the log (U10).
+#[derive(Debug)]
+struct DurableFeed {
+    /// Yields connection events and the messages that aren't stored (U20).
+    live: MemoryFeed,
+    link: Arc<LinkState>,
+    reader: LogReader,
+    fetched: VecDeque<FeedEvent>,
+    /// When the fetched events reach the member.
+    arrival: Instant,
+}
+
+#[async_trait]
+impl Feed for DurableFeed {
+    async fn next(&mut self) -> Option<FeedEvent> {
+        let server = self.live.server.clone();
+        loop {
+            self.live.process.until_running().await;
+            // Register before reading, so that a concurrent message isn't missed.
+            let appended = server.bus.appended.notified();
+            let is_connected = self.live.queue.is_connected();
+            if is_connected && self.fetched.is_empty() {
+                self.fetch();
+            }
+            let has_events = is_connected && !self.fetched.is_empty();
+            tokio::select! {
+                biased;
+                event = self.live.queue.next() => return event,
+                () = wait_until(self.arrival), if has_events => return self.fetched.pop_front(),
+                () = appended => {}
+            }
+        }
+    }
+}
+
+impl DurableFeed {
+    fn fetch(&mut self) {
+        let server = &self.live.server;
+        let mut state = server.state.lock();
+        state.sweep_log(server.settings.retention);
+        let events = std::iter::from_fn(|| self.reader.next(&state.data));
+        self.fetched.extend(events.take(EVENTS_PER_READ));
+        drop(state);
+        if !self.fetched.is_empty() {
+            self.arrival = Instant::now() + self.link.random.delay(self.link.faults().delay);
+        }
+    }
+}
+
+/// Unlike a timer, this is ready immediately if the time has come.
+async fn wait_until(time: Instant) {
+    if time > Instant::now() {
+        sleep_until(time).await;
     }
 }

@@ -103,6 +103,10 @@ impl FeedQueue {
         self.changed.notify_one();
     }
 
+    pub(crate) fn is_connected(&self) -> bool {
+        !self.state.lock().disconnected
+    }
+
     pub(crate) fn close(&self) {
         self.state.lock().closed = true;
         self.changed.notify_one();

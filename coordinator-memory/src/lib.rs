@@ -70,6 +70,7 @@
 //! | Kill a process | [`Link::crash`] |
 //! | Make a member's clock drift or jump | [`Link::clock_rate`], [`Link::clock_jump`], [`Link::wall_step`] |
 //! | Partition the bus | [`MemoryStore::partition`] |
+//! | Delete durable messages before they are read | [`MemoryStore::expire_messages`] |
 //! | Stop or restart the store | [`MemoryStore::stop`], [`MemoryStore::start`], [`MemoryStore::restart`] |
 //! | Wipe the store | [`MemoryStore::forget_everything`] |
 //! | Fail over to a stale replica | [`MemoryStore::replica`], [`MemoryStore::fail_over`] |
@@ -104,6 +105,11 @@
 //! assert_eq!(store.history().len(), 1, "the lease was granted only once");
 //! # });
 //! ```
+//!
+//! # Durable messages
+//!
+//! The bus is best effort by default. Use [`MemoryStore::connect_durable`] instead of `connect` to
+//! test code that replays messages or resumes from a cursor.
 //!
 //! # Time
 //!
@@ -150,6 +156,7 @@
 //! - [`feed_limit`](MemoryStoreBuilder::feed_limit) caps each feed's queue, by default at 65,536
 //!   messages or 64 MiB plus one batch. Further messages are dropped and reported as a gap.
 //!   Publishers never wait for subscribers.
+//! - Durable messages are kept for [`retention`](MemoryStoreBuilder::retention), 24 hours by default.
 //! - [`history`](MemoryStoreBuilder::history) bounds the number of entries in the history.
 
 // Rule IDs in comments, such as T1, are defined in docs/internals/protocols.md.
@@ -167,6 +174,8 @@ mod home_runtime;
 mod leases;
 mod link;
 mod link_state;
+mod log;
+mod log_reader;
 mod members;
 mod notifier;
 mod observe;
@@ -177,6 +186,7 @@ mod state;
 mod store;
 mod store_data;
 mod time;
+mod url;
 mod wait_for_turn;
 mod wait_queues;
 mod witness;
@@ -187,3 +197,9 @@ pub use link::Link;
 pub use observe::Observed;
 pub use store::{MemoryStore, MemoryStoreBuilder};
 pub use store_data::Replica;
+
+/// Internals for the other Coordinator crates. Not part of the API.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::url::{is_durable, store_name};
+}

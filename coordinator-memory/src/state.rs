@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use coordinator_core::rules::{LEASE_RETENTION, RequestContext};
 use coordinator_core::{
-    Key, LOSSLESS_QUARANTINE, MemoryId, Moment, QuarantineCause, QuarantineStatus, StoreStatus,
-    StoreTime,
+    Frame, Key, LOSSLESS_QUARANTINE, MemoryId, Moment, QuarantineCause, QuarantineStatus,
+    StoreStatus, StoreTime,
 };
 
 use crate::history::{Entry, Event, History};
@@ -145,6 +145,25 @@ impl State {
         for (key, token) in removed.into_iter().filter(|(_, token)| token.get() > 0) {
             self.observe(|| Event::LeaseRemoved { key, token });
         }
+    }
+
+    /// Adds a durable message to the log.
+    pub(crate) fn store_message(&mut self, frame: &Frame) {
+        let now = self.log_time();
+        self.data.log.append(frame, now);
+    }
+
+    /// Deletes the durable messages that are older than `retention`. As with leases, requests
+    /// trigger this.
+    pub(crate) fn sweep_log(&mut self, retention: Duration) {
+        if let Some(cutoff) = self.log_time().checked_sub(retention) {
+            self.data.log.delete_until(cutoff);
+        }
+    }
+
+    /// Returns the time that ages messages. Unlike the date, it never goes back.
+    fn log_time(&self) -> Duration {
+        self.clock.elapsed().saturating_add(self.skipped)
     }
 
     /// Sets the wall clock back, and caps every expiry at one TTL from the new time (R3).

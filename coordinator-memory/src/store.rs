@@ -58,6 +58,7 @@ impl MemoryStore {
                 start_time: WALL_CLOCK_START,
                 max_ttl: MAX_TTL,
                 lease_retention: LEASE_RETENTION,
+                retention: Duration::from_hours(24),
                 trust_empty_store: false,
                 history: 16 * 1024,
                 observer: None,
@@ -76,11 +77,24 @@ impl MemoryStore {
     /// The backend includes all five traits, the member's clock, an executor and a random seed.
     /// Connecting again with the same name starts another process for that member.
     pub fn connect(&self, name: impl Into<MemberId>) -> Backend {
-        self.connect_as(&name.into())
+        self.connect_as(&name.into(), false)
+    }
+
+    /// Like [`connect`](Self::connect), but with a durable bus, as with `spill=always` on Postgres.
+    ///
+    /// The member's messages are stored for the [`retention`](MemoryStoreBuilder::retention) period,
+    /// and it can subscribe from a cursor or from the oldest message. It still exchanges messages
+    /// with members that aren't durable, but theirs aren't stored.
+    ///
+    /// A durable subscriber reads stored messages from the log. It catches up after a disconnect,
+    /// and partitions and faults that drop, repeat or reorder messages don't affect it. To cause a
+    /// gap, call [`expire_messages`](Self::expire_messages).
+    pub fn connect_durable(&self, name: impl Into<MemberId>) -> Backend {
+        self.connect_as(&name.into(), true)
     }
 
     // This isn't generic, so that the caller's crate doesn't compile the whole backend.
-    fn connect_as(&self, name: &MemberId) -> Backend {
+    fn connect_as(&self, name: &MemberId, is_durable: bool) -> Backend {
         let link = self.server.link(name.clone());
         let (process, count) = link.start();
         let seed = derive_seed(self.server.settings.seed, name.as_str(), count);
@@ -92,6 +106,7 @@ impl MemoryStore {
             server: self.server.clone(),
             link,
             process: process.clone(),
+            is_durable,
         };
         let parts = StoreAdapter::new(connection.clone(), self.server.clone());
         Backend {
@@ -128,7 +143,7 @@ impl MemoryStore {
         self.start();
     }
 
-    /// Restarts the server with no leases, members, assignments or checkpoints, and a new identity.
+    /// Restarts the server with no data and a new identity.
     ///
     /// Holders may still be relying on the lost leases, so the store grants no new ones for
     /// `max_ttl`, unless [`MemoryStoreBuilder::trust_empty_store`] is set.
@@ -164,7 +179,7 @@ impl MemoryStore {
     /// timer. Members notice within 2 s.
     ///
     /// As after an outage, a schedule only runs for the latest due time that has passed. To see
-    /// every run, skip one period at a time.
+    /// every run, skip one period at a time. Durable messages also age by `duration`.
     pub fn skip_ahead(&self, duration: Duration) {
         self.server.skip_ahead(duration);
     }
@@ -225,6 +240,12 @@ impl MemoryStore {
         expired
     }
 
+    /// Deletes all durable messages, as if their retention period had passed. A subscriber that
+    /// hasn't received them gets a gap, as does one that resumes from an earlier cursor.
+    pub fn expire_messages(&self) {
+        self.server.state.lock().sweep_log(Duration::ZERO);
+    }
+
     /// Returns the remaining quarantine time after data loss, if any.
     pub fn quarantine(&self) -> Option<Duration> {
         self.server.state.lock().quarantine()
@@ -281,6 +302,12 @@ impl MemoryStoreBuilder {
     /// regardless. Default: 2 minutes.
     pub fn lease_retention(mut self, retention: Duration) -> Self {
         self.settings.lease_retention = retention;
+        self
+    }
+
+    /// Sets how long [durable messages](MemoryStore::connect_durable) are kept. Default: 24 hours.
+    pub fn retention(mut self, retention: Duration) -> Self {
+        self.settings.retention = retention;
         self
     }
 

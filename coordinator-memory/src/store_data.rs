@@ -11,6 +11,7 @@ use coordinator_core::{
     Versions,
 };
 
+use crate::log::Log;
 use crate::time::millis;
 
 /// A point in the store's history (I10).
@@ -35,6 +36,7 @@ pub(crate) struct StoreData {
     version_floor: Version,
     pub(crate) assignments: BTreeMap<(Group, Keyspace), AssignmentRecord>,
     pub(crate) checkpoints: BTreeMap<(Group, Keyspace, ShardId), CheckpointRecord>,
+    pub(crate) log: Log,
 }
 
 impl StoreData {
@@ -114,6 +116,7 @@ impl StoreData {
         for group in self.groups.values_mut() {
             group.raise_versions(self.version_floor);
         }
+        self.log.last = self.log.last.max(former.log.last);
         self.leases
             .values_mut()
             .for_each(LeaseRecord::mark_inherited);

@@ -174,6 +174,8 @@ pub use node::builder::NodeBuilder;
 pub use node::connect::connect;
 pub use node::drain_guard::DrainGuard;
 pub use node::health::{Health, MembershipHealth};
+#[cfg(feature = "memory")]
+pub use node::memory_stores::memory_store;
 pub use node::operator::Operator;
 pub use placement::{Change, Move, Owner, Placement, PlacementError, StartPositions};
 pub use runtime::active_work::FailingShard;

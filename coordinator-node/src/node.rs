@@ -6,7 +6,7 @@ pub(crate) mod drain_guard;
 pub(crate) mod health;
 pub(crate) mod inner;
 #[cfg(feature = "memory")]
-mod memory_stores;
+pub(crate) mod memory_stores;
 pub(crate) mod operator;
 pub(crate) mod shown_url;
 

@@ -17,6 +17,8 @@ mod calendar;
 mod clockless;
 mod closures;
 mod draining;
+mod durable_messages;
+mod durable_recipes;
 mod election;
 mod errors;
 #[cfg(feature = "export")]

@@ -15,6 +15,16 @@ fn fixture() -> Fixture<Backend> {
         .expect_skips([Skip::NotDurable, Skip::NoSecondProcess])
 }
 
+/// Runs the memory backend with a durable bus, in virtual time with all faults.
+fn durable_memory() -> Fixture<Backend> {
+    let stores = Stores::durable();
+    let connections = stores.clone();
+    Fixture::from(async move |namespace: &str| connections.connect(namespace))
+        .faults(stores)
+        .virtual_time()
+        .expect_skips([Skip::Durable, Skip::NoSecondProcess])
+}
+
 /// Runs the memory backend in real time without faults, like an external server.
 fn memory_in_real_time() -> Fixture<Backend> {
     let stores = Stores::default();
@@ -24,4 +34,5 @@ fn memory_in_real_time() -> Fixture<Backend> {
 }
 
 coordinator_conformance::backend!(in_virtual_time, fixture());
+coordinator_conformance::cluster_bus!(durable, durable_memory().bus());
 coordinator_conformance::backend!(in_real_time, memory_in_real_time());

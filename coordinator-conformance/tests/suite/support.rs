@@ -15,6 +15,7 @@ const PAYLOAD_LIMIT: usize = 300_000;
 pub(crate) struct Stores {
     places: Arc<Mutex<BTreeMap<String, Namespace>>>,
     defects: Defects,
+    is_durable: bool,
 }
 
 /// Contract violations that a test can enable.
@@ -40,6 +41,13 @@ impl Stores {
     pub(crate) fn defective(defects: Defects) -> Self {
         Self {
             defects,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn durable() -> Self {
+        Self {
+            is_durable: true,
             ..Self::default()
         }
     }
@@ -71,7 +79,11 @@ impl Stores {
         self.with(namespace, |place| {
             let name = link_name(place.connections);
             place.connections += 1;
-            place.store.connect(name)
+            if self.is_durable {
+                place.store.connect_durable(name)
+            } else {
+                place.store.connect(name)
+            }
         })
     }
 

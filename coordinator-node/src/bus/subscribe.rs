@@ -99,7 +99,8 @@ impl<T: Payload> Subscribe<T> {
             .map_err(|ended| rejected(ended.into()))?;
         self.topic.check().map_err(|bad| rejected(bad.into()))?;
         if self.topic.is_channel() {
-            self.start.must_be_now()?;
+            let remedy = "use a topic, because a channel's messages aren't stored";
+            self.start.__must_be_now_or(remedy)?;
             if self.others_only {
                 return Err(rejected(UnknownSender.into()));
             }

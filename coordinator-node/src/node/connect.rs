@@ -14,6 +14,7 @@ use crate::runtime::opened_store::StoreHandle;
 /// |---|---|---|
 /// | `memory:` | An in-process store that lasts as long as the runtimes that connect to it. In a test binary, each test has its own. | `memory` |
 /// | `memory:name` | An in-process store, shared by all connections with the same name, on any thread or runtime. | `memory` |
+/// | `memory:?durable=true`, `memory:name?durable=true` | The same stores, with durable messages. `spill=always` has the same effect. | `memory` |
 /// | `sqlite:fleet.db` | A file shared by processes on one machine. See `SqliteConfig` for parameters such as `?takeover=wait-out`. | `sqlite` |
 /// | `postgres://user@host/database`, `host=… dbname=…` | A schema in a Postgres database. See `PostgresConfig::from_url` for parameters such as `?schema=billing&takeover=wait-out`. | `postgres` |
 /// | `redis://:password@host`, `valkey://host`, `rediss:` (TLS), `redis-sentinel:`, `redis-cluster:` | A namespace in Redis or Valkey. See `RedisConfig::from_url` for parameters such as `?namespace=billing`. | `redis`, or `redis-fred` for `client=fred` |
@@ -70,7 +71,7 @@ pub(crate) fn connect_store(
         };
         match feature {
             #[cfg(feature = "memory")]
-            "memory" => Ok((super::memory_stores::connect(&url["memory:".len()..]), None)),
+            "memory" => Ok((super::memory_stores::connect(url), None)),
             _ if feature != "memory" && NoRuntime::check().is_err() => {
                 Err(ConnectError::Rejected {
                     url: only_scheme(url),

@@ -12,6 +12,7 @@ use std::thread::{self, ThreadId};
 use coordinator_backend_kit::__private::is_time_virtual;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::Backend;
+use coordinator_memory::__private::{is_durable, store_name};
 use coordinator_memory::MemoryStore;
 use tokio::runtime::{Handle, Id};
 
@@ -32,18 +33,43 @@ struct RuntimeEntry {
     store: Weak<Store>,
 }
 
-/// Connects to the store at `memory:NAME`, creating it if necessary.
-pub(super) fn connect(name: &str) -> Backend {
-    let store = match Handle::try_current() {
+/// Returns the store behind a `memory:` URL, and creates it if necessary. Returns `None` for any
+/// other URL.
+///
+/// Use it to inject faults into code that connects by URL. For the unnamed store, call this inside
+/// the test's runtime.
+///
+/// ```
+/// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+/// let store = coordinator_node::memory_store("memory:?durable=true").expect("a memory URL");
+/// store.expire_messages();
+/// # });
+/// ```
+pub fn memory_store(url: &str) -> Option<MemoryStore> {
+    Some(find_or_create(&store_name(url)?).memory.clone())
+}
+
+/// Connects to the store at a `memory:` URL, creating it if necessary.
+pub(super) fn connect(url: &str) -> Backend {
+    let store = find_or_create(&store_name(url).unwrap_or_default());
+    let number = store.connections.fetch_add(1, Ordering::Relaxed) + 1;
+    let link = format!("connection-{number}");
+    if is_durable(url) {
+        store.memory.connect_durable(link)
+    } else {
+        store.memory.connect(link)
+    }
+}
+
+fn find_or_create(name: &str) -> Arc<Store> {
+    match Handle::try_current() {
         Ok(runtime) if name.is_empty() => unnamed(&runtime),
         Ok(_) | Err(_) => {
             let mut stores = NAMED.lock();
             let entry = stores.entry(name.to_owned());
             entry.or_insert_with(Store::new).clone()
         }
-    };
-    let number = store.connections.fetch_add(1, Ordering::Relaxed) + 1;
-    store.memory.connect(format!("connection-{number}"))
+    }
 }
 
 impl Store {

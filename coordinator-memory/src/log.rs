@@ -1,0 +1,70 @@
+//! The log that stores durable messages.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use coordinator_core::{Frame, FrameKind, Instance, Topic};
+
+/// Messages are numbered from 1 across all topics, in the order in which they were published.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Log {
+    /// The number of the latest message, even if it has been deleted or lost.
+    pub(crate) last: u64,
+    topics: BTreeMap<Topic, TopicLog>,
+    /// The time and topic of every retained message, oldest first.
+    arrivals: VecDeque<(Duration, Topic)>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct TopicLog {
+    messages: VecDeque<(u64, Frame)>,
+    /// The number of the latest deleted message (U14).
+    floor: u64,
+    /// The latest sequence number of each stream.
+    sequences: BTreeMap<(Instance, u64), u64>,
+}
+
+impl Log {
+    /// Stores a frame, unless it is a retry of one that was already stored (U2).
+    pub(crate) fn append(&mut self, frame: &Frame, now: Duration) {
+        let topic = self.topics.entry(frame.topic.clone()).or_default();
+        if frame.kind == FrameKind::Message && frame.stream != 0 {
+            let stream = (frame.instance, frame.stream);
+            if topic.sequences.get(&stream) >= Some(&frame.sequence) {
+                return;
+            }
+            topic.sequences.insert(stream, frame.sequence);
+        }
+        self.last += 1;
+        topic.messages.push_back((self.last, frame.clone()));
+        self.arrivals.push_back((now, frame.topic.clone()));
+    }
+
+    /// Deletes the messages that were stored at or before `cutoff`, in order (U14).
+    pub(crate) fn delete_until(&mut self, cutoff: Duration) {
+        while let Some((_, name)) = self.arrivals.pop_front_if(|(at, _)| *at <= cutoff) {
+            if let Some(topic) = self.topics.get_mut(&name)
+                && let Some((number, _)) = topic.messages.pop_front()
+            {
+                topic.floor = number;
+            }
+        }
+    }
+
+    /// Returns the number of the latest message that was deleted from any of the topics.
+    pub(crate) fn floor(&self, topics: &BTreeSet<Topic>) -> u64 {
+        let logs = topics.iter().filter_map(|name| self.topics.get(name));
+        logs.map(|topic| topic.floor).max().unwrap_or(0)
+    }
+
+    /// Returns the topics' first message with a number above `after`.
+    pub(crate) fn next(&self, topics: &BTreeSet<Topic>, after: u64) -> Option<&(u64, Frame)> {
+        topics
+            .iter()
+            .filter_map(|name| {
+                let messages = &self.topics.get(name)?.messages;
+                messages.get(messages.partition_point(|(number, _)| *number <= after))
+            })
+            .min_by_key(|(number, _)| *number)
+    }
+}
