@@ -1,10 +1,11 @@
 //! Starts the node, either right away or in the background.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::trust_extra_roots;
 use coordinator_node::__private::{generate_name, hold_leases, with_generated_name};
+use coordinator_node::memory::MemoryStore;
 use coordinator_node::{Credentials, MemberId, Node, NodeBuilder};
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use serde::Deserialize;
@@ -35,6 +36,7 @@ pub(crate) struct Connection {
     state: watch::Sender<State>,
     /// Keeps requests in order while they wait for the first attempt.
     queue: Mutex<()>,
+    memory: OnceLock<MemoryStore>,
 }
 
 #[derive(Deserialize)]
@@ -48,6 +50,7 @@ impl Connection {
         Self {
             state: watch::Sender::new(State::Connecting(None)),
             queue: Mutex::default(),
+            memory: OnceLock::new(),
         }
     }
 
@@ -64,6 +67,9 @@ impl Connection {
         let generated = generate_name().map_err(|error| Error::new(Kind::Unavailable, error))?;
         let id = options.member.as_deref().unwrap_or(generated.as_str());
         let description = json!({"id": id, "group": options.group});
+        if let Some(store) = memory::store(&options.url) {
+            self.memory.get_or_init(|| store);
+        }
         let is_background = options.background == Some(true);
         let start = move || {
             let builder = builder(options.clone(), generated.clone(), (&callbacks, owner));
@@ -119,6 +125,13 @@ impl Connection {
         self.state.borrow().clone()
     }
 
+    /// Returns the node's memory store, or fails if it has another kind.
+    pub(crate) fn memory(&self) -> Result<&MemoryStore, Error> {
+        let message = "this test helper requires a node with a `memory:` URL";
+        let store = self.memory.get();
+        store.ok_or_else(|| Error::new(Kind::Invalid, message))
+    }
+
     /// Returns the node, or fails if it hasn't started.
     pub(crate) fn now(&self) -> Result<Node, Error> {
         match self.state() {
@@ -170,10 +183,11 @@ fn builder(
     generated: MemberId,
     (callbacks, owner): (&Arc<Callbacks>, Handle),
 ) -> NodeBuilder {
+    let memory = memory::connect(&options);
     let builder = hold_leases(with_generated_name(Node::builder(options.group), generated));
-    let is_memory = options.url.starts_with("memory:");
-    let builder = match options.url.strip_prefix("memory:") {
-        Some(name) => builder.backend(memory::connect(name)),
+    let is_memory = memory.is_some();
+    let builder = match memory {
+        Some(backend) => builder.backend(backend),
         None => builder.url(options.url),
     };
     let mut builder = configure!(

@@ -121,6 +121,8 @@ pub(crate) enum Call {
     },
     /// Returns the next step in fencing the user's transaction. `fence.rs` defines the steps.
     Fence(Fence),
+    /// Deletes the memory store's durable messages, for a test.
+    ExpireMessages,
     /// Ends the leases of the named lock or service, for a test.
     LoseLease {
         name: String,
@@ -139,6 +141,8 @@ pub(crate) enum Call {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Connect {
     pub(crate) url: String,
+    /// The application's own URL, if a test has replaced it. It decides whether the bus is durable.
+    pub(crate) replaced_url: Option<String>,
     pub(crate) group: String,
     pub(crate) member: Option<String>,
     pub(crate) metadata: Option<BTreeMap<String, String>>,

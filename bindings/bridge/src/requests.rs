@@ -148,6 +148,7 @@ pub(crate) fn call(session: &Arc<Session>, call: Call) -> Result<Value, Error> {
         Call::Owns { lease, key } => held(lease)?.owns(&key)?.into(),
         Call::TokenOf { lease, name } => held(lease)?.part(&name)?.token.get().into(),
         Call::Fence(it) => json!(fence::step(&*held(it.lease)?, &it, &session.fenced)?),
+        Call::ExpireMessages => session.connection.memory()?.expire_messages().into(),
         Call::LoseLease { name } => session.leases.lose(&name)?.into(),
         Call::Members => match session.connection.state() {
             State::Connecting(_) => json!([]),

@@ -102,6 +102,7 @@ export function withOptionNames(message: string): string {
   return message
     .replace(/`Start::(Oldest|After)`/, 'the `start` option')
     .replace('use `Start::Now`', 'omit it')
+    .replace('use `MemoryStore::connect_durable`', 'pass `durable: true` to `testNode`')
     .replace(RUST_OPTION, name => name.replace(/_./g, match => match.slice(1).toUpperCase()))
 }
 

@@ -14,17 +14,20 @@ export interface TestOptions {
    * Defaults to `true`. Most unit tests should turn it off.
    */
   fireSchedules?: boolean
+  /** Whether messages are stored, as with `spill=always` on Postgres. Defaults to `false`. */
+  durable?: boolean
 }
 
 /** Returns the URL of a new, empty memory store. There, `fence` only checks the lease. */
-export function testUrl({ fireSchedules = true }: TestOptions = {}): string {
-  return (fireSchedules ? 'memory:test-' : MANUAL_STORE) + randomUUID()
+export function testUrl({ fireSchedules = true, durable = false }: TestOptions = {}): string {
+  const url = (fireSchedules ? 'memory:test-' : MANUAL_STORE) + randomUUID()
+  return durable ? `${url}?durable=true` : url
 }
 
 /** Connects a node to its own memory store. Close it at the end of the test. */
 export function testNode(options?: Partial<ConnectOptions> & TestOptions): Promise<Node> {
-  const { fireSchedules = true, ...rest } = options ?? {}
-  return connect(testUrl({ fireSchedules }), { group: 'test', ...rest })
+  const { fireSchedules = true, durable = false, ...rest } = options ?? {}
+  return connect(testUrl({ fireSchedules, durable }), { group: 'test', ...rest })
 }
 
 /**
@@ -54,4 +57,12 @@ export async function runSchedule(
 export function loseLease(node: Node, name: string): void {
   node.bridge.call({ lose_lease: { name } })
   node.bridge.poll()
+}
+
+/**
+ * Deletes all durable messages in the node's memory store, as if their retention period had passed.
+ * A subscriber that resumes from a cursor then receives a gap if it has missed any.
+ */
+export function expireMessages(node: Node): void {
+  node.bridge.call('expire_messages')
 }

@@ -1,9 +1,19 @@
 // The helpers for users' tests. `bindings/apps` uses them with Jest and Vitest.
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { compileFunction } from 'node:vm'
 
-import { loseLease, runSchedule, testNode, testUrl } from 'coordinator-fleet/testing'
+import { connect } from 'coordinator-fleet'
+import {
+  expireMessages,
+  loseLease,
+  runSchedule,
+  testNode,
+  testUrl,
+} from 'coordinator-fleet/testing'
 
-import { firstResult, test, until } from './support/harness.mjs'
+import { firstResult, ROOT, test, until } from './support/harness.mjs'
 
 async function setUp(t) {
   const node = await testNode({ fireSchedules: false, logger: { error() {}, warn() {} } })
@@ -83,4 +93,43 @@ test('mock timers can be enabled before the import', async t => {
     await node.close()`)
   assert.equal(await child.exited, 0)
   assert.ok(child.lines.includes('ran'))
+})
+
+/** Runs the consumer on a new node until it has handled `count` things, and describes them. */
+async function runTheManualsConsumer(url, count) {
+  const blocks = readFileSync(join(ROOT, '../../docs/bus.md'), 'utf8').matchAll(/```js\n(.*?)```/gs)
+  const [, source] = [...blocks].find(([block]) => block.includes('shard.save'))
+  const node = await connect(url, { group: 'shop' })
+  const seen = []
+  try {
+    compileFunction(source, ['node', 'console'])(node, { log: (_, it) => seen.push(it) })
+    await until(() => seen.length >= count)
+  } finally {
+    await node.close()
+  }
+  return seen.map(it => (it.type === 'gap' ? `gap: ${it.cause}` : it.text))
+}
+
+test('a durable consumer resumes from its cursor, and sees a gap', async t => {
+  const url = testUrl({ durable: true })
+  const publisher = await connect(url, { group: 'shop' })
+  t.defer(() => publisher.close())
+  await publisher.publish('orders', 'a')
+  assert.deepEqual(await runTheManualsConsumer(url, 1), ['a'])
+  await publisher.publish('orders', 'b')
+  assert.deepEqual(await runTheManualsConsumer(`${url}&spill=always`, 1), ['b'])
+  await publisher.publish('orders', 'c')
+  expireMessages(publisher)
+  await publisher.publish('orders', 'd')
+  assert.deepEqual(await runTheManualsConsumer(url, 2), ['gap: retention', 'd'])
+})
+
+test('a test node is only durable on request', async t => {
+  const plain = await setUp(t)
+  await assert.rejects(plain.subscribe('a', { start: 'oldest' }), /`durable: true` to `testNode`/)
+  const durable = await testNode({ durable: true })
+  t.defer(() => durable.close())
+  await durable.publish('a', 'stored')
+  const messages = await durable.subscribe('a', { start: 'oldest' })
+  assert.equal((await messages[Symbol.asyncIterator]().next()).value.text, 'stored')
 })

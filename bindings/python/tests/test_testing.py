@@ -1,13 +1,14 @@
 """The helpers for users' tests."""
 
 import asyncio
+import re
 from datetime import datetime, timezone
 
 import pytest
 
-from coordinator_fleet import Invalid, LeaseLost, connect, sync
+from coordinator_fleet import Gap, Invalid, LeaseLost, connect, sync
 from coordinator_fleet.testing import Sandbox
-from support import block_until
+from support import ROOT, block_until
 
 # Outside a sandbox, this URL is an error.
 node = sync.Node("production:", group="billing")
@@ -73,3 +74,54 @@ def test_running_services_pause_during_a_sandbox(blocking):
         blocking.start()
         block_until(lambda: leader)
     block_until(lambda: leader)
+
+
+def run_the_manuals_consumer(url, count):
+    """Run the consumer on a new node until it has handled `count` things, and describe them."""
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "../../docs/bus.md").read_text(), re.S)
+    [source] = [block for block in blocks if "shard.save" in block]
+    seen = []
+    consumer = sync.Node(url, group="shop")
+    exec(source, {"node": consumer, "Gap": Gap, "print": lambda _, it: seen.append(it)})
+    with consumer:
+        block_until(lambda: len(seen) >= count)
+    return [f"gap: {it.cause}" if isinstance(it, Gap) else it.text for it in seen]
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "postgres:///app?spill=always",
+        "dbname=app spill=always",
+        "redis://?retention=1h&durable=true",
+    ],
+)
+def test_a_durable_consumer_resumes_from_its_cursor_and_sees_a_gap(coordinator, url):
+    def publish(text):
+        with sync.Node(url, group="shop") as publisher:
+            publisher.publish("orders", text)
+
+    publish("a")
+    assert run_the_manuals_consumer(url, 1) == ["a"]
+    publish("b")
+    assert run_the_manuals_consumer(url, 1) == ["b"]
+    publish("c")
+    coordinator.expire_messages()
+    publish("d")
+    assert run_the_manuals_consumer(url, 2) == ["gap: retention", "d"]
+
+
+async def test_an_async_consumer_sees_a_gap(coordinator):
+    async with connect("production:?spill=always", group="shop") as durable:
+        await durable.publish("orders", "a")
+        async with durable.subscribe("orders", oldest=True) as orders:
+            first = await anext(orders)
+        await durable.publish("orders", "b")
+        coordinator.expire_messages()
+        async with durable.subscribe("orders", after=first.cursor) as orders:
+            assert isinstance(await anext(orders), Gap)
+
+
+def test_a_node_is_only_durable_if_its_own_url_says_so(coordinator):
+    with pytest.raises(Invalid, match=r"make the memory store durable: .* to the node's URL$"):
+        node.subscribe("orders", oldest=True)

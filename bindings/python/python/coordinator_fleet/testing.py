@@ -24,6 +24,8 @@ class Sandbox:
     at the end of the block. Services that were already running stop until then. On this store,
     `fence` accepts any connection and only checks the lease.
 
+    A node's messages are durable if its own URL has `spill=always` or `durable=true`.
+
     Attributes:
         url: The store's URL.
     """
@@ -74,6 +76,15 @@ class Sandbox:
         """
         if not sum(_lose(session, name) for session in self._sessions()):
             raise Invalid(f"no node holds a lease named `{name}`")
+
+    def expire_messages(self) -> None:
+        """Delete all durable messages, as if their retention period had passed.
+
+        A subscriber that resumes from a cursor then receives a `Gap` if it has missed any.
+        """
+        # The application's nodes may all be closed, as they are between two runs of a consumer.
+        with sync.Node(self.url, group="coordinator-sandbox") as node:
+            node._connected().call("expire_messages")
 
     def _sessions(self) -> list[Session]:
         return [session for session in running_sessions() if session.url == self.url]

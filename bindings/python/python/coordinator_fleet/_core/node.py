@@ -195,7 +195,9 @@ class BaseNode(ABC, Generic[SessionT]):
 
     def _connect_options(self) -> Fields:
         url = BaseNode._sandbox_url
-        return self._options if url is None else self._options | {"url": url}
+        if url is None:
+            return self._options
+        return self._options | {"url": url, "replaced_url": self._options["url"]}
 
     def _stop_service(self, name: str) -> list[Operation]:
         labels = [label for label in self._services.copy() if label.partition("/")[2] == name]

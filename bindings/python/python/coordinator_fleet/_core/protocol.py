@@ -32,6 +32,7 @@ _OPTION_NAMES = {
     "`Start::After`": "`after`",
     "`Start::Oldest`": "`oldest`",
     "use `Start::Now`": "omit it",
+    ", or use `MemoryStore::connect_durable`": "",
 }
 
 

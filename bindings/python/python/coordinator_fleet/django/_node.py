@@ -26,7 +26,7 @@ class _DjangoNode(Node):
         # Django's test runner and pytest-django both create this attribute.
         is_testing = hasattr(sys.modules.get("django.core.mail"), "outbox")
         if is_testing and not options["url"].startswith("memory:"):
-            return options | {"url": "memory:django-tests"}
+            return options | {"url": "memory:django-tests", "replaced_url": options["url"]}
         return options
 
 
