@@ -49,6 +49,7 @@ impl Fleet {
             Store::Redis | Store::Sentinel | Store::Cluster => isolated("?namespace"),
             Store::MySql => isolated("?prefix"),
             Store::Kubernetes => isolated("&prefix"),
+            Store::Memory => format!("{}{name}", server.url),
         };
         let separator = if url.contains('?') { '&' } else { '?' };
         Ok(Self {

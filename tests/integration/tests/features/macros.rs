@@ -22,6 +22,11 @@ macro_rules! features {
                 fn sqlite() -> anyhow::Result<()> {
                     check!(Sqlite, 0, $name)
                 }
+
+                #[test]
+                fn memory() -> anyhow::Result<()> {
+                    check!(Memory, 0, $name)
+                }
             })*
         }
 

@@ -31,11 +31,12 @@ pub(crate) enum Store {
     Cluster,
     MySql,
     Kubernetes,
+    Memory,
 }
 
 impl Store {
     /// In declaration order.
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Sqlite,
         Self::Postgres,
         Self::PgBouncer,
@@ -44,6 +45,7 @@ impl Store {
         Self::Cluster,
         Self::MySql,
         Self::Kubernetes,
+        Self::Memory,
     ];
 
     pub(crate) fn title(self) -> &'static str {
@@ -56,6 +58,7 @@ impl Store {
             Self::Cluster => "Redis Cluster",
             Self::MySql => "MySQL",
             Self::Kubernetes => "Kubernetes",
+            Self::Memory => "[Memory](testing-your-code.md)",
         }
     }
 
@@ -82,6 +85,7 @@ impl Store {
     async fn start(self, network: &mut Network) -> Result<String> {
         match self {
             Self::Sqlite => Ok("sqlite:".to_owned()),
+            Self::Memory => Ok("memory:".to_owned()),
             Self::Postgres => {
                 let server = postgres().await?;
                 network.reroute(&server.url(), server.address())

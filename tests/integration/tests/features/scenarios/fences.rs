@@ -65,7 +65,7 @@ async fn write(fleet: &Fleet, node: &Node, held: &impl LeaseGuard) -> Result<()>
         Store::Redis | Store::Sentinel | Store::Cluster => write_to_redis(node, held).await,
         // These have no API for fenced writes, so the only mistake that compiles is to use another
         // store's.
-        Store::Sqlite | Store::Kubernetes => {
+        Store::Sqlite | Store::Kubernetes | Store::Memory => {
             let other = Fleet::new(Store::Redis, Duration::ZERO, None).await?;
             write_to_redis(&other.start(other.builder("a")).await?, held).await
         }
