@@ -142,6 +142,7 @@ pub(crate) enum Call {
 pub(crate) struct Connect {
     pub(crate) url: String,
     /// The application's own URL, if a test has replaced it. It decides whether the bus is durable.
+    /// Python only.
     pub(crate) replaced_url: Option<String>,
     pub(crate) group: String,
     pub(crate) member: Option<String>,
