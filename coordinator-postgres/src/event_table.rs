@@ -241,7 +241,7 @@ impl Poller {
             warn!(
                 table,
                 "the table has IDs that are ahead of its sequence, which can't be read yet; \
-                 advance the sequence with `setval`"
+                 advance the sequence with `setval(SEQUENCE, HIGHEST_ID)`"
             );
         }
     }

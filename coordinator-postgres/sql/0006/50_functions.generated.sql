@@ -113,6 +113,18 @@ returns text language sql volatile as $$
     where one.virtualtransaction = any (writers)
 $$;
 
+create function {schema}.poll_table(
+    the_table text, the_column text, known bigint,
+    out generation text, out highest bigint, out candidate bigint, out writers text[]
+)
+language plpgsql volatile set lock_timeout = '1s' as $$
+begin
+    select {schema}.session_identity() || '/' || pg_catalog.pg_relation_filenode(seen.id_sequence),
+            seen.highest, seen.candidate, seen.writers
+        into generation, highest, candidate, writers
+        from {schema}.observe_table(the_table, the_column, known) as seen;
+end $$;
+
 create function {schema}.observe_table(
     the_table text, the_column text, known bigint,
     out id_sequence regclass, out highest bigint, out candidate bigint, out writers text[]
@@ -132,6 +144,12 @@ begin
     -- Selecting from the sequence could return a value that is up to 32 too high. This function is
     -- exact, but makes us look like a writer until the transaction ends.
     drawn := pg_catalog.pg_sequence_last_value(id_sequence);
+    if drawn is null and pg_catalog.has_sequence_privilege(id_sequence, 'select') then
+        -- Nothing has been drawn since `setval(…, false)` or a restart, so the sequence holds the
+        -- next ID. That value is exact if still nothing has been drawn afterward.
+        execute format('select last_value - 1 from %s', id_sequence) into drawn;
+        drawn := coalesce(pg_catalog.pg_sequence_last_value(id_sequence), drawn);
+    end if;
     if drawn is null or drawn < highest then
         execute query || format(' where %I <= $1', the_column) into candidate using drawn;
     end if;
@@ -141,25 +159,16 @@ begin
     writers := {schema}.sequence_writers(id_sequence);
 end $$;
 
-create function {schema}.poll_table(
-    the_table text, the_column text, known bigint,
-    out generation text, out highest bigint, out candidate bigint, out writers text[]
-)
-language sql volatile set lock_timeout = '1s' as $$
-    select {schema}.session_identity() || '/' || pg_catalog.pg_relation_filenode(seen.id_sequence),
-        seen.highest, seen.candidate, seen.writers
-    from {schema}.observe_table(the_table, the_column, known) as seen
-$$;
-
 create function {schema}.sequence_writers(id_sequence regclass)
-returns text[] language sql volatile as $$
-    select array(
+returns text[] language plpgsql volatile set plan_cache_mode = force_generic_plan as $$
+begin
+    return array(
         select held.virtualtransaction from pg_catalog.pg_locks as held
         where held.relation = id_sequence and held.mode = 'RowExclusiveLock' and held.granted
             and held.pid is distinct from pg_catalog.pg_backend_pid()
             and held.database = (select d.oid from pg_catalog.pg_database as d
-                where d.datname = pg_catalog.current_database()))
-$$;
+                where d.datname = pg_catalog.current_database()));
+end $$;
 
 create function {schema}.id_sequence(the_table text, the_column text)
 returns regclass language plpgsql volatile as $$

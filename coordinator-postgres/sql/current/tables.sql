@@ -88,11 +88,13 @@ create or replace function {schema}.poll_table(
     the_table text, the_column text, known bigint,
     out generation text, out highest bigint, out candidate bigint, out writers text[]
 )
-language sql volatile set lock_timeout = '1s' as $$
+language plpgsql volatile set lock_timeout = '1s' as $$
+begin
     select {schema}.session_identity() || '/' || pg_catalog.pg_relation_filenode(seen.id_sequence),
-        seen.highest, seen.candidate, seen.writers
-    from {schema}.observe_table(the_table, the_column, known) as seen
-$$;
+            seen.highest, seen.candidate, seen.writers
+        into generation, highest, candidate, writers
+        from {schema}.observe_table(the_table, the_column, known) as seen;
+end $$;
 
 -- Returns the highest visible ID, and the highest one that the sequence has issued (`candidate`).
 -- All IDs up to `candidate` are final once `writers` have ended (C3). Reading `pg_locks` is costly,
@@ -116,6 +118,12 @@ begin
     -- Selecting from the sequence could return a value that is up to 32 too high. This function is
     -- exact, but makes us look like a writer until the transaction ends.
     drawn := pg_catalog.pg_sequence_last_value(id_sequence);
+    if drawn is null and pg_catalog.has_sequence_privilege(id_sequence, 'select') then
+        -- Nothing has been drawn since `setval(…, false)` or a restart, so the sequence holds the
+        -- next ID. That value is exact if still nothing has been drawn afterward.
+        execute format('select last_value - 1 from %s', id_sequence) into drawn;
+        drawn := coalesce(pg_catalog.pg_sequence_last_value(id_sequence), drawn);
+    end if;
     if drawn is null or drawn < highest then
         execute query || format(' where %I <= $1', the_column) into candidate using drawn;
     end if;
@@ -128,14 +136,15 @@ end $$;
 -- Returns the virtual IDs of the other transactions that have used a sequence. `nextval` holds this
 -- lock until the transaction ends, even if a savepoint is rolled back or the transaction is prepared.
 create or replace function {schema}.sequence_writers(id_sequence regclass)
-returns text[] language sql volatile as $$
-    select array(
+returns text[] language plpgsql volatile set plan_cache_mode = force_generic_plan as $$
+begin
+    return array(
         select held.virtualtransaction from pg_catalog.pg_locks as held
         where held.relation = id_sequence and held.mode = 'RowExclusiveLock' and held.granted
             and held.pid is distinct from pg_catalog.pg_backend_pid()
             and held.database = (select d.oid from pg_catalog.pg_database as d
-                where d.datname = pg_catalog.current_database()))
-$$;
+                where d.datname = pg_catalog.current_database()));
+end $$;
 
 -- Returns the sequence that numbers a table's rows. Raises `CO005` if reading the table in ID order
 -- can't be made safe (C4).

@@ -29,6 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const READ: &str = "SELECT id, extract(epoch FROM clock_timestamp() - at)::float8 FROM events \
     WHERE id > $1 AND id <= $2 AND account % 8 = $3 ORDER BY id LIMIT 50";
 const INSERT: &str = "INSERT INTO events (account) VALUES (floor(random() * 800))";
+const WARM_UP: &str = "INSERT INTO events (account) SELECT generate_series(0, 7)";
 
 #[derive(Clone, Copy)]
 enum Reader {
@@ -222,11 +223,14 @@ pub(super) async fn writers(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let sessions = try_join_all((0..WRITERS).map(|_| session(&url))).await?;
     let mut ages = Vec::new();
     let mut write_beside = async |reader| {
-        let consumer = Consumer::start(bench, reader, last_id(&admin).await?).await?;
+        let mut consumer = Consumer::start(bench, reader, last_id(&admin).await?).await?;
+        // Opening the connections and planning their statements isn't part of the steady state.
+        admin.batch_execute(WARM_UP).await?;
+        consumer.until_read(SHARDS.into()).await?;
         let began = Instant::now();
         let write = async |session: &Arc<Session>| {
             let mut count = 0;
-            while began.elapsed() < Duration::from_millis(500) {
+            while began.elapsed() < Duration::from_millis(800) {
                 session.batch_execute(INSERT).await?;
                 count += 1;
             }

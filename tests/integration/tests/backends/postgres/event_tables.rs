@@ -210,7 +210,7 @@ async fn a_row_ahead_of_the_sequence_is_reported_and_skips_nothing() {
         bound = &mut wait => panic!("{bound} isn't safe while row 2 may follow"),
     }
     store
-        .run("select setval('{schema}.events_id_seq', 20)")
+        .run("select setval('{schema}.events_id_seq', 21, false)")
         .await;
     assert_eq!(wait.await, 20);
 }
