@@ -276,7 +276,7 @@ fn failures(node: &Node) -> String {
 }
 
 /// Campaigns for as long as the node runs.
-fn keep_leading(election: Election) {
+fn keep_leading(election: &Election) {
     tokio::spawn(election.run(async |term| {
         while term.tick(Duration::from_secs(1)).await {}
         Ok(())
@@ -292,7 +292,7 @@ async fn candidates_report_the_members_that_do_not_vote() {
         let config = ElectionConfig::new("e").by_vote(quorum);
         let candidates = [node(&store, "a").await, node(&store, "b").await];
         for node in &candidates {
-            keep_leading(node.election(config.clone()));
+            keep_leading(&node.election(config.clone()));
         }
         let leaders = || candidates.iter().flat_map(|it| it.health().work).count();
         pass(20.0).await;
@@ -328,7 +328,7 @@ async fn a_candidate_reports_the_fixed_voters_that_are_missing() {
     let store = MemoryStore::new();
     let nodes = three(&store).await;
     let _observer = fixed(&nodes[1]).observe();
-    keep_leading(fixed(&nodes[0]));
+    keep_leading(&fixed(&nodes[0]));
     pass(20.0).await;
     assert_eq!(failures(&nodes[0]), "");
 
