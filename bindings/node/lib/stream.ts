@@ -11,6 +11,7 @@ interface Holder {
   readonly bridge: Bridge
   readonly handle: number
   readonly signal: AbortSignal
+  readonly draining: boolean
   check(): void
 }
 
@@ -67,6 +68,8 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
     this.#signal?.throwIfAborted()
     // The lease can end while an item is queued.
     this.#lease?.check()
+    // The stream may have fetched a batch before it was tied.
+    if (this.#items.length > 0 && this.#lease?.draining) this.close()
     if (this.#isClosed) return { done: true, value: undefined }
     return { done: false, value: this.#items.shift() as T }
   }

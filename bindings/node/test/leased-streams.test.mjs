@@ -45,6 +45,21 @@ test('a drain skips the backlog, and leaves other subscriptions open', async t =
   })
 })
 
+test('a drain skips the items that were fetched before the stream was tied', async t => {
+  const node = await t.connect()
+  const orders = await node.subscribe('orders')
+  const witness = await node.subscribe('orders')
+  await Promise.all(['1', '2', '3'].map(text => node.publish('orders', text)))
+  await next(witness, it => it.text === '3')
+  assert.equal((await orders.next()).value.text, '1')
+  await node.lock('orders', async held => {
+    held.untilDrain(orders)
+    void node.close()
+    await held.waitForDrain()
+    assert.equal((await orders.next()).done, true)
+  })
+})
+
 test('a message that was fetched before a loss is not returned', async t => {
   const node = await t.connect()
   const held = await node.lock('orders')

@@ -67,6 +67,20 @@ def test_a_drain_skips_the_backlog_and_leaves_other_subscriptions_open(blocking)
         assert plain.get(DEADLINE).text == "3"
 
 
+def test_a_drain_skips_the_items_that_were_fetched_before_the_stream_was_tied(blocking):
+    orders = blocking.subscribe("orders")
+    witness = blocking.subscribe("orders")
+    for text in "123":
+        blocking.publish("orders", text)
+    assert [witness.get(DEADLINE).text for _ in "123"] == ["1", "2", "3"]
+    assert orders.get(DEADLINE).text == "1"
+    with blocking.lock("orders") as held:
+        held.until_drain(orders)
+        blocking.drain()
+        held.wait_for_drain()
+        assert list(orders) == []
+
+
 def test_a_message_that_was_fetched_before_a_loss_is_not_returned():
     with Sandbox() as sandbox:
         node = sync.Node(sandbox.url, group="test")

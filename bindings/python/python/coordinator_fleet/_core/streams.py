@@ -63,6 +63,9 @@ class BaseStream(Generic[SessionT, T]):
         """Call this last before returning an item, since the lease can end while it is queued."""
         if self._lease:
             self._lease.check()
+            # The stream may have fetched a batch before it was tied.
+            if self._items and self._lease.draining:
+                self.close()
 
 
 def tie(stream: BaseStream[SessionT, T], lease: BaseLease[SessionT]) -> None:
