@@ -2,9 +2,7 @@
 
 use std::cell::RefCell;
 
-use coordinator_node::{
-    Incoming, Node, RunError, ShardConfig, ShardEvent, Start, Topic, memory_store,
-};
+use coordinator_node::{Bus, Incoming, Node, ShardConfig, ShardEvent, Start, Topic, memory_store};
 
 use crate::support::pass;
 
@@ -50,21 +48,23 @@ async fn welcome(node: &Node) -> anyhow::Result<()> {
 }
 
 #[rustfmt::skip]
-async fn consume(node: &Node) -> Result<(), RunError> {
-    let bus = node.bus();
+async fn consume(node: &Node, bus: Bus) -> anyhow::Result<()> {
     node.sharding(ShardConfig::new("orders", 1))
         .run(async move |shard| {
             let start = shard.load().await?.map_or(Start::Oldest, Start::After);
             let mut orders = bus.subscribe(&ORDERS).start(start).await?;
             while let Some(Some(incoming)) = shard.until_drain(orders.next()).await {
-                println!("handling {incoming:?}");
-                if let Incoming::Message(order) = incoming && let Some(cursor) = order.cursor {
-                    shard.save(cursor).await?;
-                }
+                let Incoming::Message(order) = incoming else {
+                    eprintln!("missed orders: {incoming:?}");
+                    continue;
+                };
+                println!("handling order {}", order.payload);
+                shard.save(order.cursor.ok_or("every publisher needs `spill=always`")?).await?;
             }
             Ok(())
         })
-        .await
+        .await?;
+    Ok(node.shutdown().await?)
 }
 
 #[test]
@@ -88,8 +88,7 @@ async fn the_sharded_consumer_resumes_after_a_restart_and_reports_a_gap() {
 #[tokio::test(start_paused = true)]
 async fn the_single_consumer_resumes_after_a_restart_and_reports_a_gap() {
     check(&ORDERS, async |node| {
-        consume(node).await.unwrap();
-        node.shutdown().await.unwrap();
+        consume(node, node.bus()).await.unwrap();
     })
     .await;
 }

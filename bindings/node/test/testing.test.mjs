@@ -98,7 +98,11 @@ test('mock timers can be enabled before the import', async t => {
 /** Runs the consumer on a new node until it has handled `count` things, and describes them. */
 async function runTheManualsConsumer(url, count) {
   const blocks = readFileSync(join(ROOT, '../../docs/bus.md'), 'utf8').matchAll(/```js\n(.*?)```/gs)
-  const [, source] = [...blocks].find(([block]) => block.includes('shard.save'))
+  const [, program] = [...blocks].find(([block]) => block.includes('shard.save'))
+  const source = program.slice(
+    program.indexOf('node.shards'),
+    program.indexOf('await node.publish'),
+  )
   const node = await connect(url, { group: 'shop' })
   const seen = []
   try {
@@ -107,7 +111,7 @@ async function runTheManualsConsumer(url, count) {
   } finally {
     await node.close()
   }
-  return seen.map(it => (it.type === 'gap' ? `gap: ${it.cause}` : it.text))
+  return seen.map(it => (it.type === 'gap' ? `gap: ${it.cause}` : it))
 }
 
 test('a durable consumer resumes from its cursor, and sees a gap', async t => {

@@ -79,13 +79,14 @@ def test_running_services_pause_during_a_sandbox(blocking):
 def run_the_manuals_consumer(url, count):
     """Run the consumer on a new node until it has handled `count` things, and describe them."""
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "../../docs/bus.md").read_text(), re.S)
-    [source] = [block for block in blocks if "shard.save" in block]
+    [program] = [block for block in blocks if "shard.save" in block]
+    source = program[program.index("@node.shards") : program.index("node.publish")]
     seen = []
     consumer = sync.Node(url, group="shop")
     exec(source, {"node": consumer, "Gap": Gap, "print": lambda _, it: seen.append(it)})
     with consumer:
         block_until(lambda: len(seen) >= count)
-    return [f"gap: {it.cause}" if isinstance(it, Gap) else it.text for it in seen]
+    return [f"gap: {it.cause}" if isinstance(it, Gap) else it for it in seen]
 
 
 @pytest.mark.parametrize(
