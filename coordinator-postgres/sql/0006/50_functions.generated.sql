@@ -145,7 +145,7 @@ begin
     -- exact, but makes us look like a writer until the transaction ends.
     drawn := pg_catalog.pg_sequence_last_value(id_sequence);
     if drawn is null and pg_catalog.has_sequence_privilege(id_sequence, 'select') then
-        -- Nothing has been drawn since `setval(…, false)` or a restart, so the sequence holds the
+        -- Nothing has been drawn since `setval(s, n, false)` or a restart, so the sequence holds the
         -- next ID. That value is exact if still nothing has been drawn afterward.
         execute format('select last_value - 1 from %s', id_sequence) into drawn;
         drawn := coalesce(pg_catalog.pg_sequence_last_value(id_sequence), drawn);
