@@ -258,7 +258,13 @@ async fn a_dropped_url_parameter_is_detected() {
         r#"exec "$REAL" "$1" "$2" "$(echo "$3" | sed s/max_ttl_seconds/no_such_parameter/)""#,
     );
     let missing = facts::missing("sqlite-urls", &urls::sqlite(&fleet).await);
-    assert_eq!(missing, ["?max_ttl_seconds=30: accepted"]);
+    assert_eq!(
+        missing,
+        [
+            "?max_ttl_seconds: recognized",
+            "?max_ttl_seconds=30: accepted"
+        ]
+    );
 }
 
 #[cfg(feature = "kubernetes")]

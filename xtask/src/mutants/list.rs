@@ -112,7 +112,7 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
          conformance check covers the rule",
     ),
     ("R3", "clock step tests on each store cover the rule"),
-    ("U14", "the memory backend has no message log"),
+    ("U14", "the simulation runs without a message log"),
     (
         "J2",
         "the simulated store's clock only steps by seconds; the node's tests move it by a month",
@@ -171,10 +171,10 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
         "simulated work can always be canceled; the planner's unit tests and the bindings' tests \
          of stuck callbacks cover the rule",
     ),
-    ("U10", "the memory backend has no message log"),
-    ("U11", "the memory backend has no message log"),
-    ("U12", "the memory backend has no message log"),
-    ("U15", "the memory backend has no message log"),
+    ("U10", "the simulation runs without a message log"),
+    ("U11", "the simulation runs without a message log"),
+    ("U12", "the simulation runs without a message log"),
+    ("U15", "the simulation runs without a message log"),
     ("U17", "the memory backend subscribes synchronously"),
     (
         "U18",
@@ -287,7 +287,24 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
         "S13",
         "work takes no virtual time, so it can't delay a heartbeat; the node's tests count polls",
     ),
-    ("U24", "the memory backend has no message log"),
+    ("U25", "the simulation runs without a message log"),
+    (
+        "C3",
+        "only Postgres has sequences; its tests cover the rule, and two planted readers fail them",
+    ),
+    (
+        "C4",
+        "only Postgres has sequences; its tests cover each refusal",
+    ),
+    (
+        "C5",
+        "only Postgres has sequences; unit tests and a restart of the server cover the rule",
+    ),
+    (
+        "V12",
+        "it only affects an error's text, which the node's vote tests check",
+    ),
+    ("U24", "the simulation runs without a message log"),
     (
         "F3",
         "the memory backend has no transactions; a test of blocking by fenced transactions \

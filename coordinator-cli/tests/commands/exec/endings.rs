@@ -182,7 +182,10 @@ fn a_daemon_that_is_left_running_is_named_in_the_log() {
 #[test]
 fn a_daemon_that_is_started_under_a_lock_is_not_logged() {
     let jobs = Jobs::new();
-    let mut deploy = jobs.lab.exec("--lock a --ttl 30s", START_DAEMON);
+    jobs.lab.expect("migrate --backend sqlite:fleet.db", 0, "");
+    let mut deploy = jobs
+        .lab
+        .exec("--lock a --ttl 30s --backend sqlite:fleet.db", START_DAEMON);
     assert!(deploy.end().success() && jobs.is_running("a"));
     assert!(!deploy.seen.contains("coordinator:"), "{}", deploy.seen);
 }
