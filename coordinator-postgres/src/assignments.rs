@@ -13,10 +13,9 @@ use sha2::{Digest, Sha256};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use crate::connections::{Connections, Plan, first_row};
+use crate::connections::{Connections, Plan, Subject, first_row};
 use crate::members::{group_id, member_id};
 use crate::names::id_of;
-use crate::notifier::NotificationKind;
 use crate::pacing::pace;
 use crate::query::{Param, ReadColumn as _, column};
 use crate::store_error::{StoreError, quarantined, unsigned};
@@ -134,7 +133,10 @@ impl AssignmentRequests for Assignments {
         known: Option<Epoch>,
     ) -> Result<(), StoreError> {
         let id = keyspace_id(group, keyspace);
-        let mut waiter = self.connections.listen(NotificationKind::Assignment, id);
+        let mut waiter = self.connections.watch(Subject::Assignment(id));
+        // A change to the group precedes a new assignment, so it makes the poller speed up (P31).
+        let poller = self.connections.poller();
+        let _group = poller.map(|poller| poller.watch(Subject::Group(group_id(group))));
         while self.epoch(&id).await? == known {
             waiter.notified().await;
         }

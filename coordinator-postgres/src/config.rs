@@ -76,7 +76,8 @@ pub enum Spill {
     /// from a cursor. The [`Outbox`](crate::Outbox) requires this mode.
     ///
     /// Behind a pooler, the bus only works if all processes use this mode. Subscribers behind a
-    /// pooler poll once a second, which is too slow for vote-based elections with the default window.
+    /// pooler poll, which can delay a message by a second. That is too slow for vote-based
+    /// elections with the default window.
     ///
     /// Each topic keeps one small row permanently, so that an old cursor can detect missed
     /// messages. Avoid generating thousands of topic names.
@@ -146,6 +147,9 @@ pub struct PostgresConfig {
     /// Whether the network path to the server is direct. The default, `None`, detects this
     /// automatically.
     pub direct: Option<bool>, // P7
+    /// Whether the URL sets `direct=false`. `exec` sets `direct` for its own
+    /// reasons, so that doesn't show that the user knows about a pooler.
+    pub(crate) expects_pooler: bool,
     /// The maximum TTL for leases and members. It must not be lower than the schema's.
     pub max_ttl: Duration, // I4
     /// Whether this process's members are declared dead as soon as its connections close.
@@ -228,6 +232,7 @@ impl PostgresConfig {
             leases: Leases::default(),
             takeover: Takeover::default(),
             direct: None,
+            expects_pooler: false,
             max_ttl: MAX_TTL,
             fast_death: true,
             migrate: true,

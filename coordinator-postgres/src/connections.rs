@@ -5,6 +5,7 @@
 //! the control session, where it would block heartbeats.
 
 mod listen_check;
+mod poller;
 mod promotion;
 mod session_factory;
 
@@ -21,6 +22,8 @@ use tokio::time::Instant;
 use tokio_postgres::Row;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::poller::Poller;
+pub(crate) use self::poller::Subject;
 use self::session_factory::{ControlDialer, ListenerDialer, SessionFactory};
 pub(crate) use self::session_factory::{dial_control, options_without_idle_limit};
 use crate::config::{Leases, PostgresConfig, Takeover};
@@ -44,6 +47,9 @@ use crate::verdict::Verdict;
 /// already taken over.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
 
+/// The reason recorded when that timeout expires behind a pooler.
+const POOLER_STALLED: &str = "no response through the pooler, whose pool is probably exhausted";
+
 /// A backend's connections and shared state.
 pub(crate) struct Connections {
     pub(crate) config: PostgresConfig,
@@ -61,6 +67,8 @@ pub(crate) struct Connections {
     factory: Arc<SessionFactory>,
     /// `None` behind a pooler, where LISTEN doesn't work, and in a read-only backend.
     listener: Option<ReconnectingSession>,
+    /// Takes the place of the listener behind a pooler.
+    poller: Option<Poller>,
     pub(crate) reports: Arc<LivenessReports>,
     /// The advisory lock that proves this process is alive. Each new proof uses a new lock.
     pub(crate) liveness_lock: watch::Sender<Option<i64>>,
@@ -126,7 +134,9 @@ impl Connections {
             ..options_without_idle_limit(&config)
         });
         let pool = Arc::new(Pool::new(&config, schema.clone(), &target, pool_options));
-        Ok(Arc::new(Self {
+        let must_poll = listener.is_none() && !config.is_read_only;
+        Ok(Arc::new_cyclic(|this| Self {
+            poller: must_poll.then(|| Poller::start(this.clone(), &target.closer)),
             _janitor: (!config.is_read_only)
                 .then(|| janitor::start(&config, &schema, pool.clone(), &target.closer)),
             pool,
@@ -283,6 +293,7 @@ impl Connections {
                     Ok(response) => return response,
                     // The server is responding, so this statement is just queued behind others.
                     Err(_) if session.has_responded_within(RESPONSE_TIMEOUT) => {}
+                    Err(_) if self.poller.is_some() => break POOLER_STALLED,
                     Err(_) => break "the server stopped responding",
                 },
                 () = &mut superseded => break "a standby was promoted",
@@ -322,6 +333,23 @@ impl Connections {
         subject: impl Display,
     ) -> NotificationWaiter {
         self.notifier.listen(kind, &subject.to_string())
+    }
+
+    /// Returns a waiter for changes to `subject` from now on, with or without a listener.
+    pub(crate) fn watch(&self, subject: Subject) -> NotificationWaiter {
+        if let Some(poller) = &self.poller {
+            return poller.watch(subject);
+        }
+        let kind = match subject {
+            Subject::Lease(_) | Subject::Turn { .. } => NotificationKind::Lease,
+            Subject::Group(_) => NotificationKind::Members,
+            Subject::Assignment(_) => NotificationKind::Assignment,
+        };
+        self.listen(kind, subject.id())
+    }
+
+    pub(crate) fn poller(&self) -> Option<&Poller> {
+        self.poller.as_ref()
     }
 
     pub(crate) fn control(&self) -> &ReconnectingSession {

@@ -85,7 +85,8 @@ pub enum ConnectError {
     },
     /// The server did not respond in time.
     #[error(
-        "Postgres at {host} did not respond within {within:?}; check the host, port and firewall"
+        "Postgres at {host} did not respond within {within:?}; check the host, port and firewall \
+         or, behind a pooler, whether its pool is exhausted"
     )]
     TimedOut {
         /// The host and port, or the socket path.

@@ -19,18 +19,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::NewQuarantine;
-use coordinator_backend_kit::{LeaseRequests, Mutex, Refusal};
+use coordinator_backend_kit::{LeaseRequests, Mutex, NotificationWaiter, Refusal};
 use coordinator_core::{
     Acquisition, Claim, ClaimId, ErrorKind, FencingToken, Holder, Instance, Key, LockCapabilities,
     MemberId, MemoryId, Release, Renewal, StoreChange, StoreStatus,
 };
+use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::Row;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use crate::blockers::{Blockers, FenceRow};
-use crate::connections::Connections;
+use crate::connections::{Connections, Subject};
 use crate::liveness::Liveness;
 use crate::names::id_of;
 use crate::notifier::NotificationKind;
@@ -62,8 +63,11 @@ const HAND_OFF: &str = "select {schema}.hand_off_lease($1, $2, $3, $4, $5)";
 const TURN_TIMEOUT: Duration = Duration::from_millis(1_050);
 /// How often waiters recheck the lease, in case a notification was lost.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Replaces [`CHECK_INTERVAL`] when there is no listener.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Replaces [`CHECK_INTERVAL`] when there is no listener. A queue entry lasts for two intervals, so
+/// this doesn't follow the poller's pace (P31).
+const POOLED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a read-only backend, which has neither a listener nor a poller, checks a free lease.
+const READ_ONLY_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before retrying a failed wait request.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -431,7 +435,8 @@ impl LeaseRequests for LeaseStore {
         if self.connections.registers_watches() {
             return watches::any_changed(&self.connections, keys).await;
         }
-        let poll_interval = (self.connections.listener().is_none()).then_some(POLL_INTERVAL);
+        let is_read_only = self.connections.config.is_read_only;
+        let poll_interval = is_read_only.then_some(READ_ONLY_INTERVAL);
         slots::any_changed(&self.connections, &lease_ids(keys), poll_interval).await
     }
 
@@ -450,8 +455,14 @@ impl LeaseRequests for LeaseStore {
         let check_interval = if self.connections.listener().is_some() {
             CHECK_INTERVAL
         } else {
-            POLL_INTERVAL
+            POOLED_CHECK_INTERVAL
         };
+        let turn = Subject::Turn {
+            lease: request.id,
+            instance: request.instance,
+            attempt: request.attempt,
+        };
+        let mut polled_turn = self.connections.poller().map(|poller| poller.watch(turn));
         request.ttl_micros = microseconds(check_interval * 2);
         let mut waiter = WaiterGuard {
             canceled_waits: &self.canceled_waits,
@@ -479,7 +490,9 @@ impl LeaseRequests for LeaseStore {
             };
             // Expiry doesn't send a notification, so also use a timer.
             let recheck = async {
+                let polled = polled_turn.as_mut().map(NotificationWaiter::notified);
                 tokio::select! {
+                    Some(_) = OptionFuture::from(polled) => {}
                     _ = next_in_line.notified() => sleep(TURN_TIMEOUT).await,
                     () = sleep_until(sent_at + wait) => {}
                 }
@@ -499,13 +512,11 @@ impl LeaseRequests for LeaseStore {
             check_text("key", key.as_str())?;
             return self.any_changed(std::slice::from_ref(key)).await.map(drop);
         }
-        let id = lease_id(key);
-        let mut changes = self.connections.listen(NotificationKind::Lease, id);
+        let mut changes = self.connections.watch(Subject::Lease(lease_id(key)));
         let response = self.read_holder(key).await?;
         let remaining = match response.verdict {
             Verdict::Held => response.free_in(),
-            // Without a listener, we have to poll for a new holder.
-            _ if self.connections.listener().is_none() => POLL_INTERVAL,
+            _ if self.connections.config.is_read_only => READ_ONLY_INTERVAL,
             _ => {
                 changes.notified().await;
                 return Ok(());

@@ -105,7 +105,7 @@
 //! look for a promoted standby, and to identify a transaction that is blocking a takeover.
 //!
 //! Poolers work in session or transaction mode, but without notifications or crash detection.
-//! Waiters poll once a second, and the bus requires [`Spill::Always`]. Coordinator doesn't override
+//! Waiters poll instead, and the bus requires [`Spill::Always`]. Coordinator doesn't override
 //! role or database defaults such as `statement_timeout` on a pooler's shared connections. A proxy
 //! that gives each client its own server connection and forwards notifications, such as Neon's
 //! direct endpoint, doesn't count as a pooler.
@@ -192,6 +192,8 @@ mod names;
 mod notifier;
 mod pacing;
 mod packet;
+mod pgpool;
+mod polling;
 mod pool;
 mod probe;
 #[cfg(any(test, fuzzing))]

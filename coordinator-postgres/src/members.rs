@@ -14,10 +14,9 @@ use coordinator_core::{
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use crate::connections::{Connections, Plan};
+use crate::connections::{Connections, Plan, Subject};
 use crate::liveness::Liveness;
 use crate::names::id_of;
-use crate::notifier::NotificationKind;
 use crate::pacing::pace;
 use crate::query::{Param, ReadColumn as _};
 use crate::read_only;
@@ -133,12 +132,16 @@ impl Members {
             return Ok(Snapshot::default());
         };
         let known = &self.connections.known_members;
-        if let Some(snapshot) = known.learn(group, since.cached.as_ref(), changes) {
-            return Ok(snapshot);
+        let mut snapshot = known.learn(group, since.cached.as_ref(), changes);
+        if snapshot.is_none() {
+            let all = self.fetch_changes(group, &KnownVersions::new(None)).await?;
+            snapshot = all.and_then(|all| known.learn(group, None, all));
         }
-        let all = self.fetch_changes(group, &KnownVersions::new(None)).await?;
-        let all = all.and_then(|all| known.learn(group, None, all));
-        Ok(all.unwrap_or_default())
+        let snapshot = snapshot.unwrap_or_default();
+        if let Some(poller) = self.connections.poller() {
+            poller.set_group_size(snapshot.live().count());
+        }
+        Ok(snapshot)
     }
 
     /// Fetches the changes since the cached versions, or `None` if the group doesn't exist.
@@ -365,8 +368,7 @@ impl MemberRequests for Members {
     /// control session, so a notification may describe a change we've already seen. Such
     /// notifications are filtered out because the node backs off after a spurious wakeup.
     async fn changed(&self, group: &Group, known: Versions) -> Result<(), StoreError> {
-        let id = group_id(group);
-        let mut waiter = self.connections.listen(NotificationKind::Members, id);
+        let mut waiter = self.connections.watch(Subject::Group(group_id(group)));
         while self.versions(group).await? == known {
             waiter.notified().await;
         }

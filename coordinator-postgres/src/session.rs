@@ -3,6 +3,7 @@
 
 mod activity;
 mod backend_pid;
+mod client;
 mod dial_error;
 mod login;
 mod orphans;
@@ -31,9 +32,10 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_postgres::error::DbError;
-use tokio_postgres::{AsyncMessage, Client, Connection, Notification, Row};
+use tokio_postgres::{AsyncMessage, Connection, Notification, Row};
 use tracing::trace;
 
+pub(crate) use client::{Client, Label};
 pub(crate) use silence::SILENT;
 pub(crate) use socket::SocketAddrs;
 pub(crate) use startup::SessionOptions;
@@ -103,8 +105,9 @@ pub(crate) struct Session {
     handler: Arc<OnceLock<NotificationHandler>>,
     socket: SocketHandle,
     task: AbortHandle,
-    /// Held while checking whether the session has gone silent.
-    silence_check: tokio::sync::Mutex<()>,
+    /// Held while checking whether the session has gone silent. Contains the time of the last
+    /// warning about the pooler's pool.
+    silence_check: tokio::sync::Mutex<Option<Instant>>,
     /// The session that found this one silent, which can take its place.
     replacement: Mutex<Option<Box<Self>>>,
     /// How many commits have stopped waiting for the synchronous standby.
@@ -118,7 +121,7 @@ pub(crate) struct Session {
 impl Session {
     /// Starts the task that reads the socket.
     fn start<S, T>(
-        (client, connection): (Client, Connection<S, T>),
+        (client, connection): (tokio_postgres::Client, Connection<S, T>),
         (id, startup_pid): (SessionId, Option<i32>),
         socket: SocketHandle,
         (orphans, in_use): (Arc<Orphans>, InUse),
@@ -158,7 +161,7 @@ impl Session {
             }
         });
         Self {
-            client,
+            client: Client::new(client),
             id,
             host: 0,
             options: None,

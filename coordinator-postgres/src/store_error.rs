@@ -8,6 +8,10 @@ use coordinator_core::ErrorKind;
 use coordinator_core::rules::Refusal;
 use tokio_postgres::error::{DbError, Severity, SqlState};
 
+/// What to do if our statements queue behind the application's in a pooler.
+pub(crate) const OWN_POOL_ADVICE: &str =
+    "give Coordinator its own role, which gets a separate pool, or connect directly";
+
 /// Classifies a failed request.
 pub(crate) fn classify(error: tokio_postgres::Error) -> StoreError {
     let severity = error.as_db_error().and_then(DbError::parsed_severity);
@@ -79,6 +83,10 @@ impl fmt::Display for ErrorWithAdvice {
             server_error.message(),
             server_error.code().code()
         )?;
+        // PgBouncer uses the same SQLSTATE for all of its errors.
+        if server_error.message() == "query_wait_timeout" {
+            return write!(f, "; the pooler's pool is exhausted, so {OWN_POOL_ADVICE}");
+        }
         match advice(server_error.code()) {
             Some(advice) => write!(f, "; {advice}"),
             None => Ok(()),

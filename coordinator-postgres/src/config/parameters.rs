@@ -76,7 +76,10 @@ impl PostgresConfig {
             (self.retention, self.retention_is_set) = (retention, true);
         }
         self.max_ttl = query.take_max_ttl()?.unwrap_or(self.max_ttl);
-        self.direct = query.take("direct")?.or(self.direct);
+        if let Some(direct) = query.take::<bool>("direct")? {
+            self.direct = Some(direct);
+            self.expects_pooler = !direct;
+        }
         query.set("schema", &mut self.schema)?;
         query.set("cleanup", &mut self.cleanup)?;
         query.set("migrate", &mut self.migrate)?;

@@ -18,7 +18,7 @@ use crate::names::Schema;
 use crate::notifier::Notifier;
 use crate::reconnecting_session::{Dialer, ReconnectingSession};
 use crate::server_info::{self, ServerInfo};
-use crate::session::{DEMOTED, SILENT, Session, SessionOptions, Target};
+use crate::session::{DEMOTED, Label, SILENT, Session, SessionOptions, Target};
 use crate::{guarantees, read_only, schema};
 
 /// The interval and timeout for probing the listening session (U5).
@@ -171,6 +171,9 @@ impl SessionFactory {
         session: &Session,
         server_info: ServerInfo,
     ) -> Result<(), ConnectError> {
+        if session.is_dedicated() && !self.config.is_read_only {
+            session.client().set_label(Label::Liveness);
+        }
         // Withdraw the old liveness proof first. Otherwise the store could find its lock free,
         // declare this process dead, and let other processes acquire leases that this session is
         // renewing (P14).
@@ -249,20 +252,7 @@ impl SessionFactory {
         }
         match listener {
             Err(ConnectError::Pooler { noticed, .. }) => {
-                let bus = match self.config.spill {
-                    Spill::Always => {
-                        "subscribers poll once a second and only receive stored messages"
-                    }
-                    Spill::Overflow | Spill::Never => {
-                        "the bus is unavailable without `spill=always`"
-                    }
-                };
-                tracing::warn!(
-                    noticed,
-                    "connected to Postgres through a pooler: {bus}, lock waiters poll once a \
-                     second, and a crashed process keeps its leases until they expire; \
-                     connect directly to avoid these limits"
-                );
+                self.log_pooler_limits(&noticed);
                 let settings = self.facts.lock().settings.clone();
                 let isolation = settings.map(|settings| settings.isolation);
                 if let Some(isolation) = isolation.filter(|isolation| isolation != "read committed")
@@ -276,6 +266,29 @@ impl SessionFactory {
                 Ok(None)
             }
             listener => listener.map(Some),
+        }
+    }
+
+    /// Logs a warning, unless the URL shows that the user knows about the pooler.
+    fn log_pooler_limits(&self, noticed: &str) {
+        let bus = match self.config.spill {
+            Spill::Always => "subscribers only receive stored messages",
+            Spill::Overflow | Spill::Never => "the bus is unavailable without `spill=always`",
+        };
+        let limits = format!(
+            "connected to Postgres through a pooler: {bus}, a change can take a second to be \
+             noticed, and a crashed process keeps its leases until they expire"
+        );
+        let host = self.target.hosts_for_display();
+        if self.config.expects_pooler {
+            tracing::info!(host, noticed, "{limits}");
+        } else {
+            tracing::warn!(
+                host,
+                noticed,
+                "{limits}; connect directly to avoid these limits, or set `direct=false` in the \
+                 URL to accept them"
+            );
         }
     }
 
@@ -294,6 +307,7 @@ impl SessionFactory {
         let handshake = server_info::handshake(&session, &self.target);
         let server_info = self.with_setup_timeout(handshake).await?;
         server_info::reject_pooler(&session, &server_info, &self.target)?;
+        session.client().set_label(Label::Liveness);
         Ok((session, server_info))
     }
 

@@ -11,8 +11,7 @@ use uuid::Uuid;
 
 use super::batches::LeaseResponse;
 use super::clock_step;
-use crate::connections::Connections;
-use crate::notifier::NotificationKind;
+use crate::connections::{Connections, Subject};
 use crate::query::ReadColumn as _;
 use crate::store_error::StoreError;
 
@@ -52,8 +51,8 @@ pub(super) async fn any_changed(
     ids: &[Uuid],
     poll_interval: Option<Duration>,
 ) -> Result<usize, StoreError> {
-    let listen = |id| connections.listen(NotificationKind::Lease, id);
-    let mut changes: Vec<_> = ids.iter().map(listen).collect();
+    let watch = |id: &Uuid| connections.watch(Subject::Lease(*id));
+    let mut changes: Vec<_> = ids.iter().map(watch).collect();
     let holders = holders(connections, ids).await?;
     let timer = |(index, holder): (usize, Option<Holder>)| {
         Some((holder.map_or(poll_interval, |it| it.free_in)?, index))

@@ -9,13 +9,16 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::{GRACE, PROBE_INTERVAL};
 use coordinator_backend_kit::lenient_timeout;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Session, Target};
-use crate::store_error::unsigned;
+use crate::store_error::{OWN_POOL_ADVICE, unsigned};
 
 /// The reason recorded when a silent session is abandoned.
 pub(crate) const SILENT: &str = "the connection went silent, although new connections work";
+
+/// The minimum time between a session's warnings about the pooler's pool.
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Returns whether the server is a primary that isn't working on any of the session's statements.
 /// Behind a pooler, only the statement's tag identifies the session. A state that the server
@@ -59,8 +62,13 @@ impl Target {
             let received = activity.last_received();
             let is_quiet = || activity.last_received() == received;
             // Concurrent requests share one extra connection.
-            let _checking = session.silence_check.lock().await;
-            if Box::pin(self.finds_idle(session, is_quiet)).await {
+            let mut warned_at = session.silence_check.lock().await;
+            let on_stall = || {
+                if is_quiet() && !session.is_dedicated() {
+                    self.warn_about_pool(&mut warned_at);
+                }
+            };
+            if Box::pin(self.finds_idle(session, is_quiet, on_stall)).await {
                 return;
             }
         }
@@ -68,11 +76,27 @@ impl Target {
 
     /// Asks the server about `session` for as long as it `is_quiet`. Returns `true` once the server
     /// turns out to owe it nothing, and leaves the new connection as its replacement.
-    async fn finds_idle(&self, session: &Session, is_quiet: impl Fn() -> bool) -> bool {
+    ///
+    /// Calls `on_stall` whenever the new connection gets no response either.
+    async fn finds_idle(
+        &self,
+        session: &Session,
+        is_quiet: impl Fn() -> bool,
+        mut on_stall: impl FnMut(),
+    ) -> bool {
         let mut other = None;
         while is_quiet() {
             if other.is_none() {
-                other = self.dial_same_host(session).await.ok();
+                // Opening a session can include a statement, which a pooler would queue.
+                let mut dial = pin!(self.dial_same_host(session));
+                other = if let Ok(dialed) =
+                    timeout(session.socket.activity.patience(), &mut dial).await
+                {
+                    dialed.ok()
+                } else {
+                    on_stall();
+                    dial.await.ok()
+                };
             }
             let asked_at = Instant::now();
             let state = match &other {
@@ -89,11 +113,28 @@ impl Target {
                     return true;
                 }
                 Some(State::Busy) => {}
-                None => other = None,
+                None => {
+                    if other.take().is_some() {
+                        on_stall();
+                    }
+                }
             }
             sleep(PROBE_INTERVAL).await;
         }
         false
+    }
+
+    fn warn_about_pool(&self, warned_at: &mut Option<Instant>) {
+        if warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+            return;
+        }
+        *warned_at = Some(Instant::now());
+        tracing::warn!(
+            host = self.hosts_for_display(),
+            "no response through the pooler, even on a new connection: unless Postgres is \
+             unreachable, the pooler's pool is probably exhausted by other clients; \
+             {OWN_POOL_ADVICE}"
+        );
     }
 }
 

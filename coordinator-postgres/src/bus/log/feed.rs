@@ -71,7 +71,7 @@ impl LogFeed {
             repeats: Repeats::default(),
             ready: VecDeque::new(),
             next: NextStep::Poll,
-            schedule: PollSchedule::starting_now(),
+            schedule: PollSchedule::starting_now(live.connections.listener().is_some()),
             stall_detector: StallDetector::default(),
             live,
         }

@@ -11,8 +11,11 @@ mod host;
 mod idle;
 mod latency;
 mod locks;
+mod pooler;
 mod shards;
 mod throughput;
+
+use std::time::Duration;
 
 use anyhow::Context;
 use coordinator_harness::Postgres;
@@ -102,6 +105,14 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("leader/frozen", |bench| Box::pin(failover::frozen(bench))),
     ("leader/cut", |bench| Box::pin(failover::cut(bench))),
     ("leader/proxied", |bench| Box::pin(failover::proxied(bench))),
+    ("pooler/locks", |bench| Box::pin(pooler::locks(bench))),
+    ("pooler/deploy-10s", |bench| {
+        Box::pin(pooler::deploy(bench, Duration::from_secs(10)))
+    }),
+    ("pooler/deploy-30s", |bench| {
+        Box::pin(pooler::deploy(bench, Duration::from_secs(30)))
+    }),
+    ("pooler/idle", |bench| Box::pin(pooler::idle(bench))),
     ("shards", |bench| Box::pin(shards::measure(bench))),
     ("shards/topic", |bench| {
         let url = format!("{}&spill=always", bench.namespace("sharded_topic"));

@@ -8,12 +8,15 @@ use tokio::time::Instant;
 
 use super::POLL_INTERVAL;
 use crate::bus::log::Log;
+use crate::polling::poll_delay;
 
 /// The backoff while some rows are not deliverable yet.
 const WAITING_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 /// Publishers normally number their rows immediately. If rows are still unnumbered after this
 /// delay, readers number them instead (U12).
 const NUMBERING_DELAY: Duration = Duration::from_millis(50);
+/// The shortest delay without a listener. Reading the log costs more than the poller's statement.
+const SHORTEST_POOLED_DELAY: Duration = Duration::from_millis(100);
 const ERROR_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), POLL_INTERVAL);
 /// How long the watermark can stall before a warning is logged (U16).
 const STALL_WARNING_AFTER: Duration = Duration::from_secs(5);
@@ -25,15 +28,20 @@ pub(super) struct PollSchedule {
     waiting_backoff: Backoff,
     error_backoff: Backoff,
     numbers_first: bool,
+    has_listener: bool,
+    /// When the feed started, or last read a row.
+    moved_at: Instant,
 }
 
 impl PollSchedule {
-    pub(super) fn starting_now() -> Self {
+    pub(super) fn starting_now(has_listener: bool) -> Self {
         Self {
             next_poll: Instant::now(),
             waiting_backoff: WAITING_BACKOFF,
             error_backoff: ERROR_BACKOFF,
             numbers_first: false,
+            has_listener,
+            moved_at: Instant::now(),
         }
     }
 
@@ -61,8 +69,12 @@ impl PollSchedule {
         if !waiting || moved {
             self.waiting_backoff.reset();
         }
+        if moved {
+            self.moved_at = Instant::now();
+        }
         let delay = match (waiting, uses_counter) {
-            (false, _) => POLL_INTERVAL,
+            (false, _) if self.has_listener => POLL_INTERVAL,
+            (false, _) => poll_delay(self.moved_at.elapsed(), SHORTEST_POOLED_DELAY),
             (true, true) => {
                 self.numbers_first = true;
                 NUMBERING_DELAY

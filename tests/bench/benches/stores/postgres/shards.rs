@@ -24,7 +24,7 @@ const STAY: usize = 2;
 /// Runs rounds that consist of a join, a graceful leave, another join and a kill.
 pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let url = bench.namespace("shards");
-    let mut fleet = Fleet::new(&url);
+    let mut fleet = Fleet::new(&url, TTL);
     for _ in 0..STAY {
         fleet.join().await?;
         sleep(BETWEEN).await;
@@ -69,8 +69,9 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 }
 
 /// Nodes that serve one keyspace, and their shards.
-struct Fleet {
+pub(super) struct Fleet {
     url: String,
+    ttl: Duration,
     members: Vec<Member>,
     history: History,
 }
@@ -82,20 +83,21 @@ struct Member {
 }
 
 impl Fleet {
-    fn new(url: &str) -> Self {
+    pub(super) fn new(url: &str, ttl: Duration) -> Self {
         Self {
             url: url.to_owned(),
+            ttl,
             members: Vec::new(),
             history: History::default(),
         }
     }
 
     /// Adds a member and returns how long it takes to receive its share of the shards.
-    async fn join(&mut self) -> anyhow::Result<Duration> {
+    pub(super) async fn join(&mut self) -> anyhow::Result<Duration> {
         // Suppress most output other than shard starts and stops, because it would add to the
         // measured time.
         let command = format!("shards k {SHARDS} every=600000");
-        let mut program = process(&self.url, TTL, &[&command])?;
+        let mut program = process(&self.url, self.ttl, &[&command])?;
         let ready = program.until("ready ", TIMEOUT).await?;
         self.members.push(Member {
             program,
@@ -117,6 +119,23 @@ impl Fleet {
                 .record(member.number, &mut member.owned, &event);
         }
         Ok(duration)
+    }
+
+    /// Shuts down the oldest member gracefully.
+    pub(super) async fn oldest_leaves(&mut self) -> anyhow::Result<Duration> {
+        self.members.rotate_left(1);
+        self.leave().await
+    }
+
+    /// Returns the longest time without an owner, among the shards that started after `since`.
+    pub(super) fn longest_gap(&self, since: Duration) -> Duration {
+        let started = self.history.open.iter().filter(|(_, at)| **at > since);
+        let gaps = started.filter_map(|((_, shard), started_at)| {
+            let periods = self.history.closed.get(shard)?;
+            let stopped_at = periods.iter().map(|(_, end)| *end).max()?;
+            Some(started_at.saturating_sub(stopped_at))
+        });
+        gaps.max().unwrap_or_default()
     }
 
     /// Kills the newest member.

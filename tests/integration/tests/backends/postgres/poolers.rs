@@ -203,7 +203,7 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
         let config = new_schema(PostgresConfig::new(pooler.url()));
         let first = connect(&schema, config.clone().clean_every(SHORT_TTL / 10)).await;
         let warning = warnings.until(&["through a pooler"], LONG).await;
-        assert!(warning.contains("poll once a second"), "{warning}");
+        assert!(warning.contains("can take a second"), "{warning}");
         let first = Backend::from(first);
         let here = first.locks.expect("locks");
         // The pooler reuses server sessions across clients.
