@@ -2,6 +2,7 @@
 
 #[cfg(any(feature = "kubernetes", feature = "mysql"))]
 mod backend;
+mod blocking;
 mod common;
 mod hosts;
 #[cfg(feature = "kubernetes")]
@@ -41,12 +42,13 @@ const DETAILS: &str = "Checks:
               a moved group, connected processes (not MySQL or Kubernetes)
   Postgres    Single primary, pooler, schema, synchronous standbys, latency,
               clock skew, notification queue, long transactions, xmin horizon,
-              autovacuum, connection limits
+              autovacuum, connection limits, blocking locks
   Redis       Single primary, min-replicas-to-write, eviction, rejected writes,
               latency, clock skew, memory, connection limit
   SQLite      Database file, root-owned sidecar files, blocking processes,
               free space, NFS (Linux only)
-  MySQL       Single primary, schema, binlog_format, login without TLS, latency
+  MySQL       Single primary, schema, binlog_format, login without TLS, latency,
+              blocking locks, unsupported servers (TiDB and Vitess)
   Kubernetes  Rejected writes (as dry runs), latency
 
 Members are grouped by TTL, weight, format and their `version` metadata. The format identifies \
@@ -55,6 +57,9 @@ can't be checked. Processes behind a pooler only appear as members.
 
 Each host in the URL is checked once, so a second primary behind the same DNS name or load \
 balancer can go unnoticed. Nothing is written to the store.
+
+The locks check reports locks that persist for 2 seconds, with the sessions that hold or await \
+them. It shows only the first keyword of their statements.
 
 The xmin check reports prepared transactions and inactive replication slots that persist for 2 \
 seconds. It also reports standbys and sessions whose xmin is at least 1,000 transactions and \

@@ -201,19 +201,19 @@ impl Connector {
             };
         }
         let is_tcp = self.config.options.get_socket().is_none();
+        let with_ca_hint = |reason| crate::tls::with_ca_hint(&self.config.options, reason);
         let reason = match error {
             _ if needs_encryption(error) => NEEDS_ENCRYPTION.to_owned(),
-            sqlx::Error::Configuration(cause) => cause.to_string(),
+            sqlx::Error::Configuration(cause) => with_ca_hint(cause.to_string()),
             sqlx::Error::InvalidArgument(cause) => {
-                format!("{cause}; check `ssl-ca`, `ssl-cert` and `ssl-key`")
+                with_ca_hint(format!("{cause}; check `ssl-ca`, `ssl-cert` and `ssl-key`"))
             }
-            sqlx::Error::Tls(cause) => format!(
-                "TLS failed: {cause}; check `ssl-mode` and \
-             the `rustls` feature"
+            sqlx::Error::Tls(cause) => with_ca_hint(format!(
+                "TLS failed: {cause}; check `ssl-mode` and the `rustls` feature"
+            )),
+            sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::InvalidData => with_ca_hint(
+                format!("TLS failed: {cause}; check `ssl-ca` and the host name"),
             ),
-            sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::InvalidData => {
-                format!("TLS failed: {cause}; check `ssl-ca` and the host name")
-            }
             sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::NotFound && is_tcp => {
                 format!("cannot read `ssl-ca`, `ssl-cert` or `ssl-key`: {cause}")
             }

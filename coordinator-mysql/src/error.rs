@@ -162,6 +162,10 @@ impl ServerError {
         StoreError::new(kind, self)
     }
 
+    pub(crate) fn is_lock_timeout(&self) -> bool {
+        self.number == 1205
+    }
+
     pub(crate) fn class(&self) -> Class {
         match self.number {
             1020 | 1062 | 1205 | 1213 | 1305 | 3572 => Class::Conflict,

@@ -50,6 +50,7 @@ mod members;
 mod messages;
 mod poller;
 mod pool;
+mod probe;
 #[cfg(any(test, fuzzing))]
 pub mod properties;
 mod read_only;
@@ -80,9 +81,11 @@ pub mod __private {
 
     pub use crate::backend::{closer, diagnose, replication_risks};
     pub use crate::diagnosis::Diagnosis;
+    pub use crate::probe::{Answer, Probe};
     #[cfg(feature = "_tls")]
     pub use crate::relay::prefer_tls_relay;
     pub use crate::replication::ReplicationRisk;
+    pub use crate::server::Unsupported;
 
     /// Marks a process that does no work, so its `max_ttl` never extends a quarantine.
     pub fn inspect_only(mut config: crate::MySqlConfig) -> crate::MySqlConfig {

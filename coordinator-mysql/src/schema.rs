@@ -54,6 +54,14 @@ const TABLES: [&str; 5] = [
         KEY by_scope (kind, scope(700)))",
 ];
 
+pub(crate) fn table_names(prefix: &str) -> Vec<String> {
+    TABLES
+        .iter()
+        .filter_map(|definition| definition.split_once(' '))
+        .map(|(name, _)| format!("{prefix}_{name}"))
+        .collect()
+}
+
 /// Creates the missing tables. DDL isn't transactional, so each statement is idempotent.
 pub(crate) async fn create(pool: &Arc<Pool>) -> StoreResult<()> {
     for table in TABLES {

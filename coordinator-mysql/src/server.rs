@@ -27,15 +27,35 @@ const SET_UP: &str = "\
     SHOW GLOBAL STATUS LIKE 'Uptime'; \
     SELECT UNIX_TIMESTAMP(), VERSION(), {writable} AND NOT @@innodb_read_only, \
         @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, \
-        CONNECTION_ID(), {server}";
+        CONNECTION_ID(), {server}, @@version, @@version_comment";
 
 /// Makes the server reject writes, and requests accept an identity from any server.
 const READ_ONLY: &str = "SET @coordinator_read_only = 1; SET SESSION TRANSACTION READ ONLY";
+
+/// A product that speaks MySQL's protocol, but on which a lease could have two holders.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Unsupported {
+    /// The product's name.
+    pub product: &'static str,
+    /// Why it is unsafe.
+    pub reason: &'static str,
+}
+
+const TIDB: Unsupported = Unsupported {
+    product: "TiDB",
+    reason: "each of its servers has its own clock, and fenced transactions need shared row locks",
+};
+
+const VITESS: Unsupported = Unsupported {
+    product: "Vitess",
+    reason: "its sessions don't stay on one server connection, so a restart or failover can go unnoticed",
+};
 
 /// What the latest connection found out about the server.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Server {
     pub(crate) version: String,
+    pub(crate) unsupported: Option<Unsupported>,
     pub(crate) fingerprint: u64,
     /// The start time, in Unix seconds.
     pub(crate) boot: u64,
@@ -75,8 +95,11 @@ impl Server {
             if config.is_read_only {
                 run(connection, Statement::new(READ_ONLY)).await?;
             }
+            // An operator can override some of these, and a proxy can pass some through.
+            let labels = format!("{version} {} {}", row.text(9)?, row.text(10)?);
             let server = Self {
                 version,
+                unsupported: find_unsupported(&labels),
                 fingerprint: row.number(8)?,
                 boot,
                 is_writable: row.number(2)? == 1,
@@ -136,6 +159,13 @@ fn is_supported(version: &str) -> bool {
         .split('.')
         .map_while(|part| part.parse::<u32>().ok())
         .ge(oldest)
+}
+
+fn find_unsupported(labels: &str) -> Option<Unsupported> {
+    let labels = labels.to_ascii_lowercase();
+    [("tidb", TIDB), ("vitess", VITESS), ("planetscale", VITESS)]
+        .into_iter()
+        .find_map(|(label, product)| labels.contains(label).then_some(product))
 }
 
 /// Turns off sqlx's session setup, which [`Server::set_up`] replaces.

@@ -197,6 +197,13 @@ impl Row {
     pub(crate) fn text(&self, column: usize) -> StoreResult<String> {
         Ok(String::from_utf8_lossy(self.bytes(column)?).into_owned())
     }
+
+    /// Reads every column of a statement that was sent as text.
+    pub(crate) fn into_texts(self) -> Vec<String> {
+        (0..self.0.len())
+            .map(|column| self.text(column).unwrap_or_default())
+            .collect()
+    }
 }
 
 pub(crate) fn micros(duration: Duration) -> u64 {

@@ -4,6 +4,10 @@ use coordinator_backend_kit::__private::{TlsData, TlsMode, TlsSettings, strict_o
 use sqlx::ConnectOptions as _;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 
+/// Prisma uses `sslcert` for the CA.
+const CA_HINT: &str = "`sslcert` is the client's certificate and needs a key; for the server's CA \
+    certificate, use `ssl-ca`";
+
 /// Returns the settings, and warns where they trust more than the `mysql` client would.
 pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSettings {
     let [roots, certificate, key] = files(options);
@@ -33,6 +37,24 @@ pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSet
         // As in the `mysql` client, one file can hold both the certificate and its key.
         identity: certificate.clone().or(key.clone()).zip(key.or(certificate)),
         ..TlsSettings::default()
+    }
+}
+
+/// Adds a hint to a TLS failure if the client's certificate could be meant as the CA.
+pub(crate) fn with_ca_hint(options: &MySqlConnectOptions, reason: String) -> String {
+    match files(options) {
+        [None, Some(_), None] => format!("{reason}; {CA_HINT}"),
+        _ => reason,
+    }
+}
+
+/// Such a certificate only causes an error if the server offers TLS.
+pub(crate) async fn warn_about_keyless_certificate(options: &MySqlConnectOptions) {
+    if let [None, Some(TlsData::File(path)), None] = files(options)
+        && let Ok(text) = tokio::fs::read_to_string(path).await
+        && !text.contains("PRIVATE KEY")
+    {
+        tracing::warn!("the connection to MySQL isn't verified: {CA_HINT}");
     }
 }
 

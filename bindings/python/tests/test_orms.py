@@ -88,6 +88,19 @@ async def test_async_transactions_are_fenced(url, unique, node, driver):
     await soon(engine.dispose())
 
 
+@on("mysql")
+def test_a_transaction_in_another_mysql_database_is_fenced(url, unique, blocking):
+    store = database(url, "pymysql")
+    engine = create_engine(store.set(database="information_schema"))
+    with pytest.raises(LeaseLost, match="superseded"), blocking.lock("a") as held:
+        with engine.begin() as db:
+            held.fence(db)
+            db.execute(supersede(url, f"{store.database}.{unique}"))
+            held.fence(db)
+            pytest.fail("the fence accepted a stale token")
+    engine.dispose()
+
+
 @pytest.mark.parametrize(("url", "driver"), BLOCKING[1:], indirect=["url"])
 def test_locking_again_inside_the_fenced_transaction_raises(blocking, engine):
     with engine.begin() as db:

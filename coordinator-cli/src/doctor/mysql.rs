@@ -1,10 +1,15 @@
 //! Checks for a MySQL or MariaDB server.
 
+mod locks;
+mod sessions;
+
 use std::time::Duration;
 
 use anyhow::Result;
 use coordinator_core::{Backend, Group, with_causes};
-use coordinator_node::mysql::__private::{Diagnosis, diagnose, read_only, replication_risks};
+use coordinator_node::mysql::__private::{
+    Diagnosis, Probe, Unsupported, diagnose, read_only, replication_risks,
+};
 use coordinator_node::mysql::{ConnectError, MySqlBackend, MySqlConfig};
 
 use super::backend;
@@ -19,10 +24,22 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     if config.trusts_empty_store() {
         common::trusts_empty_store(report);
     }
-    match MySqlBackend::connect(read_only(config)).await {
+    let config = read_only(config);
+    let connected = match Probe::connect(config.clone()).await {
+        Ok(mut probe) => {
+            version(report, &probe);
+            if locks::examine(report, &mut probe).await? {
+                return Ok(());
+            }
+            // The user may have only one connection left.
+            drop(probe);
+            MySqlBackend::connect(config).await
+        }
+        Err(error) => Err(error),
+    };
+    match connected {
         Ok(store) => {
             report.reached = true;
-            report.ok("version", store.server_version());
             let diagnosis = diagnose(&store).await?;
             primary(report, &diagnosis);
             report.ok("schema", format!("version {}", store.schema_version()));
@@ -60,6 +77,19 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         Err(error) => return Err(error.into()),
     }
     Ok(())
+}
+
+fn version(report: &mut Report, probe: &Probe) {
+    let version = probe.version();
+    let Some(Unsupported { product, reason }) = probe.unsupported() else {
+        return report.ok("version", version);
+    };
+    report
+        .problem("version", format!("{version}: {product} is not supported"))
+        .means(format!(
+            "Two processes could hold the same lease, because {reason}."
+        ))
+        .fix("use `coordinator move` to switch to another store, such as MySQL, Postgres or Redis");
 }
 
 /// Reports signs that processes write through more than one server (I11).

@@ -1,5 +1,8 @@
 //! Checks for a SQLite database and its disk.
 
+#[cfg(unix)]
+mod locks;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -41,8 +44,8 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         disk(report, folder)?;
     }
     let pipes = run.read_dir().into_iter().flatten().flatten();
-    let processes = pipes.filter_map(|pipe| reader_of(&pipe.path()));
-    let names: Vec<_> = processes.map(|id| format!("pid {id}")).collect();
+    let processes: Vec<_> = pipes.filter_map(|pipe| reader_of(&pipe.path())).collect();
+    let names: Vec<_> = processes.iter().map(|id| format!("pid {id}")).collect();
     if cfg!(unix) {
         common::processes(report, &names);
     }
@@ -69,6 +72,10 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             )
             .means(NO_START)
             .fix("use the same path or a symlink in every process, or remove the other links");
+        return Ok(());
+    }
+    #[cfg(unix)]
+    if locks::examine(report, &file, &processes).await {
         return Ok(());
     }
     open(report, config, &file, group).await

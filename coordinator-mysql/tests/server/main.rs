@@ -22,6 +22,7 @@ mod refusals;
 mod rivalry;
 mod runtimes;
 mod sandbox;
+mod separate_database;
 mod session_defaults;
 mod settings;
 mod shortcuts;

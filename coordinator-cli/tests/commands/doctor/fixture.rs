@@ -6,12 +6,14 @@ use coordinator_node::Node;
 pub(crate) use coordinator_servers::skip::found;
 use serde_json::Value;
 
+use crate::lab::binary;
+
 /// Runs the command and returns its output. Asserts the exit code, and that the home directory
 /// stays empty.
 #[track_caller]
 pub(crate) fn run(arguments: &[&str], code: i32) -> String {
     let home = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_coordinator"));
+    let mut command = Command::new(binary());
     let output = command
         .env_clear()
         .env("HOME", home.path())

@@ -1,7 +1,7 @@
 //! The bus, logins and inspection on MySQL.
 
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use coordinator_servers::skip::found;
@@ -9,7 +9,7 @@ use coordinator_servers::{MySql, find_program};
 use nix::sys::signal::Signal;
 
 use super::fixture::{READY, Store, WORKER};
-use crate::lab::{Lab, MAX_WAIT};
+use crate::lab::{Lab, MAX_WAIT, Process};
 
 /// A server for one test, and a client for it.
 struct Private {
@@ -33,7 +33,7 @@ impl Private {
         }
     }
 
-    fn run(&self, sql: &str) -> String {
+    fn client(&self) -> Command {
         let url = self.server.url();
         let parts: Vec<_> = url.rsplit([':', '/', '@']).collect();
         let [database, port, host, password, user, ..] = parts[..] else {
@@ -41,8 +41,36 @@ impl Private {
         };
         let mut command = Command::new(&self.client);
         command.env("MYSQL_PWD", password).arg("--no-defaults");
-        command.args(["-NB", "-h", host, "-P", port, "-u", user, "-e", sql]);
-        let output = command.arg(database).output().unwrap();
+        command.args(["-NBn", "-h", host, "-P", port, "-u", user, "-D", database]);
+        command
+    }
+
+    /// Sends statements on a session that stays open, and returns it with its name in reports.
+    fn session(&self, sql: &str) -> (Process, String) {
+        let mut command = self.client();
+        command.stdin(Stdio::piped());
+        let mut session = Process::start(command);
+        session.send(&format!(
+            "SELECT 'id', CONNECTION_ID(); {sql}; SELECT 'done';\n"
+        ));
+        let name = format!("connection {} ", session.after("id"));
+        (session, name)
+    }
+
+    fn until_sessions(&self, condition: &str, count: &str) {
+        let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE {condition}");
+        let deadline = Instant::now() + MAX_WAIT;
+        while self.run(&sql).trim() != count {
+            assert!(Instant::now() < deadline, "{condition}");
+        }
+    }
+
+    fn is_mariadb(&self) -> bool {
+        self.run("SELECT VERSION()").contains("MariaDB")
+    }
+
+    fn run(&self, sql: &str) -> String {
+        let output = self.client().args(["-e", sql]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
@@ -147,6 +175,135 @@ fn doctor_reports_processes_on_different_servers() {
     store.expect("doctor", 0, "a process used another server");
     private.run("UPDATE coordinator_identity SET server = server + 1");
     store.expect("doctor", 1, "the fleet uses another server");
+}
+
+#[test]
+fn doctor_names_the_sessions_that_lock_the_tables() {
+    let Some(private) = Private::start(&[
+        "--performance-schema=ON",
+        "--performance-schema-instrument=wait/lock/metadata/sql/mdl=ON",
+    ]) else {
+        return;
+    };
+    let store = private.store();
+    store.expect("migrate", 0, "ready");
+    private.run("CREATE TABLE coordinator_notes (n INT)");
+    let (mut unrelated, _) = private.session("LOCK TABLES coordinator_notes WRITE");
+    unrelated.after("done");
+    store.expect("doctor", 0, "no session is blocking");
+    drop(unrelated);
+
+    let (_bystander, bystander) = private.session("DO 1");
+    for sql in [
+        "LOCK TABLES coordinator_record READ",
+        "LOCK TABLES coordinator_identity WRITE",
+        "FLUSH TABLES WITH READ LOCK",
+    ] {
+        let (mut session, holder) = private.session(sql);
+        session.after("done");
+        let text = store.expect("doctor", 1, &format!("is held by {holder}"));
+        assert!(!text.contains(&bystander), "{text}");
+    }
+}
+
+/// The Performance Schema is off, as it is by default on MariaDB.
+#[test]
+fn doctor_names_a_queued_migration_and_what_it_may_be_waiting_for() {
+    let Some(private) = Private::start(&[]) else {
+        return;
+    };
+    let mut store = private.store();
+    store.expect("migrate", 0, "ready");
+    let (_bystander, bystander) = private.session("DO 1");
+    let (mut backup, root) = private.session("BEGIN; SELECT COUNT(*) FROM coordinator_record");
+    backup.after("done");
+    let (_migration, queued) = private.session("ALTER TABLE coordinator_record COMMENT 'hunter2'");
+    private.until_sessions("state = 'Waiting for table metadata lock'", "1");
+
+    let text = store.expect("doctor", 1, &format!("queued behind {queued}"));
+    assert!(text.contains(&format!("may be {root}")), "{text}");
+    assert!(text.contains("running ALTER"), "{text}");
+    assert!(
+        !text.contains("hunter2") && !text.contains(&bystander),
+        "{text}"
+    );
+
+    store.url = private.server.read_only_url();
+    let text = store.expect("doctor", 1, "`coordinator_record` is locked");
+    assert!(text.contains("grant `PROCESS`"), "{text}");
+}
+
+/// `mariadb-backup` ends with this stage, which lets statements run but not commit.
+#[test]
+fn doctor_names_a_backup_that_blocks_commits() {
+    let Some(private) = Private::start(&[]).filter(Private::is_mariadb) else {
+        return;
+    };
+    let store = private.store();
+    store.expect("migrate", 0, "ready");
+    private.run("INSTALL SONAME 'metadata_lock_info'");
+    let (mut backup, holder) = private.session("BACKUP STAGE START; BACKUP STAGE BLOCK_COMMIT");
+    backup.after("done");
+    let _renewal = private.session("UPDATE coordinator_identity SET high_water = high_water + 1");
+    private.until_sessions("state = 'Waiting for backup lock'", "1");
+    store.expect("doctor", 1, &format!("is held by {holder}"));
+}
+
+#[test]
+fn tidb_and_vitess_are_reported_but_still_connect() {
+    // Only MariaDB can be told to report another version.
+    if !Private::start(&[]).is_some_and(|private| private.is_mariadb()) {
+        return;
+    }
+    for (version, product) in [
+        ("8.0.11-TiDB-v8.5.3-serverless", "TiDB"),
+        ("8.0.40-Vitess", "Vitess"),
+        ("8.0.23-PlanetScale", "Vitess"),
+    ] {
+        let private = Private::start(&[&format!("--version={version}")]).unwrap();
+        let store = private.store();
+        let problem = format!("{product} is not supported");
+        store.expect("doctor", 1, &problem);
+        let warning = format!("is {product}, which is unsupported");
+        store.expect("exec -q --lock a -- true", 0, &warning);
+        store.expect("doctor", 1, &problem);
+    }
+}
+
+#[test]
+fn a_group_moves_to_another_database_on_the_same_server() {
+    let Some(private) = Private::start(&[]) else {
+        return;
+    };
+    let mut store = private.store();
+    store.url = format!("{}?trust_empty_store=true&max_ttl=2s", private.server.url());
+    store.expect(
+        "checkpoint reset k/a --to invoice-7 --new-item",
+        0,
+        "seeded",
+    );
+    private.run("CREATE DATABASE coordinator");
+    let target = store.url.replace("/app?", "/coordinator?");
+    store.expect(&format!("move {target}"), 0, "");
+    store.expect("exec --elect e --ttl 2s -- true", 1, "has moved to");
+
+    private.run("DROP DATABASE app");
+    store.url = target;
+    store.expect("export", 0, "invoice-7");
+}
+
+/// Prisma uses `sslcert` for the CA. MySQL offers TLS by default, so it fails where MariaDB warns.
+#[test]
+fn a_ca_in_sslcert_gets_a_hint() {
+    let Some(store) = Store::mysql(&format!("{READY}&sslcert=ca.pem")) else {
+        return;
+    };
+    let certificate = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    std::fs::write(store.lab.0.path().join("ca.pem"), certificate).unwrap();
+    let hint = "for the server's CA certificate, use `ssl-ca`";
+    store.start("exec -q --lock a -- true").after(hint);
+    let strict = format!("--backend {}&sslaccept=strict doctor", store.url);
+    store.lab.expect(&strict, 69, hint);
 }
 
 #[test]
