@@ -168,7 +168,7 @@ export class Lease {
 
   /**
    * Fences an open transaction, so that it can't commit after another holder has taken over. It
-   * must be on the node's Postgres or MySQL database. Roll back if this rejects.
+   * must be in the node's Postgres database or on its MySQL server. Roll back if this rejects.
    *
    * @param client A `pg` client, or a function that runs SQL in the transaction.
    *

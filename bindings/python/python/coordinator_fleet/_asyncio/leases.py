@@ -112,9 +112,9 @@ class Lease(LoopLease):
     async def fence(self, connection: object) -> None:
         """Make a Postgres or MySQL transaction fail if another process has acquired the lease.
 
-        Call this before your writes. `connection` must use the node's own database, and be in a
-        transaction. It can be a SQLAlchemy session or connection, or a connection of psycopg,
-        asyncpg or aiomysql.
+        Call this before your writes. `connection` must use the node's Postgres database or MySQL
+        server, and be in a transaction. It can be a SQLAlchemy session or connection, or a
+        connection of psycopg, asyncpg or aiomysql.
         """
         await self._fence(connection, "fence")
 

@@ -96,9 +96,9 @@ class Lease(BaseLease["ThreadSession"]):
     def fence(self, connection: object) -> None:
         """Make a Postgres or MySQL transaction fail if another process has acquired the lease.
 
-        Call this before your writes. `connection` must use the node's own database, and be in a
-        transaction. It can be a Django connection, a SQLAlchemy session or connection, or a
-        connection of psycopg, psycopg2, PyMySQL or mysqlclient.
+        Call this before your writes. `connection` must use the node's Postgres database or MySQL
+        server, and be in a transaction. It can be a Django connection, a SQLAlchemy session or
+        connection, or a connection of psycopg, psycopg2, PyMySQL or mysqlclient.
         """
         self._fence(connection, "fence")
 
