@@ -22,11 +22,13 @@ mod checks;
 mod error;
 mod file;
 mod import;
+mod inventory;
 mod moving;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod properties;
 mod reading;
 mod record;
+mod replace;
 mod report;
 mod store;
 
@@ -41,7 +43,7 @@ pub use self::error::StateError;
 pub use self::file::ExportFile;
 use self::moving::Move;
 use self::report::Observer;
-pub use self::report::{Outcome, Progress, Step, Summary};
+pub use self::report::{MovePlan, Outcome, Progress, Step, Summary, Warning};
 use self::store::Store;
 use crate::node::operator::Operator;
 use crate::runtime::context::Context;
@@ -56,6 +58,7 @@ pub struct GroupState {
     context: Arc<Context>,
     observer: Observer,
     is_forced: bool,
+    is_replacing: bool,
 }
 
 impl Operator {
@@ -63,8 +66,9 @@ impl Operator {
     pub fn state(&self) -> GroupState {
         GroupState {
             context: self.context().clone(),
-            observer: Arc::new(drop),
+            observer: Observer::default(),
             is_forced: false,
+            is_replacing: false,
         }
     }
 }
@@ -72,7 +76,23 @@ impl Operator {
 impl GroupState {
     /// Calls `observer` at the start of each step, and as the step advances.
     pub fn on_progress(mut self, observer: impl Fn(Progress) + Send + Sync + 'static) -> Self {
-        self.observer = Arc::new(observer);
+        self.observer.on_progress = Arc::new(observer);
+        self
+    }
+
+    /// Passes each [`Warning`] to `observer`, instead of logging it.
+    pub fn on_warning(mut self, observer: impl Fn(&Warning) + Send + Sync + 'static) -> Self {
+        self.observer.on_warning = Arc::new(observer);
+        self
+    }
+
+    /// Sets whether an import or a move overwrites the data that the target's group already has.
+    ///
+    /// The group must still have no members or lease holders, and the call first waits for the end of
+    /// the target's quarantine. Checkpoints, pauses and operator controls become those of the copy,
+    /// but no schedule's last due time moves backward. Repeating a finished call overwrites again.
+    pub fn replace(mut self, is_replacing: bool) -> Self {
+        self.is_replacing = is_replacing;
         self
     }
 
@@ -95,8 +115,8 @@ impl GroupState {
         Precompiled::new(async move { reading::export(&self.store()?, output).await })
     }
 
-    /// Loads an export into this group, which must be unused. If this fails or is dropped midway,
-    /// processes refuse to work in the group until you repeat it.
+    /// Loads an export into this group, which must be unused unless you [replace](Self::replace) it.
+    /// If this fails or is dropped midway, processes refuse to work in the group until you repeat it.
     ///
     /// The fleet may have run since the export, so scheduled runs that were due in between are
     /// recorded as unknown. Importing a [backup](Summary::is_backup) also quarantines the whole store.
@@ -105,11 +125,19 @@ impl GroupState {
     }
 
     fn import_from<'f>(&'f self, file: &'f mut ExportFile) -> Precompiled<'f, Result<Outcome>> {
-        Precompiled::new(async move { import::import_file(&self.store()?, file).await })
+        Precompiled::new(async move {
+            let store = self.store()?;
+            if self.is_replacing {
+                replace::import_file(&store, file, self.is_forced).await
+            } else {
+                import::import_file(&store, file).await
+            }
+        })
     }
 
-    /// Copies this group to the unused group of `target`, verifies the copy, and marks this group as
-    /// moved. The fleet must be stopped. It is safe to drop this future and repeat the call.
+    /// Copies this group to that of `target`, verifies the copy, and marks this group as moved. The
+    /// fleet must be stopped, and the target's group must be unused unless you
+    /// [replace](Self::replace) it. It is safe to drop this future and repeat the call.
     ///
     /// Processes that still use the old store show `location` in their error. If it is a URL, its
     /// passwords are removed first.
@@ -119,6 +147,11 @@ impl GroupState {
 
     /// Checks that the group could be moved to `target`. The fleet can keep running.
     pub async fn check_move(&self, target: &Operator) -> Result<Summary> {
+        Ok(self.plan_move(target).await?.summary)
+    }
+
+    /// Like [`check_move`](Self::check_move), but also estimates the downtime.
+    pub async fn plan_move(&self, target: &Operator) -> Result<MovePlan> {
         self.plan(target)?.check().await
     }
 
@@ -147,6 +180,13 @@ impl GroupState {
     /// Returns why processes refuse to work in the group, if a move or an import has marked it.
     pub async fn mark(&self) -> Result<Option<String>> {
         Ok(self.store()?.mark().await?.refusal(&self.context.group))
+    }
+
+    /// Returns where the group went, if a move from this store has finished. The data here is then
+    /// outdated, although you can still export it.
+    pub async fn moved_to(&self) -> Result<Option<String>> {
+        let mark = self.store()?.mark().await?;
+        Ok((mark.phase == Phase::Moved).then_some(mark.location))
     }
 
     /// Removes the mark, so that processes work in the group again. Returns whether there was one.
@@ -186,6 +226,7 @@ impl GroupState {
             source: Store::new(&self.context, "the source", &self.observer)?,
             target: Store::new(target.context(), "the target", &self.observer)?,
             is_forced: self.is_forced,
+            is_replacing: self.is_replacing,
         })
     }
 }

@@ -4,3 +4,5 @@ mod admission;
 mod fleet;
 mod imports;
 mod moves;
+mod replacements;
+mod warnings;

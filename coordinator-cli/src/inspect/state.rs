@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use coordinator_core::without_passwords;
-use coordinator_node::export::{Outcome, StateError, Summary};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use coordinator_core::{Guarantee, without_passwords};
+use coordinator_node::export::{MovePlan, Outcome, StateError, Summary};
 use coordinator_node::{Node, Operator};
 use serde_json::json;
 
@@ -42,6 +42,9 @@ pub(crate) enum Command {
     /// Write a group's checkpoints, schedules, history and controls to a file
     ///
     /// This only reads from the store. If the fleet is running, the file is labeled as a backup.
+    ///
+    /// An earlier export in FILE is kept, and the command fails, if the group is empty or has moved
+    /// to another store.
     #[command(after_help = r#"Examples:
   coordinator export billing.jsonl
   coordinator export | jq 'select(.type == "checkpoint")'"#)]
@@ -49,15 +52,18 @@ pub(crate) enum Command {
         /// Where to write the JSON Lines [default: standard output]
         file: Option<PathBuf>,
     },
-    /// Load an exported file into an unused group
+    /// Load an exported file into a stopped group
     ///
-    /// Stop the old fleet first. Scheduled runs that were due since the export may already have run,
-    /// so they are recorded as unknown. A backup of a running fleet also starts a quarantine of the
-    /// whole store, as `coordinator restored` does.
+    /// The group must be unused, unless you pass --replace. Scheduled runs that were due since the
+    /// export may already have run, so they are recorded as unknown.
+    ///
+    /// A backup of a running fleet starts a quarantine of the whole store, which pauses its other
+    /// groups too. Use a separate schema, namespace or server for restore drills.
     ///
     /// If the import is interrupted, processes refuse to work in the group until you run it again.
     #[command(after_help = "Examples:
   coordinator import --group billing billing.jsonl
+  coordinator import --group billing --replace billing.jsonl
   zcat billing.jsonl.gz | coordinator import --group billing -")]
     Import(Import),
     /// Let processes work in a group that `move` or `import` has marked
@@ -81,9 +87,13 @@ pub(crate) struct Move {
         hide_env_values = true
     )]
     url: String,
-    /// Only set up the new store and check that the group fits; the fleet can keep running
+    /// Only set up the new store, check that the group fits and show the downtime; the fleet can
+    /// keep running
     #[arg(long)]
     dry_run: bool,
+    /// Overwrite the group's data in the new store, for example to move again after a rollback
+    #[arg(long)]
+    replace: bool,
     /// Move the group even if it is empty, or if some checkpoints can't be exported
     #[arg(long)]
     force: bool,
@@ -98,6 +108,12 @@ pub(crate) struct Import {
     /// Import into --group even though the file is from a group with another name
     #[arg(long)]
     rename: bool,
+    /// Overwrite the group's checkpoints, pauses and controls; no scheduled run is repeated
+    #[arg(long)]
+    replace: bool,
+    /// Replace the group even if the file is empty, or if the group has moved to another store
+    #[arg(long, requires = "replace")]
+    force: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -131,23 +147,19 @@ impl Move {
         let target = target.map_err(blame_target_url)?;
         warn_about_messages(store, &source).await;
         warn_about_max_ttl(&source, &target);
+        warn_about_durability(&target);
         let (group, url) = (source.group(), without_passwords(&self.url));
-        let (state, bar) = with_progress(source.state().force(self.force));
-        let outcome = if self.dry_run {
-            state.check_move(&target).await.map(Outcome::Copied)
-        } else {
-            state.move_to(&target, &self.url).await
-        };
+        let (state, bar) = with_progress(source.state().force(self.force).replace(self.replace));
+        if self.dry_run {
+            let plan = state.plan_move(&target).await;
+            drop(bar);
+            let plan = plan.map_err(|error| explain("move the group", error))?;
+            let verdict = format!("group `{group}` can be moved to {url}");
+            return report_plan(self.output, &plan, &verdict);
+        }
+        let outcome = state.move_to(&target, &self.url).await;
         drop(bar);
         let outcome = outcome.map_err(|error| explain("move the group", error))?;
-        if self.dry_run {
-            return report(
-                self.output,
-                &outcome,
-                "movable",
-                &format!("group `{group}` can be moved to {url}"),
-            );
-        }
         report(
             self.output,
             &outcome,
@@ -173,7 +185,8 @@ impl Import {
              it as `{group}`"
         );
         let operator = connect(store, Access::Own, Writes::Allowed).await?;
-        let (state, bar) = with_progress(operator.state());
+        warn_about_durability(&operator);
+        let (state, bar) = with_progress(operator.state().force(self.force).replace(self.replace));
         let outcome = state.import(&mut file).await;
         drop(bar);
         let outcome = outcome.map_err(|error| explain("import the file", error))?;
@@ -183,17 +196,17 @@ impl Import {
             "imported",
             &format!("imported the file into group `{group}`"),
         )?;
-        if let Outcome::Copied(summary) = outcome {
-            if summary.is_backup && summary.checkpoints > 0 {
-                note(
-                    "the file is a backup, so shards and items repeat any work done since the export",
-                );
-            }
-            if summary.schedules > 0 {
-                note(
-                    "scheduled runs that were due since the export will be recorded as unknown instead of starting",
-                );
-            }
+        let Outcome::Copied(summary) = outcome else {
+            note("to restore the file again, pass --replace");
+            return Ok(());
+        };
+        if summary.is_backup && summary.checkpoints > 0 {
+            note("the file is a backup, so shards and items repeat any work done since the export");
+        }
+        if summary.schedules > 0 {
+            note(
+                "scheduled runs that were due since the export will be recorded as unknown instead of starting",
+            );
         }
         Ok(())
     }
@@ -206,23 +219,15 @@ async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
     let (state, bar) = with_progress(operator.state());
     // A progress bar would garble the records.
     let state = if destination.is_terminal() {
-        operator.state()
+        state.on_progress(drop)
     } else {
         state
     };
     let summary = state.export(destination.writer()).await;
     drop(bar);
     let summary = summary.map_err(|error| explain("export the group", error))?;
-    // A mistyped group or a store that has lost its data must not destroy the last backup.
-    if let (None, Some(previous)) = (contents(&summary), destination.previous()) {
-        let was_empty = files::read(previous).is_ok_and(|it| contents(it.summary()).is_none());
-        ensure!(
-            was_empty,
-            "{}, so the earlier export in `{}` was kept; to export an empty group, choose another \
-             file",
-            none(&operator, "keyspaces or schedules"),
-            previous.display()
-        );
+    if let Some(previous) = destination.previous() {
+        protect_backup(&operator, &summary, previous).await?;
     }
     destination.finish().context("cannot save the export")?;
     warn_if_marked(&operator).await;
@@ -237,6 +242,30 @@ async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
             "warning: {}",
             none(&operator, "keyspaces or schedules")
         )),
+    }
+    Ok(())
+}
+
+/// A mistyped group, an old URL or a store that has lost its data must not destroy the last backup.
+async fn protect_backup(operator: &Operator, summary: &Summary, previous: &Path) -> Result<()> {
+    let location = operator.state().moved_to().await;
+    if let Some(location) = location.map_err(|error| explain("export the group", error))? {
+        bail!(
+            "group `{}` has moved to `{location}`, so the earlier export in `{}` was kept; use that \
+             store's URL, or choose another file to export the outdated data",
+            operator.group(),
+            previous.display()
+        );
+    }
+    if contents(summary).is_none() {
+        let was_empty = files::read(previous).is_ok_and(|it| contents(it.summary()).is_none());
+        ensure!(
+            was_empty,
+            "{}, so the earlier export in `{}` was kept; to export an empty group, choose another \
+             file",
+            none(operator, "keyspaces or schedules"),
+            previous.display()
+        );
     }
     Ok(())
 }
@@ -298,6 +327,21 @@ fn warn_about_max_ttl(source: &Operator, target: &Operator) {
     }
 }
 
+fn warn_about_durability(target: &Operator) {
+    let Some(checkpoints) = &target.backend().checkpoints else {
+        return;
+    };
+    let guarantees = checkpoints.guarantees();
+    if let Some(report) = guarantees.report(Guarantee::SurvivesCrash)
+        && !report.given
+    {
+        warn(&format!(
+            "warning: the target can lose checkpoints and schedules in a crash ({}); {}",
+            report.found, report.remedy
+        ));
+    }
+}
+
 fn warn_about_omissions(summary: &Summary) {
     if !summary.omitted.is_empty() {
         warn(&format!(
@@ -317,14 +361,48 @@ fn report(output: Output, outcome: &Outcome, result: &str, done: &str) -> Result
         ),
         Outcome::Copied(summary) => {
             warn_about_omissions(summary);
-            let contents = contents(summary).unwrap_or("no keyspaces or schedules".into());
-            (result, Some(summary), format!("{done} ({contents})"))
+            (result, Some(summary), with_contents(done, summary))
         }
     };
     if output.json {
         return print_json(&json!({ "result": result, "contents": summary }));
     }
     print(&text)
+}
+
+fn report_plan(output: Output, plan: &MovePlan, verdict: &str) -> Result<()> {
+    warn_about_omissions(&plan.summary);
+    let downtime = whole_seconds(plan.downtime);
+    let quarantine = plan.quarantine.map(whole_seconds);
+    if output.json {
+        return print_json(&json!({
+            "result": "movable",
+            "contents": plan.summary,
+            "downtime_seconds": downtime,
+            "quarantine_seconds": quarantine,
+        }));
+    }
+    print(&with_contents(verdict, &plan.summary))?;
+    print(&format!(
+        "expect at least {downtime}s of downtime, because the move waits so that fencing tokens \
+         keep rising"
+    ))?;
+    if let Some(left) = quarantine {
+        print(&format!(
+            "the move also waits for the target's quarantine, which has {left}s left"
+        ))?;
+    }
+    Ok(())
+}
+
+/// Rounds to the nearest second.
+fn whole_seconds(duration: Duration) -> u64 {
+    (duration + Duration::from_millis(500)).as_secs()
+}
+
+fn with_contents(text: &str, summary: &Summary) -> String {
+    let contents = contents(summary).unwrap_or("no keyspaces or schedules".into());
+    format!("{text} ({contents})")
 }
 
 fn contents(summary: &Summary) -> Option<String> {
@@ -345,6 +423,9 @@ fn contents(summary: &Summary) -> Option<String> {
 fn explain(action: &str, error: StateError) -> anyhow::Error {
     match error {
         StateError::NeedsForce { .. } => anyhow!("{error}; pass --force to {action} anyway"),
+        StateError::NotEmpty { .. } => {
+            anyhow!("cannot {action}: {error}, or pass --replace to overwrite it")
+        }
         StateError::Unavailable { .. } => {
             anyhow!("cannot {action}: {error}; it is safe to run this command again")
                 .context(Failure::NoStore)

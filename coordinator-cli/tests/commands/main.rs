@@ -15,6 +15,7 @@ mod exec;
 mod inspect;
 mod lab;
 mod postgres;
+mod restores;
 mod state;
 
 #[cfg(all(feature = "kubernetes", feature = "mysql"))]

@@ -3,23 +3,23 @@
 use std::time::Duration;
 
 use coordinator_core::{
-    Controls, FencingToken, Key, LockError, MAX_POSITION_BYTES, MembershipError, Position, ShardId,
+    FencingToken, Key, LockError, MAX_POSITION_BYTES, MembershipError, Position, ShardId,
     StoredCheckpoint, scoped,
 };
 use tokio::time::Instant;
 
-use super::Result;
 use super::error::StateError;
 use super::file::ExportFile;
 use super::record::Record;
 use super::report::Step;
 use super::store::Store;
+use super::{Result, inventory};
 use crate::runtime::group_mark::{self, Mark, Phase};
 
 /// How long a process may take to leave. One that the mark turns away is briefly a member.
 const DEPARTURE_TIME: Duration = Duration::from_secs(2);
 /// A target whose clock is further behind than this is refused instead of awaited.
-const MAX_CLOCK_LAG: Duration = Duration::from_mins(1);
+pub(super) const MAX_CLOCK_LAG: Duration = Duration::from_mins(1);
 /// The checkpoint next to the mark, which is used to try out unusual positions.
 const PROBE: ShardId = ShardId::new(1);
 
@@ -110,26 +110,17 @@ pub(super) async fn ensure_unused(store: &Store<'_>, mark: &Mark, id: u64) -> Re
     ensure_idle(store).await?;
     let found = match mark.phase {
         Phase::Importing if mark.id == id => return Ok(()),
-        Phase::Importing => vec!["an unfinished import of another file or store".into()],
+        Phase::Importing => vec!["another import or move that didn't finish".into()],
         Phase::Moving | Phase::Moved | Phase::Unknown => {
             vec![format!("left by a move to `{}`", mark.location)]
         }
-        Phase::Open | Phase::Imported => data(store).await?,
+        Phase::Open | Phase::Imported => inventory::names(store).await?,
     };
     if found.is_empty() {
         Ok(())
     } else {
         Err(store.not_empty(found))
     }
-}
-
-async fn data(store: &Store<'_>) -> Result<Vec<String>> {
-    let mut keyspaces = store.checkpoint_keyspaces().await?;
-    keyspaces.names.extend(store.assigned_keyspaces().await?);
-    let has_controls = store.controls().await? != Controls::default();
-    let names = keyspaces.names.iter().map(ToString::to_string);
-    let controls = has_controls.then(|| "operator controls".to_owned());
-    Ok(names.chain(keyspaces.hashed).chain(controls).collect())
 }
 
 /// Checks every record against the store's limits, and the file's tokens against its clock (Z5).

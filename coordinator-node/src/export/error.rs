@@ -25,7 +25,8 @@ pub enum StateError {
         /// Describes each member, and each lease whose holder isn't a member.
         users: Vec<String>,
     },
-    /// The group to import into has other data.
+    /// The group to import into has other data. Use [`replace`](super::GroupState::replace) to
+    /// overwrite it.
     #[error(
         "group `{group}` already has data on {store} ({}); use a new file, schema, namespace or \
          prefix",

@@ -139,6 +139,12 @@ impl<'a> Writer<'a> {
 }
 
 impl Contents {
+    /// Returns a bound on every token that the source had issued. The tokens of released leases can't
+    /// be listed, but K1 limits their lead over the clock (Z5).
+    pub(super) fn token_bound(&self) -> u64 {
+        self.highest + u64::from(self.header.max_ttl_ms / 2)
+    }
+
     fn count(&mut self, record: &Record) {
         self.records += 1;
         let summary = &mut self.summary;

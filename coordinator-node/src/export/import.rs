@@ -14,9 +14,9 @@ use futures_util::future::try_join_all;
 use super::error::StateError;
 use super::file::ExportFile;
 use super::record::Record;
-use super::report::{Outcome, Step};
+use super::report::{Outcome, Step, Warning};
 use super::store::{CONCURRENCY, Checkpoints, Store, timestamp};
-use super::{Result, checks};
+use super::{Result, checks, inventory};
 use crate::runtime::control_store;
 use crate::runtime::group_mark::{Mark, Phase};
 use crate::schedule::relocation::Relocation;
@@ -28,12 +28,9 @@ pub(super) async fn import_file(store: &Store<'_>, file: &ExportFile) -> Result<
     }
     checks::ensure_unused(store, &mark, contents.checksum).await?;
     checks::ensure_fits(store, file).await?;
-    if contents.header.backup {
-        start_quarantine(store).await?;
-    }
-    // Even a fleet that was stopped for the export may have run since then (Z6).
-    let now = timestamp(store.time().await?.unix_millis);
-    let relocation = Relocation::StaleUntil(now.max(contents.header.exported_at));
+    announce_quarantine(store, file).await?;
+    start_quarantine(store, file).await?;
+    let relocation = stale_until_now(store, file).await?;
     let mark = close(store, mark, contents.checksum).await?;
     let import = Import {
         store,
@@ -42,11 +39,30 @@ pub(super) async fn import_file(store: &Store<'_>, file: &ExportFile) -> Result<
         relocation,
     };
     import.run().await?;
-    open(store, mark).await?;
+    open(store, mark, contents.checksum).await?;
     Ok(Outcome::Copied(contents.summary.clone()))
 }
 
-async fn start_quarantine(store: &Store<'_>) -> Result<()> {
+/// Even a fleet that was stopped for the export may have run since then (Z6).
+pub(super) async fn stale_until_now(store: &Store<'_>, file: &ExportFile) -> Result<Relocation> {
+    let now = timestamp(store.time().await?.unix_millis);
+    let exported_at = file.contents.header.exported_at;
+    Ok(Relocation::StaleUntil(now.max(exported_at)))
+}
+
+pub(super) async fn announce_quarantine(store: &Store<'_>, file: &ExportFile) -> Result<()> {
+    if file.contents.header.backup {
+        let duration = store.status().await?.max_ttl;
+        store.warn(&Warning::Quarantine { duration });
+    }
+    Ok(())
+}
+
+/// Starts a quarantine if the file is a backup, whose fleet may still hold leases (Z6).
+pub(super) async fn start_quarantine(store: &Store<'_>, file: &ExportFile) -> Result<()> {
+    if !file.contents.header.backup {
+        return Ok(());
+    }
     let restored = || store.locks.change_store(StoreChange::Restored);
     match store.call(restored, LockError::kind).await {
         Err(error @ StateError::Rejected { .. }) => Err(StateError::rejected(format!(
@@ -77,9 +93,10 @@ pub(super) async fn close(store: &Store<'_>, old: Mark, id: u64) -> Result<Mark>
     Ok(mark)
 }
 
-pub(super) async fn open(store: &Store<'_>, mark: Mark) -> Result<()> {
+/// Marks the group as holding a finished copy of the file or move `id`.
+pub(super) async fn open(store: &Store<'_>, mark: Mark, id: u64) -> Result<()> {
     let phase = Phase::Imported;
-    store.swap_mark(Mark { phase, ..mark }).await.map(drop)
+    store.swap_mark(Mark { phase, id, ..mark }).await.map(drop)
 }
 
 pub(super) struct Import<'a> {
@@ -169,10 +186,9 @@ impl Import<'_> {
         }
     }
 
-    /// The tokens of released leases can't be listed, but K1 limits their lead over the clock (Z5).
-    async fn wait_for_clock(&self) -> Result<()> {
-        let contents = &self.file.contents;
-        let floor = contents.highest + u64::from(contents.header.max_ttl_ms / 2);
+    /// Z5.
+    pub(super) async fn wait_for_clock(&self) -> Result<()> {
+        let floor = self.file.contents.token_bound();
         let mut wait = self.store.wait(Step::Clock);
         while let Some(left) = floor.checked_sub(self.store.time().await?.unix_millis) {
             wait.pause(Duration::from_millis(left)).await;
@@ -202,7 +218,8 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Compares one keyspace, and corrects what an earlier attempt copied before the source changed.
+    /// Compares one keyspace. This corrects what an earlier attempt copied before the source changed,
+    /// and the history that a trial of the target left.
     async fn reconcile(
         &self,
         keyspace: &Keyspace,
@@ -213,9 +230,10 @@ impl Import<'_> {
         for (shard, found) in found {
             let wanted = wanted.remove(&shard);
             let position = wanted.as_ref().and_then(|it| it.position.clone());
-            let is_from_earlier_attempt = match wanted {
+            let is_correctable = match wanted {
                 Some(wanted) if found.fence < wanted.fence => return Err(self.lost(keyspace)),
                 _ if found.position == position => continue,
+                _ if inventory::is_informational(name) => true,
                 Some(wanted) => {
                     found.fence == wanted.fence
                         || found.position.map(|it| self.relocation.apply(name, it)) == position
@@ -226,7 +244,7 @@ impl Import<'_> {
                         && found.fence.get() <= self.file.contents.highest
                 }
             };
-            if !is_from_earlier_attempt {
+            if !is_correctable {
                 return Err(store.not_empty(vec![format!("{keyspace}/{shard}")]));
             }
             // If the group is opened after this check, a new owner's claim makes the write fail.
@@ -253,7 +271,7 @@ impl Import<'_> {
     }
 
     /// Reads enough checkpoints to keep the store busy, in the form in which it should hold them.
-    fn next_batch(
+    pub(super) fn next_batch(
         &self,
         records: &mut Peekable<impl Iterator<Item = Result<Record>>>,
         split: Split,
@@ -286,7 +304,7 @@ impl Import<'_> {
 
 /// Where a batch may end.
 #[derive(Clone, Copy, PartialEq)]
-enum Split {
+pub(super) enum Split {
     Anywhere,
     BetweenKeyspaces,
 }

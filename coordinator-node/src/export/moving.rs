@@ -1,14 +1,16 @@
 //! Moves a group so that its data is never open on both stores (Z4).
 
+use std::time::Duration;
+
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::without_passwords;
 
 use super::error::{StateError, listed};
 use super::file::ExportFile;
 use super::import::{self, Import};
-use super::report::{Outcome, Step, Summary};
+use super::report::{MovePlan, Outcome, Step, Summary};
 use super::store::{Store, timestamp};
-use super::{Result, checks, reading};
+use super::{Result, checks, reading, replace};
 use crate::runtime::group_mark::{Mark, Phase};
 use crate::schedule::relocation::Relocation;
 
@@ -16,14 +18,38 @@ pub(super) struct Move<'a> {
     pub(super) source: Store<'a>,
     pub(super) target: Store<'a>,
     pub(super) is_forced: bool,
+    pub(super) is_replacing: bool,
+}
+
+/// How the copy is written.
+#[derive(Clone, Copy)]
+enum Mode {
+    /// Into an unused group (Z3).
+    Fill,
+    /// Over the group's data (Z7). `copy` is for [`Mark::copy`].
+    Replace { copy: u64 },
 }
 
 impl Move<'_> {
-    pub(super) fn check(&self) -> Precompiled<'_, Result<Summary>> {
+    pub(super) fn check(&self) -> Precompiled<'_, Result<MovePlan>> {
         Precompiled::new(async move {
+            let target = &self.target;
             let id = self.id(&self.source.mark().await?)?;
-            checks::ensure_unused(&self.target, &self.target.mark().await?, id).await?;
-            Ok(self.read().await?.contents.summary)
+            let found = target.mark().await?;
+            self.check_target(&found, id).await?;
+            let file = self.read().await?;
+            if self.is_replacing {
+                replace::announce(target, &found, &file, self.is_forced).await?;
+            }
+            Ok(MovePlan {
+                downtime: self.downtime(&file).await?,
+                quarantine: target
+                    .status()
+                    .await?
+                    .quarantine
+                    .map(|left| left.ends_within),
+                summary: file.contents.summary,
+            })
         })
     }
 
@@ -32,15 +58,14 @@ impl Move<'_> {
             let (source, target) = (&self.source, &self.target);
             let (old, found) = (source.mark().await?, target.mark().await?);
             // The numbers also match if the target is the source itself, under another URL.
-            let is_own_copy =
-                found.phase != Phase::Moved && (old.id, old.copy) == (found.id, found.copy);
+            let is_own_copy = found.phase != Phase::Moved && old.copy == found.copy;
             if old.phase == Phase::Moved && is_own_copy {
-                return self.finish(found).await;
+                return self.finish(found, old.id).await;
             }
             let id = self.id(&old)?;
             // Check before marking as well, so that a refusal doesn't disturb a running fleet.
             checks::ensure_idle(source).await?;
-            checks::ensure_unused(target, &found, id).await?;
+            self.check_target(&found, id).await?;
             let (phase, location) = (Phase::Moving, without_passwords(location));
             let mark = source
                 .swap_mark(Mark {
@@ -51,7 +76,14 @@ impl Move<'_> {
                     location,
                 })
                 .await?;
-            let (summary, closed) = match self.copy(found, id).await {
+            let mode = if self.is_replacing {
+                Mode::Replace {
+                    copy: rand::random(),
+                }
+            } else {
+                Mode::Fill
+            };
+            let (summary, closed) = match self.copy(found, id, mode).await {
                 Ok(copied) => copied,
                 Err(error) => {
                     // The target is still closed, so the fleet may go back to the source.
@@ -68,21 +100,43 @@ impl Move<'_> {
                     ..mark
                 })
                 .await?;
-            import::open(target, closed).await?;
+            import::open(target, closed, id).await?;
             Ok(Outcome::Copied(summary))
         })
     }
 
     /// Completes a move whose source is already marked as moved to this target.
-    async fn finish(&self, mark: Mark) -> Result<Outcome> {
-        if mark.phase != Phase::Importing {
+    async fn finish(&self, found: Mark, id: u64) -> Result<Outcome> {
+        if found.phase != Phase::Importing && !self.is_replacing {
             return Ok(Outcome::AlreadyDone);
         }
+        let mode = if self.is_replacing || found.id == replace::ID {
+            Mode::Replace { copy: found.copy }
+        } else {
+            Mode::Fill
+        };
         // The target may have lost writes since it was verified.
-        let id = mark.id;
-        let (summary, closed) = self.copy(mark, id).await?;
-        import::open(&self.target, closed).await?;
+        let (summary, closed) = self.copy(found, id, mode).await?;
+        import::open(&self.target, closed, id).await?;
         Ok(Outcome::Copied(summary))
+    }
+
+    async fn check_target(&self, found: &Mark, id: u64) -> Result<()> {
+        if self.is_replacing {
+            checks::ensure_idle(&self.target).await
+        } else {
+            checks::ensure_unused(&self.target, found, id).await
+        }
+    }
+
+    /// Returns how long the target's clock would need to pass the source's tokens (Z5).
+    async fn downtime(&self, file: &ExportFile) -> Result<Duration> {
+        // Neither the time that it took to read the file nor the fleet's progress since then counts.
+        let source_time = self.source.time().await?.unix_millis;
+        let target_time = self.target.time().await?.unix_millis;
+        let elapsed = source_time.saturating_sub(file.contents.highest);
+        let bound = file.contents.token_bound() + elapsed;
+        Ok(Duration::from_millis(bound.saturating_sub(target_time)))
     }
 
     /// Returns the ID that all attempts to move this source share.
@@ -95,19 +149,28 @@ impl Move<'_> {
     }
 
     /// Copies the closed source. `found` is the target's mark, and the result has its new one.
-    async fn copy(&self, found: Mark, id: u64) -> Result<(Summary, Mark)> {
+    async fn copy(&self, found: Mark, id: u64, mode: Mode) -> Result<(Summary, Mark)> {
         let (source, target) = (&self.source, &self.target);
         checks::ensure_stopped(source).await?;
         let file = self.read().await?;
+        if let Mode::Replace { .. } = mode {
+            self.prepare_replacement(&found, id, &file).await?;
+        }
         let relocation = Relocation::Current(target.time().await?.intact_since.map(timestamp));
-        let mark = import::close(target, found, id).await?;
+        let mark = match mode {
+            Mode::Fill => import::close(target, found, id).await?,
+            Mode::Replace { copy } => replace::close(target, found, copy).await?,
+        };
         let import = Import {
             store: target,
             file: &file,
             mark: &mark,
             relocation,
         };
-        import.run().await?;
+        match mode {
+            Mode::Fill => import.run().await?,
+            Mode::Replace { .. } => replace::run(&import).await?,
+        }
         // The mark doesn't stop older versions, operators, or running processes that only use locks.
         let again = reading::read(source, &mut std::io::sink(), Step::Rereading).await?;
         checks::ensure_stopped(source).await?;
@@ -119,6 +182,18 @@ impl Move<'_> {
             ..again.summary
         };
         Ok((summary, mark))
+    }
+
+    async fn prepare_replacement(&self, found: &Mark, id: u64, file: &ExportFile) -> Result<()> {
+        let target = &self.target;
+        let current = target.mark().await?;
+        if current.phase == Phase::Moving && current.id == id {
+            let why = "the source and the target are the same store";
+            return Err(StateError::rejected(why.into()));
+        }
+        checks::ensure_idle(target).await?;
+        replace::announce(target, found, file, self.is_forced).await?;
+        checks::ensure_stopped(target).await
     }
 
     async fn read(&self) -> Result<ExportFile> {

@@ -1,6 +1,7 @@
 //! Reads a group into an export, a few keyspaces at a time.
 
 use std::io::Write;
+use std::time::Duration;
 
 use coordinator_backend_kit::safe_name;
 use coordinator_core::__private::{checkpoint_item, item_checkpoint};
@@ -9,7 +10,7 @@ use coordinator_core::{CheckpointError, CheckpointKeyspaces, Document, Keyspace,
 use super::error::StateError;
 use super::file::{Contents, ExportFile, Header, VERSION, Writer, temporary_file};
 use super::record::{ControlList, Entry, Record};
-use super::report::{Step, Summary};
+use super::report::{Step, Summary, Warning};
 use super::store::{CONCURRENCY, Store, timestamp};
 use super::{Result, checks};
 use crate::runtime::group_mark::Phase;
@@ -21,7 +22,14 @@ pub(super) async fn export(store: &Store<'_>, output: &mut (dyn Write + Send)) -
     {
         return Err(StateError::rejected(why));
     }
-    Ok(read(store, output, Step::Reading).await?.summary)
+    let contents = read(store, output, Step::Reading).await?;
+    // The store's clock may have been corrected since it issued a token, or may still be ahead.
+    let now = store.time().await?.unix_millis.min(store.local_time());
+    let lead = Duration::from_millis(contents.highest.saturating_sub(now));
+    if lead > checks::MAX_CLOCK_LAG {
+        store.warn(&Warning::TokensAhead { lead });
+    }
+    Ok(contents.summary)
 }
 
 pub(super) async fn read_to_file(store: &Store<'_>) -> Result<ExportFile> {
@@ -100,14 +108,14 @@ fn has_unrecorded_loss(time: StoreTime) -> bool {
 }
 
 /// Groups the keyspaces of items, which have one checkpoint each. Any other keyspace can be large.
-fn batches(names: &[Keyspace]) -> Vec<&[Keyspace]> {
+pub(super) fn batches(names: &[Keyspace]) -> Vec<&[Keyspace]> {
     let is_item = |name: &Keyspace| checkpoint_item(name.as_str()).is_some();
     let runs = names.chunk_by(|one, next| is_item(one) && is_item(next));
     runs.flat_map(|run| run.chunks(CONCURRENCY)).collect()
 }
 
 /// Returns the keyspaces and item sets, and their highest epoch.
-async fn assignments(store: &Store<'_>) -> Result<(Vec<Record>, u64)> {
+pub(super) async fn assignments(store: &Store<'_>) -> Result<(Vec<Record>, u64)> {
     let (mut records, mut highest) = (Vec::new(), 0);
     for name in store.assigned_keyspaces().await? {
         let Some(stored) = store.document(store.group, &name).await? else {
@@ -123,7 +131,10 @@ async fn assignments(store: &Store<'_>) -> Result<(Vec<Record>, u64)> {
 }
 
 /// Lists the keyspaces with checkpoints, and recovers the hashed names that appear elsewhere.
-async fn keyspaces(store: &Store<'_>, assignments: &[Record]) -> Result<CheckpointKeyspaces> {
+pub(super) async fn keyspaces(
+    store: &Store<'_>,
+    assignments: &[Record],
+) -> Result<CheckpointKeyspaces> {
     let mut found = store.checkpoint_keyspaces().await?;
     if found.hashed.is_empty() {
         return Ok(found);

@@ -118,6 +118,14 @@ impl Record {
         self.key().1
     }
 
+    /// Returns whether the record belongs in an assignment store. Those come first in a file.
+    pub(super) fn is_document(&self) -> bool {
+        match self {
+            Self::Keyspace(_) | Self::ItemSet { .. } | Self::Controls(_) => true,
+            Self::Omitted { .. } | Self::Checkpoint(_) | Self::End { .. } => false,
+        }
+    }
+
     /// Checks the limits that apply to every store.
     pub(super) fn check(&self) -> Result<(), String> {
         check_name("keyspace", self.name()).map_err(|it| it.to_string())?;

@@ -2,10 +2,26 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
+use coordinator_core::Group;
+use jiff::SignedDuration;
 use serde::Serialize;
 
-pub(super) type Observer = Arc<dyn Fn(Progress) + Send + Sync>;
+#[derive(Clone)]
+pub(super) struct Observer {
+    pub(super) on_progress: Arc<dyn Fn(Progress) + Send + Sync>,
+    pub(super) on_warning: Arc<dyn Fn(&Warning) + Send + Sync>,
+}
+
+impl Default for Observer {
+    fn default() -> Self {
+        Self {
+            on_progress: Arc::new(drop),
+            on_warning: Arc::new(|warning| tracing::warn!("{warning}")),
+        }
+    }
+}
 
 /// What an export contains.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -28,6 +44,76 @@ pub struct Summary {
     pub controls: u64,
     /// The keyspaces whose checkpoints are missing, because the store only has a hash of their names.
     pub omitted: Vec<String>,
+}
+
+impl Summary {
+    /// Returns whether there is nothing but history.
+    pub(super) fn is_empty(&self) -> bool {
+        self.keyspaces + self.item_sets + self.checkpoints + self.schedules + self.controls == 0
+    }
+}
+
+/// What a move would do, returned by [`GroupState::plan_move`](super::GroupState::plan_move).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MovePlan {
+    /// What would be copied.
+    pub summary: Summary,
+    /// How long the move waits so that fencing tokens keep rising. The fleet is down for at least
+    /// this long.
+    pub downtime: Duration,
+    /// What is left of the target's quarantine. A move can't finish before that ends either.
+    pub quarantine: Option<Duration>,
+}
+
+/// A consequence that an operator should know about. It doesn't stop the call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Warning {
+    /// A [replacement](super::GroupState::replace) is about to overwrite data.
+    #[non_exhaustive]
+    Overwriting {
+        /// The group.
+        group: Group,
+        /// Describes each kind of data.
+        found: Vec<String>,
+    },
+    /// An import is about to quarantine the whole store, including its other groups.
+    #[non_exhaustive]
+    Quarantine {
+        /// The store's `max_ttl`.
+        duration: Duration,
+    },
+    /// An export can't be imported yet, because its fencing tokens are in the future.
+    #[non_exhaustive]
+    TokensAhead {
+        /// How far in the future they are.
+        lead: Duration,
+    },
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Overwriting { group, found } => write!(
+                f,
+                "replacing group `{group}` will overwrite its {}",
+                found.join(", ")
+            ),
+            Self::Quarantine { duration } => write!(
+                f,
+                "the file is a backup of a running fleet, so the import will start a quarantine, and \
+                 no group in this store will get a new lease for {duration:?}; use a separate \
+                 schema, namespace or server for restore drills"
+            ),
+            Self::TokensAhead { lead } => write!(
+                f,
+                "this export can't be imported for {:#}, because its fencing tokens are that far in \
+                 the future; the store's clock is or was ahead, so check it and keep an earlier export",
+                SignedDuration::from_secs(lead.as_secs().cast_signed())
+            ),
+        }
+    }
 }
 
 /// The result of an import or a move.

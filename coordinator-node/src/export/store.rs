@@ -16,7 +16,7 @@ use jiff::Timestamp;
 
 use super::Result;
 use super::error::StateError;
-use super::report::{Observer, Progress, Step};
+use super::report::{Observer, Progress, Step, Warning};
 use crate::runtime::backend_call::call_within;
 use crate::runtime::context::Context;
 use crate::runtime::control_store;
@@ -66,7 +66,11 @@ impl<'a> Store<'a> {
     }
 
     pub(super) fn report(&self, step: Step, done: u64, total: u64) {
-        (self.observer)(Progress { step, done, total });
+        (self.observer.on_progress)(Progress { step, done, total });
+    }
+
+    pub(super) fn warn(&self, warning: &Warning) {
+        (self.observer.on_warning)(warning);
     }
 
     pub(super) fn wait(&self, step: Step) -> Wait<'_> {
@@ -119,7 +123,12 @@ impl<'a> Store<'a> {
                 CheckpointError::kind,
             )
             .await?;
-        Ok(time.unwrap_or_else(|| StoreTime::new(self.context.clock.wall_millis())))
+        Ok(time.unwrap_or_else(|| StoreTime::new(self.local_time())))
+    }
+
+    /// Reads this machine's clock, in Unix milliseconds.
+    pub(super) fn local_time(&self) -> u64 {
+        self.context.clock.wall_millis()
     }
 
     pub(super) async fn assigned_keyspaces(&self) -> Result<BTreeSet<Keyspace>> {

@@ -15,9 +15,12 @@ use coordinator_core::{
 use crate::runtime::fields;
 use crate::runtime::pages::{MAX_PAGE_BYTES, Page, Pages};
 
-const KEYSPACE: &str = "coordinator:failures";
+pub(crate) const KEYSPACE: &str = "coordinator:failures";
 const BUCKETS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
 const MAX_ERROR_CHARS: usize = 200;
+
+/// The prefix of [`FailureReport::keyspace`] for a schedule set's invalid rows. The set's name follows.
+pub const INVALID_ROWS: &str = "coordinator:invalid-rows/";
 
 /// Work that failed on one member with the same error.
 #[derive(Debug, Clone, PartialEq, Eq)]

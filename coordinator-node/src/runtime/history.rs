@@ -22,6 +22,7 @@ use crate::runtime::recovery::Recovery;
 
 pub use self::entry::HistoryEntry;
 
+pub(crate) const KEYSPACE_PREFIX: &str = "coordinator:history:";
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Each ledger's entry kind and size limit in bytes.
@@ -136,7 +137,7 @@ async fn append(
 }
 
 fn pages<'a>(store: &'a dyn CheckpointStore, group: &'a Group, kind: &str) -> Pages<'a> {
-    Pages::new(store, group, &format!("coordinator:history:{kind}"))
+    Pages::new(store, group, &format!("{KEYSPACE_PREFIX}{kind}"))
 }
 
 /// Reads all entries, oldest first.

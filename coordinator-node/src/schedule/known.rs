@@ -72,7 +72,7 @@ impl Known {
 }
 
 /// Returns the ledger of a lost record, completed up to the creation of its replacement.
-fn close_history(name: &str, lost: &Record, replaced_at: Timestamp) -> Ledger {
+pub(super) fn close_history(name: &str, lost: &Record, replaced_at: Timestamp) -> Ledger {
     let mut ledger = lost.ledger.clone();
     if let Some(first) = lost.next.filter(|next| *next <= replaced_at) {
         let calendar = Calendar::new(&lost.cron, &lost.time_zone);
@@ -91,7 +91,7 @@ fn close_history(name: &str, lost: &Record, replaced_at: Timestamp) -> Ledger {
 }
 
 /// Restores history that the store lost, or that a leader running 0.1.1 dropped.
-fn prepend_history(old: &Ledger, new: &mut Ledger) {
+pub(super) fn prepend_history(old: &Ledger, new: &mut Ledger) {
     new.last_success = new.last_success.or(old.last_success);
     new.older_failure = (new.older_failure.take()).or_else(|| old.older_failure.clone());
     if new.spent.is_empty() {

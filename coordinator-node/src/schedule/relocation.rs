@@ -1,11 +1,12 @@
-//! Adapts a schedule's record to another store (Z6).
+//! Adapts a schedule's record to another store (Z6), and to the record that is already there (Z8).
 //!
 //! A record names the last data loss that it accounts for, which only has a meaning in its own store.
 
 use coordinator_core::{CheckpointError, CheckpointStore, Group, Keyspace, Position};
 use jiff::Timestamp;
 
-use super::catalog::{Listing, Table};
+use super::catalog::{Listing, Requests, Table};
+use super::known::{close_history, prepend_history};
 use super::record::{Doubt, PREFIX, Record};
 
 #[derive(Clone, Copy)]
@@ -43,6 +44,79 @@ impl Relocation {
     }
 }
 
+/// Decides what a replacement stores in each checkpoint of its target.
+pub(crate) struct Merge {
+    /// What has been applied to the copied records.
+    pub(crate) relocation: Relocation,
+    /// The target's last possible data loss.
+    pub(crate) intact_since: Option<Timestamp>,
+    pub(crate) now: Timestamp,
+}
+
+impl Merge {
+    /// Returns the `copied` position, unless the one `found` on the target is a schedule's record.
+    pub(crate) fn apply(
+        &self,
+        keyspace: &str,
+        copied: Option<Position>,
+        found: Option<Position>,
+    ) -> Option<Position> {
+        let (Some(name), Some(found)) = (keyspace.strip_prefix(PREFIX), found) else {
+            return copied;
+        };
+        let found = Relocation::Leaving(self.intact_since).apply(keyspace, found);
+        let found = self.relocation.apply(keyspace, found);
+        let Ok(mut record) = Record::decode(&found) else {
+            return copied;
+        };
+        match copied.as_ref().map(Record::decode) {
+            Some(Ok(copied)) => record = combine(name, copied, record),
+            Some(Err(_)) => return copied,
+            // The source may have run the schedule, and then removed it.
+            None => add_doubt(&mut record, self.now),
+        }
+        Some(record.encode(usize::MAX).unwrap_or(found))
+    }
+}
+
+/// Continues from whichever record is further along, with the copy's requests.
+fn combine(name: &str, copied: Record, found: Record) -> Record {
+    let (mut record, other) = if is_ahead(&found, &copied) {
+        let mut record = found;
+        let history = match record.ledger.created {
+            Some(created) if Some(created) > copied.ledger.created => {
+                record.ledger.created = copied.ledger.created;
+                close_history(name, &copied, created)
+            }
+            Some(_) | None => copied.ledger.clone(),
+        };
+        prepend_history(&history, &mut record.ledger);
+        record.ledger.requests = copied.ledger.requests;
+        (record, copied)
+    } else {
+        (copied, found)
+    };
+    if other.after > record.after {
+        add_doubt(&mut record, other.after);
+    }
+    let ledger = &mut record.ledger;
+    ledger.manual_run = ledger.manual_run.max(other.ledger.manual_run);
+    ledger.spent.extend(other.ledger.spent);
+    ledger.spent.sort_unstable();
+    ledger.spent.dedup();
+    record
+}
+
+/// Returns whether `record` has handled a due time, an attempt or an outcome that `other` hasn't.
+fn is_ahead(record: &Record, other: &Record) -> bool {
+    let handled = record
+        .ledger
+        .doubt
+        .map_or(record.after, |doubt| doubt.after);
+    let attempt = |record: &Record| record.last.as_ref().map(|last| (last.began, last.ended));
+    other.next.is_some_and(|next| next <= handled) || attempt(record) > attempt(other)
+}
+
 fn add_doubt(record: &mut Record, until: Timestamp) {
     let after = record.after;
     let doubt = record.ledger.doubt.get_or_insert(Doubt { after, until });
@@ -57,4 +131,14 @@ pub(crate) async fn listed_keyspaces(
 ) -> Result<Vec<Keyspace>, CheckpointError> {
     let names = Table::<Listing>::read(store, group).await?.rows.into_keys();
     Ok(names.map(|name| format!("{PREFIX}{name}").into()).collect())
+}
+
+/// Returns the names of the schedules that an operator has paused.
+pub(crate) async fn paused_schedules(
+    store: &dyn CheckpointStore,
+    group: &Group,
+) -> Result<Vec<String>, CheckpointError> {
+    let mut rows = Table::<Requests>::read(store, group).await?.rows;
+    rows.retain(|_, requests| requests.is_paused());
+    Ok(rows.into_keys().collect())
 }

@@ -109,6 +109,22 @@ impl Fleet {
                 "{events:?}"
             );
         }
+        self.audit_schedules();
+    }
+
+    /// Runs a member after a restore, and checks that its shard and item continue from `event`.
+    pub(super) async fn resumes_from(&self, store: &MemoryStore, event: i64) {
+        let before = self.counts();
+        self.run(store).await;
+        for (work, count) in ["shard", "item"].into_iter().zip(before) {
+            let events = self.done(work);
+            assert_eq!(events[count].0, event, "{events:?}");
+            assert!(events.is_sorted_by(|a, b| a.1 < b.1), "{events:?}");
+        }
+        self.audit_schedules();
+    }
+
+    fn audit_schedules(&self) {
         let runs = self.done("job");
         assert!(
             runs.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1),
@@ -162,6 +178,17 @@ pub(super) async fn export(store: &MemoryStore) -> String {
 pub(super) async fn import(backend: Backend, text: &str) -> Result<Outcome, StateError> {
     let mut file = ExportFile::read(text.as_bytes())?;
     operator_on(backend).await.state().import(&mut file).await
+}
+
+pub(super) async fn replace(backend: Backend, text: &str) -> Result<Outcome, StateError> {
+    let mut file = ExportFile::read(text.as_bytes())?;
+    let state = operator_on(backend).await.state().replace(true);
+    state.import(&mut file).await
+}
+
+pub(super) async fn move_over(old: Backend, new: Backend) -> Result<Outcome, StateError> {
+    let state = operator_on(old).await.state().replace(true);
+    state.move_to(&operator_on(new).await, LOCATION).await
 }
 
 /// Returns why a new process can't start, if it can't.

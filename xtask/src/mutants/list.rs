@@ -268,6 +268,8 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("Z4", MOVES),
     ("Z5", MOVES),
     ("Z6", MOVES),
+    ("Z7", MOVES),
+    ("Z8", MOVES),
     ("W9", RELEASER),
     ("W10", RELEASER),
     (
@@ -282,6 +284,10 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("G10", COSTS),
     ("P28", COSTS),
     ("P29", COSTS),
+    (
+        "P30",
+        "the simulation has no standbys; the tests behind Pgpool-II cover the rule",
+    ),
     ("D6", COSTS),
     (
         "S13",

@@ -1,11 +1,11 @@
-//! Shows a progress bar on a terminal, and one line for each step elsewhere.
+//! Shows warnings and progress: a bar on a terminal, and one line for each step elsewhere.
 
 use std::io::{IsTerminal as _, Write as _, stderr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use coordinator_node::export::{GroupState, Progress, Step};
 
-use crate::inspect::output::{fit, note};
+use crate::inspect::output::{fit, note, warn};
 
 const BAR_COLUMNS: usize = 20;
 
@@ -28,6 +28,12 @@ pub(super) fn with_progress(state: GroupState) -> (GroupState, Bar) {
         } else if shown.step.replace(progress.step) != Some(progress.step) {
             note(&label(progress));
         }
+    });
+    let shown = bar.0.clone();
+    let state = state.on_warning(move |warning| {
+        let mut shown = shown.lock().unwrap_or_else(PoisonError::into_inner);
+        shown.draw(String::new());
+        warn(&format!("warning: {warning}"));
     });
     (state, bar)
 }

@@ -94,7 +94,7 @@ fn tour(is_disturbed: bool) {
         postgres_url,
         mysql.url,
         kubernetes.url,
-        "sqlite:last.db".into(),
+        "sqlite:last.db?max_ttl=10s".into(),
     ];
     for (target, events) in targets.into_iter().zip(2..) {
         let command = format!("move {target}");
@@ -135,6 +135,9 @@ fn tour(is_disturbed: bool) {
             cron.after("has moved");
         }
         store.url = target;
+        if !is_disturbed {
+            restore_in_place(&store);
+        }
         cron = work(&store, events);
     }
     stop(&mut cron);
@@ -161,6 +164,15 @@ fn work(store: &Store, events: u32) -> Process {
     cron.after("ticked");
     cron.after("ticked");
     cron
+}
+
+/// Changes a stopped group, and undoes that by importing an export over it.
+fn restore_in_place(store: &Store) {
+    store.expect("export backup", 0, "exported");
+    store.expect("checkpoint reset --all orders --to 99", 0, "");
+    store.expect("schedule resume paused", 0, "");
+    store.expect("uncordon retired-host", 0, "");
+    store.expect("import --replace backup", 0, "will overwrite");
 }
 
 fn stop(process: &mut Process) {

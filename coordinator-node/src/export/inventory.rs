@@ -1,0 +1,77 @@
+//! Describes the data that a group already has on a target.
+
+use std::collections::BTreeSet;
+
+use coordinator_core::__private::{SCHEDULE_PREFIX, checkpoint_item};
+use coordinator_core::{CheckpointError, Controls};
+
+use super::Result;
+use super::error::listed;
+use super::store::Store;
+use crate::runtime::{failure_reports, history};
+use crate::schedule::relocation::paused_schedules;
+
+/// Returns whether no work depends on a keyspace. Trying out a lock or an election writes to these.
+pub(super) fn is_informational(keyspace: &str) -> bool {
+    keyspace.starts_with(history::KEYSPACE_PREFIX) || keyspace == failure_reports::KEYSPACE
+}
+
+/// Names everything that keeps a group from counting as unused.
+pub(super) async fn names(store: &Store<'_>) -> Result<Vec<String>> {
+    let mut names = keyspaces(store).await?;
+    if has_controls(store).await? {
+        names.push("operator controls".into());
+    }
+    Ok(names)
+}
+
+/// Returns one phrase for each kind of data that the group has.
+pub(super) async fn describe(store: &Store<'_>) -> Result<Vec<String>> {
+    let mut progress = BTreeSet::new();
+    let mut schedules = Vec::new();
+    for name in keyspaces(store).await? {
+        if let Some(schedule) = name.strip_prefix(SCHEDULE_PREFIX) {
+            schedules.push(schedule.to_owned());
+        } else if let Some((set, _)) = checkpoint_item(&name) {
+            progress.insert(set.to_string());
+        } else if !name.starts_with("coordinator:") {
+            progress.insert(name);
+        }
+    }
+    let paused = store
+        .call(
+            || Box::pin(paused_schedules(store.checkpoints, store.group)),
+            CheckpointError::kind,
+        )
+        .await?;
+    let kinds = [
+        ("checkpoints", Vec::from_iter(progress)),
+        ("schedules", schedules),
+        ("pauses", paused),
+    ];
+    let mut found: Vec<_> = kinds
+        .into_iter()
+        .filter(|(_, names)| !names.is_empty())
+        .map(|(kind, names)| format!("{kind} ({})", listed(&names)))
+        .collect();
+    if has_controls(store).await? {
+        found.push("operator controls".into());
+    }
+    Ok(found)
+}
+
+async fn keyspaces(store: &Store<'_>) -> Result<Vec<String>> {
+    let mut found = store.checkpoint_keyspaces().await?;
+    found.names.extend(store.assigned_keyspaces().await?);
+    Ok(found
+        .names
+        .iter()
+        .map(ToString::to_string)
+        .filter(|name| !is_informational(name))
+        .chain(found.hashed)
+        .collect())
+}
+
+async fn has_controls(store: &Store<'_>) -> Result<bool> {
+    Ok(store.controls().await? != Controls::default())
+}
