@@ -60,6 +60,10 @@ def test_services_drain_when_the_program_ends(program, function, line):
     assert "Traceback" not in process.output
 
 
+def test_a_sigterm_that_another_thread_receives_ends_serve(program):
+    assert program("exits", "sigterm_in_another_thread").wait() == 0
+
+
 def test_a_second_sigterm_ends_the_process(program):
     process = program("exits", "serve_blocking")
     for line in ("^working", "^cleaning up"):

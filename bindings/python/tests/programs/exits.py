@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import signal
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -138,6 +139,16 @@ def exit_blocking():
 
 def serve_blocking():
     blocking.election("leader")(lead_with_lock)
+    blocking.serve()
+
+
+def sigterm_in_another_thread():
+    @blocking.schedule("@every 1s", name="job")
+    def job(run):
+        if not working.is_set():
+            working.set()
+            signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+
     blocking.serve()
 
 

@@ -13,7 +13,7 @@ from types import CodeType, FrameType
 
 from .._core.errors import Invalid
 
-_SIGNAL_CHECK_INTERVAL = 0.1
+_SIGNAL_CHECK_INTERVAL = 0.1 if sys.platform == "win32" else 1.0
 
 
 def check_threads() -> None:
@@ -39,9 +39,10 @@ def waiter_for(descriptor: int) -> Callable[[], object]:
 
 def acquire(lock: threading.Lock, timeout: float | None) -> bool:
     """Wait for a lock in a way that Ctrl-C can interrupt, and return whether it was acquired."""
-    if sys.platform != "win32" or threading.current_thread() is not threading.main_thread():
+    if threading.current_thread() is not threading.main_thread():
         return lock.acquire(timeout=-1 if timeout is None else timeout)
-    # On Windows, signal handlers only run once the wait has ended.
+    # A signal doesn't interrupt the wait on Windows, or if another thread happens to receive it.
+    # Its handler then only runs once the wait has ended.
     deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
     while (left := deadline - time.monotonic()) > _SIGNAL_CHECK_INTERVAL:
         if lock.acquire(timeout=_SIGNAL_CHECK_INTERVAL):
