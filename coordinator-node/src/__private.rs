@@ -14,13 +14,13 @@ use crate::node::operator::Operator;
 pub use crate::node::shown_url::shown_url;
 pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
-pub use crate::runtime::failure_reports::{FailureReport, redacted};
+pub use crate::runtime::failure_reports::{FailureReport, INVALID_ROWS, redacted};
 use crate::runtime::failures::Listed;
 #[cfg(feature = "schedule")]
-pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, ScheduleSet, crontab_versions};
+pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions};
 use crate::shards::failing::FailingWork;
 pub use crate::shards::failing::Problem;
-pub use crate::shards::{forward_shards, item_failed, item_finished, keyed_source, local_source};
+pub use crate::shards::{forward_shards, item_failed, item_finished, local_source};
 
 /// Tells the node that its caller begins to stop work at 70% of the TTL.
 pub fn stop_early(mut builder: NodeBuilder, leases: EarlyStop) -> NodeBuilder {
@@ -81,19 +81,6 @@ pub fn blockage(node: &Node, lock: &str) -> Option<String> {
 #[cfg(feature = "schedule")]
 pub fn schedule_control(node: &Node, name: String) -> crate::ScheduleControl {
     crate::ScheduleControl::new(node.inner.context.clone(), name)
-}
-
-/// Returns a handle to the stored state of a schedule set.
-#[cfg(feature = "schedule")]
-pub fn schedule_set(node: &Node, name: String) -> ScheduleSet {
-    let context = node.inner.context.clone();
-    ScheduleSet { context, name }
-}
-
-/// Marks a schedule as a row of a set that is assigned to this member (J5).
-#[cfg(feature = "schedule")]
-pub fn in_schedule_set(schedule: crate::Schedule) -> crate::Schedule {
-    schedule.for_set()
 }
 
 /// Returns a handle to the stored state of crontab jobs.

@@ -14,6 +14,7 @@
 //! | Connect, and shut down on a signal | [`Node::builder`] | [`NodeBuilder`], [`connect()`] |
 //! | Run a task on only one process | [`Node::election`] | [`Election`], [`ElectionConfig`], [`Leadership`] |
 //! | Run a cron job once across the fleet | `Node::schedule` | `Schedule`, see [Features](#features) |
+//! | Run a cron job for each tenant | `Node::schedules` | `ScheduleSet` |
 //! | Find the current leader | [`Election::observe`] | [`Observer`] |
 //! | Elect a leader using only a message bus | [`ElectionConfig::by_vote`] | [`Quorum`] |
 //! | Lock a resource and reject stale writes | [`Node::lock`] | [`Lock`], [`LockGuard`] |
@@ -96,7 +97,7 @@
 //! | `kubernetes-unversioned` | the same without `latest`; use it in a library, or if you select another `k8s-openapi` version |
 //! | `sqlite` | `sqlite:…` URLs for processes on one machine, and the `sqlite` module, with `SqliteConfig` |
 //! | `memory` | `memory:` URLs and the `memory` module, whose `MemoryStore` supports virtual time and fault injection in unit tests |
-//! | `schedule` | `Node::schedule`, for cron schedules with time zones |
+//! | `schedule` | `Node::schedule` and `Node::schedules`, for cron schedules with time zones |
 //! | `export` | `Operator::state`, to export, import or move a group |
 //! | `signal` | `signal::terminate()`, a SIGTERM and Ctrl-C future for [`NodeBuilder::shutdown_on`] |
 //! | `metrics` | the metrics in [`telemetry`], reported through the `metrics` crate |
@@ -184,7 +185,8 @@ pub use runtime::history::HistoryEntry;
 #[cfg(feature = "schedule")]
 pub use schedule::{
     Calendar, CalendarError, LastRun, RunEntry, RunOutcome, Schedule, ScheduleControl,
-    ScheduleError, ScheduleReport, ScheduleState, ScheduleStatus, ScheduledRun,
+    ScheduleError, ScheduleReport, ScheduleRow, ScheduleSet, ScheduleState, ScheduleStatus,
+    ScheduledRun,
 };
 #[doc(inline)]
 pub use shards::keyspace::{DEFAULT_SHARDS, Handoff, OnError, ShardConfig};

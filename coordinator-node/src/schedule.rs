@@ -7,6 +7,7 @@
 mod attempt;
 mod calendar;
 mod catalog;
+mod concurrency;
 mod control;
 mod early;
 mod known;
@@ -20,7 +21,9 @@ mod record;
 #[cfg(feature = "export")]
 pub(crate) mod relocation;
 mod report;
+mod row;
 mod scheduler;
+mod set;
 mod settings;
 mod slots;
 mod standby;
@@ -43,13 +46,14 @@ pub use self::attempt::ScheduledRun;
 pub use self::calendar::{Calendar, CalendarError};
 pub use self::catalog::{CRONTAB_KEY, Origin, crontab_versions};
 pub use self::control::crontabs::Crontabs;
-pub use self::control::sets::ScheduleSet;
 pub use self::control::{ScheduleControl, ScheduleError};
 pub use self::outcome::RunOutcome;
 use self::plan::{Definition, MAX_DETAIL_CHARS};
 pub use self::report::{RunEntry, ScheduleReport, ScheduleStatus};
+pub use self::row::ScheduleRow;
 pub(crate) use self::scheduler::FailureHook;
 use self::scheduler::{Scheduler, StopSignal};
+pub use self::set::ScheduleSet;
 use self::settings::Settings;
 use self::standby::Standby;
 pub use self::state::{LastRun, ScheduleState};
@@ -318,11 +322,6 @@ impl Schedule {
         self.settings.starts_after = starts_after;
         self.settings.is_replaceable = true;
         self
-    }
-
-    pub(crate) fn for_set(mut self) -> Self {
-        self.settings.in_set = true;
-        self.spread()
     }
 
     fn into_scheduler(self, name: String, election: Election) -> Result<Scheduler, AcquireError> {

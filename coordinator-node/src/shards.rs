@@ -21,7 +21,9 @@ use std::future::Future;
 use coordinator_core::{BoxError, Keyspace, Layout};
 
 pub use guard::{DenseShard, OwnedShard};
-pub use item_source::{ItemSource, keyed_source, local_source};
+#[cfg(feature = "schedule")]
+pub(crate) use item_source::Fetch;
+pub use item_source::{ItemSource, local_source};
 pub use items::{ItemConfig, Items, OwnedItem, item_failed, item_finished};
 pub use manual::{Shards, forward_shards};
 pub use router::Router;

@@ -13,6 +13,7 @@ mod recovery;
 mod regressions;
 mod restores;
 mod runs;
+mod sets;
 mod spread;
 mod virtual_time;
 

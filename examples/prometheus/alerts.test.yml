@@ -42,6 +42,19 @@ tests:
           - exp_labels: {group: shop, severity: critical}
             exp_annotations: {summary: "A member of shop cannot apply its crontab; see `coordinator status`"}
 
+  - name: a schedule set has an invalid row
+    interval: 1m
+    input_series:
+      - series: coordinator_group_invalid_schedule_rows{group="shop"}
+        values: '0x10 1x10'
+    alert_rule_test:
+      - {alertname: CoordinatorScheduleRowInvalid, eval_time: 10m, exp_alerts: []}
+      - alertname: CoordinatorScheduleRowInvalid
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {group: shop, severity: critical}
+            exp_annotations: {summary: "A schedule set in shop has invalid rows; see `coordinator status`"}
+
   - name: only the schedules are unreadable
     interval: 1m
     input_series:

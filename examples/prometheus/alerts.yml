@@ -48,6 +48,13 @@ groups:
         annotations:
           summary: "A member of {{ $labels.group }} cannot apply its crontab; see `coordinator status`"
 
+      - alert: CoordinatorScheduleRowInvalid
+        expr: max by (group) (coordinator_group_invalid_schedule_rows) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A schedule set in {{ $labels.group }} has invalid rows; see `coordinator status`"
+
       # The delay gives retries time to succeed.
       - alert: CoordinatorScheduleFailing
         expr: |

@@ -26,7 +26,7 @@ class Postgres:
             shutil.chown(self.directory, self._user)
 
     def create(self):
-        self._run("initdb", "-D", "data", "-U", "postgres", "-A", "trust", "--no-sync")
+        self._run("initdb", "-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "-N")
         self._run(
             *("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=test"),
             *("-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"),

@@ -4,6 +4,7 @@
 //! default. `tests/docs` checks both packages against this file and `events.rs`.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use coordinator_node::Quorum;
@@ -275,14 +276,16 @@ pub(crate) struct Row {
     pub(crate) time_zone: Option<String>,
 }
 
-#[derive(Deserialize, Clone)]
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Schedule {
     pub(crate) name: String,
-    /// A set has `refresh_every` instead.
+    /// A set has the next three instead.
     #[serde(default)]
     pub(crate) cron: String,
     pub(crate) refresh_every: Option<Seconds>,
+    pub(crate) keep_removed: Option<Seconds>,
+    pub(crate) concurrency: Option<NonZeroUsize>,
     pub(crate) time_zone: Option<String>,
     pub(crate) timeout: Option<Seconds>,
     pub(crate) skip_after: Option<Seconds>,

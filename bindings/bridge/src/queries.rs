@@ -1,12 +1,12 @@
 //! Requests that inspect or control the group, without holding a lease.
 
-use coordinator_node::__private::{schedule_control, schedule_set};
+use coordinator_node::__private::schedule_control;
 use coordinator_node::{Node, Owner, PlacementError, ScheduleError};
 use serde_json::{Value, json};
 
 use crate::error::{Error, Kind};
 use crate::json;
-use crate::protocol::{Query, Row};
+use crate::protocol::Query;
 use crate::registry::Registry;
 
 pub(crate) async fn run(node: &Node, services: &Registry, query: Query) -> Result<Value, Error> {
@@ -33,17 +33,14 @@ pub(crate) async fn run(node: &Node, services: &Registry, query: Query) -> Resul
 
 /// An idle row has no leader to prevent its removal, which its owner would take for data loss.
 async fn check_not_a_row(node: &Node, services: &Registry, name: &str) -> Result<(), Error> {
-    if let Some((set, row)) = name.split_once('/')
+    if let Some((set, _)) = name.split_once('/')
         && !services.has_ended(&format!("schedules/{set}")).await
+        && schedule_control(node, name.into()).is_listed().await?
     {
-        let items = schedule_set(node, set.into()).assigned_items().await;
-        let items = items.map_err(|error| Error::new(Kind::Unavailable, error))?;
-        if items.iter().any(|it| Row::name_in(it) == row) {
-            let message = format!(
-                "cannot remove schedule `{name}` while the set `{set}` lists it; delete its row instead"
-            );
-            return Err(Error::new(Kind::Invalid, message));
-        }
+        let message = format!(
+            "cannot remove schedule `{name}` while the set `{set}` lists it; delete its row instead"
+        );
+        return Err(Error::new(Kind::Invalid, message));
     }
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! Elections, schedules, shards and items whose work runs in the host.
 
-mod rows;
 mod schedules;
 mod work;
 

@@ -43,6 +43,7 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
         let problem = (error.inner().to_string())
             .replace("expected u16", "expected an integer from 1 to 65535")
             .replace("expected u32", "expected an integer from 0 to 4294967295")
+            .replace("expected a nonzero usize", "expected a positive integer")
             .replace("expected f64", "expected a number");
         // Both can quote the request.
         let setting = setting.unwrap_or_default();

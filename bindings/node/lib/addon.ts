@@ -12,7 +12,10 @@ export interface NativeBridge {
 }
 
 interface Addon {
-  Bridge: new (wake: () => void) => NativeBridge
+  Bridge: {
+    new (wake: () => void): NativeBridge
+    check(operation: string): void
+  }
 }
 
 export const addon = load()

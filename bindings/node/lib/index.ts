@@ -10,6 +10,7 @@ export {
 } from './errors.js'
 export { connect } from './connect.js'
 export { Node } from './node.js'
+export { validateSchedule } from './schedule-rows.js'
 
 export type { Gap, Message } from './bus.js'
 export type { LossReason } from './errors.js'

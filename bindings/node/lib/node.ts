@@ -188,8 +188,8 @@ export class Node implements AsyncDisposable {
    * Runs a schedule for each row that `source` returns, such as one per tenant. Call this on every
    * member. One of them calls `source` periodically, and they divide the rows among themselves.
    *
-   * A row's schedule is named `NAME/ROW`. Deleting the row removes that schedule and its history.
-   * If `source` throws, the current schedules keep running.
+   * A row's schedule is named `NAME/ROW`. Deleting the row removes that schedule and its history,
+   * after `keepRemoved`. If `source` throws, the current schedules keep running.
    */
   schedules(name: string, source: ScheduleSource, work: Work<ScheduledRun>): Service
   /** Runs a schedule for each row, with options such as `retries` and `refreshEvery`. */

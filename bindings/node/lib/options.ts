@@ -173,6 +173,13 @@ export interface ScheduleOptions extends ServiceOptions {
 export interface ScheduleSetOptions extends Omit<ScheduleOptions, 'name' | 'spread'> {
   /** How often to call the source. Defaults to 3 s. */
   refreshEvery?: number
+  /** How long to keep a removed row's pause and history, in case it comes back. Defaults to 0. */
+  keepRemoved?: number
+  /**
+   * How many of the set's runs may be in progress on this node. A waiting run hasn't started, so it
+   * can't time out or be interrupted. Unlimited by default.
+   */
+  concurrency?: number
 }
 
 /** Options for shards, dense shards and items. Durations are in milliseconds. */

@@ -1,4 +1,6 @@
+import { addon } from './addon.js'
 import { expect, hasMethods, text } from './arguments.js'
+import { fromAddon } from './errors.js'
 
 /** One schedule of a set. Other properties are ignored. */
 export interface ScheduleRow {
@@ -12,6 +14,22 @@ export interface ScheduleRow {
 
 /** Returns all of a set's rows. */
 export type ScheduleSource = () => Iterable<ScheduleRow> | PromiseLike<Iterable<ScheduleRow>>
+
+/**
+ * Checks a cron expression and a time zone, for example before you save a row. This needs no node
+ * or store. As in a row, an empty time zone counts as unset.
+ *
+ * @throws {InvalidError} If either is invalid. The message says what is wrong.
+ */
+export function validateSchedule(cron: string, timeZone?: string | null): void {
+  const given = text(timeZone ?? '', 'timeZone')
+  const schedule = { name: '', cron: text(cron, 'cron'), time_zone: given === '' ? null : given }
+  try {
+    addon.Bridge.check(JSON.stringify({ serve: { schedule } }))
+  } catch (error) {
+    throw fromAddon(error)
+  }
+}
 
 /** @internal Checks the rows. A mistake must not become an empty list, which removes them all. */
 export function encodeRows(rows: unknown): object[] {

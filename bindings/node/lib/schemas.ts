@@ -122,7 +122,12 @@ const RUNS = {
   replace: flag,
 }
 export const SCHEDULE: Schema<Options.ScheduleOptions> = { name: text, spread: flag, ...RUNS }
-export const SCHEDULES: Schema<Options.ScheduleSetOptions> = { refreshEvery: duration, ...RUNS }
+export const SCHEDULES: Schema<Options.ScheduleSetOptions> = {
+  refreshEvery: duration,
+  keepRemoved: duration,
+  concurrency: integer,
+  ...RUNS,
+}
 
 export const HANDOFF: Schema<Options.HandoffOptions> = {
   gracePeriod: duration,

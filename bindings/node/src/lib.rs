@@ -58,6 +58,12 @@ impl Bridge {
         Ok(Self { inner, keep_alive })
     }
 
+    /// Checks an operation without a node.
+    #[napi(catch_unwind)]
+    pub fn check(operation: String) -> Result<()> {
+        coordinator_bridge::Bridge::check(&operation).map_err(to_js)
+    }
+
     /// Starts an operation, and returns its handle.
     #[napi(catch_unwind)]
     pub fn start(&self, operation: String, payload: Option<&[u8]>) -> Result<i64> {

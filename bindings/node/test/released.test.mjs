@@ -64,7 +64,7 @@ const CHANGED_DEFAULT_TYPE = [/ load<T = unknown>/g, ' load<T = string>']
 const COMPATIBLE_CHANGES = [
   [/ announce\(metadata: .*;/g, '$& added(): void; private hidden;'],
   [/ owns\(key: string/g, '$&, seed?: number'],
-  [/ timeZone\?: string/g, ' added?: boolean; $& | { id: string }'],
+  [/(?<!,) timeZone\?: string/g, ' added?: boolean; $& | { id: string }'],
   [/ loginRefused: string.*;/g, '$& added: number;'],
   [/payload: string \| /g, '$&ArrayBuffer | '],
   [/'stalled' \| /g, "$&'added' | "],

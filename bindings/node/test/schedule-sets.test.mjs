@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+import { InvalidError, validateSchedule } from 'coordinator-fleet'
 
 import { gate, test, until } from './support/harness.mjs'
 
@@ -146,6 +149,43 @@ test("a row that is still listed can't be removed", async t => {
   node.schedules('set', () => [{ name: 'a', cron: '@yearly' }], Array)
   await until(() => reportOf(node, 'set/a'))
   await assert.rejects(node.removeSchedule('set/a'), /delete its row instead/)
+})
+
+test('concurrency limits the runs in progress', async t => {
+  const node = await t.connect()
+  const ran = new Set()
+  let active = 0
+  let peak = 0
+  const source = () => ['a', 'b', 'c', 'd'].map(often)
+  node.schedules('set', source, { concurrency: 2 }, async run => {
+    peak = Math.max(peak, ++active)
+    await sleep(600)
+    active--
+    ran.add(run.name)
+  })
+  await until(() => ran.size === 4 && peak > 1)
+  assert.equal(peak, 2)
+  assert.throws(() => node.schedules('other', source, { concurrency: 0 }, Array), /positive/)
+})
+
+test('a kept row comes back paused', async t => {
+  const node = await t.connect()
+  const rows = [often('a')]
+  const hasStatus = status => async () => (await reportOf(node, 'set/a'))?.status === status
+  node.schedules('set', () => rows, { ...FAST, keepRemoved: 3_600_000 }, Array)
+  await until(() => reportOf(node, 'set/a'))
+  await node.pauseSchedule('set/a')
+  rows.pop()
+  await until(hasStatus('retired'))
+  rows.push(often('a'))
+  await until(hasStatus('paused'))
+})
+
+test('a row can be validated without a node', () => {
+  for (const zone of [undefined, null, '', 'Asia/Tokyo']) validateSchedule('0 9 * * *', zone)
+  assert.throws(() => validateSchedule('61 * * * *'), InvalidError)
+  assert.throws(() => validateSchedule('0 0 30 2 *'), /never due/)
+  assert.throws(() => validateSchedule('@daily', 'Berlin'), /Europe\/Berlin/)
 })
 
 for (const spread of [false, true]) {

@@ -1,11 +1,15 @@
 """A schedule per row, and removing schedules. The Node suite covers the shared native code."""
 
+import asyncio
+import threading
+import time
+from datetime import timedelta
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
 
-from coordinator_fleet import Invalid, sync
+from coordinator_fleet import Invalid, sync, validate_schedule
 from coordinator_fleet.testing import Sandbox
 from support import STORES, block_until, on, until
 
@@ -65,6 +69,73 @@ async def test_a_schedule_can_be_removed_once_it_is_stopped(node, blocking):
     blocking.stop_service("report")
     blocking.remove_schedule("report")
     assert not exists(blocking, "report")
+
+
+def test_runs_wait_for_their_turn_without_timing_out(blocking):
+    names, slot = [str(number) for number in range(8)], threading.Lock()
+    rows = dict.fromkeys(names, "@yearly")
+
+    @blocking.schedules("reports", rows.copy, concurrency=1, timeout=3)
+    def report(run):
+        assert slot.acquire(blocking=False)
+        time.sleep(0.5)
+        slot.release()
+
+    block_until(lambda: all(exists(blocking, f"reports/{name}") for name in names))
+    for name in names:
+        blocking.run_schedule(f"reports/{name}")
+
+    def statuses():
+        return {blocking.schedule_report(f"reports/{name}").status for name in names}
+
+    block_until(lambda: statuses() <= {"healthy", "failing"})
+    assert statuses() == {"healthy"}
+
+
+async def test_concurrency_also_limits_tasks(node):
+    active, peaks = set(), {}
+
+    @node.schedules("reports", dict.fromkeys("abcd", "@every 2s").copy, concurrency=2)
+    async def report(run):
+        active.add(run.name)
+        peaks[run.name] = len(active)
+        await asyncio.sleep(0.5)
+        active.remove(run.name)
+
+    await until(lambda: len(peaks) == 4)
+    assert max(peaks.values()) <= 2
+
+
+@pytest.mark.parametrize("limit", [0, -1, 1.5, True, "2"])
+def test_an_invalid_concurrency_is_rejected(blocking, limit):
+    with pytest.raises(Invalid, match=r"concurrency: .* expected a positive integer"):
+        blocking.schedules("reports", list, concurrency=limit)
+
+
+def test_a_kept_row_comes_back_paused(blocking):
+    rows = {"acme": "@yearly"}
+    keep = timedelta(hours=1)
+    blocking.schedules("reports", rows.copy, refresh_every=0.1, keep_removed=keep)(print)
+    block_until(lambda: exists(blocking, "reports/acme"))
+    blocking.pause_schedule("reports/acme")
+    rows.clear()
+    block_until(lambda: blocking.schedule_report("reports/acme").status == "retired")
+    rows["acme"] = "@yearly"
+    block_until(lambda: blocking.schedule_report("reports/acme").status == "paused")
+
+
+def test_a_row_can_be_validated_without_a_node():
+    for time_zone in (None, "", "Asia/Tokyo", ZoneInfo("Asia/Tokyo")):
+        validate_schedule("0 9 * * *", time_zone)
+    for cron, time_zone, problem in [
+        ("61 * * * *", None, "invalid cron expression"),
+        ("", None, "invalid cron expression"),
+        (None, None, "cron: invalid type"),
+        ("0 0 30 2 *", None, "never due"),
+        ("@daily", "Berlin", "Europe/Berlin"),
+    ]:
+        with pytest.raises(Invalid, match=problem):
+            validate_schedule(cron, time_zone)
 
 
 def test_the_sandbox_runs_a_row():

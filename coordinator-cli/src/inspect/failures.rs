@@ -1,15 +1,17 @@
-//! The shards, items and crontabs that members report as failing.
+//! The shards, items, crontabs and schedule sets that members report as failing.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use coordinator_node::__private::{CRONTAB_KEY, CRONTAB_PROBLEM, FailureReport, failure_reports};
+use coordinator_node::__private::{
+    CRONTAB_KEY, CRONTAB_PROBLEM, FailureReport, INVALID_ROWS, failure_reports,
+};
 use coordinator_node::{Operator, Work};
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
-use super::fleet::{Fleet, time_of};
+use super::fleet::{Fleet, part, time_of};
 use super::output::{abridged, counted, ranges};
 
 /// A member that has exited can't withdraw its reports.
@@ -37,6 +39,8 @@ pub(super) enum Kind {
     Failing,
     /// The member cannot apply its crontab. `keyspace` holds the stage: `reload` or `rollout`.
     Crontab,
+    /// Rows of a schedule set are invalid. `keyspace` holds the set, and `work` the rows.
+    Invalid,
     /// The member's list of items differs from the set.
     List,
     /// The work has left the member since it failed.
@@ -90,11 +94,40 @@ pub(super) async fn read(operator: &Operator, fleet: &mut Fleet) -> Result<Vec<F
     Ok(failures)
 }
 
+/// Returns the invalid rows of the group's schedule sets, without reading the rest of the fleet.
+pub(super) async fn read_invalid_rows(operator: &Operator) -> Result<Vec<Failure>> {
+    let mut reports = failure_reports(operator).await?;
+    reports.retain(|report| report.keyspace.as_str().starts_with(INVALID_ROWS));
+    if reports.is_empty() {
+        return Ok(Vec::new());
+    }
+    let members = part(operator.backend().members.as_ref())?;
+    let snapshot = members.snapshot(operator.group()).await?;
+    reports.retain(|report| snapshot.live().any(|it| it.instance == report.instance));
+    Ok(reports.iter().filter_map(invalid_rows).collect())
+}
+
+fn invalid_rows(report: &FailureReport) -> Option<Failure> {
+    let set = report.keyspace.as_str().strip_prefix(INVALID_ROWS)?;
+    Some(Failure {
+        keyspace: set.to_owned(),
+        member: report.member.to_string(),
+        kind: Kind::Invalid,
+        work: report.work.clone(),
+        count: report.total,
+        at: time_of(report.at),
+        error: report.error.clone(),
+    })
+}
+
 fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
     let is_live = fleet
         .snapshot
         .live()
         .any(|it| it.instance == report.instance);
+    if let Some(failure) = invalid_rows(&report) {
+        return Vec::from_iter(is_live.then_some(failure));
+    }
     let is_recent = Timestamp::now().duration_since(time_of(report.at)) < SHOWN_AFTER_EXIT;
     let (member, is_about_list) = (report.member.to_string(), report.is_about_list());
     if let Some(stage) = report.keyspace.as_str().strip_prefix(CRONTAB_PROBLEM) {

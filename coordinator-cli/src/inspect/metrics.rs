@@ -166,16 +166,20 @@ impl Metrics<'_> {
         let crontabs = all.iter().filter(|it| it.kind == Kind::Crontab).count();
         let help = "Rejected reloads and blocked rollouts of members' crontabs.";
         self.gauge(f, "crontab_problems", help, [(vec![], crontabs)])?;
+        let invalid = all.iter().filter(|it| it.kind == Kind::Invalid);
+        let rows: usize = invalid.map(|it| it.count).sum();
+        let help = "Rows of schedule sets that are invalid, and so don't run.";
+        self.gauge(f, "invalid_schedule_rows", help, [(vec![], rows)])?;
         let named = all.iter().flat_map(|failure| {
             let work = failure.work.iter();
             work.map(move |(name, count)| (failure, name.to_string(), count))
         });
         let named: Vec<_> = named.take(MAX_FAILURE_SERIES).collect();
         let samples = named.iter().map(|(failure, work, count)| {
-            let state = if failure.kind == Kind::Moved {
-                "moved"
-            } else {
-                "failing"
+            let state = match failure.kind {
+                Kind::Moved => "moved",
+                Kind::Invalid => "invalid",
+                Kind::Failing | Kind::Crontab | Kind::List => "failing",
             };
             let labels = vec![
                 ("keyspace", &*failure.keyspace),
@@ -210,7 +214,7 @@ impl Metrics<'_> {
         let (retired, schedules): (Vec<_>, Vec<_>) =
             (schedules.iter()).partition(|it| it.is(ScheduleStatus::Retired));
         let retired = retired.iter().map(|it| (vec![("schedule", &*it.name)], 1));
-        let help = "1 for a job that has left its crontab.";
+        let help = "1 for a job that has left its crontab or schedule set.";
         self.gauge(f, "schedule_retired", help, retired)?;
         for (name, help, value) in SCHEDULE_GAUGES {
             let samples = schedules

@@ -6,8 +6,9 @@ use coordinator_node::{Operator, RunOutcome, ScheduleReport, ScheduleStatus};
 use jiff::Timestamp;
 use serde::Serialize;
 
+use super::failures::read_invalid_rows;
 use super::fleet::none;
-use super::output::{Output, UNCONFIRMED, date_time};
+use super::output::{Output, UNCONFIRMED, counted, date_time, warn};
 use super::runs::{self, Outcome, Run};
 use super::schedule;
 
@@ -72,6 +73,7 @@ impl Arguments {
     }
 
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        self.warn_of_invalid_rows(operator).await?;
         let reports = match &self.name {
             Some(name) => vec![runs::report(operator, name).await?],
             None => operator.schedules().await?,
@@ -92,6 +94,26 @@ impl Arguments {
             reports.iter().map(row),
             &none(operator, "schedules"),
         )
+    }
+
+    /// A row that has never been valid has no schedule to list.
+    async fn warn_of_invalid_rows(&self, operator: &Operator) -> Result<()> {
+        for failure in read_invalid_rows(operator).await? {
+            let set = &failure.keyspace;
+            let error = &failure.error;
+            for (row, _) in &failure.work {
+                let name = format!("{set}/{row}");
+                if self.name.as_ref().is_none_or(|wanted| *wanted == name) {
+                    warn(&format!("`{name}` is invalid and won't run: {error}"));
+                }
+            }
+            let unnamed = failure.count.saturating_sub(failure.work.len());
+            if unnamed > 0 && self.name.is_none() {
+                let rows = counted(unnamed, "more invalid row");
+                warn(&format!("`{set}` has {rows}: {error}"));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -28,6 +28,8 @@ const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ScheduledRun {
+    /// The schedule's name or, in a [`ScheduleSet`](crate::ScheduleSet), the row's.
+    pub name: String,
     /// When the run was due, or when a manual run was requested. It is unique among the schedule's
     /// runs and the same for all attempts of a run, so it works as an idempotency key.
     pub due: Timestamp,
@@ -99,6 +101,7 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
     };
     let flags = Arc::<Mutex<Flags>>::default();
     let run = ScheduledRun {
+        name: scheduler.definition.run_name().to_owned(),
         due: attempt.due,
         lease: LeaseView::new(lease.clone()),
         attempt: attempt.number,

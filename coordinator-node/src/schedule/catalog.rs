@@ -25,8 +25,25 @@ pub(crate) trait Row: Clone + PartialEq + Serialize + DeserializeOwned {
 }
 
 /// Marks a schedule as existing, because listing a store's keyspaces is slow and optional.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Listing {}
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Listing {
+    /// When the schedule's row left its set (J9), in Unix seconds to save room in the page. Older
+    /// versions drop this when they rewrite the page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    removed: Option<i64>,
+}
+
+impl Listing {
+    pub(crate) fn removed(at: Timestamp) -> Self {
+        // Rounding up never shortens the time for which the schedule is kept.
+        let removed = Some(at.as_second() + 1);
+        Self { removed }
+    }
+
+    pub(crate) fn removed_at(self) -> Option<Timestamp> {
+        Timestamp::from_second(self.removed?).ok()
+    }
+}
 
 impl Row for Listing {
     const KEYSPACE: &str = "coordinator:schedules";

@@ -16,6 +16,7 @@ use coordinator_core::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 
+use self::sets::StoredSet;
 use super::catalog::{Listing, Origin, Requests, Row, Table, crontab_versions};
 use super::outcome::RunOutcome;
 use super::plan::later;
@@ -128,7 +129,8 @@ impl Operator {
                 leaders.extend(name.map(|name| (name.to_owned(), holder)));
             }
             let catalog = Table::<Listing>::read(store, group).await;
-            let mut names: BTreeSet<_> = catalog.map_err(store_error)?.rows.into_keys().collect();
+            let catalog = catalog.map_err(store_error)?.rows;
+            let mut names: BTreeSet<_> = catalog.keys().cloned().collect();
             // Members running 0.1.1 don't add their schedules to the catalog.
             names.extend(leaders.keys().cloned());
             for entry in self.history().await.map_err(store_error)? {
@@ -146,6 +148,9 @@ impl Operator {
             });
             let reports: Vec<_> = reports.buffered(CONCURRENT_READS).try_collect().await?;
             let mut reports: Vec<_> = reports.into_iter().flatten().collect();
+            for report in reports.iter_mut().filter(|report| report.in_set) {
+                report.mark_removed(catalog.get(&report.state.name).copied());
+            }
             // Only spread schedules can come from a crontab.
             if reports.iter().any(|it| it.spread) {
                 let origins = Table::<Origin>::read(store, group).await;
@@ -193,7 +198,9 @@ impl ScheduleControl {
         Precompiled::new(async move {
             let (leader, view) = (self.leader().await?, self.view().await?);
             let mut report = self.report_with(leader, &view).await?;
-            if report.spread {
+            if report.in_set {
+                report.mark_removed(self.row().await?);
+            } else if report.spread {
                 let origin = self.origin().await?.map(|it| (self.name.clone(), it));
                 let (reports, origins) = (
                     std::slice::from_mut(&mut report),
@@ -203,6 +210,17 @@ impl ScheduleControl {
             }
             Ok(report)
         })
+    }
+
+    /// Returns whether a [`ScheduleSet`](crate::ScheduleSet) listed this schedule's row at its latest
+    /// refresh, and found it valid. Remove such a schedule by deleting its row.
+    pub async fn is_listed(&self) -> Result<bool, ScheduleError> {
+        let Some((set, _)) = self.name.split_once('/') else {
+            return Ok(false);
+        };
+        let set = StoredSet::new(self.context.clone(), set.to_owned());
+        let assigned = portable(Precompiled::new(set.assigned())).await;
+        Ok(assigned.map_err(ScheduleError::Store)?.contains(&self.name))
     }
 
     /// Queues a manual run, even if the schedule is paused, and returns its
@@ -393,6 +411,11 @@ impl ScheduleControl {
     }
 
     async fn origin(&self) -> Result<Option<Origin>, ScheduleError> {
+        self.row().await
+    }
+
+    /// Returns this schedule's row in a table.
+    async fn row<R: Row>(&self) -> Result<Option<R>, ScheduleError> {
         let (store, group) = (parts(&self.context)?.0, &self.context.group);
         let row = Table::read_row(store, group, &self.name).await;
         row.map_err(store_error)

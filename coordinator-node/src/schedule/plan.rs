@@ -41,6 +41,14 @@ pub(super) struct Definition {
 }
 
 impl Definition {
+    /// Returns the name that the work sees, which omits the set.
+    pub(super) fn run_name(&self) -> &str {
+        match self.name.split_once('/') {
+            Some((_, row)) if self.settings.in_set => row,
+            _ => &self.name,
+        }
+    }
+
     /// Returns how long it can take to replace a failed leader.
     pub(super) fn failover(&self) -> Duration {
         2 * self.ttl

@@ -112,7 +112,7 @@ impl Reading {
     }
 
     /// Estimates the store's time. Counting from the response makes this a lower bound.
-    fn now(&self) -> Timestamp {
+    pub(crate) fn now(&self) -> Timestamp {
         let elapsed = u64::try_from(self.received.elapsed().as_millis()).unwrap_or(u64::MAX);
         timestamp(self.time.unix_millis.saturating_add(elapsed))
     }
@@ -259,7 +259,7 @@ impl Poller {
         let update = async {
             let mut table = Table::read(store, &context.group).await?;
             let names = self.subscribers.lock().names.clone();
-            (table.rows).extend(names.into_iter().map(|name| (name, Listing {})));
+            (table.rows).extend(names.into_iter().map(|name| (name, Listing::default())));
             table.write(store, &context.group).await
         };
         match call_within(request_timeout(context), update).await {

@@ -7,7 +7,7 @@ use coordinator_core::{Holder, MemberId};
 use jiff::Timestamp;
 
 use super::calendar::Calendar;
-use super::catalog::Origin;
+use super::catalog::{Listing, Origin};
 use super::outcome::{Outcome, RunOutcome};
 use super::plan::{ABANDONED, later};
 use super::poller::View;
@@ -32,6 +32,9 @@ pub struct ScheduleReport {
     pub leader_unconfirmed: bool,
     /// Whether the schedule is [spread](crate::Schedule::spread), and so has no leader between runs.
     pub spread: bool,
+    /// Whether the schedule belongs to a [`ScheduleSet`](crate::ScheduleSet).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub in_set: bool,
     /// Whether an operator has paused the schedule.
     pub paused: bool,
     /// Whether a manual run is waiting to start.
@@ -72,7 +75,9 @@ pub enum ScheduleStatus {
     Healthy,
     /// The schedule hasn't run yet.
     New,
-    /// The job has left its crontab on every member. This takes precedence over the other variants.
+    /// The job has left its crontab on every member, or its row has left a set that
+    /// [keeps removed rows](crate::ScheduleSet::keep_removed). This takes precedence over the other
+    /// variants.
     Retired,
 }
 
@@ -140,6 +145,7 @@ impl ScheduleReport {
             leader_unconfirmed: leader.as_ref().is_some_and(|it| it.unconfirmed),
             leader: leader.map(|leader| leader.owner),
             spread: ledger.spread,
+            in_set: ledger.in_set,
             paused: ledger.requests.is_paused(),
             run_requested: ledger.requested_run().is_some(),
             retry_at: ledger.retry.map(|retry| retry.not_before),
@@ -151,6 +157,12 @@ impl ScheduleReport {
 
     pub(super) fn set_line(&mut self, origin: Option<&Origin>) {
         self.crontab_line = origin.filter(|it| it.retired.is_none()).map(|it| it.line);
+    }
+
+    /// Retires the schedule of a removed row (J9). Its former owner may notice the removal late.
+    pub(super) fn mark_removed(&mut self, listing: Option<Listing>) {
+        let removed = listing.and_then(Listing::removed_at);
+        self.mark_retired(removed.map(|at| later(at, DEFAULT_GRACE)));
     }
 
     /// An older version may have run the job again without clearing the mark.

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::catalog::{Origin, Table};
+use super::concurrency::RunPermit;
 use super::known::Known;
 use super::plan::{Definition, Plan, earlier};
 use super::poller::{Subscription, View, request_timeout};
@@ -57,6 +58,8 @@ pub(super) enum Tenure<'a> {
         permit: Option<StartPermit<'a>>,
         /// Lets the leader wait for an attempt that isn't due yet (J6).
         slot: Option<SemaphorePermit<'a>>,
+        /// Acquired before the lease, unless the leader has a slot (J10).
+        run_permit: Option<RunPermit>,
     },
 }
 
@@ -104,6 +107,13 @@ impl Scheduler {
         if asked.elapsed() >= LONG_WAIT {
             *self.busy_until.lock() = Some(Instant::now());
         }
+        permit
+    }
+
+    /// Waits until the schedule's set has room for another run.
+    pub(super) async fn run_permit(&self) -> RunPermit {
+        let permit = self.definition.settings.concurrency.acquire().await;
+        *self.busy_until.lock() = Some(Instant::now());
         permit
     }
 

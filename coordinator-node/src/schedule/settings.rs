@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+use super::concurrency::Concurrency;
+
 pub(super) const MAX_KEPT_RUNS: usize = 250;
 const MAX_RETRY_DELAY: Duration = Duration::from_hours(1);
 
@@ -29,6 +31,8 @@ pub(super) struct Settings {
     pub(super) is_replaceable: bool,
     /// Whether a schedule set has assigned the schedule to this member alone (J5).
     pub(super) in_set: bool,
+    /// Shared by the schedules of a set.
+    pub(super) concurrency: Concurrency,
 }
 
 impl Default for Settings {
@@ -50,6 +54,7 @@ impl Default for Settings {
             starts_after: None,
             is_replaceable: false,
             in_set: false,
+            concurrency: Concurrency::default(),
         }
     }
 }

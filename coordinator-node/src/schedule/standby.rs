@@ -134,9 +134,12 @@ impl<'a> Standby<'a> {
         let context = &scheduler.node.context;
         let is_fit = self.fitness == Fitness::Fit;
         let mut slot = None;
+        let mut awaited_permit = None;
         loop {
-            let handicap = if is_fit { 0.0 } else { 2.0 };
-            sleep(RACE_WINDOW.mul_f64(handicap + context.fork_random().random::<f64>())).await;
+            if awaited_permit.is_none() {
+                let handicap = if is_fit { 0.0 } else { 2.0 };
+                sleep(RACE_WINDOW.mul_f64(handicap + context.fork_random().random::<f64>())).await;
+            }
             let permit = scheduler.turn().await;
             let asked = Instant::now();
             let Ok((stored, view)) = self.read().await else {
@@ -152,6 +155,17 @@ impl<'a> Standby<'a> {
             let outlook = self.assess(stored.as_ref(), &view, capacity).await;
             drop(stored);
 
+            // Only a run that has a slot may hold its lease while it waits for its set (J10).
+            let mut run_permit = awaited_permit.take();
+            if matches!(outlook.work, Work::StartRun) && slot.is_none() && run_permit.is_none() {
+                run_permit = scheduler.definition.settings.concurrency.try_acquire();
+                if run_permit.is_none() {
+                    drop(permit);
+                    awaited_permit = Some(Box::pin(scheduler.run_permit()).await);
+                    continue;
+                }
+            }
+
             let step = outlook.next_step();
             // Start watching first, so that a holder that leaves right away isn't missed.
             let members =
@@ -159,7 +173,12 @@ impl<'a> Standby<'a> {
             let refusal = match step {
                 Step::Compete | Step::HoldEarly => match Box::pin(self.try_campaign()).await? {
                     Ok(leadership) => {
-                        return Ok(Some((leadership, Tenure::OneAttempt { permit, slot })));
+                        let tenure = Tenure::OneAttempt {
+                            permit,
+                            slot,
+                            run_permit,
+                        };
+                        return Ok(Some((leadership, tenure)));
                     }
                     Err(refusal) => Some(refusal),
                 },
@@ -169,7 +188,7 @@ impl<'a> Standby<'a> {
                     None
                 }
             };
-            drop((permit, slot));
+            drop((permit, slot, run_permit));
 
             let mut members = members.filter(|_| refusal == Some(Refusal::Held));
             let wakeup = outlook.wakeup(refusal, &self.intervals());

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::attempt::{self, ScheduledRun};
+use super::concurrency::RunPermit;
 use super::early::EarlyHold;
 use super::outcome::Outcome;
 use super::plan::{Ending, Plan, later};
@@ -77,13 +78,33 @@ impl<'a> Term<'a> {
         let mut view = view?;
         let mut plan = scheduler.recover(stored.as_ref(), &view);
         let mut announced = String::new();
+        let mut run_permit = match &mut self.tenure {
+            Tenure::OneAttempt { run_permit, .. } => run_permit.take(),
+            Tenure::Standing => None,
+        };
         while !*scheduler.is_replaced.lock() {
             plan.busy_until = scheduler.busy_until(&view);
             let attempt = plan.advance(&view);
             self.report(&mut plan);
             if let Some(attempt) = &attempt {
+                let concurrency = &scheduler.definition.settings.concurrency;
+                run_permit = run_permit.or_else(|| concurrency.try_acquire());
+                if run_permit.is_none() {
+                    // The attempt isn't recorded yet, so the next leader can start it (J10).
+                    self.writer.save(&mut plan.record).await?;
+                    let (permit, fresh) = tokio::select! {
+                        biased;
+                        () = lease.draining() => return Ok(()),
+                        () = scheduler.stop.clone() => return Ok(()),
+                        waited = self.wait_for_run_permit() => waited?,
+                    };
+                    run_permit = Some(permit);
+                    view = fresh;
+                    continue;
+                }
                 self.run(&mut plan, attempt, view.now, &work).await?;
             }
+            run_permit = None;
             self.writer.save(&mut plan.record).await?;
             if self.must_stop() || !self.keeps_lease(&plan, view.now) {
                 return Ok(());
@@ -150,14 +171,28 @@ impl<'a> Term<'a> {
         Precompiled::new(async move {
             let views = &self.scheduler.views;
             views.wait(deadline, &seen).await;
-            if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
-                *permit = self.scheduler.turn().await;
-            }
-            // The load checks that the store is responding. Otherwise, an unconfirmed save could record
-            // a run that never starts.
-            let view = view_for_attempt(self.scheduler);
-            Ok(try_join(self.writer.load(), view).await?.1)
+            self.prepare_attempt().await
         })
+    }
+
+    fn wait_for_run_permit(&mut self) -> Precompiled<'_, Result<(RunPermit, View), BoxError>> {
+        Precompiled::new(async move {
+            if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
+                *permit = None;
+            }
+            let permit = self.scheduler.run_permit().await;
+            Ok((permit, self.prepare_attempt().await?))
+        })
+    }
+
+    async fn prepare_attempt(&mut self) -> Result<View, BoxError> {
+        if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
+            *permit = self.scheduler.turn().await;
+        }
+        // The load checks that the store is responding. Otherwise, an unconfirmed save could record
+        // a run that never starts.
+        let view = view_for_attempt(self.scheduler);
+        Ok(try_join(self.writer.load(), view).await?.1)
     }
 
     async fn run<Fut: Future<Output = WorkResult>>(

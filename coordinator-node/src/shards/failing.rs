@@ -137,6 +137,18 @@ impl FailingWork {
         self.record(None, Weak::new(), problem, Duration::ZERO);
     }
 
+    /// Publishes the errors of items that can't run, until the next call.
+    #[cfg(feature = "schedule")]
+    pub(crate) fn report_items(self: &Arc<Self>, errors: &BTreeMap<String, String>) {
+        self.state.lock().failures.clear();
+        self.changed.notify_one();
+        for (name, error) in errors {
+            // An invalid name can be too long, or contain NUL.
+            let item = Work::Item(summarize(name));
+            self.record(Some(item), Weak::new(), error, Duration::MAX);
+        }
+    }
+
     pub(crate) fn clear_source(&self) {
         self.forget(None);
     }

@@ -47,12 +47,16 @@ enum Kind {
     /// Like `Polled`, but so cheap that every member may call it.
     Local(Arc<Fetch>),
     /// Like `Polled`, but items that have the same key are versions of one another.
-    Keyed(Arc<Fetch>, ItemKey),
+    #[cfg_attr(
+        not(feature = "schedule"),
+        expect(dead_code, reason = "for schedule sets")
+    )]
+    Keyed(Arc<dyn Fn() -> Arc<Fetch> + Send + Sync>, ItemKey),
 }
 
 pub(crate) type ItemKey = fn(&str) -> &str;
 
-type Fetch = dyn Fn() -> BoxFuture<'static, Result<Vec<String>, BoxError>> + Send + Sync;
+pub(crate) type Fetch = dyn Fn() -> BoxFuture<'static, Result<Vec<String>, BoxError>> + Send + Sync;
 
 impl<T: Into<String>> FromIterator<T> for ItemSource {
     fn from_iter<I: IntoIterator<Item = T>>(names: I) -> Self {
@@ -100,12 +104,15 @@ pub fn local_source(source: ItemSource) -> ItemSource {
     }
 }
 
-/// Marks a closure's items as replacing those that have the same key, without a review.
-// See N7.
-pub fn keyed_source(source: ItemSource, key: ItemKey) -> ItemSource {
-    match source.0 {
-        Kind::Polled(fetch) => ItemSource(Kind::Keyed(fetch, key)),
-        _ => source,
+#[cfg(feature = "schedule")]
+impl ItemSource {
+    /// Creates a source whose items replace those that have the same key, without a review (N7). Each
+    /// planner term calls `open`, and drops the result when it ends.
+    pub(crate) fn keyed(
+        open: impl Fn() -> Arc<Fetch> + Send + Sync + 'static,
+        key: ItemKey,
+    ) -> Self {
+        Self(Kind::Keyed(Arc::new(open), key))
     }
 }
 
@@ -253,9 +260,8 @@ impl Reader {
                     break;
                 }
             },
-            Kind::Polled(fetch) | Kind::Local(fetch) | Kind::Keyed(fetch, _) => {
-                return self.poll(&*fetch).await;
-            }
+            Kind::Polled(fetch) | Kind::Local(fetch) => return self.poll(&*fetch).await,
+            Kind::Keyed(open, _) => return self.poll(&*open()).await,
         }
         // The list is final. Keep the feed open, because closing it makes the planner resign.
         pending::<()>().await;

@@ -21,6 +21,7 @@ from ._core.errors import (
 )
 from ._core.functions import ServiceDecorator
 from ._core.leadership import Leadership
+from ._core.schedule_sets import validate_schedule
 from ._core.values import (
     Failure,
     Gap,
@@ -66,6 +67,7 @@ __all__ = [
     "Unavailable",
     "connect",
     "sync",
+    "validate_schedule",
 ]
 
 if TYPE_CHECKING:

@@ -79,8 +79,8 @@ function failure({ keyspace: name, member: owner, kind, work, count, at, error }
   const names = work.slice(0, MAX_NAMES).map(([it]) => it);
   const more = !["list", "crontab"].includes(kind) && count > names.length ? ` and ${count - names.length} more` : "";
   const times = Math.max(0, ...work.map(([, failures]) => failures));
-  const label = { failing: "✕ failing", crontab: "✕ crontab", moved: "moved away", list: "list differs" }[kind];
-  return element("div", "failure", element("span", `badge ${["failing", "crontab"].includes(kind) ? "failing" : "overdue"}`, label),
+  const label = { failing: "✕ failing", crontab: "✕ crontab", invalid: "✕ invalid row", moved: "moved away", list: "list differs" }[kind];
+  return element("div", "failure", element("span", `badge ${["failing", "crontab", "invalid"].includes(kind) ? "failing" : "overdue"}`, label),
     element("span", "", element("b", "", name), ` ${names.join(", ")}${more}`), member(owner),
     element("span", "cell", error, small(times > 1 ? `${times} failures, last at ` : "", time(at))));
 }
@@ -169,6 +169,8 @@ function findProblems() {
   const problems = state.schedules_error ? ["Schedules out of date"] : statusCounts(["failing", "overdue"], "schedule");
   if (state.quarantine) problems.unshift("Quarantined");
   if (state.failures.some(it => it.kind === "crontab")) problems.push("Crontab not applied");
+  const invalid = state.failures.filter(it => it.kind === "invalid").reduce((sum, it) => sum + it.count, 0);
+  if (invalid) problems.push(counted(invalid, "invalid schedule row"));
   for (const noun of ["shard", "item"]) {
     const keyspaces = state.keyspaces.filter(it => it.item_set === (noun === "item"));
     const unowned = inState(keyspaces.flatMap(it => it.shards), "unowned").length;

@@ -85,7 +85,7 @@ function lastRun({ running_since, leader, last_outcome, last_finished, last_succ
 }
 
 function nextRun({ status, next, retry_at, leader, unconfirmed, spread }) {
-  if (status === "retired") return cell("no longer in the crontab");
+  if (status === "retired") return cell("no longer in its crontab or set");
   if (status === "paused") return cell("no runs until resumed");
   let when = next ? `${status === "overdue" ? "was due" : "due"} ${time(next)}` : "no more due times";
   if (retry_at) when = `retry ${time(retry_at)}`;

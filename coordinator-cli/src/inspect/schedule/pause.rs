@@ -21,7 +21,8 @@ impl Change {
         let reports = operator.schedules().await;
         let mut reports = reports.context("cannot list the schedules")?;
         reports.retain(|report| match self {
-            Self::Pause => report.status != ScheduleStatus::Retired,
+            // A set only keeps a removed row because it may come back at any time.
+            Self::Pause => report.in_set || report.status != ScheduleStatus::Retired,
             // This includes retired jobs, or a rollback would bring them back paused.
             Self::Resume => report.paused,
         });

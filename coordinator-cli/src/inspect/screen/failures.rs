@@ -1,4 +1,4 @@
-//! The section of the live view that explains failing shards, items and crontabs.
+//! The section of the live view that explains failing shards, items, crontabs and rows.
 
 use ratatui::style::Stylize as _;
 use ratatui::text::{Line, Span};
@@ -19,6 +19,7 @@ impl Screen<'_> {
             let (label, style) = match failure.kind {
                 Kind::Failing => (" ✗ failing ", self.error_style()),
                 Kind::Crontab => (" ✗ crontab ", self.error_style()),
+                Kind::Invalid => (" ✗ invalid ", self.error_style()),
                 Kind::List => (" ! list    ", self.warning_style()),
                 Kind::Moved => (" > moved   ", self.warning_style()),
             };

@@ -118,8 +118,11 @@ impl Crontabs {
             restored.cloned().collect()
         });
         let restored: BTreeSet<_> = forget.await?;
-        let relist =
-            tables.edit(|rows| rows.extend(restored.iter().map(|name| (name.clone(), Listing {}))));
+        let relist = tables.edit(|rows| {
+            for name in &restored {
+                rows.insert(name.clone(), Listing::default());
+            }
+        });
         self.within_timeout(relist).await?;
         jobs.retain(|name, _| !restored.contains(name));
         let clear =

@@ -1,109 +1,239 @@
-//! The stored state of a *schedule set*, whose schedules come from the rows of a user's table.
-//!
-//! An item set assigns each row to one member, which runs it as the schedule `SET/ROW`.
+//! The stored state of a schedule set, and the removal of schedules whose rows are gone (J9).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_core::__private::excerpt;
 use coordinator_core::{BoxError, Document, Keyspace};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
+use jiff::Timestamp;
 use tokio::time::Instant;
+use tracing::{info, warn};
 
-use super::{CONCURRENT_READS, ScheduleControl, ScheduleError, parts};
+use super::{CONCURRENT_READS, ScheduleControl, ScheduleError, parts, store_error};
 use crate::runtime::context::Context;
-use crate::runtime::failures::Listed;
 use crate::schedule::catalog::{Listing, Requests, Table};
+use crate::schedule::plan::later;
+use crate::schedule::poller::Reading;
+use crate::schedule::row::ScheduleRow;
 
-/// How long one call keeps starting removals, so that a large deletion doesn't delay other edits.
+/// How long one refresh keeps starting removals, so that a large deletion doesn't delay other edits.
 const REMOVAL_TIME: Duration = Duration::from_secs(1);
 
-/// A handle to a schedule set.
-#[derive(Debug, Clone)]
-pub struct ScheduleSet {
-    pub(crate) context: Arc<Context>,
-    pub(crate) name: String,
+/// A handle to a schedule set's stored state.
+pub(in crate::schedule) struct StoredSet {
+    context: Arc<Context>,
+    pub(in crate::schedule) name: String,
 }
 
-impl ScheduleSet {
+/// What happened to the schedule of a removed row.
+#[derive(Clone, Copy, PartialEq)]
+enum Removal {
+    /// It has a run in progress, or is an ordinary schedule that has the set's prefix.
+    Skipped,
+    Kept,
+    Deleted,
+    DeletedWhilePaused,
+    /// Only its entries in the tables are left.
+    AlreadyGone,
+}
+
+impl StoredSet {
+    pub(in crate::schedule) fn new(context: Arc<Context>, name: String) -> Self {
+        Self { context, name }
+    }
+
     /// Returns the name of the item set that assigns the rows.
-    pub fn item_set(&self) -> String {
+    pub(in crate::schedule) fn item_set(&self) -> String {
         format!("schedules:{}", self.name)
     }
 
-    /// Returns the name of a row's schedule.
-    pub fn schedule_name(&self, row: &str) -> String {
-        format!("{}/{row}", self.name)
+    /// Returns the set's name in health reports.
+    pub(in crate::schedule) fn label(&self) -> String {
+        format!("schedules/{}", excerpt(&self.name))
     }
 
-    /// Lists a problem in the node's health for a while. `None` means that it is over.
-    pub fn set_problem(&self, problem: Option<&str>) {
-        let (failures, name) = (&self.context.failures, format!("schedules/{}", self.name));
-        match problem {
-            Some(problem) => failures.list(&name, problem, Listed::Briefly),
-            None => failures.remove(&name),
-        }
-    }
-
-    /// Returns the rows that have a schedule in the catalog.
-    pub async fn stored_rows(&self) -> Result<BTreeSet<String>, BoxError> {
-        let (store, prefix) = (parts(&self.context)?.0, self.schedule_name(""));
-        let catalog = Table::<Listing>::read(store, &self.context.group).await?;
-        let names = catalog.rows.keys();
-        let rows = names.filter_map(|name| name.strip_prefix(&prefix));
-        Ok(rows.map(str::to_owned).collect())
-    }
-
-    /// Returns the items that a member may be running.
-    pub async fn assigned_items(&self) -> Result<Vec<String>, BoxError> {
-        let (context, set) = (&self.context, Keyspace::from(self.item_set()));
-        let store = context.backend.assignments.as_deref();
-        let store = store.ok_or("schedule sets need a backend with assignments")?;
+    /// Returns the names of the schedules that a member may be running.
+    pub(super) async fn assigned(&self) -> Result<Vec<String>, BoxError> {
+        let context = &self.context;
+        let set = Keyspace::from(self.item_set());
+        let Some(store) = context.backend.assignments.as_deref() else {
+            return Ok(Vec::new());
+        };
         let Some(stored) = context.load_document(store, &set, context.now()).await? else {
             return Ok(Vec::new());
         };
         let document = Document::decode(stored.epoch, &stored.document)?;
         let items = document.items().into_iter().flatten();
-        Ok(items.map(|(_, item)| item.to_owned()).collect())
+        let rows = items.map(|(_, item)| ScheduleRow::name_in(item));
+        Ok(rows.map(|row| self.schedule_name(row)).collect())
     }
 
-    /// Removes the schedules of rows that aren't assigned. Those that have a run in progress, or that
-    /// there is no time for, stay in [`Self::stored_rows`].
-    pub async fn remove(&self, rows: BTreeSet<String>) -> Result<(), ScheduleError> {
-        let started = Instant::now();
-        let removals = stream::iter(rows)
-            .take_while(|_| ready(started.elapsed() < REMOVAL_TIME))
-            .map(|row| self.clear(row))
-            .buffered(CONCURRENT_READS);
-        let cleared: Vec<_> = removals.try_collect().await?;
-        let cleared: BTreeSet<_> = cleared.into_iter().flatten().collect();
-        let Some(any) = cleared.first() else {
+    /// Deletes the schedules that have been missing from `rows` for `keep`, and marks the other missing
+    /// ones. A schedule that is still assigned, or that there is no time for, is left for a later call.
+    pub(in crate::schedule) async fn prune(
+        &self,
+        rows: &[ScheduleRow],
+        keep: Duration,
+    ) -> Result<(), BoxError> {
+        let mut missing = self.listings().await?;
+        let mut returned = Vec::new();
+        for row in rows {
+            let name = self.schedule_name(&row.name);
+            if missing.remove(&name).flatten().is_some() {
+                returned.push(name);
+            }
+        }
+        if !returned.is_empty() {
+            self.set_listings(&returned, Listing::default()).await?;
+            info!(set = %self.name, "restored {} of rows that came back", counted(returned.len()));
+        }
+        if missing.is_empty() {
             return Ok(());
+        }
+
+        let reading = Reading::read(&self.context, parts(&self.context)?.0).await?;
+        let now = reading.now();
+        missing
+            .retain(|_, removed| keep.is_zero() || removed.is_none_or(|at| later(at, keep) <= now));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        for name in self.assigned().await? {
+            missing.remove(&name);
+        }
+        Ok(self.remove(missing, keep, &reading).await?)
+    }
+
+    /// Returns the catalog's schedules that have the set's prefix, and when each was marked as removed.
+    async fn listings(&self) -> Result<BTreeMap<String, Option<Timestamp>>, ScheduleError> {
+        let prefix = self.schedule_name("");
+        let catalog = Table::<Listing>::read(parts(&self.context)?.0, &self.context.group).await;
+        let rows = catalog.map_err(store_error)?.rows.into_iter();
+        Ok(rows
+            .filter(|(name, _)| name.starts_with(&prefix))
+            .map(|(name, listing)| (name, listing.removed_at()))
+            .collect())
+    }
+
+    async fn remove(
+        &self,
+        schedules: BTreeMap<String, Option<Timestamp>>,
+        keep: Duration,
+        reading: &Reading,
+    ) -> Result<(), ScheduleError> {
+        let started = Instant::now();
+        let results = stream::iter(schedules)
+            .take_while(|_| ready(started.elapsed() < REMOVAL_TIME))
+            .map(|(name, removed)| async move {
+                let is_kept = removed.is_none() && !keep.is_zero();
+                let removal = self.remove_one(&name, is_kept, reading).await?;
+                Ok::<_, ScheduleError>((name, removal))
+            })
+            .buffered(CONCURRENT_READS);
+        let results: Vec<_> = results.collect().await;
+        let with = |wanted: &[Removal]| -> Vec<String> {
+            let removals = results.iter().flatten();
+            let matching = removals.filter(|(_, removal)| wanted.contains(removal));
+            matching.map(|(name, _)| name.clone()).collect()
         };
+        let kept = with(&[Removal::Kept]);
+        let paused = with(&[Removal::DeletedWhilePaused]);
+        let mut deleted = with(&[Removal::Deleted, Removal::DeletedWhilePaused]);
+        self.log_deletion(deleted.len(), &paused);
+        deleted.extend(with(&[Removal::AlreadyGone]));
+        self.unlist(deleted.into_iter().collect()).await?;
+        if !kept.is_empty() {
+            self.set_listings(&kept, Listing::removed(reading.now()))
+                .await?;
+            let schedules = counted(kept.len());
+            info!(set = %self.name, "keeping {schedules} of removed rows for {keep:?}");
+        }
+        results.into_iter().try_for_each(|result| result.map(drop))
+    }
+
+    async fn remove_one(
+        &self,
+        name: &str,
+        is_kept: bool,
+        reading: &Reading,
+    ) -> Result<Removal, ScheduleError> {
+        let schedule = ScheduleControl::new(self.context.clone(), name.to_owned());
+        let (record, fence) = match schedule.read().await {
+            Err(ScheduleError::NotFound { .. }) if is_kept => return Ok(Removal::Kept),
+            Err(ScheduleError::NotFound { .. }) => return Ok(Removal::AlreadyGone),
+            stored => stored?,
+        };
+        if !record.ledger.in_set {
+            return Ok(Removal::Skipped);
+        }
+        if is_kept {
+            return Ok(Removal::Kept);
+        }
+        if schedule.leader().await?.is_some() || !schedule.clear_record(fence).await? {
+            return Ok(Removal::Skipped);
+        }
+        let requests = record.ledger.requests.merge(reading.view(name).requests);
+        Ok(if requests.is_paused() {
+            Removal::DeletedWhilePaused
+        } else {
+            Removal::Deleted
+        })
+    }
+
+    fn log_deletion(&self, count: usize, paused: &[String]) {
+        if count > 0 {
+            info!(set = %self.name, "deleted {} of removed rows", counted(count));
+        }
+        if !paused.is_empty() {
+            warn!(
+                set = %self.name,
+                paused = %excerpt(&paused.join(", ")),
+                "deleted {}, of which {} had been paused; a row that comes back will run again, \
+                 unless it returns within keep_removed",
+                counted(count),
+                paused.len()
+            );
+        }
+    }
+
+    async fn unlist(&self, names: BTreeSet<String>) -> Result<(), ScheduleError> {
+        if names.is_empty() {
+            return Ok(());
+        }
         // The catalog comes last, so that an interrupted removal is repeated.
-        let tables = ScheduleControl::new(self.context.clone(), any.clone());
+        let tables = self.tables();
         tables
-            .edit::<Requests, _>(|rows| rows.retain(|name, _| !cleared.contains(name)))
+            .edit::<Requests, _>(|rows| rows.retain(|name, _| !names.contains(name)))
             .await?;
         tables
-            .edit::<Listing, _>(|rows| rows.retain(|name, _| !cleared.contains(name)))
+            .edit::<Listing, _>(|rows| rows.retain(|name, _| !names.contains(name)))
             .await
     }
 
-    /// Returns the name of the row's schedule if its record is now gone.
-    async fn clear(&self, row: String) -> Result<Option<String>, ScheduleError> {
-        let schedule = ScheduleControl::new(self.context.clone(), self.schedule_name(&row));
-        let is_gone = match schedule.read().await {
-            // An ordinary schedule can have the same prefix.
-            Ok((record, fence)) => {
-                record.ledger.in_set
-                    && schedule.leader().await?.is_none()
-                    && schedule.clear_record(fence).await?
+    async fn set_listings(&self, names: &[String], new: Listing) -> Result<(), ScheduleError> {
+        let replace = |rows: &mut BTreeMap<String, Listing>| {
+            for name in names {
+                if let Some(listing) = rows.get_mut(name) {
+                    *listing = new;
+                }
             }
-            Err(ScheduleError::NotFound { .. }) => true,
-            Err(error) => return Err(error),
         };
-        Ok(is_gone.then_some(schedule.name))
+        self.tables().edit(replace).await
     }
+
+    fn tables(&self) -> ScheduleControl {
+        ScheduleControl::new(self.context.clone(), self.name.clone())
+    }
+
+    fn schedule_name(&self, row: &str) -> String {
+        format!("{}/{row}", self.name)
+    }
+}
+
+fn counted(schedules: usize) -> String {
+    let plural = if schedules == 1 { "" } else { "s" };
+    format!("{schedules} schedule{plural}")
 }

@@ -101,7 +101,7 @@ async fn the_groups_continue<S: Store>(store: &S, backend: &Backend, recording: 
     Box::pin(moves::the_interrupted_move_finishes::<S>(backend, manifest)).await;
     Box::pin(moves::the_moved_group_resumes::<S>(backend, manifest)).await;
     Box::pin(moves::the_import_keeps_its_doubt::<S>(backend, manifest)).await;
-    Box::pin(schedule_set::a_deleted_row_is_removed(backend, "initech")).await;
+    Box::pin(schedule_set::the_set_owns(backend, "initech")).await;
     let url = store.url_with_max_ttl();
     Box::pin(schedule_set::the_set_carries_on(&url, backend, manifest)).await;
 }
@@ -194,8 +194,8 @@ async fn the_damaged_groups_fail<S: Store>(backend: &Backend, recording: &Record
     fails(&reasons, moves::the_marks_turn_nodes_away(backend)).await;
     let check = moves::the_import_keeps_its_doubt::<S>(backend, manifest);
     fails(&["the doubt was lost"], check).await;
-    let check = schedule_set::a_deleted_row_is_removed(backend, "acme");
-    fails(&["`acme` wasn't removed"], check).await;
+    let check = schedule_set::the_set_owns(backend, "acme");
+    fails(&["`acme` isn't part of the set"], check).await;
 }
 
 /// Damages each kind of data that 0.1.3 added, and returns what the check must report.

@@ -4,8 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use coordinator_core::Backend;
-use coordinator_node::__private::schedule_set;
-use coordinator_node::Node;
+use coordinator_node::ScheduleError;
 use serde_json::json;
 use tokio::process::Command;
 use tokio::time::sleep;
@@ -17,26 +16,15 @@ use crate::recording::Manifest;
 const PAUSED: &str = "reports/globex|eu";
 const POLL: Duration = Duration::from_millis(100);
 
-/// Asserts that the set can remove a recorded row's schedule, which it only does for its own.
-pub(crate) async fn a_deleted_row_is_removed(backend: &Backend, row: &str) {
-    let node = Node::builder(OFFICE).backend(backend.clone());
-    let node = node.start().await.expect("the node should start");
-    let set = schedule_set(&node, "reports".into());
-    let rows = async || {
-        set.stored_rows()
-            .await
-            .expect("the rows should be readable")
-    };
-    let before = rows().await;
-    let removed = set.remove([row.into()].into()).await;
-    removed.expect("the removal failed");
-    let after = rows().await;
-    node.shutdown().await.expect("shutdown failed");
-    assert!(before.contains(row), "`{row}` is not in {before:?}");
-    assert!(!after.contains(row), "`{row}` wasn't removed");
+/// Asserts that a recorded row's schedule is marked as the set's, which only removes its own.
+pub(crate) async fn the_set_owns(backend: &Backend, row: &str) {
+    let operator = operator(backend, OFFICE).await;
+    let report = operator.schedule(format!("reports/{row}")).report().await;
+    let report = report.expect("the schedule should be readable");
+    assert!(report.in_set, "`{row}` isn't part of the set");
 }
 
-/// Asserts that the other rows keep their items, their histories and the pause.
+/// Asserts that a deleted row is removed, and that the others keep their items, histories and pause.
 pub(crate) async fn the_set_carries_on(url: &str, backend: &Backend, manifest: &Manifest) {
     let rows = json!([
         {"name": "acme", "cron": "* * * * * *", "time_zone": "Europe/Berlin"},
@@ -52,6 +40,13 @@ pub(crate) async fn the_set_carries_on(url: &str, backend: &Backend, manifest: &
     // The new row shows that the planner has stored this build's items.
     until(backend, &["schedule reports/hooli"]).await;
     let operator = operator(backend, OFFICE).await;
+    in_time(async {
+        let deleted = operator.schedule("reports/initech");
+        while !matches!(deleted.report().await, Err(ScheduleError::NotFound { .. })) {
+            sleep(POLL).await;
+        }
+    })
+    .await;
     for name in ["reports/acme", PAUSED] {
         let requested = operator.schedule(name).run_now().await;
         requested.expect("the request failed");

@@ -9,7 +9,7 @@ from .errors import Invalid
 from .functions import ServiceDecorator
 from .leadership import TermT
 from .lease import SessionT
-from .protocol import Duration, Fields
+from .protocol import Duration, Fields, encode, validate
 from .services import DenseT, ItemT, ResultT, RunT, ServiceMethods, ShardT
 from .session import Callback
 
@@ -30,6 +30,8 @@ class ScheduleSetMethods(ServiceMethods[SessionT, TermT, RunT, ShardT, DenseT, I
         rows: Callable[[], Rows | Awaitable[Rows]],
         *,
         refresh_every: Duration | None = None,
+        keep_removed: Duration | None = None,
+        concurrency: int | None = None,
         time_zone: str | tzinfo | None = None,
         timeout: Duration | None = None,
         skip_after: Duration | None = None,
@@ -45,12 +47,19 @@ class ScheduleSetMethods(ServiceMethods[SessionT, TermT, RunT, ShardT, DenseT, I
     ) -> ServiceDecorator[RunT, ResultT]:
         """Run the decorated function on a schedule for each row, such as one per tenant.
 
-        `rows` is a plain or async function that returns `(name, cron)` or `(name, cron, time_zone)`
-        rows, or a dict from names to expressions. One member calls it every `refresh_every` seconds
-        (3 by default). If it raises, the current schedules keep running.
+        Each `Run` has its row's `name`, and belongs to the schedule `NAME/ROW`. The settings that
+        aren't listed here are the same as for `schedule`.
 
-        Each `Run` has its row's `name`, and belongs to the schedule `NAME/ROW`. Deleting the row
-        removes that schedule and its history. The other settings are the same as for `schedule`.
+        Args:
+            name: The set's name within the group, which must not contain `/`.
+            rows: A plain or async function that returns `(name, cron)` or `(name, cron, time_zone)`
+                rows, or a dict from names to expressions. If it raises, the current schedules keep
+                running. Use `validate_schedule` to check a row before you save it.
+            refresh_every: How often one member calls `rows`. Defaults to 3.
+            keep_removed: How long to keep a removed row's pause and history, in case the row comes
+                back. Defaults to 0.
+            concurrency: How many of the set's runs may be in progress in this process. A waiting
+                run hasn't started, so it can't time out or be interrupted. Unlimited by default.
         """
         if not callable(rows):
             raise TypeError("rows must be a function that returns (name, cron) rows")
@@ -59,6 +68,8 @@ class ScheduleSetMethods(ServiceMethods[SessionT, TermT, RunT, ShardT, DenseT, I
             Callback(f"`{name}` rows", rows, _encode_rows),
             name=name,
             refresh_every=refresh_every,
+            keep_removed=keep_removed,
+            concurrency=concurrency,
             time_zone=time_zone,
             timeout=timeout,
             skip_after=skip_after,
@@ -72,6 +83,14 @@ class ScheduleSetMethods(ServiceMethods[SessionT, TermT, RunT, ShardT, DenseT, I
             finish_timeout=finish_timeout,
             replace=replace,
         )
+
+
+def validate_schedule(cron: str, time_zone: str | tzinfo | None = None) -> None:
+    """Raise `Invalid` if a cron expression or time zone is invalid. This needs no node or store.
+
+    The error's message says what is wrong. As in a row, an empty time zone counts as unset.
+    """
+    validate(encode("serve", schedule={"name": "", "cron": cron, "time_zone": time_zone or None}))
 
 
 def _encode_rows(rows: object) -> list[Fields]:

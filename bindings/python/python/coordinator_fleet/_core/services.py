@@ -202,7 +202,7 @@ class ServiceMethods(
         """
         return self._declare(
             "shards",
-            concurrency=concurrency,
+            max_threads=concurrency,
             name=name,
             count=count,
             grace_period=grace_period,
@@ -255,7 +255,7 @@ class ServiceMethods(
         return self._declare(
             "items",
             Callback(f"`{name}` names", names, _list_names) if callable(names) else None,
-            concurrency=concurrency,
+            max_threads=concurrency,
             name=name,
             names=None if callable(names) else _list_names(names),
             refresh_every=refresh_every,
@@ -269,17 +269,17 @@ class ServiceMethods(
         self,
         kind: str,
         callback: Callback | None = None,
-        concurrency: int | None = None,
+        max_threads: int | None = None,
         replace: bool = False,
         **options: object,
     ) -> ServiceDecorator[Any, ResultT]:
         request = validate(encode("serve", **{kind: options}))
         name = f"{kind.removeprefix('dense_')}/{options['name']}"
-        if concurrency is None:
-            concurrency = self._default_concurrency if kind in ("shards", "items") else None
+        if max_threads is None:
+            max_threads = self._default_concurrency if kind in ("shards", "items") else None
         elif self._is_async:
             raise Invalid("concurrency: only limits threads; use an `asyncio.Semaphore` instead")
-        elif not isinstance(concurrency, int) or concurrency < 1:
+        elif not isinstance(max_threads, int) or max_threads < 1:
             raise Invalid("concurrency: expected a positive integer")
 
         def decorate(work: Any) -> Any:
@@ -294,7 +294,7 @@ class ServiceMethods(
                     work,
                     callback,
                     hook,
-                    concurrency,
+                    max_threads,
                     replace or self._replaces,
                 )
             )

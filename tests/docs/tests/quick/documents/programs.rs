@@ -4,6 +4,8 @@
 //! `build.rs` generates a module with one test for each program. That test starts this executable
 //! again to call the program's `main`, so that it has its own directory, environment and output.
 
+mod tenants;
+
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{self, Child, Command, Stdio};
@@ -34,7 +36,7 @@ mod generated {
 
 const IS_CHILD: &str = "COORDINATOR_TEST_RUN_MAIN";
 const DEADLINE: Duration = Duration::from_secs(60);
-const TABLES: &str = "create table tenants as select 'acme' as id";
+const TABLES: &str = "create table tenants as select 'acme' as id, '@every 1s' as cron";
 
 fn check(
     module: &str,

@@ -1,0 +1,1 @@
+"""A schedule per tenant, as a Django app."""
