@@ -82,6 +82,7 @@ async fn rows_from_sqlx(
     use coordinator_backend_kit::lenient_timeout;
     use sqlx::Connection as _;
 
+    use crate::pgpool::on_primary;
     use crate::query::{QueryError, for_sqlx};
 
     let mut borrowed = Borrowed(None);
@@ -90,7 +91,7 @@ async fn rows_from_sqlx(
         // Use a transaction, so that a pooler prepares and executes the unnamed statement on the
         // same server connection.
         let mut transaction = connection.begin_with(BEGIN).await?;
-        let query = for_sqlx(statement, params).persistent(false);
+        let query = for_sqlx(&on_primary(statement), params).persistent(false);
         let rows = query.fetch_all(&mut *transaction).await?;
         transaction.commit().await?;
         Ok::<_, QueryError>(rows)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::Guarantees;
 use futures_util::future::join_all;
+use tokio_postgres::SimpleQueryMessage;
 
 use crate::config::PostgresConfig;
 use crate::connections::{dial_control, looks_direct, resolve};
@@ -95,6 +96,25 @@ impl Probe {
         } else {
             NetworkPath::Translated
         })
+    }
+
+    /// Returns the version of Pgpool-II, if the session goes through it.
+    pub async fn pgpool_version(&self) -> Result<Option<String>, ConnectError> {
+        // Postgres itself logs an error for this command, so only send it if there is a middleman.
+        let info = server_info::handshake(&self.session, &self.target).await?;
+        if looks_direct(&self.session, &info) || !self.session.is_dedicated() {
+            return Ok(None);
+        }
+        let response = self.session.client().simple_query("show pool_version");
+        let messages = match response.await {
+            Ok(messages) => messages,
+            Err(error) if error.as_db_error().is_some() => return Ok(None),
+            Err(error) => return Err(ConnectError::failed("check for Pgpool-II", error)),
+        };
+        Ok(messages.iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some(row.try_get(0).ok()??.to_owned()),
+            _ => None,
+        }))
     }
 
     /// Returns whether crash detection covers this TTL on a direct path.

@@ -29,7 +29,6 @@ mod steps;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tracing::{debug, info, warn};
@@ -37,6 +36,7 @@ use tracing::{debug, info, warn};
 use crate::config::{Leases, PostgresConfig};
 use crate::error::{ConnectError, server_message};
 use crate::names::Schema;
+use crate::session::Client;
 use crate::store_error::ErrorWithAdvice;
 use steps::STEPS;
 pub(crate) use steps::VERSION;
@@ -203,10 +203,6 @@ async fn try_to_migrate(
     config: &PostgresConfig,
     pooled: bool,
 ) -> Result<(), ConnectError> {
-    let begun = client
-        .batch_execute("begin isolation level read committed")
-        .await;
-    begun.map_err(|error| ConnectError::failed("begin the migration", error))?;
     let migrated = migrate(client, schema, config, pooled).await;
     let end = if migrated.is_ok() {
         "commit"
@@ -218,8 +214,8 @@ async fn try_to_migrate(
     ended.map_err(|error| ConnectError::failed("commit the migration", error))
 }
 
-/// Applies pending migrations. This must run in a transaction because the advisory lock is held
-/// until the transaction ends.
+/// Begins a transaction and applies pending migrations. The caller must end the transaction, which
+/// releases the advisory lock.
 async fn migrate(
     client: &Client,
     schema: &Schema,
@@ -228,8 +224,11 @@ async fn migrate(
 ) -> Result<(), ConnectError> {
     let failed = |error| ConnectError::failed("migrate the schema", error);
     let key = schema.advisory_key("migration", "");
-    let lock = format!("select pg_catalog.pg_advisory_xact_lock({key})");
-    client.batch_execute(&lock).await.map_err(failed)?;
+    // Pgpool-II would also send a lone `begin` to a standby (P30).
+    let begin = format!(
+        "begin isolation level read committed; select pg_catalog.pg_advisory_xact_lock({key})"
+    );
+    client.batch_execute(&begin).await.map_err(failed)?;
     let found = version(client, schema).await?;
     if found == 0 && !exists(client, schema).await? {
         let create = schema.sql("create schema {schema}");

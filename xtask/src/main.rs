@@ -179,6 +179,7 @@ Usage: cargo xtask <command> [arguments]
                            publish           `cargo publish --dry-run`, as in a release
                            hosts             The `hosts --run` command
                            tls               Compare TLS verdicts with psql, mysql, redis-cli and kubectl
+                           pgpool            The library and the command behind Pgpool-II
                            beside            The `beside` command
                            platforms         The `platforms` command
                            lints             Clippy with fewer features, and the `docs` command

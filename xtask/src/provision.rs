@@ -13,7 +13,7 @@ pub(crate) mod kubernetes;
 pub(crate) mod languages;
 pub(crate) mod mysql;
 pub(crate) mod pip;
-mod postgres;
+pub(crate) mod postgres;
 mod redis;
 pub(crate) mod rust;
 pub(crate) mod site;

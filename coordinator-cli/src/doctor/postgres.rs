@@ -1,5 +1,7 @@
 //! Checks for a Postgres server and the network path to it.
 
+mod locks;
+mod pgpool;
 mod quarantine;
 mod vacuum;
 
@@ -30,17 +32,27 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     let Some(path) = handshake(report, probe, server).await? else {
         return Ok(());
     };
-    pooler(report, path, server);
-    let is_usable = schema(report, probe, config, server).await?;
+    let pgpool = probe.pgpool_version().await?;
+    match &pgpool {
+        Some(version) => pgpool::examine(report, version, path, &config.application_name),
+        None => pooler(report, path, server),
+    }
+    let is_locked = locks::examine(report, probe, config).await?;
+    let is_usable = !is_locked && schema(report, probe, config, server).await?;
     let waits_for_ttl = is_usable && identity(report, probe, config).await?;
     if config.trust_empty_store {
         common::trusts_empty_store(report);
     }
     standbys(report, probe).await?;
     common::guarantees(report, &probe.guarantees().await?);
+    // Don't suggest `direct=true` behind Pgpool-II.
+    let liveness_path = match path {
+        NetworkPath::Translated if pgpool.is_some() => NetworkPath::Pooled,
+        path => path,
+    };
     common::guarantees(
         report,
-        &sees_dead_holders(probe, config, path, waits_for_ttl),
+        &sees_dead_holders(probe, config, liveness_path, waits_for_ttl),
     );
     common::timing(report, async || {
         let query = "select (extract(epoch from clock_timestamp()) * 1e6)::bigint as value";
@@ -131,11 +143,12 @@ fn pooler(report: &mut Report, path: NetworkPath, server: &Server) {
         )
         .means(
             "The bus is unavailable unless every process sets `spill=always`, and waiters \
-             take up to a second to notice a released lease.",
+             take up to a second to notice a released lease. If your application exhausts a \
+             pool that it shares with Coordinator, every lease expires.",
         )
         .fix(
-            "connect Coordinator directly to the server; your application can keep using the \
-             pooler",
+            "connect Coordinator directly to the server, or else give it its own role, which gets \
+             a separate pool; your application can keep using the pooler",
         );
     // These defaults only matter behind a pooler, because direct sessions override them.
     let set = |setting| {

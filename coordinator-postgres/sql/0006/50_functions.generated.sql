@@ -40,6 +40,69 @@ begin
     return total;
 end $$;
 
+create or replace function {schema}.sweep_names(
+    advisory_key bigint, interval_ms bigint, out deleted_rows bigint, out has_more boolean,
+    out shortened bigint, out large_tables text[]
+)
+language plpgsql volatile set jit = off set enable_seqscan = off as $$
+declare
+    progress {schema}.name_sweep;
+    batch record;
+begin
+    select 0, false, 0, '{}' into deleted_rows, has_more, shortened, large_tables;
+    if not pg_catalog.pg_try_advisory_xact_lock(advisory_key) then
+        return;
+    end if;
+    perform {schema}.require_prompt_commit();
+    -- If this transaction is lost in a crash, the next round repeats the work.
+    perform pg_catalog.set_config('synchronous_commit', 'off', true);
+    perform pg_catalog.set_config('lock_timeout', '1s', true);
+    select * into progress from {schema}.name_sweep;
+    if not found then
+        insert into {schema}.name_sweep default values on conflict (one) do nothing;
+        return;
+    end if;
+    -- A start time in the future means that the clock was set back.
+    if progress.next_page is null
+        and progress.started_at between clock_timestamp() - interval_ms * interval '1 millisecond'
+        and clock_timestamp()
+        -- During a quarantine, holders may still restore their leases (I6).
+        or {schema}.quarantine() > 0
+    then
+        return;
+    end if;
+    select * into batch from {schema}.name_batch(progress.next_page);
+    if progress.next_page is null then
+        -- Recreate the session marker if a crash removed it, so that version 1 leases can
+        -- eventually expire.
+        perform {schema}.session_identity();
+        shortened := {schema}.shorten_members();
+    end if;
+    shortened := shortened + {schema}.shorten_leases(array(
+        select r.id from {schema}.row_lease as r
+        where r.ctid >= batch.first and r.ctid < batch.last and coalesce(r.released_at,
+            r.expires_at) - (select {schema}.max_ttl()) > {schema}.near_future()
+    ));
+    deleted_rows := {schema}.delete_free_names(batch.first, batch.last);
+    has_more := batch.next_page is not null;
+    update {schema}.name_sweep as s set
+        started_at = case when s.next_page is null then clock_timestamp() else s.started_at end,
+        next_page = batch.next_page;
+    if not has_more then
+        delete from {schema}.handed_off as h where h.id = any (array(
+            select e.id from {schema}.handed_off as e for update skip locked));
+        delete from {schema}.lease_watch as w where w.id = any (array(
+            select e.id from {schema}.lease_watch as e
+            where e.id <> {schema}.all_leases() and {schema}.is_watch_over(e.keep_until)
+            for update skip locked));
+    end if;
+end $$;
+
+create or replace function {schema}.compact_table(name text)
+returns boolean language sql volatile as $$
+    select false
+$$;
+
 create procedure {schema}.safe_id(
     the_table text, the_column text default 'id', inout id bigint default null
 )

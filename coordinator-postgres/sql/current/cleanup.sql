@@ -3,6 +3,9 @@
 -- Checkpoints are never deleted, and neither are the assignments that define their shards.
 -- `log_floor` and `log_counter` also keep one row per topic, so that old cursors can detect gaps
 -- and numbers are never reused (U12).
+--
+-- Reclaiming the space is left to autovacuum. Rewriting a table would take DDL, which fires event
+-- triggers and can break replication tools, so only migrations run it.
 
 -- Runs one batch of the general cleanup. A round starts every `every` milliseconds across the
 -- fleet, and `more` is true until it is complete. Nothing is deleted during a quarantine, because
@@ -238,7 +241,7 @@ $$;
 -- table was small would otherwise read the whole table in every batch.
 --
 -- `has_more` is true until the round is complete, and `shortened` counts the rows corrected after a
--- clock step. At the end of a round, `large_tables` lists the candidates for `compact_table`.
+-- clock step. `large_tables` is always empty, so that older clients skip `compact_table`.
 create or replace function {schema}.sweep_names(
     advisory_key bigint, interval_ms bigint, out deleted_rows bigint, out has_more boolean,
     out shortened bigint, out large_tables text[]
@@ -286,8 +289,7 @@ begin
     has_more := batch.next_page is not null;
     update {schema}.name_sweep as s set
         started_at = case when s.next_page is null then clock_timestamp() else s.started_at end,
-        next_page = batch.next_page,
-        swept_by = pg_catalog.pg_current_xact_id();
+        next_page = batch.next_page;
     if not has_more then
         delete from {schema}.handed_off as h where h.id = any (array(
             select e.id from {schema}.handed_off as e for update skip locked));
@@ -295,8 +297,6 @@ begin
             select e.id from {schema}.lease_watch as e
             where e.id <> {schema}.all_leases() and {schema}.is_watch_over(e.keep_until)
             for update skip locked));
-        large_tables := array(select t::text from {schema}.name_tables() as t
-            where pg_catalog.pg_total_relation_size(t) > 524288);
     end if;
 end $$;
 
@@ -448,69 +448,6 @@ begin
     ) then
         next_page := end_page;
     end if;
-end $$;
-
--- Rewrites one of `name_tables()` if it is mostly empty, and returns whether it did. Vacuum makes
--- space reusable but never shrinks an index, so a burst of lock names would otherwise take up space
--- permanently.
---
--- The rewrite takes an exclusive lock on the table, so it only runs if it will finish quickly, and
--- it uses a very short lock timeout. The function is `security definer` because only a table's
--- owner can rewrite it.
-create or replace function {schema}.compact_table(name text)
-returns boolean language plpgsql volatile
-security definer set search_path = pg_catalog, pg_temp set lock_timeout = '20ms' set jit = off as $$
-declare
-    max_rows constant integer := 10000;
-    max_bytes constant bigint := 256 * 1024 * 1024;
-    target constant regclass := (select t from {schema}.name_tables() as t
-        where t = to_regclass(name));
-    swept_by constant xid8 := (select s.swept_by from {schema}.name_sweep as s);
-    live_rows bigint;
-    live_bytes bigint;
-    scan_start timestamptz;
-    scan_time interval;
-begin
-    perform {schema}.require_prompt_commit();
-    if target is null or pg_relation_size(target) > max_bytes then
-        return false;
-    end if;
-    -- The rewrite would copy every row version still visible to the oldest snapshot. After a
-    -- restore, `swept_by` may be in the future.
-    if swept_by < pg_snapshot_xmax(pg_current_snapshot()) and age(swept_by::xid) <= greatest(
-        (select max(age(a.backend_xmin)) from pg_stat_activity as a
-            where a.datname is null or a.datname = current_database()),
-        (select max(age(s.xmin)) from pg_replication_slots as s)
-    ) then
-        return false;
-    end if;
-    scan_start := clock_timestamp();
-    execute format('select count(*), coalesce(sum(size), 0) from (select pg_column_size(t.*) as size from %s as t limit %s) as live', target, max_rows + 1)
-        into live_rows, live_bytes;
-    scan_time := clock_timestamp() - scan_start;
-    if live_rows > max_rows or pg_total_relation_size(target) <= 524288 + 10 * live_bytes then
-        return false;
-    end if;
-    -- The rewrite scans the table again while blocking renewals and heartbeats, so skip it if the
-    -- delay could cause a lease to expire.
-    if 5 * scan_time > least(
-        (select {schema}.span_of(min(m.ttl)) from {schema}.member as m
-            where m.ended_at is null and m.expires_at > clock_timestamp()),
-        (select {schema}.span_of(1000 * min((select f.ttl from {schema}.fence as f
-            where f.id = r.id)))
-            from {schema}.row_lease as r where not r.released and r.expires_at > clock_timestamp())
-    ) then
-        return false;
-    end if;
-    -- Unlike `vacuum full`, this can run in a function.
-    execute format('cluster %s using %I', target, (
-        select c.relname from pg_index as i join pg_class as c on c.oid = i.indexrelid
-            where i.indrelid = target and i.indisprimary
-    ));
-    execute format('alter table %s set without cluster', target);
-    return true;
-exception when lock_not_available then
-    return false;
 end $$;
 
 -- Makes the server terminate this session if the client freezes before committing. Through a pooler

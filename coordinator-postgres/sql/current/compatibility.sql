@@ -83,6 +83,17 @@ begin
 end $$;
 
 --
+-- Called by version 3 to 5 clients
+--
+
+-- Returns false, meaning that the table wasn't rewritten. A client calls this if its cleanup round
+-- ended just before the migration.
+create or replace function {schema}.compact_table(name text)
+returns boolean language sql volatile as $$
+    select false
+$$;
+
+--
 -- Called by version 1 to 4 clients
 --
 

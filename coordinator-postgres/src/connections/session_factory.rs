@@ -222,12 +222,12 @@ impl SessionFactory {
         let (Some(_), Some((previous, _))) = (facts.listener, facts.control) else {
             return;
         };
-        let Some(port) = previous.client.map(|client| i32::from(client.port())) else {
+        let Some(port) = previous.client.map(|client| client.port()) else {
             return;
         };
-        let terminate = "select pg_catalog.pg_terminate_backend(a.pid) from pg_catalog.pg_stat_activity as a \
-            where a.pid = $1 and a.client_port = $2";
-        drop(session.query(terminate, &[&previous.pid, &port]).await);
+        let is_previous = format!("client_port = {port}");
+        let terminate = session.client().terminate(previous.pid, &is_previous);
+        drop(session.confirm(terminate).await);
     }
 
     pub(super) async fn first_listener(

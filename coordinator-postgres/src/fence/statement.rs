@@ -5,6 +5,7 @@ use coordinator_core::{BoxError, Lease, StoreId};
 
 use super::error::FenceError;
 use crate::names::Schema;
+use crate::pgpool::on_primary;
 
 /// The statement behind [`Fence`](crate::Fence) and [`SaveIn`](crate::SaveIn), for clients that
 /// [`PgTx`](crate::PgTx) doesn't support.
@@ -95,7 +96,7 @@ impl FenceStatement {
         let token = i64::from(lease.token).to_string();
         Ok(Self {
             lease: lease.clone(),
-            sql: schema.sql(&sql),
+            sql: on_primary(&schema.sql(&sql)),
             parameters: [cluster, database, lease.key.as_str(), &token]
                 .map(str::to_owned)
                 .into(),

@@ -1,11 +1,10 @@
-//! Deletes locks and elections that have been free for two minutes, and returns their space to the
-//! operating system (K3). See `sql/current/cleanup.sql` for the rules.
+//! Deletes locks and elections that have been free for two minutes (K3). See
+//! `sql/current/cleanup.sql` for the rules.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::ErrorKind;
-use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
 
@@ -16,15 +15,11 @@ use crate::janitor::{lock_key, sleep_with_jitter};
 use crate::query::Row;
 use crate::store_error::{StoreError, milliseconds};
 
-const SWEEP: &str = "select deleted_rows, has_more, shortened, \
-    pg_catalog.array_to_string(large_tables, ' ') from {schema}.sweep_names($1, $2)";
-const COMPACT: &str = "select {schema}.compact_table($1)";
+const SWEEP: &str = "select deleted_rows, has_more, shortened from {schema}.sweep_names($1, $2)";
 
 /// The number of cleanup rounds per `clean_every` interval. By default, a round runs every 30 s.
 const ROUNDS: u32 = 20;
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// The delay between sweeping and compacting, which lets older snapshots finish.
-const SETTLE: Duration = Duration::from_secs(1);
 
 /// Starts the cleanup task. Dropping the handle stops it.
 pub(super) fn start(connections: &Arc<Connections>) -> AbortOnDropHandle<()> {
@@ -78,20 +73,8 @@ async fn round(connections: &Connections, interval: Duration) -> Result<(), Stor
     if shortened > 0 {
         warn_about_clock_step(&connections.schema, None, shortened);
     }
-    let large: String = row.try_get(3)?;
     if deleted > 0 {
         debug!(rows = deleted, "deleted released lock names");
-    }
-    if !large.is_empty() {
-        sleep(SETTLE).await;
-    }
-    // Compact each table in its own transaction, so that the table locks can't cause a deadlock.
-    for table in large.split_whitespace().map(str::to_owned) {
-        for row in connections.pool.rows(COMPACT, &[&table]).await? {
-            if row.try_get::<bool>(0)? {
-                debug!(table, "compacted a table");
-            }
-        }
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use tracing::{debug, warn};
 
 use crate::blockers::{FenceRow, LOCK_WAIT, blocking_pids};
 use crate::connections::Connections;
+use crate::store_error::StoreError;
 
 /// Tracks how long each grant has been blocked. The state is kept across requests because callers
 /// time out and retry well within a TTL.
@@ -76,15 +77,16 @@ async fn log_writers(connections: &Connections, key: &Key, writers: &[i32]) {
         "terminate them, or set `evict_writers=true` in the URL to do so automatically"
     };
     warn!(%key, ?writers, evicted, "fenced transactions are blocking a takeover; {remedy}");
-    if evicted {
-        evict(connections, writers).await;
+    if evicted && let Err(error) = evict(connections, writers).await {
+        warn!(%error, "cannot terminate a fenced transaction");
     }
 }
 
-async fn evict(connections: &Connections, writers: &[i32]) {
-    let end = "select pg_catalog.pg_terminate_backend(writer) from pg_catalog.unnest($1) as writer";
-    let ended = connections.call(end, &[&writers]).await;
-    if let Err(error) = ended {
-        warn!(%error, "cannot terminate a fenced transaction");
+async fn evict(connections: &Connections, writers: &[i32]) -> Result<(), StoreError> {
+    let session = connections.control().session().await?;
+    for &writer in writers {
+        let terminate = session.client().terminate(writer, "true");
+        session.confirm(terminate).await?;
     }
+    Ok(())
 }

@@ -18,16 +18,30 @@ use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
 use crate::query::{Param, ReadColumn as _};
 use crate::server_info;
-use crate::session::{Session, SessionOptions};
+use crate::session::{Label, Session, SessionOptions};
 use crate::store_error::{StoreError, milliseconds};
 
 const NEXT_PROCESS: &str = "select {schema}.process_next($1)";
-const WATCH_PROCESS: &str = "call {schema}.process_watch($1, $2, null)";
+/// The semicolon keeps the session's tag out of `pg_stat_statements`. Before Postgres 16, each
+/// session's `call` would otherwise get its own entry.
+const WATCH_PROCESS: &str = "call {schema}.process_watch($1, $2, null);";
 /// Ends the members of dead processes. The lock timeout is short because heartbeats queue behind
 /// this statement.
 const END_DEAD_MEMBERS: &str = "select {schema}.end_dead_members(10)";
 /// Warms up the query plans used after a crash.
 const WARM_UP: &str = "select {schema}.rehearse_death()";
+/// Keeps this session's waits out of the slow-query log, the lock-wait log and the statement
+/// statistics. Each setting needs its own privilege, and a missing one must not log an error.
+const EXCLUDE_FROM_MONITORING: &str = "do $$ declare setting text[]; begin \
+    foreach setting slice 1 in array array[ \
+        ['log_min_duration_statement', '-1'], ['log_min_duration_sample', '-1'], \
+        ['log_lock_waits', 'off'], ['pg_stat_statements.track', 'none'] \
+    ] loop \
+        begin \
+            perform pg_catalog.set_config(setting[1], setting[2], false); \
+        exception when insufficient_privilege then null; \
+        end; \
+    end loop; end $$";
 
 /// How long each watch statement waits before we look up the next process again.
 const WATCH_INTERVAL: Duration = Duration::from_secs(30);
@@ -190,7 +204,13 @@ async fn dial(connections: &Connections) -> Result<Session, ConnectError> {
     let session = connections.target.dial(Some(options)).await?;
     let server_info = server_info::handshake(&session, &connections.target).await?;
     server_info::reject_pooler(&session, &server_info, &connections.target)?;
-    // This is only an optimization, so ignore errors.
-    drop(session.query(&connections.sql(WARM_UP), &[]).await);
+    session.client().set_label(Label::CrashDetection);
+    let warm_up = connections.sql(WARM_UP);
+    // Crash detection works without these, so ignore errors.
+    drop(tokio::join!(
+        biased;
+        session.client().batch_execute(EXCLUDE_FROM_MONITORING),
+        session.query(&warm_up, &[]),
+    ));
     Ok(session)
 }

@@ -205,8 +205,9 @@ async fn query_through_pooler(
     let rows = client
         .query_typed(&session.tag(statement), &typed(params))
         .await;
-    // If the query failed, this `commit` rolls back the transaction.
-    let committed = client.batch_execute(&session.tag("commit")).await;
+    // If the query failed, this `commit` rolls back the transaction. The semicolon keeps the tag
+    // out of `pg_stat_statements`.
+    let committed = client.batch_execute(&session.tag("commit;")).await;
     rows.and_then(|rows| committed.map(|()| rows))
 }
 

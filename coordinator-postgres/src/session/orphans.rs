@@ -8,19 +8,17 @@
 use std::collections::VecDeque;
 
 use coordinator_backend_kit::Mutex;
-use tokio_postgres::Client;
+use tokio_postgres::Error;
 use tracing::debug;
 
-use crate::query::typed;
+use super::client::Client;
 
 /// The maximum number of closed sessions tracked between reconnects.
 const MAX_ORPHANS: usize = 32;
 
 /// Only matches blocked processes, because a pooler could hand any other process to the application
 /// at any time.
-const TERMINATE: &str = "select pg_catalog.pg_terminate_backend(a.pid) \
-    from pg_catalog.pg_stat_activity as a \
-    where (a.wait_event = 'SyncRep' or a.wait_event_type = 'Lock') and a.query like any ($1)";
+const IS_BLOCKED: &str = "(wait_event = 'SyncRep' or wait_event_type = 'Lock')";
 
 /// A random session identifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,8 +59,7 @@ impl Orphans {
         if orphans.is_empty() {
             return;
         }
-        let patterns: Vec<String> = orphans.iter().map(|id| id.tag("%")).collect();
-        if let Err(error) = client.query_typed(TERMINATE, &typed(&[&patterns])).await {
+        if let Err(error) = terminate_blocked(client, &orphans).await {
             debug!(%error, "cannot terminate the server processes of closed sessions");
             if error.as_db_error().is_none() {
                 return;
@@ -70,4 +67,15 @@ impl Orphans {
         }
         self.0.lock().retain(|id| !orphans.contains(id));
     }
+}
+
+async fn terminate_blocked(client: &Client, orphans: &VecDeque<SessionId>) -> Result<(), Error> {
+    let patterns: Vec<String> = orphans.iter().map(|id| id.tag("%")).collect();
+    let patterns = patterns.join("', '");
+    let condition = format!("{IS_BLOCKED} and query like any (array['{patterns}'])");
+    let find = format!("select pid from pg_catalog.pg_stat_activity where {condition}");
+    for row in client.query_typed(&find, &[]).await? {
+        client.terminate(row.try_get(0)?, &condition).await?;
+    }
+    Ok(())
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use coordinator_backend_kit::Mutex;
-use tokio_postgres::{Client, Error, Row, Statement};
+use tokio_postgres::{Error, Row, Statement};
 
+use super::client::Client;
 use crate::query::{Param, typed};
 
 /// The prepared statements of one session, by their text.

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use tokio_postgres::Client;
-
+use super::client::Client;
 use super::orphans::SessionId;
 use crate::query::typed;
 

@@ -40,8 +40,10 @@ stop() {
 }
 for file in "$folder"/*.pid; do
     process=$(cat "$file") && [ -n "$process" ] || continue
-    # Postgres needs a chance to stop its children and free its shared memory.
-    [ "$file" = "$folder/postgres.pid" ] && stop QUIT "$process"
+    # These need a chance to stop their children and free their shared memory.
+    case "$file" in
+        */postgres.pid | */pgpool.pid) stop QUIT "$process" ;;
+    esac
     stop KILL "$process"
 done
 rm -rf "$folder"

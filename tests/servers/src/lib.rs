@@ -18,6 +18,7 @@ mod kubernetes;
 mod memory_dir;
 mod mysql;
 mod os;
+mod pgpool;
 mod port;
 mod postgres;
 mod probe;
@@ -37,6 +38,7 @@ pub use kubernetes::{Kubernetes, KubernetesComponent, KubernetesPrograms};
 pub use memory_dir::memory_dir;
 pub use mysql::MySql;
 pub use os::detach;
+pub use pgpool::Pgpool;
 pub use port::Port;
 pub use postgres::{Postgres, Stop};
 pub use probe::accepts;
@@ -83,6 +85,7 @@ pub const CLIENTS_PATH: &str = "COORDINATOR_TEST_CLIENTS_PATH";
 /// | `postgres`, `redis` | Tests that use a shared server |
 /// | `postgres-bin`, `redis-bin` | Tests that stop or crash a private server |
 /// | `pgbouncer` | Tests that connect through a pooler |
+/// | `pgpool` | The Pgpool-II tests, which only `cargo xtask ci --full` requires |
 /// | `openssl` | The tests of the built-in crypto provider |
 /// | `nats` | The NATS example |
 /// | `chromium` | The test for the `coordinator serve` page |

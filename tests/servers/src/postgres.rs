@@ -427,7 +427,7 @@ fn port_was_taken(output: &str) -> bool {
 }
 
 /// Formats settings for `postgresql.conf`.
-fn lines(settings: &[(&str, &str)]) -> String {
+pub(crate) fn lines(settings: &[(&str, &str)]) -> String {
     let line = |(name, value): &(&str, &str)| {
         let value = value.replace('\\', "\\\\").replace('\'', "''");
         format!("{name} = '{value}'\n")

@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
-use coordinator_servers::{CLIENTS_PATH, MYSQL_BIN};
+use coordinator_servers::{CLIENTS_PATH, MYSQL_BIN, REQUIRE};
 
 use super::{demo, lints, versions};
 use crate::background::Background;
 use crate::error::Error;
 use crate::process::{self, cargo};
-use crate::provision::{conda, mysql, rust};
+use crate::provision::{conda, mysql, postgres, rust};
 use crate::report::Steps;
 use crate::{
     audit, beside, bindings, dist, docs, features, hosts, models, packages, platforms,
@@ -17,7 +17,7 @@ use crate::{
 
 type Part = (&'static str, fn(&mut Steps));
 
-const PARTS: [Part; 22] = [
+const PARTS: [Part; 23] = [
     ("required", required),
     ("extended", extended),
     ("newcomer", as_a_newcomer),
@@ -32,6 +32,7 @@ const PARTS: [Part; 22] = [
     ("publish", rehearse_publishing),
     ("hosts", in_host_applications),
     ("tls", beside_native_clients),
+    ("pgpool", behind_pgpool),
     ("beside", beside_a_release),
     ("platforms", on_other_platforms),
     ("lints", other_lints),
@@ -174,6 +175,14 @@ fn beside_native_clients(steps: &mut Steps) {
         let kubectl = conda::provide("kubectl", "kubernetes-client=1.34", "kubectl", &otherwise)?;
         let path = format!("{}:{}", mysql.display(), kubectl.display());
         process::run(cargo(["xtask", "test", "--extended", "tls_parity"]).env(CLIENTS_PATH, path))
+    });
+}
+
+fn behind_pgpool(steps: &mut Steps) {
+    steps.step("behind Pgpool-II", || {
+        postgres::provide_pgpool()?;
+        let mut test = cargo(["xtask", "test", "--extended", "pgpool"]);
+        process::run(test.env(REQUIRE, "pgpool,postgres-bin"))
     });
 }
 

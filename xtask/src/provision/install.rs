@@ -17,6 +17,7 @@ pub(super) const LIMIT: Duration = Duration::from_mins(10);
 pub(crate) enum Package {
     Postgres,
     PgBouncer,
+    Pgpool,
     Redis,
     MariaDb,
     MinGw,
@@ -183,6 +184,12 @@ impl Manager {
         match package {
             Package::Postgres => self.postgres,
             Package::PgBouncer => self.pgbouncer,
+            Package::Pgpool => match self.program {
+                "apt-get" => &["pgpool2"],
+                "dnf" => &["postgresql-pgpool-II"],
+                "apk" => &["pgpool"],
+                _ => &["pgpool-ii"],
+            },
             Package::Redis => self.redis,
             Package::MariaDb => self.mariadb,
             Package::MinGw => match self.program {

@@ -1,4 +1,4 @@
-//! Provides Postgres and PgBouncer.
+//! Provides Postgres, PgBouncer and Pgpool-II.
 
 use std::env;
 use std::ffi::OsString;
@@ -181,6 +181,17 @@ fn given_or_installed_pooler(source: &Source, extras: Extras) -> bool {
             false
         }
     }
+}
+
+/// Installs Pgpool-II if it is missing.
+pub(crate) fn provide_pgpool() -> Result<(), Error> {
+    if local::Pgpool::find().is_ok() || install::install(Package::Pgpool)? {
+        return Ok(());
+    }
+    let command = install::manual_command(&[Package::Pgpool]);
+    Err(Error::Server(format!(
+        "install Pgpool-II first ({command})"
+    )))
 }
 
 /// Builds an error that explains how to provide a server.

@@ -49,7 +49,7 @@ pub(crate) async fn inspect(fleet: &Fleet) {
     Server::start(fleet).await.body("/metrics").await;
 }
 
-async fn inspect_live(fleet: &Fleet) {
+pub(crate) async fn inspect_live(fleet: &Fleet) {
     // A replica may still be catching up.
     fleet.until_positions(&["a"; 4]).await;
     for line in ["history orders", "history scheduler"] {

@@ -26,7 +26,7 @@ const ROLES: [&str; 3] = ["bench_leader", "bench_candidate", "bench_member"];
 const CALLS: &str = "SELECT r.rolname::text, coalesce(sum(s.calls) FILTER (WHERE NOT probe), 0)::float8, \
     coalesce(sum(s.calls) FILTER (WHERE probe), 0)::float8 \
     FROM pg_roles r LEFT JOIN (SELECT *, query ~* '^\\s*select\\s*(\\$?1)?\\s*;?\\s*$' \
-    OR query ~* '^select is_standby' AS probe FROM pg_stat_statements WHERE toplevel) s ON s.userid = r.oid \
+    OR query ~* 'select is_standby' AS probe FROM pg_stat_statements WHERE toplevel) s ON s.userid = r.oid \
     WHERE r.rolname LIKE 'bench\\_%' GROUP BY 1";
 
 /// Lists every statement, for diagnostics.

@@ -1,5 +1,6 @@
-//! The conformance suite in further modes.
+//! The conformance suite in further modes, and Pgpool-II.
 
 mod bus;
 mod least_privilege;
 mod locks;
+mod pgpool;

@@ -4,7 +4,12 @@
 use std::time::Duration;
 
 use coordinator_core::{FencingToken, Renewal};
+use coordinator_harness::{Postgres, Schema};
+use coordinator_integration::postgres::client;
+use coordinator_postgres::Probe;
+use futures_util::future::join_all;
 
+use crate::postgres::fixtures::migration_up_to;
 use crate::postgres::store::{Locks, Store, claim, granted, locks};
 use crate::postgres::waits::{until, until_rows};
 
@@ -25,6 +30,8 @@ const MULTIPLY: &str = "
         from {schema}.fence, generate_series(2, {count}) as i";
 const ROWS: &str = "select from {schema}.row_lease union all select from {schema}.fence \
     union all select from {schema}.closing union all select from {schema}.lease_waiter";
+const SIZE: &str = "select sum(pg_total_relation_size(oid))::bigint from pg_class \
+    where relnamespace = '{schema}'::regnamespace and relkind = 'r'";
 
 /// Starts a process that runs cleanup every 100 ms.
 async fn cleaner(store: &Store) -> Locks {
@@ -279,15 +286,84 @@ async fn the_general_cleanup_continues_past_batches_that_delete_nothing() {
     );
 }
 
+/// Behind a pooler or with an application's pool, the commit is a separate round trip.
+#[tokio::test]
+async fn a_client_that_freezes_before_committing_a_cleanup_is_disconnected() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    // Without a backend, cleanup only runs when the test triggers it.
+    store
+        .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
+        .await;
+    store
+        .run("update {schema}.identity set since = '-infinity'; insert into {schema}.name_sweep default values")
+        .await;
+    for function in ["sweep_names", "sweep"] {
+        let frozen = client(store.schema.url()).await;
+        let pid = frozen.query_one("select pg_backend_pid()", &[]).await;
+        let pid: i32 = pid.expect("query failed").get(0);
+        let begin = format!("begin; select {{schema}}.{function}(hashtext('{{schema}}'), 0)");
+        frozen
+            .batch_execute(&store.sql(&begin))
+            .await
+            .expect("statement failed");
+        let session = format!("select from pg_stat_activity where pid = {pid}");
+        until_rows(&store.client, &session, 0).await;
+    }
+}
+
+/// Does what autovacuum does over time. It takes a second pass to reuse an index's empty pages.
+async fn vacuum(store: &Store) {
+    for _ in 0..2 {
+        store.run("select pg_current_xact_id()").await;
+        store.run("vacuum {schema}.row_lease, {schema}.fence").await;
+    }
+}
+
+#[tokio::test]
+async fn churning_names_runs_no_ddl_and_the_tables_stay_bounded() {
+    const RECORD_DDL: &str = "
+        create table ddl (command text);
+        create function record_ddl() returns event_trigger language plpgsql
+            as $$ begin insert into public.ddl values (tg_tag); end $$;
+        create event trigger record_ddl on ddl_command_start execute function record_ddl()";
+    const OLDER_CLEANUP: &str =
+        "select {schema}.compact_table(t::text) from {schema}.name_tables() as t";
+
+    let server = Postgres::start(&[("autovacuum", "off")]).await;
+    let Some(server) = server.expect("cannot start Postgres") else {
+        return;
+    };
+    let store = Store::of(Schema::at(server.url())).await;
+    let first = cleaner(&store).await;
+    store.run(RECORD_DDL).await;
+    let fleet = [first, cleaner(&store).await];
+
+    let mut peaks: Vec<i64> = Vec::new();
+    for round in 0..4 {
+        let names: Vec<String> = (0..2_000).map(|name| format!("{round}/{name}")).collect();
+        for batch in names.chunks(100) {
+            let uses = batch.iter().zip(fleet.iter().cycle());
+            join_all(uses.map(|(name, locks)| acquire_and_release(locks, name))).await;
+        }
+        store.run(AGE).await;
+        peaks.push(store.scalar(SIZE).await);
+        until_rows(&store.client, &store.sql(ROWS), 0).await;
+        store.run(OLDER_CLEANUP).await;
+        vacuum(&store).await;
+    }
+    let commands: Vec<String> = store.scalar("select array(table ddl)").await;
+    assert_eq!(commands, [""; 0]);
+    assert!(peaks[3] < peaks[0] * 3 / 2, "{peaks:?}");
+}
+
 mod load {
-    use coordinator_harness::{Postgres, Schema};
     use coordinator_postgres::role_sql;
     use tokio::time::{sleep, timeout};
 
     use super::*;
 
-    const SIZE: &str = "select sum(pg_total_relation_size(oid))::bigint from pg_class \
-        where relnamespace = '{schema}'::regnamespace and relkind = 'r'";
     /// Describes how far cleanup got and what each session is doing.
     const PROGRESS: &str = "select jsonb_pretty(jsonb_build_object(
         'now', now(),
@@ -301,10 +377,10 @@ mod load {
             from pg_stat_activity where datname is not null and pid <> pg_backend_pid()
         )))";
 
-    /// Runs without autovacuum, as a role that doesn't own the tables, while renewing a lease
-    /// stored on the last page.
+    /// Runs as a role that doesn't own the tables, while renewing a lease that is stored on the last
+    /// page, and so keeps vacuum from truncating them.
     #[tokio::test]
-    async fn two_hundred_thousand_released_names_leave_less_than_5_mb() {
+    async fn two_hundred_thousand_released_names_are_deleted_and_their_space_is_reused() {
         let server = Postgres::start(&[("autovacuum", "off")]).await;
         let Some(server) = server.expect("cannot start Postgres") else {
             return;
@@ -328,23 +404,31 @@ mod load {
         let mut guest = store.config().clean_every(Duration::from_secs(2));
         guest.url = format!("postgres://guest:guest@{}/postgres", server.address());
         let _cleaner = locks(guest).await;
-        let shrinks = async {
-            while store.scalar::<i64>(SIZE).await > 5_000_000 {
+        let rows = format!("select count(*) from ({ROWS}) as remaining");
+        let deletes = async {
+            while store.scalar::<i64>(&rows).await > 2 {
                 let renewal = owner.renew(&held, token).await;
                 assert_eq!(renewal.expect("request failed"), Renewal::Renewed);
                 sleep(Duration::from_millis(250)).await;
             }
         };
-        let shrunk = timeout(Duration::from_mins(3), shrinks).await;
+        let deleted = timeout(Duration::from_mins(3), deletes).await;
         assert!(
-            shrunk.is_ok(),
-            "{} of {initial} bytes are left: {}\nserver log:\n{}",
-            store.scalar::<i64>(SIZE).await,
+            deleted.is_ok(),
+            "names are left: {}\nserver log:\n{}",
             store.scalar::<String>(PROGRESS).await,
             server.log()
         );
         store
             .run(&format!("select {{schema}}.fence('leader', {token})"))
             .await;
+
+        vacuum(&store).await;
+        store.run(&MULTIPLY.replace("{count}", "200000")).await;
+        let refilled: i64 = store.scalar(SIZE).await;
+        assert!(
+            refilled < initial * 11 / 10,
+            "{initial} bytes grew to {refilled}"
+        );
     }
 }

@@ -83,8 +83,7 @@ impl Kit {
         let ended = client
             .query(
                 "select pid, pg_terminate_backend(pid) from pg_stat_activity where application_name = $1 \
-                 and (query like 'listen%' or query like 'select is_standby%' or query = 'select 1' \
-                 or query like 'select exists%pg_current_snapshot%')",
+                 and query ~ '[*]/ listen|select is_standby|select exists.*pg_current_snapshot'",
                 &[&self.config.application_name],
             )
             .await;

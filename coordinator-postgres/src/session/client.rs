@@ -1,0 +1,123 @@
+//! The driver's client, wrapped so that every statement reaches the primary and carries its
+//! session's label.
+
+use std::sync::OnceLock;
+
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Error, Row, SimpleQueryMessage, Statement};
+
+use crate::pgpool::on_primary;
+
+/// Tells an administrator why a session blocks or is blocked. Labels are comments, because filters
+/// and pooler rules depend on the exact `application_name`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Label {
+    /// The control and listening sessions, which hold the liveness lock.
+    Liveness,
+    /// The session that waits for another process's liveness lock.
+    CrashDetection,
+}
+
+impl Label {
+    /// The manual quotes these comments, and monitoring filters may match them.
+    const fn comment(self) -> &'static str {
+        match self {
+            Self::Liveness => "/* coordinator liveness session, do not terminate */",
+            Self::CrashDetection => "/* coordinator crash detection, waits by design */",
+        }
+    }
+}
+
+/// Methods behave like the driver's of the same name.
+pub(crate) struct Client {
+    driver: tokio_postgres::Client,
+    label: OnceLock<Label>,
+}
+
+impl Client {
+    pub(super) const fn new(driver: tokio_postgres::Client) -> Self {
+        Self {
+            driver,
+            label: OnceLock::new(),
+        }
+    }
+
+    /// Labels all later statements. Call this once, before preparing any.
+    pub(crate) fn set_label(&self, label: Label) {
+        self.label.get_or_init(|| label);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.driver.is_closed()
+    }
+
+    pub(crate) async fn batch_execute(&self, statements: &str) -> Result<(), Error> {
+        self.driver.batch_execute(&self.text(statements)).await
+    }
+
+    pub(crate) async fn simple_query(
+        &self,
+        statement: &str,
+    ) -> Result<Vec<SimpleQueryMessage>, Error> {
+        self.driver.simple_query(&self.text(statement)).await
+    }
+
+    pub(crate) async fn query_typed(
+        &self,
+        statement: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<Row>, Error> {
+        let text = self.text(statement);
+        self.driver.query_typed(&text, parameters).await
+    }
+
+    pub(crate) async fn query_typed_one(
+        &self,
+        statement: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Row, Error> {
+        let text = self.text(statement);
+        self.driver.query_typed_one(&text, parameters).await
+    }
+
+    pub(crate) async fn prepare(&self, statement: &str) -> Result<Statement, Error> {
+        self.prepare_typed(statement, &[]).await
+    }
+
+    pub(crate) async fn prepare_typed(
+        &self,
+        statement: &str,
+        types: &[Type],
+    ) -> Result<Statement, Error> {
+        let text = self.text(statement);
+        self.driver.prepare_typed(&text, types).await
+    }
+
+    pub(crate) async fn query(
+        &self,
+        statement: &Statement,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>, Error> {
+        self.driver.query(statement, values).await
+    }
+
+    /// Terminates a backend if its row in `pg_stat_activity` meets `condition` (P24).
+    ///
+    /// Pgpool-II mistakes a terminated backend for a server shutdown and starts a failover, unless
+    /// it has seen the PID as a literal in a simple query.
+    pub(crate) async fn terminate(&self, pid: i32, condition: &str) -> Result<(), Error> {
+        let statement = format!(
+            "select pg_catalog.pg_terminate_backend({pid}) from pg_catalog.pg_stat_activity \
+             where pid = {pid} and {condition}"
+        );
+        self.batch_execute(&statement).await
+    }
+
+    fn text(&self, statement: &str) -> String {
+        let statement = on_primary(statement);
+        match self.label.get() {
+            Some(label) => format!("{} {statement}", label.comment()),
+            None => statement,
+        }
+    }
+}

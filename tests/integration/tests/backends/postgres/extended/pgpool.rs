@@ -1,0 +1,135 @@
+//! The library behind Pgpool-II, with a standby that has stopped replaying (P30).
+
+use std::time::Duration;
+
+use coordinator_core::{Backend, Guarantee, LeaseGuard as _};
+use coordinator_integration::postgres::client;
+use coordinator_node::postgres::{
+    Fence as _, FenceStatement, PostgresBackend, PostgresConfig, Spill,
+};
+use coordinator_node::{Incoming, Node, ShardConfig, Topic};
+use coordinator_servers::skip::found;
+use coordinator_servers::{Binaries, Pgpool, Postgres, Template};
+use sqlx::PgPool;
+use tokio::time::timeout;
+
+use crate::postgres::store::{claim, granted, locks};
+use crate::postgres::waits::{LONG, until_rows};
+
+const NEWS: Topic<String> = Topic::new("news");
+
+fn start() -> Option<(Pgpool, Postgres)> {
+    let program = found("pgpool", Pgpool::find())?;
+    let binaries = found("postgres-bin", Binaries::find())?;
+    let primary = Postgres::start(&Template::make(binaries).unwrap(), &[]).unwrap();
+    Some((Pgpool::start(&program, &primary).unwrap(), primary))
+}
+
+async fn node(config: PostgresConfig) -> Node {
+    let backend = Backend::from(PostgresBackend::connect(config).await.unwrap());
+    let locks = backend.locks.as_ref().unwrap();
+    assert!(locks.capabilities().wakes, "LISTEN should be available");
+    // P7.
+    assert!(!locks.guarantees().has(Guarantee::SeesDeadHolders));
+    Node::builder("g").backend(backend).start().await.unwrap()
+}
+
+/// Shows that the other tests can fail.
+#[tokio::test]
+async fn a_plain_read_goes_to_the_standby_and_is_cached() {
+    let Some((pgpool, _primary)) = start() else {
+        return;
+    };
+    let plain = client(&format!("{}?application_name=plain", pgpool.url())).await;
+    plain.batch_execute("select 1").await.unwrap();
+    plain.batch_execute("select 1").await.unwrap();
+    assert_eq!(pgpool.statements_on_standby("plain").len(), 1);
+    assert_eq!(pgpool.cache_usage().unwrap(), "1|1");
+}
+
+#[tokio::test]
+async fn messages_and_shards_never_use_the_standby_or_the_cache() {
+    for spill in [Spill::Overflow, Spill::Always] {
+        let Some((pgpool, primary)) = start() else {
+            return;
+        };
+        let config = PostgresConfig::new(pgpool.url()).spill(spill);
+        let url = format!("{}?application_name=coordinator", pgpool.url());
+        let pool = PgPool::connect(&url).await.unwrap();
+        let nodes = [node(config.clone()).await, node(config.pool(pool)).await];
+
+        for (position, node) in (1_u64..).zip(&nodes) {
+            let mut news = node.bus().subscribe(&NEWS).await.unwrap();
+            let large = "x".repeat(500_000);
+            nodes[0].bus().publish(&NEWS, &large).await.unwrap();
+            let received = timeout(LONG, news.next()).await.unwrap();
+            assert!(matches!(received, Some(Incoming::Message(it)) if it.payload == large));
+
+            let mut shards = node.shards(ShardConfig::new("orders", 1)).await.unwrap();
+            let shard = timeout(LONG, shards.next()).await.unwrap().unwrap();
+            let saved = shard.load::<u64>().await.unwrap();
+            assert_eq!(saved.unwrap_or_default(), position - 1);
+            shard.save(position).await.unwrap();
+        }
+
+        // I5: each listener holds the fleet's lock on the primary, until it disconnects.
+        let server = client(&primary.url()).await;
+        let holders = "select distinct pid from pg_locks where locktype = 'advisory'";
+        until_rows(&server, holders, 2).await;
+        for node in nodes {
+            node.shutdown().await.unwrap();
+        }
+        until_rows(&server, holders, 0).await;
+        assert_eq!(pgpool.statements_on_standby("coordinator"), [""; 0]);
+        assert_eq!(pgpool.cache_usage().unwrap(), "0|0");
+    }
+}
+
+/// F1.
+#[tokio::test]
+async fn a_fence_runs_on_the_primary() {
+    let Some((pgpool, _primary)) = start() else {
+        return;
+    };
+    let node = node(PostgresConfig::new(pgpool.url())).await;
+    let held = node.lock("account").acquire().await.unwrap();
+
+    let mut client = client(&pgpool.url()).await;
+    let mut transaction = client.transaction().await.unwrap();
+    held.fence(&mut transaction).await.unwrap();
+    // The Python and Node packages nest the statement in their own.
+    let fence = FenceStatement::fence(held.lease().unwrap()).unwrap();
+    let nested = format!("select * from ({}) as fence", fence.sql());
+    let parameters: Vec<_> = fence.parameters().iter().map(|text| text as _).collect();
+    transaction.query_one(&nested, &parameters).await.unwrap();
+    transaction.commit().await.unwrap();
+
+    let pool = PgPool::connect(&pgpool.url()).await.unwrap();
+    let mut transaction = pool.begin().await.unwrap();
+    held.fence(&mut transaction).await.unwrap();
+    transaction.commit().await.unwrap();
+}
+
+/// P24, F3.
+#[tokio::test]
+async fn terminating_a_session_does_not_start_a_failover() {
+    let Some((pgpool, _primary)) = start() else {
+        return;
+    };
+    let locks = locks(PostgresConfig::new(pgpool.url()).evict_writers(true)).await;
+    let mut claims = [claim("k", "old"), claim("k", "new")];
+    for claim in &mut claims {
+        claim.ttl = Duration::from_secs(1);
+    }
+    granted(&locks, &claims[0]).await;
+    let writer = client(&pgpool.url()).await;
+    let fence = "begin; select from coordinator.fence for share";
+    writer.batch_execute(fence).await.unwrap();
+    let expired = "select from coordinator.row_lease where expires_at < now() for key share";
+    until_rows(&client(&pgpool.url()).await, expired, 1).await;
+
+    timeout(LONG, granted(&locks, &claims[1])).await.unwrap();
+    writer.batch_execute("commit").await.unwrap_err();
+    let log = pgpool.log();
+    assert!(!log.contains("degenerate backend request"), "{log}");
+}
