@@ -14,6 +14,7 @@
 //! - It delays a `try_acquire` until this node's pending releases of the same key have completed.
 
 mod failures;
+mod polling;
 mod requests;
 mod term;
 

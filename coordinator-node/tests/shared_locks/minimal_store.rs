@@ -130,6 +130,41 @@ async fn more_waiters_than_tickets_are_all_served() {
     within(20.0, try_join_all(jobs)).await.unwrap();
 }
 
+/// P31.
+#[tokio::test(start_paused = true)]
+async fn polling_prolongs_a_wait_for_a_read_write_lock_by_at_most_an_eighth() {
+    let store = MemoryStore::new();
+    let a = node(&store, "a").await.rw_lock("rw");
+    let b = node(&store, "b").await.rw_lock("rw");
+    for (holder, waiter) in [(a.read(), b.write()), (a.write(), b.read())] {
+        for seconds in [0.3, 0.6, 1.2, 2.5, 5.0] {
+            let held = holder.acquire().await.unwrap();
+            let task = tokio::spawn(waiter.acquire());
+            pass(seconds).await;
+            held.release().await.unwrap();
+            let held = granted(seconds / 8.0 + 0.005, task).await;
+            held.release().await.unwrap();
+        }
+    }
+}
+
+/// P31.
+#[tokio::test(start_paused = true)]
+async fn an_old_wait_for_a_read_write_lock_sends_about_one_request_a_second() {
+    let store = MemoryStore::new();
+    let probe = Arc::default();
+    let a = node(&store, "a").await.rw_lock("rw");
+    let b = probed(&store, "b", &probe).await.rw_lock("rw");
+    let _held = a.read().acquire().await.unwrap();
+    waiting(b.write().acquire()).await;
+    pass(10.0).await;
+    let requests = || probe.acquires.load(Relaxed) + probe.reads.load(Relaxed);
+    let before = requests();
+    pass(60.0).await;
+    let sent = requests() - before;
+    assert!(sent <= 75, "{sent} requests");
+}
+
 /// Q3.
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_local_waiters_does_not_race_for_every_slot() {

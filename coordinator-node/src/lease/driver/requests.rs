@@ -2,7 +2,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator_backend_kit::__private::observe_blocked;
 use coordinator_core::machine::lease::Event;
@@ -11,13 +10,10 @@ use coordinator_core::{
 };
 use futures_util::FutureExt;
 
+use super::polling::poll_for_release;
 use super::{Driver, Response};
 use crate::runtime::backend_call::catch_backend_panic;
 use crate::telemetry;
-
-/// The interval of the hints that replace a store's notifications. The state machine backs off after
-/// the first few.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Driver {
     pub(super) fn acquire(&mut self, request: u64, floor: Option<FencingToken>, deadline: Moment) {
@@ -101,12 +97,13 @@ impl Driver {
             return;
         }
         if self.config.role.polls_eagerly() && !self.locks.capabilities().wakes {
-            let (clock, at) = (
-                self.context.clock.clone(),
-                self.context.now() + POLL_INTERVAL,
-            );
-            self.turn
-                .start(async move { clock.sleep_until(Some(at)).map(Ok).await });
+            let context = self.context.clone();
+            let began = self.wait.began;
+            let turn = self.call(move |locks, claim| async move {
+                poll_for_release(&context, &*locks, &claim.key, began).await;
+                Ok(())
+            });
+            self.turn.start(turn);
         } else {
             let turn = self.call(|locks, claim| async move { locks.wait_turn(&claim).await });
             self.turn.start(turn);

@@ -1,10 +1,16 @@
 //! The durable bus behind a pooler, where its subscribers poll.
 
+use std::sync::mpsc;
+use std::time::Duration;
+
 use coordinator_core::{Backend, ErrorKind, Start, Topic};
 use coordinator_harness::{PgBouncer, Pooling, Postgres, Schema};
-use coordinator_postgres::{PostgresBackend, Spill};
+use coordinator_postgres::{Cursors, PostgresBackend, Spill};
+use tokio::task::spawn_blocking;
+use tokio::time::{advance, pause};
 
 use super::kit::{Kit, MODES, Publisher, bus_of, subscribe, text};
+use crate::postgres::waits::LONG;
 
 /// Fails any transaction that stores a message with synchronous commit off.
 const REQUIRE_FLUSH: &str = "
@@ -66,5 +72,42 @@ async fn stored_messages_pass_a_pooler_in_both_directions() {
         let channel = [Topic::channel("theirs")];
         let refused = pooled.subscribe(&channel, Start::Now).await.err();
         assert_eq!(refused.map(|error| error.kind()), Some(ErrorKind::Rejected));
+    }
+}
+
+/// P31: the clock stops short of the idle poll interval.
+#[tokio::test]
+async fn a_subscriber_polls_quickly_after_a_message() {
+    // With counters, other tests' transactions can't hold back a message.
+    let Some(kit) = Kit::durable(Cursors::Counter) else {
+        return;
+    };
+    let pooler = PgBouncer::start(kit.schema.url(), Pooling::Transaction, &[]).await;
+    let Some(pooler) = pooler.unwrap() else {
+        return;
+    };
+    let direct = kit.bus().await;
+    let mut publisher = Publisher::new(direct.clone());
+    let mut config = kit.config.clone();
+    config.url = pooler.url();
+    let pooled = bus_of(PostgresBackend::connect(config).await.unwrap());
+    let wire = "g/topic/news";
+    let mut feed = subscribe(&pooled, wire, Start::Now).await;
+    publisher.publish(wire, "first").await;
+    assert_eq!(text(&feed.frame().await), "first");
+    // Wait until the second message has been numbered, which takes a timer.
+    let mut witness = subscribe(&direct, wire, Start::Now).await;
+    publisher.publish(wire, "second").await;
+    assert_eq!(text(&witness.frame().await), "second");
+
+    pause();
+    // A blocking task keeps the paused clock from advancing by itself.
+    let (_running, finished) = mpsc::channel::<()>();
+    let deadline = spawn_blocking(move || finished.recv_timeout(LONG));
+    advance(Duration::from_millis(200)).await;
+    tokio::select! {
+        biased;
+        _ = deadline => panic!("the subscriber did not poll"),
+        frame = feed.frame() => assert_eq!(text(&frame), "second"),
     }
 }
