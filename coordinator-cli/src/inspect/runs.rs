@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Error, Result};
 use coordinator_core::CheckpointError;
-use coordinator_node::{Operator, RunEntry, RunOutcome, ScheduleError, ScheduleReport};
+use coordinator_node::{
+    Operator, RunEntry, RunOutcome, ScheduleError, ScheduleReport, ScheduleStatus,
+};
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 
@@ -100,6 +102,11 @@ pub(super) fn with_last_failure(report: &ScheduleReport) -> impl Iterator<Item =
 
 pub(super) fn latest_attempt(report: &ScheduleReport) -> Option<&RunEntry> {
     report.runs.iter().rfind(|run| run.began.is_some())
+}
+
+/// Returns whether the schedule is only kept in case its row comes back.
+pub(super) fn is_removed_row(report: &ScheduleReport) -> bool {
+    report.in_set && report.status == ScheduleStatus::Retired
 }
 
 pub(super) fn in_progress(report: &ScheduleReport) -> Option<&RunEntry> {

@@ -78,7 +78,7 @@ Exit codes with --wait:
     Reset(Name),
     /// Delete retired schedules and their history
     ///
-    /// First stop the members that run a schedule, or remove it from their crontab.
+    /// First stop the members that run a schedule, or remove it from their crontab or schedule set.
     #[command(after_help = "Examples:
   coordinator schedule remove backup
   coordinator schedule remove --retired")]
@@ -112,7 +112,7 @@ pub(crate) struct Removal {
     /// The schedules, as listed by `coordinator schedules`
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Remove every job that `coordinator schedules` lists as retired
+    /// Remove every schedule that `coordinator schedules` lists as retired
     #[arg(long)]
     retired: bool,
 }
@@ -221,6 +221,7 @@ async fn next_run(operator: &Operator, name: &str) -> Result<String> {
     let report = runs::report(operator, name).await?;
     Ok(match report.state.next {
         _ if report.paused => "it is still paused".to_owned(),
+        _ if runs::is_removed_row(&report) => "it won't run until its row comes back".to_owned(),
         Some(next) => format!("the next run is due at {}", date_time(next)),
         None => "it has no more due times".to_owned(),
     })

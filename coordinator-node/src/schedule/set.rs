@@ -22,6 +22,7 @@ use crate::errors::{AcquireError, RunError};
 use crate::node::Node;
 use crate::runtime::failures::Listed;
 use crate::shards::{ItemConfig, ItemSource};
+use crate::work_error::boxed;
 
 const DEFAULT_REFRESH: Duration = Duration::from_secs(3);
 
@@ -182,6 +183,17 @@ impl ScheduleSet {
     {
         self.run_boxed(Arc::new(move |run| Box::pin(work.clone()(run))))
             .await
+    }
+
+    /// Like [`Self::run`], for work with its own error type, such as `anyhow::Error`. If the work is a
+    /// closure that ends in `Ok(())`, annotate its return type.
+    pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
+    where
+        F: FnOnce(ScheduledRun) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), E>> + Send + 'static,
+        E: Into<BoxError> + 'static,
+    {
+        self.run(|run| boxed(work(run))).await
     }
 
     async fn run_boxed(mut self, work: Arc<runner::Work>) -> Result<(), RunError> {

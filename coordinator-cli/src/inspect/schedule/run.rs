@@ -63,6 +63,7 @@ struct Request<'a> {
 
 enum Progress {
     AwaitingMember,
+    AwaitingRow,
     BehindAnotherRun,
     Running(RunEntry),
     AwaitingRetry(RunEntry, Timestamp),
@@ -116,6 +117,7 @@ impl Request<'_> {
         let Some(run) = self.latest_attempt(&report.runs) else {
             return match (report.run_requested, runs::in_progress(report)) {
                 (true, Some(_)) => Ok(Progress::BehindAnotherRun),
+                (true, None) if runs::is_removed_row(report) => Ok(Progress::AwaitingRow),
                 (true, None) => Ok(Progress::AwaitingMember),
                 (false, _) => bail!(
                     "the requested run of `{}` is neither queued nor in the history; its outcome \
@@ -144,6 +146,9 @@ impl Request<'_> {
         match progress {
             Progress::AwaitingMember => {
                 format!("queued a run of `{name}`; it will start when a member is available")
+            }
+            Progress::AwaitingRow => {
+                format!("queued a run of `{name}`; it won't start until its row comes back")
             }
             Progress::BehindAnotherRun => {
                 format!("queued a run of `{name}`; it will start when the current run ends")

@@ -36,6 +36,8 @@ async fn every_view_shows_an_invalid_row_until_it_is_repaired() {
     for (line, code, part) in [
         ("status", 0, "invalid reports/acme on a:"),
         ("schedules", 0, "`reports/acme` is invalid"),
+        ("status --json", 0, r#""kind":"invalid""#),
+        ("schedules --json", 0, "`reports/acme` is invalid"),
         ("schedules reports/acme", 1, "`reports/acme` is invalid"),
     ] {
         let text = fleet.assert_output(line, code, part).await;
@@ -68,6 +70,8 @@ async fn a_kept_row_is_retired_and_can_be_removed_early() {
         .assert_outputs(&[
             ("schedules", 0, "reports/acme retired"),
             ("schedule pause --all", 0, "paused `reports/acme`"),
+            ("schedule resume reports/acme", 0, "its row comes back"),
+            ("schedule run reports/acme", 0, "its row comes back"),
             ("schedule remove --retired", 0, "removed `reports/acme`"),
         ])
         .await;

@@ -192,7 +192,7 @@ impl StoredSet {
                 set = %self.name,
                 paused = %excerpt(&paused.join(", ")),
                 "deleted {}, of which {} had been paused; a row that comes back will run again, \
-                 unless it returns within keep_removed",
+                 so set or raise keep_removed if rows can disappear temporarily",
                 counted(count),
                 paused.len()
             );
