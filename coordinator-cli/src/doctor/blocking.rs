@@ -5,14 +5,17 @@ use std::time::Duration;
 /// A lock that lasts this long is reported. Routine maintenance takes shorter ones.
 pub(super) const PERSISTENCE: Duration = Duration::from_secs(2);
 
-pub(super) const EFFECT: &str = "Coordinator's requests wait for this lock, so leases can expire and new ones can't be acquired.";
+pub(super) const EFFECT: &str =
+    "This lock blocks Coordinator's requests, so leases can expire and new ones can't be acquired.";
 
 /// Statements that take strong locks.
 const MAINTENANCE: [&str; 14] = [
     "ALTER", "ANALYZE", "BACKUP", "CLUSTER", "CREATE", "DROP", "FLUSH", "LOCK", "OPTIMIZE",
     "REINDEX", "RENAME", "REPAIR", "TRUNCATE", "VACUUM",
 ];
-const OTHERS: [&str; 7] = ["CALL", "COPY", "DELETE", "DO", "INSERT", "SELECT", "UPDATE"];
+const OTHERS: [&str; 8] = [
+    "CALL", "COMMIT", "COPY", "DELETE", "DO", "INSERT", "SELECT", "UPDATE",
+];
 
 /// Returns a statement's first keyword, which is all that a report may show of another session's
 /// SQL. The rest could contain a password.

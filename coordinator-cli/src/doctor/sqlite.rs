@@ -1,6 +1,6 @@
 //! Checks for a SQLite database and its disk.
 
-#[cfg(unix)]
+#[cfg(any(target_os = "linux", target_os = "macos"))]
 mod locks;
 
 use std::fs::File;
@@ -74,7 +74,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             .fix("use the same path or a symlink in every process, or remove the other links");
         return Ok(());
     }
-    #[cfg(unix)]
+    #[cfg(any(target_os = "linux", target_os = "macos"))]
     if locks::examine(report, &file, &processes).await {
         return Ok(());
     }

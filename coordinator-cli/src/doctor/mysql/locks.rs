@@ -18,26 +18,36 @@ use crate::doctor::report::Report;
 /// Long enough for a process's ordinary statement to release its locks.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
+/// A few of the rows that fenced transactions never lock.
+const SAMPLE_ROWS: &str =
+    "SELECT HEX(id) FROM {p}_record WHERE kind IN ('lease', 'member') LIMIT 3";
+
 enum Writes {
     Free,
-    Blocked(String),
+    TableLocked(String),
+    CommitsBlocked,
     /// The tables or the privileges are missing, which other checks report.
     Untested,
 }
 
 /// Returns whether the store is locked, in which case the other checks would time out.
 pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bool> {
-    let symptom = match test_writes(probe).await? {
-        Writes::Blocked(symptom) => symptom,
+    let table = match test_writes(probe).await? {
+        Writes::TableLocked(table) => Some(table),
+        Writes::CommitsBlocked => None,
         Writes::Free => {
-            report.ok("locks", "no session is blocking Coordinator's tables");
+            examine_rows(report, probe).await?;
             return Ok(false);
         }
         Writes::Untested => return Ok(false),
     };
-    let mut holders = Holders::read(probe).await?;
+    let symptom = match &table {
+        Some(table) => format!("`{table}` is locked"),
+        None => "a backup lock is blocking commits".to_owned(),
+    };
+    let mut holders = Holders::read(probe, table.as_deref()).await?;
     sleep(SAMPLE_INTERVAL).await;
-    holders.retain(&Holders::read(probe).await?);
+    holders.retain(&Holders::read(probe, table.as_deref()).await?);
     let sessions = Sessions::read(probe).await?;
     let queued: Vec<_> = sessions
         .by_id
@@ -62,18 +72,14 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
             "let the holder finish, or end it with `KILL {root}`"
         ));
     } else {
-        let suspects = suspects(&sessions, &queued);
-        found.push(match suspects[..] {
-            [] => "its holder isn't visible to this user".to_owned(),
-            _ if sessions.sees_everyone => {
-                format!("the holder is unknown, but may be {}", describe(&suspects))
-            }
-            _ => format!(
-                "the holder may be another user's session, or {}",
-                describe(&suspects)
-            ),
-        });
-        fix.push(how_to_see_holders(probe, &sessions));
+        let mut suspects = suspects(&sessions, &queued);
+        if holders.weak.is_empty() {
+            fix.push(how_to_see_holders(probe, &sessions));
+        } else {
+            suspects.retain(|session| holders.weak.contains(&session.id));
+            fix.push("let the holder finish, or end it with `KILL`".to_owned());
+        }
+        found.push(possible_holders(&sessions, &suspects));
     }
     report.reached = true;
     report
@@ -83,8 +89,52 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
     Ok(true)
 }
 
+/// Finds a transaction that has locked a table row by row, as `CREATE TABLE … AS SELECT` does.
+async fn examine_rows(report: &mut Report, probe: &mut Probe) -> Result<()> {
+    if !is_any_row_locked(probe).await? {
+        report.ok("locks", "no session is blocking Coordinator's tables");
+        return Ok(());
+    }
+    let sessions = Sessions::read(probe).await?;
+    let mut suspects = suspects(&sessions, &[]);
+    let mut fix = "commit the holder's transaction, or end it with `KILL`".to_owned();
+    if sessions.sees_everyone {
+        suspects.retain(|session| session.rows_locked > Some(0));
+        suspects.sort_by_key(|session| Reverse(session.rows_locked));
+    } else {
+        fix.push_str("; to identify the holder, grant `PROCESS`");
+    }
+    let holders = possible_holders(&sessions, &suspects);
+    report
+        .problem(
+            "locks",
+            format!("a transaction has locked the rows of leases or members; {holders}"),
+        )
+        .means(EFFECT)
+        .fix(fix);
+    Ok(())
+}
+
+async fn is_any_row_locked(probe: &mut Probe) -> Result<bool> {
+    let ids = probe.query(SAMPLE_ROWS).await?.rows().unwrap_or_default();
+    for id in ids.concat() {
+        // One request takes the lock and releases it, so a stalled `doctor` can't keep it.
+        let lock = format!(
+            "START TRANSACTION READ WRITE; \
+             SELECT 1 FROM {{p}}_record WHERE id = X'{id}' FOR UPDATE; ROLLBACK"
+        );
+        if matches!(probe.query(&lock).await?, Answer::LockTimeout) {
+            probe.query("ROLLBACK").await?;
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 async fn test_writes(probe: &mut Probe) -> Result<Writes> {
-    let timeout = format!("SET lock_wait_timeout = {}", PERSISTENCE.as_secs());
+    let seconds = PERSISTENCE.as_secs();
+    let timeout =
+        format!("SET lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}");
     probe.query(&timeout).await?;
     let mut outcome = Writes::Free;
     for table in probe.tables() {
@@ -97,7 +147,7 @@ async fn test_writes(probe: &mut Probe) -> Result<Writes> {
             probe.query("ROLLBACK").await?;
             match answer {
                 Answer::Rows(_) => {}
-                Answer::LockTimeout => return Ok(Writes::Blocked(format!("`{table}` is locked"))),
+                Answer::LockTimeout => return Ok(Writes::TableLocked(table)),
                 Answer::Refused => outcome = Writes::Untested,
             }
         }
@@ -106,9 +156,7 @@ async fn test_writes(probe: &mut Probe) -> Result<Writes> {
     if is_any_commit_blocked(probe).await? {
         sleep(PERSISTENCE).await;
         if is_any_commit_blocked(probe).await? {
-            return Ok(Writes::Blocked(
-                "a backup lock is blocking commits".to_owned(),
-            ));
+            return Ok(Writes::CommitsBlocked);
         }
     }
     Ok(outcome)
@@ -132,10 +180,15 @@ fn roots(sessions: &Sessions, holders: &Holders, queued: &[&Session]) -> Vec<u64
         return strong;
     }
     // A flush waits for the statements that began before it, on any table.
-    match queued.iter().find(|session| session.is_waiting_for_flush()) {
-        Some(flush) => running_since(sessions, flush.seconds),
-        None => not_waiting(&holders.weak),
+    if let Some(flush) = queued.iter().find(|session| session.is_waiting_for_flush()) {
+        return running_since(sessions, flush.seconds);
     }
+    let weak = not_waiting(&holders.weak);
+    // On MariaDB, `LOCK TABLES … READ` looks the same as a harmless open transaction.
+    if queued.is_empty() && weak.len() > 1 {
+        return Vec::new();
+    }
+    weak
 }
 
 fn running_since(sessions: &Sessions, seconds: u64) -> Vec<u64> {
@@ -154,7 +207,7 @@ fn suspects<'a>(sessions: &'a Sessions, queued: &[&Session]) -> Vec<&'a Session>
         .values()
         .filter(|session| !session.is_waiting())
         .collect();
-    let is_busy = |session: &Session| session.has_transaction || !session.is_idle;
+    let is_busy = |session: &Session| session.rows_locked.is_some() || !session.is_idle;
     // Queued DDL is usually waiting for a transaction, whereas `LOCK TABLES` outlives one.
     if !queued.is_empty() && suspects.iter().any(|session| is_busy(session)) {
         suspects.retain(|session| is_busy(session));
@@ -163,6 +216,15 @@ fn suspects<'a>(sessions: &'a Sessions, queued: &[&Session]) -> Vec<&'a Session>
         Reverse((session.is_disruptive(), is_busy(session), session.seconds))
     });
     suspects
+}
+
+fn possible_holders(sessions: &Sessions, suspects: &[&Session]) -> String {
+    let names = describe(suspects);
+    match suspects {
+        [] => "its holder isn't visible to this user".to_owned(),
+        _ if sessions.sees_everyone => format!("the holder is unknown, but may be {names}"),
+        _ => format!("the holder may be another user's session, or {names}"),
+    }
 }
 
 fn how_to_see_holders(probe: &Probe, sessions: &Sessions) -> String {

@@ -10,11 +10,12 @@ use crate::doctor::blocking::{is_maintenance, keyword};
 
 /// Without the `PROCESS` privilege, this only lists the user's own sessions.
 const SESSIONS: &str = "SELECT id, user, host, command, time, state, LEFT(info, 1000), \
-    LOCATE('{p}_', info) > 0, db = DATABASE() FROM information_schema.processlist \
+    LOCATE('{p}_', info) > 0 FROM information_schema.processlist \
     WHERE id <> CONNECTION_ID() AND command NOT IN ('Daemon', 'Connect') \
     AND command NOT LIKE 'Binlog%' AND user <> 'system user'";
 
-const TRANSACTIONS: &str = "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx";
+const TRANSACTIONS: &str =
+    "SELECT trx_mysql_thread_id, trx_rows_locked FROM information_schema.innodb_trx";
 
 /// Each query lists the locks on the store's tables and on the whole server. The first needs the
 /// Performance Schema, and the second needs a MariaDB plugin.
@@ -46,7 +47,6 @@ const GLOBAL_LOCKS: [&str; 4] = [
     "BACKUP_WAIT_COMMIT",
 ];
 
-#[allow(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Session {
     pub(super) id: u64,
     account: String,
@@ -56,8 +56,8 @@ pub(super) struct Session {
     state: String,
     keyword: Option<&'static str>,
     mentions_store: bool,
-    uses_our_database: bool,
-    pub(super) has_transaction: bool,
+    /// `None` if the session has no transaction, or if this user can't see it.
+    pub(super) rows_locked: Option<u64>,
 }
 
 pub(super) struct Sessions {
@@ -78,21 +78,14 @@ pub(super) struct Holders {
 impl Sessions {
     pub(super) async fn read(probe: &mut Probe) -> Result<Self> {
         let transactions = probe.query(TRANSACTIONS).await?.rows();
-        let in_transaction = transactions.as_deref().unwrap_or_default().concat();
+        let rows_locked: BTreeMap<_, _> = transactions
+            .iter()
+            .flatten()
+            .filter_map(|row| Some((row.first()?, row.get(1)?.parse::<u64>().ok()?)))
+            .collect();
         let mut by_id = BTreeMap::new();
         for row in probe.query(SESSIONS).await?.rows().unwrap_or_default() {
-            let [
-                id,
-                user,
-                host,
-                command,
-                time,
-                state,
-                sql,
-                mentions,
-                database,
-            ] = &row[..]
-            else {
+            let [id, user, host, command, time, state, sql, mentions] = &row[..] else {
                 continue;
             };
             let session = Session {
@@ -103,8 +96,7 @@ impl Sessions {
                 state: state.clone(),
                 keyword: keyword(sql),
                 mentions_store: mentions == "1",
-                uses_our_database: database == "1",
-                has_transaction: in_transaction.contains(id),
+                rows_locked: rows_locked.get(id).copied(),
             };
             by_id.insert(session.id, session);
         }
@@ -116,15 +108,16 @@ impl Sessions {
 }
 
 impl Holders {
-    /// Returns no holders if the server or the user's privileges don't reveal them.
-    pub(super) async fn read(probe: &mut Probe) -> Result<Self> {
+    /// Reads the locks on the `blocked` table and on the whole server. Returns no holders if the
+    /// server or the user's privileges don't reveal them.
+    pub(super) async fn read(probe: &mut Probe, blocked: Option<&str>) -> Result<Self> {
         let mut holders = Self::default();
         for query in LOCKS {
             for row in probe.query(query).await?.rows().unwrap_or_default() {
                 let [id, mode, table] = &row[..] else {
                     continue;
                 };
-                let is_ours = probe.tables().contains(table);
+                let is_ours = blocked == Some(table.as_str());
                 let is_global = table.is_empty() && GLOBAL_LOCKS.contains(&mode.as_str());
                 if is_ours && WEAK_LOCKS.contains(&mode.as_str()) {
                     holders.weak.insert(id.parse()?);
@@ -153,12 +146,12 @@ impl Session {
         self.state == "Waiting for table flush"
     }
 
-    /// Returns whether a backup keeps this session from committing in the store's database.
+    /// Returns whether a backup keeps this session from committing, or from writing to the store.
     pub(super) fn is_waiting_to_commit(&self) -> bool {
         let states = ["Waiting for backup lock", "Waiting for commit lock"];
-        // A backup blocks DDL for much longer than it blocks commits.
-        let is_ddl = self.keyword.is_some_and(is_maintenance);
-        self.uses_our_database && states.contains(&self.state.as_str()) && !is_ddl
+        // A backup blocks other statements, such as DDL and `GRANT`, for much longer.
+        let is_request = self.mentions_store && !self.keyword.is_some_and(is_maintenance);
+        states.contains(&self.state.as_str()) && (self.keyword == Some("COMMIT") || is_request)
     }
 
     /// Returns whether the statement takes a strong lock on the store's tables or the whole server.
@@ -172,7 +165,9 @@ impl fmt::Display for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "connection {} ({}, ", self.id, self.account)?;
         match self.keyword {
-            _ if self.is_idle && self.has_transaction => f.write_str("idle in transaction")?,
+            _ if self.is_idle && self.rows_locked.is_some() => {
+                f.write_str("idle in transaction")?;
+            }
             _ if self.is_idle => f.write_str("idle")?,
             Some(keyword) => write!(f, "running {keyword}")?,
             None => f.write_str("active")?,

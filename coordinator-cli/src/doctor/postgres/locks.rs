@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use coordinator_node::postgres::{PostgresConfig, Probe, migration_sql};
@@ -16,21 +17,24 @@ use crate::doctor::report::Report;
 
 /// The PID that stands for prepared transactions.
 const PREPARED: i32 = 0;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// Long enough to catch the next attempt of a statement that times out and is retried.
+const SAMPLING_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Deserialize)]
 struct Lock {
     pid: i32,
+    transaction: String,
     table: String,
     mode: String,
     granted: bool,
-    /// Whether the session is waiting for one of the table's rows.
+    /// Whether only some of the table's rows are locked.
     is_row: bool,
 }
 
 #[derive(Deserialize)]
 struct Session {
     pid: i32,
-    transaction: String,
     name: String,
     role: Option<String>,
     application: Option<String>,
@@ -41,12 +45,7 @@ struct Session {
     blocked_by: Vec<i32>,
 }
 
-#[derive(Default)]
-struct Sample {
-    /// Each session's locks are adjacent, and start with the one that it is waiting for.
-    locks: Vec<Lock>,
-    sessions: BTreeMap<i32, Session>,
-}
+struct Sessions(BTreeMap<i32, Session>);
 
 /// Returns whether a table is locked, in which case reading it could block.
 pub(super) async fn examine(
@@ -54,42 +53,73 @@ pub(super) async fn examine(
     probe: &Probe,
     config: &PostgresConfig,
 ) -> Result<bool> {
-    let earlier = Sample::take(probe, config).await?;
-    let mut sample = Sample::default();
-    if !earlier.locks.is_empty() {
-        tokio::time::sleep(PERSISTENCE).await;
-        sample = Sample::take(probe, config).await?;
-    }
-    let has_table_lock = |sample: &Sample| sample.locks.iter().any(|lock| !lock.is_row);
-    let is_locked = has_table_lock(&earlier) && has_table_lock(&sample);
-    if is_locked {
-        sample.locks.retain(|lock| !lock.is_row);
-        for locks in sample.locks.chunk_by(|a, b| a.pid == b.pid) {
-            report_tables(report, &sample, locks);
-        }
-    } else if !report_rows(report, &earlier, &sample) {
+    let mut locks = lasting_locks(probe, config).await?;
+    if locks.is_empty() {
         report.ok("locks", "no session is blocking Coordinator's tables");
+        return Ok(false);
+    }
+    let sessions = Sessions::read(probe).await?;
+    let is_locked = locks.iter().any(|lock| !lock.is_row);
+    if is_locked {
+        locks.retain(|lock| !lock.is_row);
+    }
+    for locks in locks.chunk_by(|a, b| a.pid == b.pid) {
+        if is_locked {
+            report_tables(report, &sessions, locks);
+        } else {
+            report_rows(report, &sessions, locks);
+        }
     }
     Ok(is_locked)
 }
 
+/// Returns the locks that one transaction has kept for [`PERSISTENCE`]. Each session's locks are
+/// adjacent, and start with the one that it is waiting for.
+async fn lasting_locks(probe: &Probe, config: &PostgresConfig) -> Result<Vec<Lock>> {
+    // The application's own tables may be in the same schema.
+    let definitions = migration_sql(config)?;
+    let schema = &config.schema;
+    let is_ours =
+        |lock: &Lock| definitions.contains(&format!("table \"{schema}\".{} (", lock.table));
+    let key = |lock: &Lock| (lock.transaction.clone(), lock.is_row);
+    let began = Instant::now();
+    let mut now = began;
+    let mut first_seen = BTreeMap::new();
+    loop {
+        let mut locks: Vec<Lock> = rows(probe, include_str!("locks.sql")).await?;
+        locks.retain(is_ours);
+        for lock in &locks {
+            first_seen.entry(key(lock)).or_insert(now);
+        }
+        // A busy fleet always has some rows locked, so only follow those of the first sample.
+        locks.retain(|lock| !lock.is_row || first_seen[&key(lock)] == began);
+        let is_free = locks.is_empty();
+        locks.retain(|lock| now - first_seen[&key(lock)] >= PERSISTENCE);
+        if is_free || !locks.is_empty() || now - began >= SAMPLING_LIMIT {
+            return Ok(locks);
+        }
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        now = Instant::now();
+    }
+}
+
 /// Reports one session's table locks.
-fn report_tables(report: &mut Report, sample: &Sample, locks: &[Lock]) {
+fn report_tables(report: &mut Report, sessions: &Sessions, locks: &[Lock]) {
     let first = &locks[0];
     let same_kind: Vec<_> = locks
         .iter()
         .filter(|lock| lock.granted == first.granted && lock.mode == first.mode)
         .collect();
     let tables = table_names(&same_kind);
-    let session = sample.sessions.get(&first.pid);
-    let name = session.map_or_else(|| format!("pid {}", first.pid), Session::to_string);
+    let session = sessions.0.get(&first.pid);
+    let name = sessions.name(first.pid);
     let verb = if first.granted {
         "holds"
     } else {
         "is waiting for"
     };
     let mut found = format!("{name} {verb} {} on {tables}", first.mode);
-    let roots = sample.roots(first.pid);
+    let roots = sessions.roots(first.pid);
     if !roots.is_empty() {
         found = format!("{found}, blocked by {}", describe(&roots));
     }
@@ -111,30 +141,17 @@ fn report_tables(report: &mut Report, sample: &Sample, locks: &[Lock]) {
         .fix(fix);
 }
 
-/// Reports the transactions that kept a row locked in both samples, and returns whether there are
-/// any. A busy fleet often waits for rows, but not for the same transaction twice.
-fn report_rows(report: &mut Report, earlier: &Sample, sample: &Sample) -> bool {
-    let before: BTreeSet<_> = earlier
-        .row_waits()
-        .map(|(_, root)| &root.transaction)
-        .collect();
-    let mut by_root = BTreeMap::<_, (_, Vec<_>)>::new();
-    for (lock, root) in sample.row_waits() {
-        if before.contains(&root.transaction) {
-            let (_, locks) = by_root.entry(root.pid).or_insert((root, Vec::new()));
-            locks.push(lock);
-        }
-    }
-    for (root, locks) in by_root.values() {
-        let tables = table_names(locks);
-        let mut fix = format!("let it finish, or {}", how_to_end(root.pid));
-        fix.extend(privilege_hint(&[root]));
-        report
-            .problem("locks", format!("{root} is blocking rows of {tables}"))
-            .means(EFFECT)
-            .fix(fix);
-    }
-    !by_root.is_empty()
+/// Reports one session's row locks.
+fn report_rows(report: &mut Report, sessions: &Sessions, locks: &[Lock]) {
+    let pid = locks[0].pid;
+    let name = sessions.name(pid);
+    let tables = table_names(&locks.iter().collect::<Vec<_>>());
+    let mut fix = format!("let it finish, or {}", how_to_end(pid));
+    fix.extend(privilege_hint(sessions.0.get(&pid).as_slice()));
+    report
+        .problem("locks", format!("{name} has locked rows of {tables}"))
+        .means(EFFECT)
+        .fix(fix);
 }
 
 fn table_names(locks: &[&Lock]) -> String {
@@ -165,22 +182,16 @@ fn privilege_hint(sessions: &[&Session]) -> Option<&'static str> {
         .then_some("; to see what other roles' sessions are doing, grant `pg_read_all_stats`")
 }
 
-impl Sample {
-    async fn take(probe: &Probe, config: &PostgresConfig) -> Result<Self> {
-        let mut locks: Vec<Lock> = rows(probe, include_str!("locks.sql")).await?;
-        if locks.is_empty() {
-            return Ok(Self::default());
-        }
-        // The application's own tables may be in the same schema.
-        let definitions = migration_sql(config)?;
-        let schema = &config.schema;
-        locks.retain(|lock| definitions.contains(&format!("table \"{schema}\".{} (", lock.table)));
+impl Sessions {
+    async fn read(probe: &Probe) -> Result<Self> {
         let sessions: Vec<Session> = rows(probe, include_str!("lock_sessions.sql")).await?;
-        let sessions = sessions
-            .into_iter()
-            .map(|session| (session.pid, session))
-            .collect();
-        Ok(Self { locks, sessions })
+        let by_pid = sessions.into_iter().map(|session| (session.pid, session));
+        Ok(Self(by_pid.collect()))
+    }
+
+    fn name(&self, pid: i32) -> String {
+        let session = self.0.get(&pid);
+        session.map_or_else(|| format!("pid {pid}"), Session::to_string)
     }
 
     /// Returns the sessions at the head of the queue that `pid` is waiting in.
@@ -189,7 +200,7 @@ impl Sample {
         let mut seen = BTreeSet::from([pid]);
         let mut pending = vec![pid];
         while let Some(next) = pending.pop() {
-            let Some(session) = self.sessions.get(&next) else {
+            let Some(session) = self.0.get(&next) else {
                 continue;
             };
             if session.blocked_by.is_empty() && next != pid {
@@ -198,18 +209,6 @@ impl Sample {
             pending.extend(session.blocked_by.iter().filter(|pid| seen.insert(**pid)));
         }
         roots
-    }
-
-    /// Pairs each wait for a row with the sessions at the head of its queue.
-    fn row_waits(&self) -> impl Iterator<Item = (&Lock, &Session)> {
-        self.locks
-            .iter()
-            .filter(|lock| lock.is_row)
-            .flat_map(|lock| {
-                self.roots(lock.pid)
-                    .into_iter()
-                    .map(move |root| (lock, root))
-            })
     }
 }
 

@@ -104,18 +104,31 @@ fn a_prepared_transaction_that_blocks_writes_is_named() {
     doctor(&server.url(), 1).has("problem", "locks", "'stuck' holds ShareLock on `member`");
 }
 
+/// Requests skip a locked lease, so no session is waiting.
 #[test]
-fn a_transaction_that_keeps_requests_waiting_for_a_row_is_named() {
+fn a_transaction_that_keeps_rows_locked_is_named() {
+    let Some(server) = start_postgres(&[]) else {
+        return;
+    };
+    let url = format!("{}?trust_empty_store=true", server.url());
+    Lab::new().expect(&format!("--backend {url} exec --lock a -- true"), 0, "");
+    let (_root, root) = holder(&server, "update coordinator.row_lease set key = key");
+    doctor(&server.url(), 1)
+        .has("problem", "locks", &format!("\"{root}"))
+        .has("problem", "locks", "rows of `row_lease`")
+        .has("ok", "schema", "");
+}
+
+#[test]
+fn a_series_of_short_table_locks_is_not_a_problem() {
     let Some(server) = migrated_server() else {
         return;
     };
-    let update = "update coordinator.identity set max_ttl = max_ttl";
-    let (_root, root) = holder(&server, update);
-    let _request = session(&server, update);
-    until_waiting(&server, "transactionid", 1);
-    doctor(&server.url(), 1)
-        .has("problem", "locks", &format!("\"{root}"))
-        .has("problem", "locks", "rows of `identity`");
+    let job = "select 'started'; do $$ begin loop \
+        lock coordinator.spill; perform pg_sleep(0.05); commit; end loop; end $$";
+    let (mut job, _) = session(&server, job);
+    job.after("started");
+    doctor(&server.url(), 0).has("ok", "locks", "no session");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,12 +136,14 @@ async fn crash_detection_and_the_locks_of_an_application_are_not_problems() {
     let Some(server) = start_postgres(&[]) else {
         return;
     };
-    let url = format!("{}?schema=public", server.url());
+    let url = format!("{}?schema=public&trust_empty_store=true", server.url());
     let start = || coordinator_node::Node::builder("default").url(&url).start();
-    let _nodes = [start().await.unwrap(), start().await.unwrap()];
+    let nodes = [start().await.unwrap(), start().await.unwrap()];
     until_waiting(&server, "advisory", 2);
     psql(&server, "create table orders ()");
     let _migration = holder(&server, "lock orders");
+    let _held = nodes[0].lock("a").acquire().await.unwrap();
+    let _fenced = holder(&server, "select fence(key, token) from row_lease");
     doctor(&url, 0).has("ok", "locks", "no session");
 }
 
@@ -162,5 +177,36 @@ sys.stdin.read()";
         } else {
             doctor(&url, 0).has("ok", "file", "fleet.db");
         }
+    }
+}
+
+/// Holds SQLite's shared lock with `fcntl`, and optionally changes the header as a commit would.
+#[cfg(target_os = "linux")]
+#[test]
+fn the_locks_of_a_busy_sqlite_fleet_are_not_a_problem() {
+    let python = find_program("python3", &[]).ok_or("`python3` not found");
+    let Some(python) = found("python3", python) else {
+        return;
+    };
+    let script = "import fcntl, itertools, os, select, struct, sys
+file = os.open('fleet.db', os.O_RDWR)
+lock = struct.pack('hhqqi4x', fcntl.F_RDLCK, 0, 0x40000002, 510, 0)
+fcntl.fcntl(file, getattr(fcntl, sys.argv[1]), lock)
+print('done', flush=True)
+for commit in itertools.count():
+    if sys.argv[2] == 'commits':
+        os.pwrite(file, struct.pack('>I', commit), 24)
+    if select.select([sys.stdin], [], [], 0.02)[0]:
+        break";
+    // The Python and Node packages use the first kind of lock, which has no PID.
+    for arguments in [["F_OFD_SETLK", "reads"], ["F_SETLK", "commits"]] {
+        let lab = Lab::new();
+        let url = format!("sqlite:{}/fleet.db", lab.0.path().display());
+        run(&["migrate", "--backend", &url], 0);
+        let mut command = lab.program(&python);
+        command.args(["-c", script]).args(arguments);
+        let mut program = Process::start(command);
+        program.after("done");
+        doctor(&url, 0).has("ok", "file", "fleet.db");
     }
 }

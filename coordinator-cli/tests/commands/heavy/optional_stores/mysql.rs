@@ -249,6 +249,61 @@ fn doctor_names_a_backup_that_blocks_commits() {
     store.expect("doctor", 1, &format!("is held by {holder}"));
 }
 
+/// A backup holds this lock for as long as it copies files, and only blocks DDL and account changes.
+#[test]
+fn doctor_ignores_a_backup_that_blocks_other_statements() {
+    let Some(private) = Private::start(&[]) else {
+        return;
+    };
+    let store = private.store();
+    store.expect("migrate", 0, "ready");
+    private.run("CREATE TABLE notes (n INT) ENGINE = MyISAM");
+    let (lock, statement) = if private.is_mariadb() {
+        (
+            "BACKUP STAGE START; BACKUP STAGE BLOCK_DDL",
+            "INSERT INTO notes VALUES (1)",
+        )
+    } else {
+        (
+            "LOCK INSTANCE FOR BACKUP",
+            "GRANT USAGE ON *.* TO CURRENT_USER",
+        )
+    };
+    let (mut backup, _) = private.session(lock);
+    backup.after("done");
+    let _blocked = private.session(statement);
+    private.until_sessions("state = 'Waiting for backup lock'", "1");
+    store.expect("doctor", 0, "no session is blocking");
+}
+
+#[test]
+fn doctor_tells_blocking_transactions_from_fenced_ones() {
+    let Some(private) = Private::start(&[
+        "--performance-schema=ON",
+        "--performance-schema-instrument=wait/lock/metadata/sql/mdl=ON",
+    ]) else {
+        return;
+    };
+    let mut store = private.store();
+    store.url = format!("{}?trust_empty_store=true", private.server.url());
+    store.expect("exec --lock a -- true", 0, "");
+    let (mut transaction, fenced) =
+        private.session("BEGIN; SELECT COUNT(*) FROM coordinator_alias LOCK IN SHARE MODE");
+    transaction.after("done");
+    store.expect("doctor", 0, "no session is blocking");
+
+    for sql in [
+        "BEGIN; CREATE TEMPORARY TABLE copy SELECT * FROM coordinator_record",
+        "LOCK TABLES coordinator_record READ",
+        "LOCK TABLES coordinator_alias READ",
+    ] {
+        let (mut session, holder) = private.session(sql);
+        session.after("done");
+        let text = store.expect("doctor", 1, &holder);
+        assert!(!text.contains(&format!("held by {fenced}")), "{text}");
+    }
+}
+
 #[test]
 fn tidb_and_vitess_are_reported_but_still_connect() {
     // Only MariaDB can be told to report another version.
