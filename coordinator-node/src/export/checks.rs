@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use coordinator_core::{
-    FencingToken, Key, LockError, MAX_POSITION_BYTES, MembershipError, Position, ShardId,
-    StoredCheckpoint, scoped,
+    FencingToken, Key, LockError, MAX_POSITION_BYTES, MemberState, MembershipError, Position,
+    ShardId, StoredCheckpoint, scoped,
 };
 use tokio::time::Instant;
 
@@ -30,6 +30,16 @@ pub(super) struct Users {
     pub(super) highest_token: u64,
     /// Whether any of them is known to be running (Y8).
     is_confirmed: bool,
+    /// The remaining TTL of each evicted member, which can't be extended.
+    evicted: Vec<Duration>,
+}
+
+impl Users {
+    /// Returns the time until the group is idle, if only evicted members are left.
+    fn idle_in(&self) -> Option<Duration> {
+        let longest = self.evicted.iter().copied().max();
+        longest.filter(|_| self.evicted.len() == self.names.len())
+    }
 }
 
 /// Reads the members before the holders, so that it can't miss a member that acquires a lease just
@@ -56,6 +66,13 @@ pub(super) async fn users(store: &Store<'_>) -> Result<Users> {
     for member in snapshot.live() {
         users.names.push(format!("member {}", member.id));
         users.is_confirmed |= !member.unconfirmed;
+        if let MemberState::Live {
+            expires_in,
+            evicted: true,
+        } = member.state
+        {
+            users.evicted.push(expires_in);
+        }
     }
     for (key, holder) in &holders {
         if snapshot.live().all(|it| it.instance != holder.instance) {
@@ -78,6 +95,11 @@ pub(super) async fn ensure_idle(store: &Store<'_>) -> Result<()> {
         let users = users(store).await?;
         if users.names.is_empty() {
             return Ok(());
+        }
+        // After data loss, an evicted member can outlast its stopped process by `max_ttl` (G7).
+        if let Some(left) = users.idle_in() {
+            wait.pause(left).await;
+            continue;
         }
         let expiry = if users.is_confirmed {
             Duration::ZERO

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use coordinator_core::{Controls, FencingToken, Position, ShardId, StoredCheckpoint};
+use coordinator_core::{Controls, FencingToken, MemberState, Position, ShardId, StoredCheckpoint};
 use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
 use coordinator_node::export::{ExportFile, Outcome, StateError};
@@ -67,6 +67,31 @@ async fn a_backup_is_restored_over_what_a_running_fleet_saved_after_a_wipe() {
     }
     let outcome = import(store.connect("x"), &file).await.unwrap();
     assert_eq!(outcome, Outcome::AlreadyDone);
+}
+
+/// Z3, G7.
+#[tokio::test(start_paused = true)]
+async fn a_fleet_that_stops_right_after_a_wipe_does_not_block_the_restore() {
+    let fleet = Fleet::stopped().await;
+    let store = &fleet.old;
+    let member = fleet.start(store, "a").await;
+    let file = export(store).await;
+    store.forget_everything();
+    pass(10.0).await;
+    let error = replace(store.connect("x"), &file).await.unwrap_err();
+    assert!(matches!(error, StateError::InUse { .. }), "{error}");
+    member.shutdown().await.unwrap();
+
+    // The planner has evicted the incarnation that the store forgot, and that record is still live.
+    let members = store.connect("reader").members.unwrap();
+    let snapshot = members.snapshot(&"test".into()).await.unwrap();
+    let states: Vec<_> = snapshot.live().map(|member| &member.state).collect();
+    assert!(
+        matches!(states[..], [MemberState::Live { evicted: true, expires_in }] if expires_in.as_secs() > 5),
+        "{states:?}"
+    );
+    replace(store.connect("x"), &file).await.unwrap();
+    fleet.resumes_from(store, 2).await;
 }
 
 /// Z7.
