@@ -161,11 +161,8 @@
 //! New tokens exceed both the server's clock and the highest deleted token, so they keep
 //! increasing. A fenced write for a deleted lease is rejected.
 //!
-//! Vacuum never shrinks an index, so after many distinct lock names have been used, Coordinator
-//! rewrites any lock table that is over 90% empty. This briefly takes an exclusive lock, which hot
-//! standbys also replay. The rewrite is postponed if a backup or old snapshot is open, if rewriting
-//! would take 20% of the shortest TTL in use, or if the table exceeds 10,000 live rows or 256 MB.
-//! Postgres reuses the free space either way.
+//! Coordinator runs no DDL outside a migration, and relies on autovacuum to make the deleted rows'
+//! space reusable.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

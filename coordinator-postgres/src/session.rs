@@ -161,7 +161,7 @@ impl Session {
             }
         });
         Self {
-            client: Client::new(client),
+            client: Client::new(client, id),
             id,
             host: 0,
             options: None,

@@ -6,7 +6,11 @@ use std::sync::OnceLock;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Error, Row, SimpleQueryMessage, Statement};
 
+use super::orphans::SessionId;
 use crate::pgpool::on_primary;
+
+/// How much of a statement `pg_stat_activity` shows, with the default `track_activity_query_size`.
+const VISIBLE_BYTES: usize = 1023;
 
 /// Tells an administrator why a session blocks or is blocked. Labels are comments, because filters
 /// and pooler rules depend on the exact `application_name`.
@@ -31,13 +35,15 @@ impl Label {
 /// Methods behave like the driver's of the same name.
 pub(crate) struct Client {
     driver: tokio_postgres::Client,
+    id: SessionId,
     label: OnceLock<Label>,
 }
 
 impl Client {
-    pub(super) const fn new(driver: tokio_postgres::Client) -> Self {
+    pub(super) const fn new(driver: tokio_postgres::Client, id: SessionId) -> Self {
         Self {
             driver,
+            id,
             label: OnceLock::new(),
         }
     }
@@ -114,10 +120,17 @@ impl Client {
     }
 
     fn text(&self, statement: &str) -> String {
-        let statement = on_primary(statement);
-        match self.label.get() {
-            Some(label) => format!("{} {statement}", label.comment()),
-            None => statement,
+        let mut text = on_primary(statement);
+        if let Some(label) = self.label.get() {
+            text = format!("{} {text}", label.comment());
         }
+        // Truncation would hide the tag at the end, so repeat it at the start (P24).
+        if text.len() > VISIBLE_BYTES {
+            let tag = self.id.comment();
+            if text.ends_with(&tag) {
+                text = format!("{tag} {text}");
+            }
+        }
+        text
     }
 }

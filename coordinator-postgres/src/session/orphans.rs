@@ -36,7 +36,16 @@ impl SessionId {
     /// Appends the comment that identifies this session. The version tells the SQL function
     /// `caller_checks_writes` that this process takes part in I10.
     pub(super) fn tag(self, statement: &str) -> String {
-        format!("{statement} /* coordinator v4 {:016x} */", self.0)
+        format!("{statement} {}", self.comment())
+    }
+
+    pub(super) fn comment(self) -> String {
+        format!("/* coordinator v4 {:016x} */", self.0)
+    }
+
+    /// Returns a `like` pattern for this session's statements, including truncated ones.
+    pub(super) fn pattern(self) -> String {
+        format!("%{}%", self.comment())
     }
 }
 
@@ -70,7 +79,7 @@ impl Orphans {
 }
 
 async fn terminate_blocked(client: &Client, orphans: &VecDeque<SessionId>) -> Result<(), Error> {
-    let patterns: Vec<String> = orphans.iter().map(|id| id.tag("%")).collect();
+    let patterns: Vec<String> = orphans.iter().map(|id| id.pattern()).collect();
     let patterns = patterns.join("', '");
     let condition = format!("{IS_BLOCKED} and query like any (array['{patterns}'])");
     let find = format!("select pid from pg_catalog.pg_stat_activity where {condition}");

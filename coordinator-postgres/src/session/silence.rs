@@ -140,7 +140,8 @@ impl Target {
 
 /// Returns `None` if `other` gets no response either.
 async fn state_of(session: &Session, other: &Session) -> Option<State> {
-    let (patience, tag) = (other.socket.activity.patience(), session.tag("%"));
+    let patience = other.socket.activity.patience();
+    let tag = session.id.pattern();
     let question = async { other.query(IS_IDLE, &[&session.dedicated_pid, &tag]).await };
     let rows = lenient_timeout(patience, question).await.ok()?.ok()?;
     let row = rows.first()?;

@@ -9,6 +9,7 @@ use coordinator_core::{
     with_causes,
 };
 use coordinator_harness::{Direction, Mode, PgBouncer, Pooling, Proxy};
+use coordinator_integration::postgres::client;
 use coordinator_postgres::{Credentials, Cursors, PostgresConfig, Spill};
 use futures_util::FutureExt as _;
 use tokio::sync::watch;
@@ -183,6 +184,44 @@ async fn a_slow_request_is_not_interrupted() {
 
     proxy.set(Direction::Both, Mode::Delay(Duration::from_millis(700)));
     assert_eq!(until_renewed(&a, &held, token).await, "");
+}
+
+/// P24: behind a pooler, only its tag identifies a statement, and a poll is so long that
+/// `pg_stat_activity` truncates it.
+#[tokio::test]
+async fn a_closed_session_does_not_leave_a_long_statement_blocked() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let pooler = PgBouncer::start(store.schema.url(), Pooling::Transaction, &[]).await;
+    let Some(pooler) = pooler.expect("cannot start PgBouncer") else {
+        return;
+    };
+    let (proxy, config) = through_proxy(&store, &pooler.url()).await;
+    let observer = locks(config).await;
+    let held = claim("k", "a");
+    let observe = async {
+        drop(observer.changed(&held.key).await);
+        std::future::pending::<()>().await;
+    };
+
+    let backup = client(store.schema.url()).await;
+    let lock = store.sql("begin; lock table {schema}.lease_waiter");
+    backup.batch_execute(&lock).await.expect("statement failed");
+    let disconnect = async {
+        let blocked = "select pid from pg_stat_activity where wait_event_type = 'Lock' \
+            and query like '%polled as a join _{schema}_.%' and length(query) = 1023";
+        until_rows(&store.client, &store.sql(blocked), 1).await;
+        let pid: i32 = store.scalar(blocked).await;
+        proxy.reset_all().await;
+        let orphan = format!("select from pg_stat_activity where pid = {pid}");
+        until_rows(&store.client, &orphan, 0).await;
+    };
+    tokio::select! {
+        () = observe => {}
+        () = disconnect => {}
+    }
+    backup.batch_execute("commit").await.expect("commit failed");
 }
 
 /// T8: after an outage, a holder may not have time for a second login.
