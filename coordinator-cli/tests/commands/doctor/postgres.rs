@@ -148,6 +148,7 @@ fn warns_about_a_pooler_and_checks_role_defaults() {
     assert_output(&["migrate", "--backend", &url], 0, "created schema");
     doctor(&url, 0)
         .has("warning", "pooler", "bus is unavailable")
+        .has("warning", "pooler", "its own role")
         .has("warning", "settings", "read committed")
         .has("note", "sees-dead-holders", "pooler")
         .has("ok", "rights", "app");
