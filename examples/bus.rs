@@ -69,10 +69,9 @@ async fn main() -> anyhow::Result<()> {
         match next(&mut prices).await? {
             Incoming::Gap(gap) => gaps.push((gap.cause, gap.missing)),
             Incoming::Message(message) if message.payload.0.cents == 1_004 => break,
-            Incoming::Message(message) => bail!(
-                "received a message sent while disconnected: {:?}",
-                message.payload.0
-            ),
+            Incoming::Message(message) => {
+                bail!("received a message sent while disconnected: {:?}", message.payload.0)
+            }
             Incoming::Malformed(bad) => bail!("malformed message: {}", bad.error),
         }
     }

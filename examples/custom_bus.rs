@@ -86,11 +86,7 @@ async fn main() -> anyhow::Result<()> {
     let acme = Acme(broadcast::channel(100).0);
     let start = async |name: &str| {
         let backend = Backend::from_bus(AcmeBus(acme.clone()));
-        Node::builder("edge")
-            .member(name)
-            .backend(backend)
-            .start()
-            .await
+        Node::builder("edge").member(name).backend(backend).start().await
     };
     let (a, b, c) = (start("a").await?, start("b").await?, start("c").await?);
     let mut news = b.bus().subscribe(&NEWS).others_only().await?;

@@ -19,10 +19,7 @@ async fn schedule(node: Node, terms: Terms) -> Result<(), RunError> {
     let work = async |term: coordinator_node::Leadership| {
         let token = term.token()?.get();
         println!("{} became leader with token {token}", node.id());
-        terms
-            .lock()
-            .map_err(|_| "poisoned")?
-            .push((node.id().to_string(), token, Instant::now()));
+        terms.lock().map_err(|_| "poisoned")?.push((node.id().to_string(), token, Instant::now()));
         while term.tick(Duration::from_secs(1)).await {
             println!("{} is running due jobs", node.id());
         }
@@ -51,9 +48,7 @@ async fn main() -> anyhow::Result<()> {
     let first = observer.current().map(|term| term.leader);
     println!("c sees {first:?} as leader");
 
-    let leader = nodes
-        .iter()
-        .position(|node| Some(node.id()) == first.as_ref());
+    let leader = nodes.iter().position(|node| Some(node.id()) == first.as_ref());
     let leader = leader.ok_or_else(|| anyhow::anyhow!("no leader after three seconds"))?;
     println!("shutting down {} gracefully", nodes[leader].id());
     let shutdown_at = Instant::now();
@@ -62,14 +57,8 @@ async fn main() -> anyhow::Result<()> {
     {
         let terms = terms.lock().map_err(|_| anyhow::anyhow!("poisoned"))?;
         ensure!(terms.len() == 2, "expected two terms: {terms:?}");
-        ensure!(
-            terms[0].0 != terms[1].0,
-            "the leader did not change: {terms:?}"
-        );
-        ensure!(
-            terms[0].1 < terms[1].1,
-            "the token did not increase: {terms:?}"
-        );
+        ensure!(terms[0].0 != terms[1].0, "the leader did not change: {terms:?}");
+        ensure!(terms[0].1 < terms[1].1, "the token did not increase: {terms:?}");
         let (successor, _, since) = &terms[1];
         println!("{successor} took over after {:?}", *since - shutdown_at);
     }

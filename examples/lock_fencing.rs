@@ -22,10 +22,7 @@ impl Account {
     /// Equivalent to `update accounts set balance = $1, fence = $2 where fence <= $2`.
     fn write(&mut self, balance: i64, token: FencingToken) -> Result<(), String> {
         if self.fence > Some(token) {
-            return Err(format!(
-                "token {token} is stale; the current fence is {:?}",
-                self.fence
-            ));
+            return Err(format!("token {token} is stale; the current fence is {:?}", self.fence));
         }
         (self.balance, self.fence) = (balance, Some(token));
         Ok(())
@@ -51,23 +48,15 @@ async fn main() -> anyhow::Result<()> {
     store.link("a").pause();
     println!("a is frozen");
     let successor = b.lock("account/42").acquire().await?;
-    account
-        .write(250, successor.token()?)
-        .map_err(anyhow::Error::msg)?;
-    println!(
-        "b acquired the lock with token {} and wrote 250",
-        successor.token()?
-    );
+    account.write(250, successor.token()?).map_err(anyhow::Error::msg)?;
+    println!("b acquired the lock with token {} and wrote 250", successor.token()?);
 
     store.link("a").resume();
     sleep(Duration::from_secs(1)).await;
     // The guard reports the loss the next time node a calls `token()`.
     let lost = held.token();
     println!("a resumed and checked its guard: {lost:?}");
-    ensure!(
-        lost.is_err(),
-        "the guard returned a token for an expired lease"
-    );
+    ensure!(lost.is_err(), "the guard returned a token for an expired lease");
     // A write that was already in flight is rejected by the resource's token check.
     let late = account.write(100, token);
     println!("a's delayed write returned {late:?}");

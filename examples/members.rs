@@ -64,10 +64,7 @@ async fn main() -> anyhow::Result<()> {
     until(&members, &["a"]).await?;
     let noticed = died.elapsed();
     println!("crash detected after {noticed:?}");
-    ensure!(
-        noticed <= Duration::from_secs(10),
-        "crash detection took too long: {noticed:?}"
-    );
+    ensure!(noticed <= Duration::from_secs(10), "crash detection took too long: {noticed:?}");
 
     println!("c restarts with the same name and a new incarnation");
     sleep(Duration::from_secs(1)).await;

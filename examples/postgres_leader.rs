@@ -19,8 +19,7 @@ async fn run_jobs(name: &str, config: PostgresConfig) -> anyhow::Result<()> {
             for job in 1..=3 {
                 // Each new leader gets a higher token. `token()` fails once leadership is lost.
                 println!("{name} is running job {job} with token {}", term.token()?);
-                term.run(tokio::time::sleep(Duration::from_millis(100)))
-                    .await?;
+                term.run(tokio::time::sleep(Duration::from_millis(100))).await?;
             }
             Ok(()) // returning resigns, so a standby takes over immediately
         })
@@ -31,9 +30,6 @@ async fn run_jobs(name: &str, config: PostgresConfig) -> anyhow::Result<()> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let scratch = Scratch::from_args()?;
-    tokio::try_join!(
-        run_jobs("a", scratch.config()?),
-        run_jobs("b", scratch.config()?),
-    )?;
+    tokio::try_join!(run_jobs("a", scratch.config()?), run_jobs("b", scratch.config()?),)?;
     scratch.remove().await
 }

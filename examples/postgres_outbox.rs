@@ -32,9 +32,7 @@ async fn place_order(pool: &PgPool, outbox: &Outbox, order: i64) -> anyhow::Resu
     let mut tx = pool.begin().await?;
     let insert = sqlx::query("insert into orders (id) values ($1)").bind(order);
     insert.execute(&mut *tx).await?;
-    outbox
-        .publish(&mut tx, &PLACED, &Json(OrderPlaced { order }))
-        .await?;
+    outbox.publish(&mut tx, &PLACED, &Json(OrderPlaced { order })).await?;
     ensure!(order % 3 != 0, "order {order} rolled back: payment failed"); // dropping `tx` rolls back
     Ok(tx.commit().await?)
 }
@@ -76,10 +74,7 @@ async fn main() -> anyhow::Result<()> {
     let scratch = Scratch::from_args()?;
     let config = scratch.config()?.spill(Spill::Always);
     let backend = PostgresBackend::connect(config).await?;
-    let node = Node::builder("shop")
-        .backend(backend.clone())
-        .start()
-        .await?;
+    let node = Node::builder("shop").backend(backend.clone()).start().await?;
     let outbox = backend.outbox("shop", node.id().clone());
     let outbox =
         outbox.context("the bus requires `Spill::Always` when connecting through a pooler")?;
@@ -97,9 +92,8 @@ async fn main() -> anyhow::Result<()> {
         // The consumer is restarted in each round, but doesn't miss any messages.
         timeout(limit, ship(&node.bus(), pool, last)).await??;
     }
-    let shipped: Vec<i64> = sqlx::query_scalar("select id from shipments order by place")
-        .fetch_all(pool)
-        .await?;
+    let shipped: Vec<i64> =
+        sqlx::query_scalar("select id from shipments order by place").fetch_all(pool).await?;
     ensure!(shipped == [1, 2, 4, 5, 7, 8], "shipped: {shipped:?}");
     println!("shipped: {shipped:?}");
     node.shutdown().await?;

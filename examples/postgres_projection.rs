@@ -65,18 +65,12 @@ async fn project(shard: OwnedShard, events: EventTable, pool: PgPool) -> WorkRes
 async fn reach(pool: &PgPool, events: i64) -> anyhow::Result<()> {
     let applied = "select coalesce(sum(cardinality(versions)), 0) from histories";
     let poll = async {
-        while sqlx::query_scalar::<_, i64>(applied)
-            .fetch_one(pool)
-            .await?
-            < events
-        {
+        while sqlx::query_scalar::<_, i64>(applied).fetch_one(pool).await? < events {
             sleep(Duration::from_millis(10)).await;
         }
         Ok(())
     };
-    timeout(Duration::from_secs(30), poll)
-        .await
-        .context("an event was skipped")?
+    timeout(Duration::from_secs(30), poll).await.context("an event was skipped")?
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -86,11 +80,7 @@ async fn main() -> anyhow::Result<()> {
     let connect = async || anyhow::Ok(PostgresBackend::connect(scratch.config()?).await?);
     let start = async |name: &str, backend: PostgresBackend| {
         let events = backend.event_table("events", "id");
-        let node = Node::builder("bank")
-            .member(name)
-            .backend(backend)
-            .start()
-            .await?;
+        let node = Node::builder("bank").member(name).backend(backend).start().await?;
         let sharding = node.sharding(ShardConfig::new("histories", 8));
         let pool = pool.clone();
         let task = tokio::spawn(sharding.run(move |shard| project(shard, events, pool)));
@@ -108,17 +98,9 @@ async fn main() -> anyhow::Result<()> {
     // written, but goes on to write version 101.
     let mut connection = pool.acquire().await?.detach();
     let mut slow = connection.begin().await?;
-    sqlx::query(INSERT)
-        .bind(8)
-        .bind(100)
-        .execute(&mut *slow)
-        .await?;
+    sqlx::query(INSERT).bind(8).bind(100).execute(&mut *slow).await?;
     sqlx::query(INSERT).bind(0).bind(100).execute(pool).await?;
-    sqlx::query(INSERT)
-        .bind(0)
-        .bind(101)
-        .execute(&mut *slow)
-        .await?;
+    sqlx::query(INSERT).bind(0).bind(101).execute(&mut *slow).await?;
     sleep(Duration::from_millis(300)).await;
     slow.commit().await?;
 

@@ -23,10 +23,7 @@ const TTL: Duration = Duration::from_secs(1);
 /// `Node::builder("edge").member(name).url(url)` is enough.
 async fn connect(space: &Space, name: &str) -> anyhow::Result<Node> {
     let redis = Backend::from(RedisBackend::connect(space.config()?).await?);
-    let bus_only = Backend {
-        bus: redis.bus,
-        ..Backend::default()
-    };
+    let bus_only = Backend { bus: redis.bus, ..Backend::default() };
     let builder = Node::builder("edge").member(name);
     Ok(builder.backend(bus_only).start().await?)
 }

@@ -97,14 +97,9 @@ fn runtime() -> std::io::Result<Runtime> {
 async fn queue(space: &Space) -> anyhow::Result<Vec<(u64, u64)>> {
     let mut connection = space.client().get_multiplexed_async_connection().await?;
     let mut range = redis::cmd("XRANGE");
-    range
-        .arg(format!("{}:jobs", space.name()))
-        .arg("-")
-        .arg("+");
+    range.arg(format!("{}:jobs", space.name())).arg("-").arg("+");
     let entries: Vec<(String, [String; 4])> = range.query_async(&mut connection).await?;
-    let jobs = entries
-        .iter()
-        .map(|(_, [_, job, _, token])| Ok((job.parse()?, token.parse()?)));
+    let jobs = entries.iter().map(|(_, [_, job, _, token])| Ok((job.parse()?, token.parse()?)));
     jobs.collect()
 }
 
@@ -119,21 +114,13 @@ pub(crate) fn demonstrate(space: &Space) -> anyhow::Result<()> {
         anyhow::Ok(())
     })?;
     for feeder in [first, start(space, "b")] {
-        feeder
-            .join()
-            .map_err(|_| anyhow::anyhow!("a feeder panicked"))??;
+        feeder.join().map_err(|_| anyhow::anyhow!("a feeder panicked"))??;
     }
     let fed = runtime.block_on(queue(space))?;
     let jobs = fed.iter().map(|(job, _)| *job);
-    ensure!(
-        jobs.eq(1..=JOBS),
-        "jobs are missing, duplicated or out of order: {fed:?}"
-    );
+    ensure!(jobs.eq(1..=JOBS), "jobs are missing, duplicated or out of order: {fed:?}");
     let tokens = fed.iter().map(|(_, token)| token);
-    ensure!(
-        tokens.is_sorted(),
-        "a former leader's write was accepted: {fed:?}"
-    );
+    ensure!(tokens.is_sorted(), "a former leader's write was accepted: {fed:?}");
     println!("{JOBS} jobs enqueued exactly once, in order, across a failover");
     Ok(())
 }

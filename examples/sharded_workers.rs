@@ -79,15 +79,9 @@ async fn main() -> anyhow::Result<()> {
     drop(nodes.remove(0));
     sleep(Duration::from_mins(1)).await;
     let shards = show("one minute after node a crashed", &seen);
-    ensure!(
-        !shards.contains_key("a"),
-        "the crashed node still owns shards: {shards:?}"
-    );
+    ensure!(!shards.contains_key("a"), "the crashed node still owns shards: {shards:?}");
     let owned: usize = shards.values().map(Vec::len).sum();
-    ensure!(
-        owned == usize::from(SHARDS),
-        "some shards have no owner: {shards:?}"
-    );
+    ensure!(owned == usize::from(SHARDS), "some shards have no owner: {shards:?}");
 
     for node in nodes {
         node.shutdown().await?;

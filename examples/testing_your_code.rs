@@ -2,10 +2,7 @@
 //!
 //! `cargo run --example testing_your_code` runs it as a program, and
 //! `cargo test --example testing_your_code` runs it as a test.
-#![cfg_attr(
-    not(test),
-    allow(clippy::print_stdout, reason = "examples print their results")
-)]
+#![cfg_attr(not(test), allow(clippy::print_stdout, reason = "examples print their results"))]
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -51,10 +48,7 @@ async fn disconnect_the_leader() -> anyhow::Result<(String, String)> {
         store.link(first.as_str()).cut();
         sleep(Duration::from_mins(1)).await;
         let second = last(&jobs).context("no jobs ran")?;
-        ensure!(
-            second != first,
-            "the standby did not take over from the disconnected leader"
-        );
+        ensure!(second != first, "the standby did not take over from the disconnected leader");
         Ok((first, second))
     };
     tokio::select! {

@@ -21,8 +21,7 @@ pub struct ConnectionState {
 impl ConnectionState {
     /// Updates the state. Pass `true` only after all subscriptions have been restored.
     pub fn set_connected(&self, connected: bool) {
-        self.changes
-            .send_modify(|changes| *changes += u64::from(is_up(*changes) != connected));
+        self.changes.send_modify(|changes| *changes += u64::from(is_up(*changes) != connected));
     }
 
     /// Returns whether the connection is up.

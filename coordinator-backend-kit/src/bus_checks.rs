@@ -29,14 +29,10 @@ pub fn check_batch(batch: &[Frame], max_bytes: usize) -> Result<(), BusError> {
         origin.map_err(|bad| rejected(bad.to_string()))?;
         let given = frame.payload.len();
         if given > max_bytes {
-            return Err(rejected(format!(
-                "payload is {given} bytes; the limit is {max_bytes}"
-            )));
+            return Err(rejected(format!("payload is {given} bytes; the limit is {max_bytes}")));
         }
         if frame.stream == 0 || frame.sequence == 0 {
-            return Err(rejected(
-                "stream and sequence numbers start at 1".to_owned(),
-            ));
+            return Err(rejected("stream and sequence numbers start at 1".to_owned()));
         }
     }
     Ok(())

@@ -60,9 +60,7 @@ impl Closer {
     /// Registers something that closing has to wait for.
     pub fn track(&self) -> InUse {
         let receiver = self.in_use.subscribe();
-        InUse {
-            _receiver: receiver,
-        }
+        InUse { _receiver: receiver }
     }
 
     /// Runs a background task until the backend is closed or dropped.

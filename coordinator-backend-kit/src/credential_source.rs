@@ -28,20 +28,12 @@ pub struct CredentialSource {
 impl CredentialSource {
     /// Without a provider, logins get no credentials. `timeout` limits each call.
     pub fn new(provider: Option<CredentialProvider>, timeout: Duration) -> Self {
-        Self {
-            provider,
-            timeout,
-            latest: Arc::default(),
-            background: Mutex::default(),
-        }
+        Self { provider, timeout, latest: Arc::default(), background: Mutex::default() }
     }
 
     /// Starts a login, without calling the provider yet.
     pub fn login(&self) -> Login<'_> {
-        Login {
-            source: self,
-            state: tokio::sync::Mutex::default(),
-        }
+        Login { source: self, state: tokio::sync::Mutex::default() }
     }
 
     fn call(&self, provider: CredentialProvider) -> Call {
@@ -129,10 +121,7 @@ impl Login<'_> {
             }
             source.latest.lock().clone()
         };
-        let fresh = async {
-            call.get_or_insert_with(|| source.call(provider.clone()))
-                .await
-        };
+        let fresh = async { call.get_or_insert_with(|| source.call(provider.clone())).await };
         tokio::select! {
             // A provider that is still busy with an earlier login doesn't get another call.
             biased;

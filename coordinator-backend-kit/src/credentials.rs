@@ -23,26 +23,18 @@ pub struct Credentials {
 impl Credentials {
     /// Creates credentials from a user name and password, such as a pair issued by Vault.
     pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
-        Self {
-            user: Some(user.into()),
-            password: password.into(),
-        }
+        Self { user: Some(user.into()), password: password.into() }
     }
 
     /// Creates credentials from a password or token, keeping the user name from the URL.
     pub fn password(password: impl Into<String>) -> Self {
-        Self {
-            user: None,
-            password: password.into(),
-        }
+        Self { user: None, password: password.into() }
     }
 }
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials")
-            .field("user", &self.user)
-            .finish_non_exhaustive()
+        f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
     }
 }
 
@@ -101,9 +93,7 @@ pub struct LoginRefused {
 impl LoginRefused {
     /// Creates an error from the store's message, which must not contain the password.
     pub fn new(reason: impl Into<String>) -> Self {
-        Self {
-            reason: reason.into(),
-        }
+        Self { reason: reason.into() }
     }
 
     /// Searches `error` and its causes for a `LoginRefused`.

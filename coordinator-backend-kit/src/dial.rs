@@ -28,10 +28,7 @@ pub struct Dial<T, E> {
 impl<T, E> Dial<T, E> {
     /// Creates a `Dial` whose attempts run on `runtime`.
     pub fn on(runtime: Handle) -> Self {
-        Self {
-            runtime: Some(runtime),
-            attempt: None,
-        }
+        Self { runtime: Some(runtime), attempt: None }
     }
 }
 
@@ -67,10 +64,7 @@ impl<T: Send + 'static, E: Send + 'static> Dial<T, E> {
 
 impl<T, E> Default for Dial<T, E> {
     fn default() -> Self {
-        Self {
-            runtime: Handle::try_current().ok(),
-            attempt: None,
-        }
+        Self { runtime: Handle::try_current().ok(), attempt: None }
     }
 }
 
@@ -92,10 +86,7 @@ pub struct DialOnce<T, E> {
 impl<T, E> DialOnce<T, E> {
     /// Creates a `DialOnce` that connects on `runtime`.
     pub fn on(runtime: Handle) -> Self {
-        Self {
-            connection: OnceCell::new(),
-            dial: Mutex::new(Dial::on(runtime)),
-        }
+        Self { connection: OnceCell::new(), dial: Mutex::new(Dial::on(runtime)) }
     }
 }
 
@@ -112,10 +103,7 @@ impl<T: Send + 'static, E: Send + 'static> DialOnce<T, E> {
 
 impl<T, E> Default for DialOnce<T, E> {
     fn default() -> Self {
-        Self {
-            connection: OnceCell::new(),
-            dial: Mutex::default(),
-        }
+        Self { connection: OnceCell::new(), dial: Mutex::default() }
     }
 }
 

@@ -65,10 +65,7 @@ mod tests {
     async fn a_pending_future_times_out_on_schedule() {
         let (mut silent, _other) = duplex(1);
         let began = Instant::now();
-        assert_eq!(
-            lenient_timeout(TIMEOUT, silent.read_u8()).await.err(),
-            Some(TimedOut)
-        );
+        assert_eq!(lenient_timeout(TIMEOUT, silent.read_u8()).await.err(), Some(TimedOut));
         assert_eq!(began.elapsed().as_millis(), TIMEOUT.as_millis());
     }
 

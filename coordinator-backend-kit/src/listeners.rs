@@ -18,11 +18,7 @@ pub struct Listeners<C, T> {
 
 impl<C, T> Default for Listeners<C, T> {
     fn default() -> Self {
-        Self {
-            by_channel: BTreeMap::new(),
-            entries: 0,
-            prune_at: MIN_ENTRIES_TO_PRUNE,
-        }
+        Self { by_channel: BTreeMap::new(), entries: 0, prune_at: MIN_ENTRIES_TO_PRUNE }
     }
 }
 

@@ -53,17 +53,10 @@ impl<F: Clone> LoginBackoff<F> {
         let previous = failing.take();
         *failing = failure.map(|failure| {
             if let Some(previous) = previous {
-                return Failing {
-                    failure,
-                    ..previous
-                };
+                return Failing { failure, ..previous };
             }
             let mut backoff = BACKOFF;
-            Failing {
-                failure,
-                retry_at: next_retry(&mut backoff),
-                backoff,
-            }
+            Failing { failure, retry_at: next_retry(&mut backoff), backoff }
         });
     }
 }

@@ -40,11 +40,7 @@ impl Outage {
     /// Starts tracking an outage. Keep the backoff short because a leader has to reconnect before
     /// its lease expires.
     pub fn begin(backoff: Backoff) -> Self {
-        Self {
-            began: Instant::now(),
-            backoff,
-            last_report: None,
-        }
+        Self { began: Instant::now(), backoff, last_report: None }
     }
 
     /// Returns the time since the outage began.

@@ -222,11 +222,8 @@ impl Parameter {
 
     /// Returns the error for an invalid value.
     pub fn expected(&self, what: &str) -> UrlError {
-        let shown = if self.follows_password {
-            "***".to_owned()
-        } else {
-            quoted_parameter(&self.value)
-        };
+        let shown =
+            if self.follows_password { "***".to_owned() } else { quoted_parameter(&self.value) };
         UrlError::Value(self.name, shown, format!("expected {what}"))
     }
 }
@@ -304,10 +301,7 @@ mod tests {
         query.finish(&[&["c"]], "")?;
         assert!(query.finish(&[], "").is_err());
         assert!(query.take::<String>("c").is_err());
-        assert_eq!(
-            Query::parse("c=%").lenient().take("c")?,
-            Some("%".to_owned())
-        );
+        assert_eq!(Query::parse("c=%").lenient().take("c")?, Some("%".to_owned()));
         assert!(Query::parse("a=maybe&a=true").take::<bool>("a").is_err());
         Ok(())
     }
@@ -324,9 +318,7 @@ mod tests {
             r#"flag={"passphrase":"SECRET"}"#,
         ] {
             let mut query = Query::parse(text);
-            let outcome = query
-                .take::<String>("password")
-                .and(query.take::<bool>("flag"));
+            let outcome = query.take::<String>("password").and(query.take::<bool>("flag"));
             let error = outcome.and(query.finish(&[], "")).unwrap_err();
             assert!(!format!("{error:?}").contains("SECRET"), "{error}");
         }

@@ -39,10 +39,7 @@ pub fn record_protection(mode: TlsMode, roots: &str) {
 /// `problem` once per process.
 pub fn strict_or_warn(is_strict: bool, problem: &str, effect: &str) -> bool {
     if !is_strict {
-        warn_once(
-            problem,
-            &format!("add `tls_strict=true` to the URL to {effect}"),
-        );
+        warn_once(problem, &format!("add `tls_strict=true` to the URL to {effect}"));
     }
     is_strict
 }
@@ -52,10 +49,7 @@ pub fn reject_or_warn(is_strict: bool, problem: &str, fix: &str) -> Result<(), S
     if is_strict {
         return Err(format!("{problem}, which `tls_strict` forbids; {fix}"));
     }
-    warn_once(
-        problem,
-        &format!("{fix} (`tls_strict=true` makes this an error)"),
-    );
+    warn_once(problem, &format!("{fix} (`tls_strict=true` makes this an error)"));
     Ok(())
 }
 

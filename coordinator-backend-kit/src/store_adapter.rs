@@ -62,9 +62,7 @@ async fn optional<T>(
     request: impl Future<Output = Result<Option<T>, StoreError>>,
 ) -> Result<T, StoreError> {
     let reason = "not supported by this backend";
-    checked(check, request)
-        .await?
-        .ok_or_else(|| StoreError::rejected(reason))
+    checked(check, request).await?.ok_or_else(|| StoreError::rejected(reason))
 }
 
 /// Checks that a position is short enough to be stored.
@@ -74,9 +72,7 @@ async fn optional<T>(
 pub fn check_position(position: &str) -> Result<(), String> {
     match position.len() {
         0..=MAX_POSITION_BYTES => Ok(()),
-        bytes => Err(format!(
-            "position is {bytes} bytes; the limit is {MAX_POSITION_BYTES}"
-        )),
+        bytes => Err(format!("position is {bytes} bytes; the limit is {MAX_POSITION_BYTES}")),
     }
 }
 

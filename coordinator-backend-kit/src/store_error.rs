@@ -47,10 +47,7 @@ impl StoreError {
 
     /// Creates an error for a response that can't be parsed. The request may have taken effect.
     pub fn unreadable(response: &str) -> Self {
-        Self::indeterminate(format!(
-            "unexpected response from the store: `{}`",
-            excerpt(response)
-        ))
+        Self::indeterminate(format!("unexpected response from the store: `{}`", excerpt(response)))
     }
 
     /// Returns the error's kind.

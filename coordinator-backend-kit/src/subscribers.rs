@@ -37,11 +37,7 @@ pub type SharedSubscribers<C> = Arc<Mutex<Subscribers<C>>>;
 
 impl<C> Default for Subscribers<C> {
     fn default() -> Self {
-        Self {
-            queues: Listeners::default(),
-            pending: BTreeMap::new(),
-            last_id: 0,
-        }
+        Self { queues: Listeners::default(), pending: BTreeMap::new(), last_id: 0 }
     }
 }
 

@@ -53,11 +53,7 @@ pub struct TlsFileError {
 
 impl TlsFile {
     fn error(self, data: &TlsData, reason: impl Display) -> TlsFileError {
-        TlsFileError {
-            file: self,
-            path: data.path().to_owned(),
-            reason: reason.to_string(),
-        }
+        TlsFileError { file: self, path: data.path().to_owned(), reason: reason.to_string() }
     }
 
     /// The parser's own errors can quote a key.

@@ -21,10 +21,7 @@ pub struct Waiters<T> {
 
 impl<T> Default for Waiters<T> {
     fn default() -> Self {
-        Self {
-            by_topic: BTreeMap::new(),
-            prune_at: MIN_TOPICS_TO_PRUNE,
-        }
+        Self { by_topic: BTreeMap::new(), prune_at: MIN_TOPICS_TO_PRUNE }
     }
 }
 
@@ -40,8 +37,7 @@ impl<T: Ord> Waiters<T> {
     }
 
     fn prune(&mut self) {
-        self.by_topic
-            .retain(|_, sender| sender.receiver_count() > 0);
+        self.by_topic.retain(|_, sender| sender.receiver_count() > 0);
     }
 
     /// Iterates over the topics that have waiters.
@@ -94,9 +90,6 @@ mod tests {
         assert_eq!(here.notified().await, Some(1));
         assert!(!there.receiver.has_changed().unwrap());
         waiters.notify_all();
-        assert_eq!(
-            (here.notified().await, there.notified().await),
-            (None, None)
-        );
+        assert_eq!((here.notified().await, there.notified().await), (None, None));
     }
 }

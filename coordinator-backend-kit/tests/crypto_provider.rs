@@ -109,10 +109,7 @@ fn encrypt(from: &mut Connection, message: &[u8]) -> Vec<u8> {
 }
 
 fn only(suite: SupportedCipherSuite) -> CryptoProvider {
-    CryptoProvider {
-        cipher_suites: vec![suite],
-        ..reference()
-    }
+    CryptoProvider { cipher_suites: vec![suite], ..reference() }
 }
 
 fn needs_rsa(suite: SupportedCipherSuite) -> bool {
@@ -143,10 +140,7 @@ fn it_offers_the_same_algorithms_and_limits_as_rustls() {
             format!("{:?}", provider.signature_verification_algorithms.mapping),
         )
     };
-    assert_eq!(
-        describe(&crypto_provider().unwrap()),
-        describe(&reference())
-    );
+    assert_eq!(describe(&crypto_provider().unwrap()), describe(&reference()));
 }
 
 #[test]
@@ -154,10 +148,8 @@ fn every_suite_and_group_carries_data_both_ways() {
     let long: Vec<u8> = (0..=250).cycle().take(40_000).collect();
     for_each_suite(|suite, identity| {
         for group in reference().kx_groups {
-            let (mut client, mut server) = identity.connect(CryptoProvider {
-                kx_groups: vec![group],
-                ..only(suite)
-            });
+            let (mut client, mut server) =
+                identity.connect(CryptoProvider { kx_groups: vec![group], ..only(suite) });
             for message in [b"\0".as_slice(), &long] {
                 let received = deliver(&encrypt(&mut client, message), &mut server);
                 assert_eq!(received.unwrap(), message, "{suite:?}");

@@ -10,11 +10,7 @@ use coordinator_node::redis::{self, RedisConfig};
 
 pub(crate) fn postgres_config(url: &str) -> Result<PostgresConfig, postgres::ConnectError> {
     let config = PostgresConfig::from_url(url)?;
-    Ok(if sets_any(url, &["cleanup", "retention"]) {
-        config
-    } else {
-        config.cleanup(false)
-    })
+    Ok(if sets_any(url, &["cleanup", "retention"]) { config } else { config.cleanup(false) })
 }
 
 pub(crate) fn redis_config(url: &str) -> Result<RedisConfig, redis::ConnectError> {

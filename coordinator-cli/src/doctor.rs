@@ -116,11 +116,7 @@ impl Doctor {
             Ok(Err(error)) => report.set_store(&shown_url(&url, error.as_ref())),
             Ok(Ok(())) | Err(_) => {}
         }
-        let check = if report.reached {
-            "store"
-        } else {
-            "connection"
-        };
+        let check = if report.reached { "store" } else { "connection" };
         match outcome {
             Ok(Ok(())) => {}
             Ok(Err(error)) if LoginRefused::find(error.as_ref()).is_some() => {
@@ -148,11 +144,8 @@ impl Doctor {
             }
         }
         security::examine(&mut report, &url);
-        let text = if self.json {
-            serde_json::to_string_pretty(&report)?
-        } else {
-            report.to_text()
-        };
+        let text =
+            if self.json { serde_json::to_string_pretty(&report)? } else { report.to_text() };
         match writeln!(stdout(), "{text}") {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
             _ => Ok(self.exit_code(&report)),

@@ -9,10 +9,7 @@ use coordinator_node::StartError;
 /// Selects an exit code. Attach it as an error's outermost context; [`message`] omits it. The codes
 /// follow `sysexits.h` and shell conventions.
 #[derive(Debug, Clone, Copy)]
-#[cfg_attr(
-    not(unix),
-    allow(dead_code, reason = "most variants are only used by `exec`")
-)]
+#[cfg_attr(not(unix), allow(dead_code, reason = "most variants are only used by `exec`"))]
 pub(crate) enum Failure {
     Usage = 2,
     NoStore = 69,
@@ -24,10 +21,7 @@ pub(crate) enum Failure {
 
 impl Failure {
     pub(crate) fn code_of(error: &anyhow::Error) -> ExitCode {
-        error
-            .downcast_ref::<Self>()
-            .map_or(1, |failure| *failure as u8)
-            .into()
+        error.downcast_ref::<Self>().map_or(1, |failure| *failure as u8).into()
     }
 }
 

@@ -22,10 +22,7 @@ pub(crate) fn arrange(program: Command) -> Command {
 /// Shows `after_help` above the commands and options, and the rest of `after_long_help` below them.
 fn examples_first(command: Command, globals: &[Arg]) -> Command {
     let examples = command.get_after_help().unwrap_or_default().to_string();
-    let details = command
-        .get_after_long_help()
-        .unwrap_or_default()
-        .to_string();
+    let details = command.get_after_long_help().unwrap_or_default().to_string();
     let details = details.strip_prefix(&examples).unwrap_or(&details);
     let options = Command::new("options")
         .args(command.get_arguments().chain(globals))
@@ -35,10 +32,7 @@ fn examples_first(command: Command, globals: &[Arg]) -> Command {
     let all = render(options.version(version).mut_args(in_one_paragraph));
     let short = paragraphs(&[&examples, &tasks::summary(&command), &common, SEE_MORE]);
     let long = paragraphs(&[&examples, &tasks::full_list(&command), &all, details]);
-    command
-        .help_template(TEMPLATE)
-        .after_help(short)
-        .after_long_help(long)
+    command.help_template(TEMPLATE).after_help(short).after_long_help(long)
 }
 
 /// Puts an option's full description in clap's compact layout, which has no blank lines.

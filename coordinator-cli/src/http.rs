@@ -89,11 +89,7 @@ impl Connection {
             // A probe could otherwise reuse its connection just as we close it.
             .keep_alive(false)
             .serve_connection(TokioIo::new(stream), service);
-        Self {
-            task: tokio::spawn(connection),
-            accepted_at: Instant::now(),
-            has_request,
-        }
+        Self { task: tokio::spawn(connection), accepted_at: Instant::now(), has_request }
     }
 
     fn is_idle(&self) -> bool {

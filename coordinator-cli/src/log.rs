@@ -39,15 +39,10 @@ static UNWRITTEN_LINES: AtomicUsize = AtomicUsize::new(0);
 /// Starts logging with the filter in `COORDINATOR_LOG`, falling back to `default`.
 pub(crate) fn start(default: &str) {
     // Treat an empty variable as unset because an empty filter would also hide warnings.
-    let chosen = std::env::var("COORDINATOR_LOG")
-        .ok()
-        .filter(|text| !text.is_empty());
+    let chosen = std::env::var("COORDINATOR_LOG").ok().filter(|text| !text.is_empty());
     let chosen = chosen.and_then(|text| EnvFilter::try_new(text).ok());
     let filter = chosen.unwrap_or_else(|| default.into());
-    tracing_subscriber::registry()
-        .with(filter)
-        .with(Lines::start())
-        .init();
+    tracing_subscriber::registry().with(filter).with(Lines::start()).init();
 }
 
 /// Waits up to a second for queued lines to be written. Call this before exiting.
@@ -83,10 +78,7 @@ pub(crate) fn print_at(level: Level, text: &str) {
 }
 
 fn text_line(text: &str) -> String {
-    format!(
-        "coordinator: {}\n",
-        abridged(escaped(&without_secrets(text)))
-    )
+    format!("coordinator: {}\n", abridged(escaped(&without_secrets(text))))
 }
 
 /// Redacts passwords from any command-line arguments quoted in `text`, in case a URL was passed
@@ -99,17 +91,13 @@ pub(crate) fn without_secrets(text: &str) -> String {
         // number.
         let login = url.rfind('@').map_or(&*url, |end| &url[..=end]);
         let hidden = without_passwords(&url);
-        let text = text
-            .replace(&url, &hidden)
-            .replace(login, &without_passwords(login));
+        let text = text.replace(&url, &hidden).replace(login, &without_passwords(login));
         // Errors truncate long names, possibly in the middle of the password.
         let ends = url.char_indices().take(MAX_QUOTED_CHARS + 1).skip(1);
         let starts = ends.map(|(end, _)| &url[..end]);
         starts
             .filter(|start| !hidden.starts_with(start))
-            .fold(text, |text, start| {
-                text.replace(&format!("{start}…"), &hidden)
-            })
+            .fold(text, |text, start| text.replace(&format!("{start}…"), &hidden))
     })
 }
 
@@ -151,10 +139,7 @@ struct Lines {
 impl Lines {
     fn start() -> Self {
         let (queue, lines) = sync_channel(MAX_QUEUED_LINES);
-        let this = Self {
-            queue,
-            waited: Mutex::new((Instant::now(), Duration::ZERO)),
-        };
+        let this = Self { queue, waited: Mutex::new((Instant::now(), Duration::ZERO)) };
         std::thread::spawn(move || {
             for (line, _written) in lines {
                 stderr().write_all(line.as_bytes()).ok();
@@ -198,11 +183,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
             return self.write(text_line(&text_of(event)));
         }
         let (mut fields, metadata) = (Fields::default(), event.metadata());
-        for span in context
-            .event_scope(event)
-            .into_iter()
-            .flat_map(Scope::from_root)
-        {
+        for span in context.event_scope(event).into_iter().flat_map(Scope::from_root) {
             if let Some(inherited) = span.extensions().get() {
                 fields.inherit(inherited);
             }
@@ -214,12 +195,10 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
 
 fn text_of(event: &Event<'_>) -> String {
     let (mut text, mut fields) = (String::new(), Vec::new());
-    event.record(
-        &mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
-            "message" => text = format!("{value:?}"),
-            name => fields.push(format!("{name}: {value:?}")),
-        },
-    );
+    event.record(&mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
+        "message" => text = format!("{value:?}"),
+        name => fields.push(format!("{name}: {value:?}")),
+    });
     if !fields.is_empty() {
         write!(text, " ({})", fields.join(", ")).ok();
     }

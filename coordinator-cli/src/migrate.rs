@@ -77,29 +77,23 @@ async fn apply(target: &Target) -> anyhow::Result<String> {
     let url = target.url()?;
     match StoreKind::of(&url).context(Failure::NoStore)? {
         #[cfg(feature = "kubernetes")]
-        StoreKind::Kubernetes => Box::pin(initialize::kubernetes(&url))
-            .await
-            .context(Failure::NoStore),
+        StoreKind::Kubernetes => {
+            Box::pin(initialize::kubernetes(&url)).await.context(Failure::NoStore)
+        }
         #[cfg(feature = "mysql")]
-        StoreKind::MySql => Box::pin(initialize::mysql(&url))
-            .await
-            .context(Failure::NoStore),
+        StoreKind::MySql => Box::pin(initialize::mysql(&url)).await.context(Failure::NoStore),
         StoreKind::Postgres => Box::pin(apply_to_postgres(&url)).await.map_err(explain),
         StoreKind::Redis => Ok("Redis has no schema; nothing to do".into()),
-        StoreKind::Sqlite => target
-            .connect(Access::Own)
-            .await
-            .map(|_| "the database is up to date".into()),
+        StoreKind::Sqlite => {
+            target.connect(Access::Own).await.map(|_| "the database is up to date".into())
+        }
     }
 }
 
 async fn apply_to_postgres(url: &str) -> Result<String, ConnectError> {
     // Ignore `migrate=false`, which is meant for the application.
     let config = cleanup::postgres_config(url)?.migrate(true);
-    let found = Probe::connect(config.clone())
-        .await?
-        .schema_version()
-        .await?;
+    let found = Probe::connect(config.clone()).await?.schema_version().await?;
     PostgresBackend::connect(config.clone()).await?;
     let (schema, needed) = (config.schema, Probe::SCHEMA_VERSION);
     Ok(match found {

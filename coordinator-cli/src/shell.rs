@@ -52,9 +52,7 @@ impl Command {
 
 /// Clears `hide_short_help`, which would leave an option without a description in the man page.
 fn with_rare_options(command: clap::Command) -> clap::Command {
-    command
-        .mut_args(|option| option.hide_short_help(false))
-        .mut_subcommands(with_rare_options)
+    command.mut_args(|option| option.hide_short_help(false)).mut_subcommands(with_rare_options)
 }
 
 /// Parses the arguments or exits with a usage error, redacting passwords in any URL that the error
@@ -63,10 +61,7 @@ pub(crate) fn parse<P: clap::Parser>() -> P {
     P::try_parse().unwrap_or_else(|mut error| {
         use ContextKind::{InvalidArg, InvalidSubcommand, InvalidValue, Suggested};
         use clap::error::ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand};
-        if matches!(
-            error.kind(),
-            DisplayHelp | DisplayHelpOnMissingArgumentOrSubcommand
-        ) {
+        if matches!(error.kind(), DisplayHelp | DisplayHelpOnMissingArgumentOrSubcommand) {
             // Parse again, so that only requests for help pay for its layout.
             let arranged = crate::help::arrange(P::command()).try_get_matches();
             arranged.err().unwrap_or(error).exit();

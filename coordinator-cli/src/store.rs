@@ -99,9 +99,7 @@ impl Restored {
     pub(crate) async fn run(self, target: &Target) -> Result<ExitCode> {
         let store = Connection::open(target, Access::Restore, Writes::Allowed).await?;
         store.warn_if_empty().await?;
-        store
-            .change("start a quarantine", StoreChange::Restored)
-            .await?;
+        store.change("start a quarantine", StoreChange::Restored).await?;
         let status = store.status().await?;
         let quarantine = status.quarantine.map(|it| it.ends_within);
         let text = format!(
@@ -126,11 +124,7 @@ impl Connection {
         group.check().context("invalid --group")?;
         let backend = target.connect_as(access, writes).await?;
         let locks = backend.locks.clone();
-        Ok(Self {
-            locks: locks.context("the store does not support leases")?,
-            backend,
-            group,
-        })
+        Ok(Self { locks: locks.context("the store does not support leases")?, backend, group })
     }
 
     async fn status(&self) -> Result<StoreStatus> {
@@ -172,8 +166,7 @@ impl Connection {
                  working: {older}; upgrade them first, or pass --force"
             );
         }
-        self.change("raise max_ttl", StoreChange::RaiseMaxTtl(new))
-            .await?;
+        self.change("raise max_ttl", StoreChange::RaiseMaxTtl(new)).await?;
         Ok(format!(
             "raised max_ttl from {old:?} to {new:?}\n\
              Processes can now use a TTL of up to {new:?}, and a full quarantine lasts that long. \
@@ -201,9 +194,7 @@ impl Connection {
         self.change("change the lossless promise", change).await?;
         if setting == Switch::Off {
             let max_ttl = self.status().await?.max_ttl;
-            return Ok(format!(
-                "lossless is off: every new quarantine lasts at least {max_ttl:?}"
-            ));
+            return Ok(format!("lossless is off: every new quarantine lasts at least {max_ttl:?}"));
         }
         self.warn_about_settings();
         if let Some(older) = self.older_members().await? {
@@ -267,10 +258,7 @@ fn max_ttl(text: &str) -> Result<Duration, &'static str> {
 
 fn describe(status: &StoreStatus) -> String {
     let quarantine = Quarantine::of(status).map_or("none".to_owned(), |it| {
-        format!(
-            "no new leases or shards for up to {}s, because {}",
-            it.seconds_left, it.reason
-        )
+        format!("no new leases or shards for up to {}s, because {}", it.seconds_left, it.reason)
     });
     let lossless = if status.lossless {
         format!("on ({})", promise::EFFECT)

@@ -31,12 +31,7 @@ impl StoreKind {
             _ if is_mysql(scheme) => return Err(missing_feature("MySQL")),
             "sqlite" | "sqlite3" | "sqlite+aiosqlite" | "sqlite+pysqlite" => Self::Sqlite,
             _ if is_postgres(scheme) => Self::Postgres,
-            _ if url
-                .split_once('=')
-                .is_some_and(|(name, _)| is_keyword(name)) =>
-            {
-                Self::Postgres
-            }
+            _ if url.split_once('=').is_some_and(|(name, _)| is_keyword(name)) => Self::Postgres,
             _ if scheme.starts_with("redis")
                 || scheme.starts_with("valkey")
                 || scheme == "unix" =>
@@ -50,18 +45,12 @@ impl StoreKind {
 
 fn is_mysql(scheme: &str) -> bool {
     let without_driver = scheme.split('+').next().unwrap_or_default();
-    matches!(
-        without_driver,
-        "mysql" | "mariadb" | "mysql2" | "mysqlgis" | "trilogy"
-    )
+    matches!(without_driver, "mysql" | "mariadb" | "mysql2" | "mysqlgis" | "trilogy")
 }
 
 fn is_postgres(scheme: &str) -> bool {
     let without_driver = scheme.split('+').next().unwrap_or_default();
-    matches!(
-        without_driver,
-        "postgres" | "postgresql" | "postgis" | "pgsql"
-    )
+    matches!(without_driver, "postgres" | "postgresql" | "postgis" | "pgsql")
 }
 
 /// A URL that doesn't belong to any supported store.
@@ -86,10 +75,7 @@ impl fmt::Display for BadUrl {
 impl std::error::Error for BadUrl {}
 
 pub(crate) fn bad_url(redacted: String) -> anyhow::Error {
-    anyhow::Error::new(BadUrl {
-        redacted,
-        argument: "--backend or COORDINATOR_URL",
-    })
+    anyhow::Error::new(BadUrl { redacted, argument: "--backend or COORDINATOR_URL" })
 }
 
 #[cfg(not(all(feature = "kubernetes", feature = "mysql")))]

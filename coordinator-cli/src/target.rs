@@ -47,22 +47,12 @@ pub(crate) struct Target {
     )]
     backend: Option<String>,
     /// Coordinate with the processes that use this group name
-    #[arg(
-        long,
-        global = true,
-        env = "COORDINATOR_GROUP",
-        default_value = "default"
-    )]
+    #[arg(long, global = true, env = "COORDINATOR_GROUP", default_value = "default")]
     pub(crate) group: String,
     /// Wait up to this long at startup if the store is unreachable, starting or read-only
     ///
     /// Errors that need your attention, such as a wrong password, still fail immediately.
-    #[arg(
-        long,
-        global = true,
-        value_name = "DURATION",
-        env = "COORDINATOR_WAIT_FOR_STORE"
-    )]
+    #[arg(long, global = true, value_name = "DURATION", env = "COORDINATOR_WAIT_FOR_STORE")]
     #[arg(value_parser = duration_or_empty, hide_short_help = true)]
     wait_for_store: Option<Duration>,
     #[arg(skip = Instant::now())]
@@ -83,10 +73,7 @@ impl Target {
 
     /// Selects the same group in another store.
     pub(crate) fn with_url(&self, url: &str) -> Self {
-        Self {
-            backend: Some(url.into()),
-            ..self.clone()
-        }
+        Self { backend: Some(url.into()), ..self.clone() }
     }
 
     /// Returns the URL, including its password.
@@ -179,17 +166,13 @@ impl Target {
         }
         // Creating the file would lock in its owner and `max_ttl` before the application can set
         // them.
-        let reads_empty_store = matches!(
-            access,
-            Access::Inspect | Access::Intervene | Access::Release
-        ) && is_unused(path);
+        let reads_empty_store =
+            matches!(access, Access::Inspect | Access::Intervene | Access::Release)
+                && is_unused(path);
         if is_missing && self.backend.is_some() {
             // Report the missing file. Otherwise, a mistyped path would look like an idle fleet.
-            let action = if reads_empty_store || writes != Writes::Allowed {
-                ""
-            } else {
-                "; creating it"
-            };
+            let action =
+                if reads_empty_store || writes != Writes::Allowed { "" } else { "; creating it" };
             info!("`{}` does not exist{action}", path.display());
         }
         if reads_empty_store {
@@ -268,22 +251,13 @@ fn is_transient(error: &anyhow::Error) -> bool {
         return error.is_transient();
     }
     matches!(error.downcast_ref(), Some(StartError::Unavailable { .. }))
-        || error
-            .downcast_ref()
-            .is_some_and(postgres::ConnectError::is_transient)
-        || error
-            .downcast_ref()
-            .is_some_and(redis::ConnectError::is_transient)
-        || error
-            .downcast_ref()
-            .is_some_and(sqlite::ConnectError::is_transient)
+        || error.downcast_ref().is_some_and(postgres::ConnectError::is_transient)
+        || error.downcast_ref().is_some_and(redis::ConnectError::is_transient)
+        || error.downcast_ref().is_some_and(sqlite::ConnectError::is_transient)
 }
 
 async fn connect_to_postgres(url: &str, access: Access, writes: Writes) -> anyhow::Result<Backend> {
-    let config = access.mark(
-        cleanup::postgres_config(url)?,
-        postgres::__private::inspect_only,
-    );
+    let config = access.mark(cleanup::postgres_config(url)?, postgres::__private::inspect_only);
     let config = match access {
         // Inspection commands must not create a schema if its name is mistyped, or upgrade one that
         // is in use. They must also work on a fleet that hasn't been upgraded yet.
@@ -313,9 +287,7 @@ async fn connect_to_postgres(url: &str, access: Access, writes: Writes) -> anyho
         Writes::Never => postgres::__private::accept_standby(config),
     };
     match PostgresBackend::connect(config).await {
-        Err(postgres::ConnectError::NotMigrated {
-            schema, found: 0, ..
-        }) => {
+        Err(postgres::ConnectError::NotMigrated { schema, found: 0, .. }) => {
             bail!("schema `{schema}` does not exist; check the URL, or run `coordinator migrate`")
         }
         Err(postgres::ConnectError::NotMigrated { schema, .. }) => {
@@ -352,10 +324,7 @@ async fn connect_to_kubernetes(
     access: Access,
     writes: Writes,
 ) -> anyhow::Result<Backend> {
-    let config = access.mark(
-        KubernetesConfig::from_url(url)?,
-        kubernetes::__private::inspect_only,
-    );
+    let config = access.mark(KubernetesConfig::from_url(url)?, kubernetes::__private::inspect_only);
     let config = match access {
         Access::Own => config,
         Access::Inspect
@@ -415,11 +384,7 @@ fn local_url() -> anyhow::Result<String> {
     static NOTICE: Once = Once::new();
     const ADVICE: &str = "set --backend or COORDINATOR_URL";
 
-    let variable = if cfg!(windows) {
-        "LOCALAPPDATA"
-    } else {
-        "XDG_STATE_HOME"
-    };
+    let variable = if cfg!(windows) { "LOCALAPPDATA" } else { "XDG_STATE_HOME" };
     let folder = env::var_os(variable)
         .map(PathBuf::from)
         .filter(|path| path.is_absolute())
@@ -435,11 +400,7 @@ fn local_url() -> anyhow::Result<String> {
     let url = format!("sqlite:{}", file.replace('%', "%25").replace('?', "%3F"));
     // Log this even with --quiet, or a server with a missing URL would silently elect itself leader.
     NOTICE.call_once(|| {
-        let store = if tracing::enabled!(Level::INFO) {
-            &url
-        } else {
-            "the default store"
-        };
+        let store = if tracing::enabled!(Level::INFO) { &url } else { "the default store" };
         warn!("using {store} (this machine only); to coordinate across machines, {ADVICE}");
     });
     Ok(url)

@@ -126,10 +126,7 @@ pub(crate) fn test_one<P: ?Sized + 'static>(
     }
 }
 
-#[expect(
-    clippy::print_stdout,
-    reason = "a test can report a skip only in its output"
-)]
+#[expect(clippy::print_stdout, reason = "a test can report a skip only in its output")]
 fn print_skipped(check: &str, reason: &str) {
     println!("skipped {check}: {reason}");
 }
@@ -151,11 +148,7 @@ async fn catch_panic(mut check: LocalFuture<'_, Verdict>) -> Verdict {
         let polled = catch_unwind(AssertUnwindSafe(|| check.as_mut().poll(context)));
         polled.unwrap_or_else(|panic| {
             let message = panic_text(&*panic);
-            Err(violation(
-                "a response or an error",
-                format!("a panic: {message}"),
-            ))
-            .into()
+            Err(violation("a response or an error", format!("a panic: {message}"))).into()
         })
     })
     .await

@@ -188,9 +188,7 @@ impl<P: ?Sized> Clone for Fixture<P> {
 
 impl<P: ?Sized> fmt::Debug for Fixture<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Fixture")
-            .field("settings", &self.settings)
-            .finish_non_exhaustive()
+        f.debug_struct("Fixture").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 

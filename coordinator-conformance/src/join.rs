@@ -15,10 +15,8 @@ where
     F: Future + 'a,
     F::Output: 'a,
 {
-    let mut slots: Vec<Slot<'a, F::Output>> = futures
-        .into_iter()
-        .map(|future| Slot::Waiting(Box::pin(future)))
-        .collect();
+    let mut slots: Vec<Slot<'a, F::Output>> =
+        futures.into_iter().map(|future| Slot::Waiting(Box::pin(future))).collect();
     poll_fn(|context| {
         let mut waiting = false;
         for slot in &mut slots {
@@ -29,11 +27,7 @@ where
                 }
             }
         }
-        if waiting {
-            Poll::Pending
-        } else {
-            Poll::Ready(())
-        }
+        if waiting { Poll::Pending } else { Poll::Ready(()) }
     })
     .await;
     slots

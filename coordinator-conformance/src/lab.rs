@@ -98,11 +98,7 @@ impl<P: ?Sized + 'static> Lab<P> {
     /// Returns a TTL that outlasts the check, capped at the namespace's `max_ttl`.
     pub(crate) fn long(&self) -> Duration {
         let settings = self.settings();
-        if settings.adjustable_max_ttl {
-            settings.max_ttl
-        } else {
-            LONG.min(settings.max_ttl)
-        }
+        if settings.adjustable_max_ttl { settings.max_ttl } else { LONG.min(settings.max_ttl) }
     }
 
     pub(crate) fn patience(&self) -> Duration {
@@ -136,12 +132,9 @@ impl<P: ?Sized + 'static> Lab<P> {
         response: impl Future<Output = T>,
     ) -> Result<T, Stop> {
         let patience = self.patience();
-        timeout(patience, response).await.map_err(|_| {
-            violation(
-                format!("{what} to complete within {patience:?}"),
-                "timed out",
-            )
-        })
+        timeout(patience, response)
+            .await
+            .map_err(|_| violation(format!("{what} to complete within {patience:?}"), "timed out"))
     }
 
     /// Like [`Self::within`], but also fails if the call returns an error.
@@ -170,10 +163,7 @@ impl<P: ?Sized + 'static> Lab<P> {
                     sleep(POLL_INTERVAL).await;
                 }
                 Err(error) => {
-                    return Err(violation(
-                        format!("{what} to succeed after the restart"),
-                        error,
-                    ));
+                    return Err(violation(format!("{what} to succeed after the restart"), error));
                 }
             }
         }
@@ -288,10 +278,7 @@ impl<P: ?Sized + 'static> Lab<P> {
         if ttl * 2 < LONG.min(self.settings().max_ttl) {
             return Ok(Observation::TooLate);
         }
-        Err(violation(
-            expected,
-            format_args!("a TTL of {ttl:?} was extended"),
-        ))
+        Err(violation(expected, format_args!("a TTL of {ttl:?} was extended")))
     }
 
     /// Injects a fault, or skips the check if the fixture doesn't support that fault.
@@ -308,8 +295,7 @@ impl<P: ?Sized + 'static> Lab<P> {
 
     pub(crate) async fn forget(&self) -> Verdict {
         self.lost_at.set(Instant::now());
-        self.fault(Skip::NoForget, async |faults, at| faults.forget(at).await)
-            .await?;
+        self.fault(Skip::NoForget, async |faults, at| faults.forget(at).await).await?;
         // Let the clock advance because tokens rely on it to keep increasing after data loss (K4).
         sleep(DOWNTIME).await;
         Ok(())
@@ -326,21 +312,16 @@ impl<P: ?Sized + 'static> Lab<P> {
 
     pub(crate) async fn restart(&self) -> Verdict {
         self.has_restarted.set(true);
-        self.fault(Skip::NoRestart, async |faults, at| faults.restart(at).await)
-            .await
+        self.fault(Skip::NoRestart, async |faults, at| faults.restart(at).await).await
     }
 
     pub(crate) async fn mark(&self) -> Verdict {
-        self.fault(Skip::NoRollBack, async |faults, at| faults.mark(at).await)
-            .await
+        self.fault(Skip::NoRollBack, async |faults, at| faults.mark(at).await).await
     }
 
     pub(crate) async fn roll_back(&self) -> Verdict {
         self.lost_at.set(Instant::now());
-        self.fault(Skip::NoRollBack, async |faults, at| {
-            faults.roll_back(at).await
-        })
-        .await
+        self.fault(Skip::NoRollBack, async |faults, at| faults.roll_back(at).await).await
     }
 
     pub(crate) async fn prepare_cut(&self) {
@@ -348,17 +329,11 @@ impl<P: ?Sized + 'static> Lab<P> {
     }
 
     pub(crate) async fn cut(&self, connection: usize) -> Verdict {
-        self.fault(Skip::NoCut, async move |faults, at| {
-            faults.cut(at, connection).await
-        })
-        .await
+        self.fault(Skip::NoCut, async move |faults, at| faults.cut(at, connection).await).await
     }
 
     pub(crate) async fn heal(&self, connection: usize) -> Verdict {
-        self.fault(Skip::NoCut, async move |faults, at| {
-            faults.heal(at, connection).await
-        })
-        .await
+        self.fault(Skip::NoCut, async move |faults, at| faults.heal(at, connection).await).await
     }
 
     /// Returns a new instance ID, derived from the check's seed.
@@ -376,11 +351,7 @@ impl<P: ?Sized + 'static> Lab<P> {
 
 /// Checks whether less than `limit` has elapsed since `sent_at`, allowing 1% for clock drift.
 pub(crate) fn observed_within(sent_at: Instant, limit: Duration) -> Observation {
-    if sent_at.elapsed() + limit / 100 < limit {
-        Observation::InTime
-    } else {
-        Observation::TooLate
-    }
+    if sent_at.elapsed() + limit / 100 < limit { Observation::InTime } else { Observation::TooLate }
 }
 
 /// Treats a failure as inconclusive if `limit` has elapsed since `sent_at`. Call this right after

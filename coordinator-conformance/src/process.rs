@@ -15,13 +15,8 @@ pub(crate) struct Process(Runtime);
 
 impl Process {
     pub(crate) fn start() -> Result<Self, Stop> {
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build();
-        runtime
-            .map(Self)
-            .map_err(|error| violation("a second runtime", error))
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        runtime.map(Self).map_err(|error| violation("a second runtime", error))
     }
 
     /// Polls the future in this runtime's context, so the runtime owns its tasks, timers and

@@ -140,12 +140,7 @@ impl Proxy {
         });
         let (listen_commands, commands) = mpsc::unbounded_channel();
         let task = tokio::spawn(accept_loop(listener, commands, Arc::clone(&network)));
-        Ok(Self {
-            address,
-            network,
-            listen_commands,
-            task,
-        })
+        Ok(Self { address, network, listen_commands, task })
     }
 
     /// Starts a proxy for the host and port in `url`.
@@ -185,18 +180,14 @@ impl Proxy {
     /// Returns the number of bytes forwarded so far.
     pub fn passed(&self, direction: Direction) -> u64 {
         let channels = self.network.channels(direction).into_iter();
-        channels
-            .map(|channel| channel.passed.load(Ordering::Relaxed))
-            .sum()
+        channels.map(|channel| channel.passed.load(Ordering::Relaxed)).sum()
     }
 
     /// Returns the number of writes forwarded so far. Toward the server, this approximates the
     /// number of round trips, because requests that arrive together count as one.
     pub fn writes(&self, direction: Direction) -> u64 {
         let channels = self.network.channels(direction).into_iter();
-        channels
-            .map(|channel| channel.writes.load(Ordering::Relaxed))
-            .sum()
+        channels.map(|channel| channel.writes.load(Ordering::Relaxed)).sum()
     }
 
     /// Resets all connections, and immediately closes new ones until you call [`Proxy::heal`].
@@ -260,9 +251,7 @@ impl Proxy {
     ) -> io::Result<()> {
         let (done, result) = oneshot::channel();
         let wait_for_expiry = || io::Error::other("the proxy has stopped");
-        self.listen_commands
-            .send(command(done))
-            .map_err(|_| wait_for_expiry())?;
+        self.listen_commands.send(command(done)).map_err(|_| wait_for_expiry())?;
         result.await.map_err(|_| wait_for_expiry())?
     }
 
@@ -306,9 +295,7 @@ impl Network {
     }
 
     fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, mpsc::UnboundedSender<CloseCommand>>> {
-        self.connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

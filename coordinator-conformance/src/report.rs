@@ -72,39 +72,31 @@ pub struct Report {
 impl Report {
     /// Returns the failures.
     pub fn failures(&self) -> impl Iterator<Item = &Failure> {
-        self.outcomes
-            .iter()
-            .filter_map(|(_, outcome)| match outcome {
-                Outcome::Failed(failure) => Some(failure),
-                Outcome::Passed | Outcome::Skipped { .. } => None,
-            })
+        self.outcomes.iter().filter_map(|(_, outcome)| match outcome {
+            Outcome::Failed(failure) => Some(failure),
+            Outcome::Passed | Outcome::Skipped { .. } => None,
+        })
     }
 
     /// Returns the name and reason for each skipped check.
     pub fn skipped(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.outcomes
-            .iter()
-            .filter_map(|(check, outcome)| match outcome {
-                Outcome::Skipped { reason } => Some((check.as_str(), reason.as_str())),
-                Outcome::Passed | Outcome::Failed(_) => None,
-            })
+        self.outcomes.iter().filter_map(|(check, outcome)| match outcome {
+            Outcome::Skipped { reason } => Some((check.as_str(), reason.as_str())),
+            Outcome::Passed | Outcome::Failed(_) => None,
+        })
     }
 
     /// Returns the names of the checks that passed.
     pub fn passed(&self) -> impl Iterator<Item = &str> {
-        self.outcomes
-            .iter()
-            .filter_map(|(check, outcome)| match outcome {
-                Outcome::Passed => Some(check.as_str()),
-                Outcome::Skipped { .. } | Outcome::Failed(_) => None,
-            })
+        self.outcomes.iter().filter_map(|(check, outcome)| match outcome {
+            Outcome::Passed => Some(check.as_str()),
+            Outcome::Skipped { .. } | Outcome::Failed(_) => None,
+        })
     }
 
     /// Returns the first failure as an error, for use as a test's return value.
     pub fn into_result(self) -> Result<(), Failure> {
-        self.failures()
-            .next()
-            .map_or(Ok(()), |failure| Err(failure.clone()))
+        self.failures().next().map_or(Ok(()), |failure| Err(failure.clone()))
     }
 }
 
@@ -140,10 +132,7 @@ pub(crate) type Verdict = Result<(), Stop>;
 
 /// Builds a contract violation.
 pub(crate) fn violation(expected: impl Into<String>, seen: impl fmt::Debug) -> Stop {
-    Stop::Fail {
-        expected: expected.into(),
-        seen: format!("{seen:?}"),
-    }
+    Stop::Fail { expected: expected.into(), seen: format!("{seen:?}") }
 }
 
 /// Fails unless `holds` is true.
@@ -152,11 +141,7 @@ pub(crate) fn require(
     expected: impl Into<String>,
     seen: impl fmt::Debug,
 ) -> Result<(), Stop> {
-    if holds {
-        Ok(())
-    } else {
-        Err(violation(expected, seen))
-    }
+    if holds { Ok(()) } else { Err(violation(expected, seen)) }
 }
 
 /// Fails unless `seen` equals `wanted`.

@@ -104,10 +104,7 @@ impl SecondProcess {
             command.env(ADDRESS, address(lab.namespace()));
         }
         let (reader, writer) = io::pipe()?;
-        command
-            .stdin(Stdio::piped())
-            .stdout(writer.try_clone()?)
-            .stderr(writer);
+        command.stdin(Stdio::piped()).stdout(writer.try_clone()?).stderr(writer);
         Ok(Self {
             child: command.spawn()?,
             output: Mutex::new(lines(reader)),
@@ -171,9 +168,8 @@ pub(crate) async fn serve(
     let mut requests = lines(io::stdin());
     print_line(&format!("{RESPONSE_PREFIX}connected"));
     while let Some(line) = requests.recv().await {
-        let request = line
-            .split_once(' ')
-            .and_then(|(word, number)| Some((word, number.parse().ok()?)));
+        let request =
+            line.split_once(' ').and_then(|(word, number)| Some((word, number.parse().ok()?)));
         let (word, number) = request.ok_or_else(|| violation("a word and a number", &line))?;
         match response(word, number).await? {
             Some(number) => print_line(&format!("{RESPONSE_PREFIX}{number}")),

@@ -45,12 +45,8 @@ pub enum Skip {
 
 impl Skip {
     /// The skips to expect from a fixture with no [`Faults`](crate::Faults).
-    pub const NO_FAULTS: [Self; 4] = [
-        Self::NoForget,
-        Self::NoRestart,
-        Self::NoRollBack,
-        Self::NoCut,
-    ];
+    pub const NO_FAULTS: [Self; 4] =
+        [Self::NoForget, Self::NoRestart, Self::NoRollBack, Self::NoCut];
 }
 
 impl fmt::Display for Skip {

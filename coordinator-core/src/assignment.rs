@@ -61,15 +61,7 @@ pub struct Swap {
 impl Swap {
     /// Creates a request to store a keyspace's first document, with an empty `ended` list.
     pub fn new(group: Group, keyspace: Keyspace, token: FencingToken, document: Bytes) -> Self {
-        Self {
-            group,
-            keyspace,
-            expected: None,
-            floor: None,
-            token,
-            ended: Vec::new(),
-            document,
-        }
+        Self { group, keyspace, expected: None, floor: None, token, ended: Vec::new(), document }
     }
 }
 

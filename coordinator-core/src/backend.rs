@@ -48,10 +48,7 @@ pub struct Backend {
 impl Backend {
     /// Creates a backend that has only a bus.
     pub fn from_bus(bus: impl ClusterBus) -> Self {
-        Self {
-            bus: Some(Arc::new(bus)),
-            ..Self::default()
-        }
+        Self { bus: Some(Arc::new(bus)), ..Self::default() }
     }
 
     /// Creates a backend that uses one store for everything except the bus, which is left unset.
@@ -76,10 +73,7 @@ impl Backend {
 
     /// Creates a backend that supports only leases.
     pub fn from_locks(locks: impl LockBackend) -> Self {
-        Self {
-            locks: Some(Arc::new(locks)),
-            ..Self::default()
-        }
+        Self { locks: Some(Arc::new(locks)), ..Self::default() }
     }
 }
 
@@ -89,14 +83,8 @@ impl fmt::Debug for Backend {
             .field("bus", &self.bus.is_some())
             .field("locks", &self.locks.as_ref().map(|part| part.store()))
             .field("members", &self.members.as_ref().map(|part| part.store()))
-            .field(
-                "assignments",
-                &self.assignments.as_ref().map(|part| part.store()),
-            )
-            .field(
-                "checkpoints",
-                &self.checkpoints.as_ref().map(|part| part.store()),
-            )
+            .field("assignments", &self.assignments.as_ref().map(|part| part.store()))
+            .field("checkpoints", &self.checkpoints.as_ref().map(|part| part.store()))
             .field("clock", &self.clock.is_some())
             .field("executor", &self.executor.is_some())
             .field("seed", &self.seed)

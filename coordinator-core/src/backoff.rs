@@ -19,18 +19,12 @@ pub struct Backoff {
 impl Backoff {
     /// Creates a backoff whose upper bound starts at `first` and doubles up to `max`.
     pub const fn new(first: Duration, max: Duration) -> Self {
-        Self {
-            first,
-            max,
-            failures: 0,
-        }
+        Self { first, max, failures: 0 }
     }
 
     /// Records a failure and returns the delay before the next attempt.
     pub fn next(&mut self, random: &mut impl Rng) -> Duration {
-        self.next_without_jitter()
-            .mul_f64(random.random::<f64>())
-            .max(Duration::from_millis(1))
+        self.next_without_jitter().mul_f64(random.random::<f64>()).max(Duration::from_millis(1))
     }
 
     /// Like [`Self::next`], but returns the upper bound itself. Use this if you don't need jitter

@@ -109,11 +109,7 @@ impl Start {
             Self::After(_) => "`Start::After`",
             Self::Oldest => "`Start::Oldest`",
         };
-        Err(BusError::rejected(
-            "subscribe to",
-            Topic::new("*"),
-            NotDurable { given, remedy },
-        ))
+        Err(BusError::rejected("subscribe to", Topic::new("*"), NotDurable { given, remedy }))
     }
 }
 
@@ -160,10 +156,7 @@ impl Frame {
     /// Creates a frame for a message received on a native channel, where the sender is unknown.
     pub fn of_channel(topic: Topic, payload: Bytes) -> Self {
         let (origin, instance) = (MemberId::from(""), Instance::from_bytes([0; 16]));
-        Self {
-            stream: 0,
-            ..Self::new(topic, origin, instance, payload)
-        }
+        Self { stream: 0, ..Self::new(topic, origin, instance, payload) }
     }
 
     /// Creates the first message of stream 1.
@@ -208,13 +201,7 @@ pub struct Gap {
 impl Gap {
     /// Creates a gap of unknown size.
     pub fn new(cause: GapCause) -> Self {
-        Self {
-            topic: None,
-            origin: None,
-            missing: None,
-            range: None,
-            cause,
-        }
+        Self { topic: None, origin: None, missing: None, range: None, cause }
     }
 }
 
@@ -261,11 +248,7 @@ pub struct BadFrame {
 impl BadFrame {
     /// Creates a `BadFrame` with no topic or cursor.
     pub fn new(error: impl Into<String>) -> Self {
-        Self {
-            topic: None,
-            cursor: None,
-            error: error.into(),
-        }
+        Self { topic: None, cursor: None, error: error.into() }
     }
 }
 
@@ -306,11 +289,7 @@ pub struct Capabilities {
 impl Capabilities {
     /// Creates capabilities with no optional features or limits.
     pub const fn new() -> Self {
-        Self {
-            durable: false,
-            inline_limit: None,
-            payload_limit: None,
-        }
+        Self { durable: false, inline_limit: None, payload_limit: None }
     }
 
     /// Marks the bus as durable.

@@ -81,14 +81,7 @@ impl Checkpoint {
         token: FencingToken,
         position: Position,
     ) -> Self {
-        Self {
-            group,
-            keyspace,
-            shard,
-            token,
-            number: 1,
-            position,
-        }
+        Self { group, keyspace, shard, token, number: 1, position }
     }
 
     /// Sets this save's sequence number.
@@ -132,10 +125,7 @@ pub struct CheckpointKeyspaces {
 
 impl FromIterator<Keyspace> for CheckpointKeyspaces {
     fn from_iter<I: IntoIterator<Item = Keyspace>>(names: I) -> Self {
-        Self {
-            names: names.into_iter().collect(),
-            hashed: BTreeSet::new(),
-        }
+        Self { names: names.into_iter().collect(), hashed: BTreeSet::new() }
     }
 }
 
@@ -182,10 +172,7 @@ pub struct StoreTime {
 impl StoreTime {
     /// Creates a reading for a store with no known data loss.
     pub fn new(unix_millis: u64) -> Self {
-        Self {
-            unix_millis,
-            intact_since: None,
-        }
+        Self { unix_millis, intact_since: None }
     }
 
     /// Sets [`Self::intact_since`].

@@ -68,11 +68,7 @@ pub fn work_in(document: &Document) -> impl Iterator<Item = (ShardId, Work)> {
 
 /// The members that pinned work should run on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize),
-    serde(rename_all = "snake_case")
-)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum PinTarget {
     /// The member with this name.
     Member(MemberId),

@@ -169,10 +169,7 @@ impl fmt::Display for Mismatch {
         };
         let stored = describe(self.stored_layout, self.stored_routing, self.stored_items);
         let given = describe(self.given_layout, self.given_routing, self.given_items);
-        write!(
-            f,
-            "the keyspace has {stored}, but this member is configured for {given}"
-        )
+        write!(f, "the keyspace has {stored}, but this member is configured for {given}")
     }
 }
 
@@ -246,10 +243,7 @@ impl Document {
 
     /// Returns a member's index in [`Self::members`].
     pub fn index_of(&self, member_key: &MemberLife) -> Option<MemberIndex> {
-        let at = self
-            .members
-            .iter()
-            .position(|member| member == member_key)?;
+        let at = self.members.iter().position(|member| member == member_key)?;
         MemberIndex::try_from(at).ok()
     }
 
@@ -302,16 +296,10 @@ impl Document {
         require(self.planner.get() < NUMBER_LIMIT, "planner token")?;
         require(self.epoch.get() < NUMBER_LIMIT, "epoch")?;
         require(self.members.len() <= MAX_MEMBERS, "number of members")?;
-        require(
-            all_distinct(self.members.iter()),
-            "an incarnation is listed twice",
-        )?;
+        require(all_distinct(self.members.iter()), "an incarnation is listed twice")?;
         let is_valid =
             |(id, incarnation): &MemberLife| id.check().is_ok() && incarnation.get() < NUMBER_LIMIT;
-        require(
-            self.members.iter().all(is_valid),
-            "invalid member name or incarnation",
-        )?;
+        require(self.members.iter().all(is_valid), "invalid member name or incarnation")?;
         let known = |index: MemberIndex| usize::from(index) < self.members.len();
         for slot in &self.slots {
             require(
@@ -355,10 +343,7 @@ impl Document {
                 )
             }
             Layout::Dense => {
-                require(
-                    self.slots.len() <= MAX_MEMBERS,
-                    "more shards than the member limit",
-                )?;
+                require(self.slots.len() <= MAX_MEMBERS, "more shards than the member limit")?;
                 let owners = self.slots.iter().filter_map(Slot::owner);
                 require(all_distinct(owners), "a member owns two dense shards")?;
                 let mut tokens = self.slots.iter().filter_map(Slot::token);

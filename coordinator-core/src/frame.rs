@@ -142,10 +142,7 @@ impl FeedEvent {
     /// the message is invalid.
     pub fn from_bytes(bytes: Bytes) -> Self {
         match Frame::from_bytes(bytes) {
-            Ok(frame) => Self::Frame {
-                frame,
-                cursor: None,
-            },
+            Ok(frame) => Self::Frame { frame, cursor: None },
             Err(error) => Self::Malformed(BadFrame::new(error.to_string())),
         }
     }
@@ -228,11 +225,7 @@ impl FrameReader {
         let length = usize::try_from(given)
             .ok()
             .filter(|length| (1..=limit).contains(length))
-            .ok_or(FrameError::BadLength {
-                field,
-                given,
-                limit,
-            })?;
+            .ok_or(FrameError::BadLength { field, given, limit })?;
         let bytes = self.take(field, length)?;
         let text = std::str::from_utf8(&bytes).map_err(|_| FrameError::NotText { field })?;
         Ok(text.to_owned())
@@ -292,10 +285,7 @@ mod tests {
         let bytes = golden().to_bytes();
         for length in 0..bytes.len() {
             let error = Frame::from_bytes(bytes.slice(..length)).unwrap_err();
-            assert!(
-                matches!(error, FrameError::Truncated { .. }),
-                "{length}: {error}"
-            );
+            assert!(matches!(error, FrameError::Truncated { .. }), "{length}: {error}");
         }
     }
 
@@ -308,26 +298,11 @@ mod tests {
 
     #[test]
     fn each_corrupt_field_has_its_own_error() {
-        assert_eq!(
-            decode_error(|bytes| bytes[0] = 9),
-            FrameError::UnknownVersion { found: 9 }
-        );
-        assert_eq!(
-            decode_error(|bytes| bytes[1] = 2),
-            FrameError::UnknownKind { found: 2 }
-        );
-        assert_eq!(
-            decode_error(|bytes| bytes[18] = 0),
-            FrameError::Zero { field: "stream" }
-        );
-        assert_eq!(
-            decode_error(|bytes| bytes.push(0)),
-            FrameError::Trailing { count: 1 }
-        );
-        assert_eq!(
-            decode_error(|bytes| bytes[24] = 0xFF),
-            FrameError::NotText { field: "topic" }
-        );
+        assert_eq!(decode_error(|bytes| bytes[0] = 9), FrameError::UnknownVersion { found: 9 });
+        assert_eq!(decode_error(|bytes| bytes[1] = 2), FrameError::UnknownKind { found: 2 });
+        assert_eq!(decode_error(|bytes| bytes[18] = 0), FrameError::Zero { field: "stream" });
+        assert_eq!(decode_error(|bytes| bytes.push(0)), FrameError::Trailing { count: 1 });
+        assert_eq!(decode_error(|bytes| bytes[24] = 0xFF), FrameError::NotText { field: "topic" });
         assert_eq!(
             decode_error(|bytes| drop(bytes.splice(18..19, [0xFF; 10]))),
             FrameError::TooLarge { field: "stream" }
@@ -336,17 +311,11 @@ mod tests {
 
     #[test]
     fn an_empty_or_oversized_name_is_rejected_before_it_is_read() {
-        let error = |given| FrameError::BadLength {
-            field: "topic",
-            given,
-            limit: MAX_SCOPED_BYTES,
-        };
+        let error =
+            |given| FrameError::BadLength { field: "topic", given, limit: MAX_SCOPED_BYTES };
         assert_eq!(decode_error(|bytes| bytes[23] = 0), error(0));
         let huge = [0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 1];
-        assert_eq!(
-            decode_error(|bytes| drop(bytes.splice(23..24, huge))),
-            error(u64::MAX)
-        );
+        assert_eq!(decode_error(|bytes| drop(bytes.splice(23..24, huge))), error(u64::MAX));
     }
 
     #[test]

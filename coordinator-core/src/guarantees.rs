@@ -55,11 +55,7 @@ impl Guarantees {
 
     /// Records that the store provides `guarantee`. `found` describes what the check found.
     pub fn given(mut self, guarantee: Guarantee, found: impl Into<String>) -> Self {
-        let report = GuaranteeReport {
-            given: true,
-            found: found.into(),
-            remedy: String::new(),
-        };
+        let report = GuaranteeReport { given: true, found: found.into(), remedy: String::new() };
         self.0.insert(guarantee, report);
         self
     }
@@ -72,11 +68,7 @@ impl Guarantees {
         found: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
-        let report = GuaranteeReport {
-            given: false,
-            found: found.into(),
-            remedy: remedy.into(),
-        };
+        let report = GuaranteeReport { given: false, found: found.into(), remedy: remedy.into() };
         self.0.insert(guarantee, report);
         self
     }
@@ -100,8 +92,6 @@ impl Guarantees {
 
     /// Iterates over all reports.
     pub fn iter(&self) -> impl Iterator<Item = (Guarantee, &GuaranteeReport)> {
-        self.0
-            .iter()
-            .map(|(guarantee, report)| (*guarantee, report))
+        self.0.iter().map(|(guarantee, report)| (*guarantee, report))
     }
 }

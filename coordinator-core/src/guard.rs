@@ -23,12 +23,7 @@ pub struct Lease {
 impl Lease {
     /// Creates a lease from its parts.
     pub fn new(key: Key, owner: MemberId, token: FencingToken, store: StoreId) -> Self {
-        Self {
-            key,
-            owner,
-            token,
-            store,
-        }
+        Self { key, owner, token, store }
     }
 }
 

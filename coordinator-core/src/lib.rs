@@ -160,16 +160,10 @@ pub mod __private {
 
 use renamed::renamed;
 
-renamed!(
-    assignment::PlannerFence as Lead,
-    "renamed to `PlannerFence`"
-);
+renamed!(assignment::PlannerFence as Lead, "renamed to `PlannerFence`");
 renamed!(guard::LeaseGuard as Held, "renamed to `LeaseGuard`");
 renamed!(guard::ShardGuard as HeldShard, "renamed to `ShardGuard`");
-renamed!(
-    member::HeartbeatOutcome as Beat,
-    "renamed to `HeartbeatOutcome`"
-);
+renamed!(member::HeartbeatOutcome as Beat, "renamed to `HeartbeatOutcome`");
 
 #[deprecated(note = "renamed to `NotDurable`")]
 #[doc(hidden)]

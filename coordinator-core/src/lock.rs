@@ -112,13 +112,7 @@ pub struct Holder {
 impl Holder {
     /// Creates a holder with an unknown expiry time.
     pub fn new(owner: MemberId, instance: Instance, token: FencingToken) -> Self {
-        Self {
-            owner,
-            instance,
-            token,
-            free_in: None,
-            unconfirmed: false,
-        }
+        Self { owner, instance, token, free_in: None, unconfirmed: false }
     }
 
     /// Sets the time left on the lease.
@@ -164,11 +158,7 @@ pub struct LockCapabilities {
 impl LockCapabilities {
     /// Creates capabilities with no optional features.
     pub const fn new() -> Self {
-        Self {
-            wakes: false,
-            fair: false,
-            pauses: false,
-        }
+        Self { wakes: false, fair: false, pauses: false }
     }
 
     /// Declares that the backend wakes waiters.

@@ -24,14 +24,8 @@ pub mod hearing {
         super::failure_detector::FailureDetectorEvent as HearingEvent,
         "renamed to `FailureDetectorEvent`"
     );
-    renamed!(
-        super::failure_detector::MessageKind as Word,
-        "renamed to `MessageKind`"
-    );
-    renamed!(
-        super::failure_detector::PeerStatus as Regard,
-        "renamed to `PeerStatus`"
-    );
+    renamed!(super::failure_detector::MessageKind as Word, "renamed to `MessageKind`");
+    renamed!(super::failure_detector::PeerStatus as Regard, "renamed to `PeerStatus`");
 
     #[deprecated(note = "renamed to `FailureDetector`")]
     pub type Hearing = super::failure_detector::FailureDetector;
@@ -55,10 +49,7 @@ pub mod keeper {
         super::shard_runner::ShardRunnerAction as KeeperAction,
         "renamed to `ShardRunnerAction`"
     );
-    renamed!(
-        super::shard_runner::ShardRunnerEvent as KeeperEvent,
-        "renamed to `ShardRunnerEvent`"
-    );
+    renamed!(super::shard_runner::ShardRunnerEvent as KeeperEvent, "renamed to `ShardRunnerEvent`");
 
     #[deprecated(note = "renamed to `ShardRunner`")]
     pub type Keeper = super::shard_runner::ShardRunner;

@@ -95,15 +95,7 @@ pub struct Join {
 impl Join {
     /// Creates a request with an empty profile and a non-static name.
     pub fn new(group: Group, id: MemberId, instance: Instance, ttl: Duration) -> Self {
-        Self {
-            group,
-            id,
-            instance,
-            fixed: false,
-            ttl,
-            profile: Profile::new(),
-            floor: None,
-        }
+        Self { group, id, instance, fixed: false, ttl, profile: Profile::new(), floor: None }
     }
 }
 
@@ -234,16 +226,12 @@ pub struct Snapshot {
 impl Snapshot {
     /// Iterates over the members that were live when the snapshot was taken.
     pub fn live(&self) -> impl Iterator<Item = &Member> {
-        self.members
-            .iter()
-            .filter(|member| matches!(member.state, MemberState::Live { .. }))
+        self.members.iter().filter(|member| matches!(member.state, MemberState::Live { .. }))
     }
 
     /// Returns the record for the given incarnation.
     pub fn get(&self, id: &MemberId, incarnation: Incarnation) -> Option<&Member> {
-        self.members
-            .iter()
-            .find(|member| member.id == *id && member.incarnation == incarnation)
+        self.members.iter().find(|member| member.id == *id && member.incarnation == incarnation)
     }
 }
 
@@ -263,10 +251,7 @@ pub struct Member {
     /// The TTL.
     #[cfg_attr(
         feature = "serde",
-        serde(
-            rename = "ttl_seconds",
-            serialize_with = "crate::time::serialize_seconds"
-        )
+        serde(rename = "ttl_seconds", serialize_with = "crate::time::serialize_seconds")
     )]
     pub ttl: Duration,
     /// The member's heartbeat sequence number as of the last change to the record. Routine
@@ -295,10 +280,7 @@ impl Member {
             fixed: false,
             ttl,
             beat: 0,
-            state: MemberState::Live {
-                expires_in: ttl,
-                evicted: false,
-            },
+            state: MemberState::Live { expires_in: ttl, evicted: false },
             unconfirmed: false,
             profile: Profile::new(),
             report: Report::new(),
@@ -336,10 +318,7 @@ pub enum MemberState {
         /// How long ago it ended.
         #[cfg_attr(
             feature = "serde",
-            serde(
-                rename = "ago_seconds",
-                serialize_with = "crate::time::serialize_seconds"
-            )
+            serde(rename = "ago_seconds", serialize_with = "crate::time::serialize_seconds")
         )]
         ago: Duration,
         /// Why it ended.
@@ -352,11 +331,7 @@ pub enum MemberState {
 
 /// Why a membership ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize),
-    serde(rename_all = "snake_case")
-)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum EndReason {
     /// The member left.
     Left,

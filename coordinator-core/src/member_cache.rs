@@ -109,10 +109,7 @@ struct CachedGroup {
 impl CachedGroup {
     /// Applies an update unless it is outdated, and returns the whole group.
     fn merge(&mut self, since: Option<&KnownSince>, update: GroupNews) -> Option<Snapshot> {
-        let known = self
-            .state
-            .as_ref()
-            .filter(|(identity, _)| *identity == update.memory);
+        let known = self.state.as_ref().filter(|(identity, _)| *identity == update.memory);
         let known = known.map(|(_, versions)| *versions);
         let has = |versions| known.is_some_and(|known| covers(known, versions));
         if !update.is_whole && !since.is_some_and(|(_, versions)| has(*versions)) {
@@ -134,10 +131,7 @@ impl CachedGroup {
         }
         let records = self.records.values();
         let snapshot = Snapshot {
-            versions: self
-                .state
-                .as_ref()
-                .map_or_else(Versions::default, |(_, versions)| *versions),
+            versions: self.state.as_ref().map_or_else(Versions::default, |(_, versions)| *versions),
             members: records
                 .map(|(member, at)| as_of_now(member, *at, update.now, update.first_expiry))
                 .collect(),
@@ -165,8 +159,7 @@ impl CachedGroup {
             return false;
         }
         let records = update.lives.iter().cloned();
-        self.records
-            .extend(records.map(|(member, at)| (key(&member), (member, at))));
+        self.records.extend(records.map(|(member, at)| (key(&member), (member, at))));
         let ended =
             |(member, _): &&(Member, u64)| matches!(member.state, MemberState::Ended { .. });
         let unended = self.records.len() - self.records.values().filter(ended).count();
@@ -217,10 +210,7 @@ mod tests {
     const SECOND: u64 = 1_000_000;
 
     fn versions(members: u64, reports: u64) -> Versions {
-        Versions {
-            members: Version::new(members),
-            reports: Version::new(reports),
-        }
+        Versions { members: Version::new(members), reports: Version::new(reports) }
     }
 
     fn member(name: &str) -> Member {
@@ -230,11 +220,8 @@ mod tests {
 
     fn ended(name: &str) -> Member {
         let mut member = member(name);
-        member.state = MemberState::Ended {
-            ago: Duration::ZERO,
-            reason: EndReason::Left,
-            flaps: 0,
-        };
+        member.state =
+            MemberState::Ended { ago: Duration::ZERO, reason: EndReason::Left, flaps: 0 };
         member
     }
 
@@ -253,35 +240,24 @@ mod tests {
             is_whole,
             now: now * SECOND,
             first_expiry: (now + 4) * SECOND,
-            lives: records
-                .into_iter()
-                .map(|(member, at)| (member, at * SECOND))
-                .collect(),
+            lives: records.into_iter().map(|(member, at)| (member, at * SECOND)).collect(),
         }
     }
 
     /// Returns each member's name and seconds until expiry. A negative number indicates how long
     /// ago the membership ended.
     fn seen(snapshot: Option<Snapshot>) -> Vec<(String, i64)> {
-        let members = snapshot
-            .expect("the update should apply")
-            .members
-            .into_iter();
+        let members = snapshot.expect("the update should apply").members.into_iter();
         let seconds = |member: &Member| match member.state {
             MemberState::Live { expires_in, .. } => expires_in.as_secs().cast_signed(),
             MemberState::Due => 0,
             MemberState::Ended { ago, .. } => -ago.as_secs().cast_signed(),
         };
-        members
-            .map(|member| (member.id.to_string(), seconds(&member)))
-            .collect()
+        members.map(|member| (member.id.to_string(), seconds(&member))).collect()
     }
 
     fn of(expected: &[(&str, i64)]) -> Vec<(String, i64)> {
-        expected
-            .iter()
-            .map(|(name, seconds)| ((*name).to_owned(), *seconds))
-            .collect()
+        expected.iter().map(|(name, seconds)| ((*name).to_owned(), *seconds)).collect()
     }
 
     /// G8.
@@ -296,34 +272,23 @@ mod tests {
         assert_eq!(since, Some(("m".into(), versions(7, 3))));
         // `a` is unchanged, so it can't expire before `first_expiry`.
         let changed = vec![(ended("b"), 18), (member("c"), 30)];
-        let next = known.merge(
-            since.as_ref(),
-            update(versions(9, 3), false, 20, changed, 2),
-        );
+        let next = known.merge(since.as_ref(), update(versions(9, 3), false, 20, changed, 2));
         assert_eq!(seen(next), of(&[("a", 4), ("b", -2), ("c", 10)]));
         // `c` has exceeded its TTL but has no tombstone yet.
         let mut due = member("c");
         due.state = MemberState::Due;
         let since = known.state.clone();
-        let next = known.merge(
-            since.as_ref(),
-            update(versions(9, 3), false, 31, vec![(due, 30)], 2),
-        );
+        let next =
+            known.merge(since.as_ref(), update(versions(9, 3), false, 31, vec![(due, 30)], 2));
         assert_eq!(seen(next), of(&[("a", 4), ("b", -13), ("c", 0)]));
     }
 
     #[test]
     fn an_out_of_order_update_is_ignored() {
         let mut known = CachedGroup::default();
-        known.merge(
-            None,
-            update(versions(1, 1), true, 10, vec![(member("a"), 20)], 1),
-        );
+        known.merge(None, update(versions(1, 1), true, 10, vec![(member("a"), 20)], 1));
         let since = known.state.clone();
-        known.merge(
-            since.as_ref(),
-            update(versions(3, 1), false, 12, vec![(ended("a"), 12)], 0),
-        );
+        known.merge(since.as_ref(), update(versions(3, 1), false, 12, vec![(ended("a"), 12)], 0));
         let late = update(versions(2, 1), false, 11, vec![(member("a"), 21)], 1);
         assert_eq!(seen(known.merge(since.as_ref(), late)), of(&[("a", 0)]));
         assert_eq!(known.state.clone(), Some(("m".into(), versions(3, 1))));
@@ -357,10 +322,7 @@ mod tests {
         assert_eq!(known.merge(since.as_ref(), less), None);
         assert_eq!(known.state, None, "a full update should be required");
         // The same applies if the whole group was deleted.
-        known.merge(
-            None,
-            update(versions(8, 3), true, 12, vec![(member("a"), 19)], 1),
-        );
+        known.merge(None, update(versions(8, 3), true, 12, vec![(member("a"), 19)], 1));
         let empty = update(Versions::default(), true, 13, Vec::new(), 0);
         assert_eq!(seen(known.merge(None, empty)), of(&[]));
     }
@@ -373,15 +335,8 @@ mod tests {
         let many = known.merge(None, update(versions(1, 1), true, 11, left.collect(), 0));
         assert_eq!(seen(many).len(), 300);
         let since = known.state.clone();
-        known.merge(
-            since.as_ref(),
-            update(versions(1, 1), false, 9_000, Vec::new(), 0),
-        );
-        assert_eq!(
-            known.state.clone(),
-            None,
-            "a full update should be required"
-        );
+        known.merge(since.as_ref(), update(versions(1, 1), false, 9_000, Vec::new(), 0));
+        assert_eq!(known.state.clone(), None, "a full update should be required");
     }
 
     /// Tombstones referenced by a document are retained longer, and appear in every full update.

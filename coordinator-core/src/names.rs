@@ -39,11 +39,7 @@ pub fn check_name(what: &'static str, name: &str) -> Result<(), BadName> {
     match name.len() {
         0 => Err(BadName::Empty { what }),
         1..=MAX_NAME_BYTES => Ok(()),
-        given => Err(BadName::TooLong {
-            what,
-            given,
-            start: name.chars().take(24).collect(),
-        }),
+        given => Err(BadName::TooLong { what, given, start: name.chars().take(24).collect() }),
     }
 }
 
@@ -158,16 +154,10 @@ mod tests {
 
     #[test]
     fn a_name_must_be_1_to_512_bytes() {
-        assert_eq!(
-            Group::from("").check(),
-            Err(BadName::Empty { what: "group" })
-        );
+        assert_eq!(Group::from("").check(), Err(BadName::Empty { what: "group" }));
         assert_eq!(Group::from("x".repeat(512)).check(), Ok(()));
         let error = MemberId::from("é".repeat(257)).check().unwrap_err();
-        assert!(
-            error.to_string().contains("is 514 bytes; the limit is 512"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("is 514 bytes; the limit is 512"), "{error}");
     }
 
     #[test]

@@ -167,10 +167,7 @@ mod tests {
 
     #[test]
     fn numbers_stay_exactly_representable_in_json_and_lua() {
-        assert_eq!(
-            next_number(Some(NUMBER_LIMIT - 2), 1, None),
-            Some(NUMBER_LIMIT - 1)
-        );
+        assert_eq!(next_number(Some(NUMBER_LIMIT - 2), 1, None), Some(NUMBER_LIMIT - 1));
         assert_eq!(next_number(Some(NUMBER_LIMIT - 1), 1, None), None);
     }
 }

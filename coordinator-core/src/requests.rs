@@ -54,11 +54,7 @@ pub fn check_ttl(given: Duration, max: Duration) -> Result<(), BadTtl> {
     if (MIN_TTL..=max).contains(&given) {
         return Ok(());
     }
-    Err(BadTtl::Ttl {
-        given,
-        least: MIN_TTL,
-        most: max,
-    })
+    Err(BadTtl::Ttl { given, least: MIN_TTL, most: max })
 }
 
 /// Checks the names of a member and its group.
@@ -213,9 +209,7 @@ mod tests {
         assert_eq!(swap(given), Err(BadRequest::Document { given }));
         let profile = |bytes| {
             let mut profile = Profile::new();
-            profile
-                .metadata
-                .insert("a".to_owned(), "x".repeat(bytes - 1));
+            profile.metadata.insert("a".to_owned(), "x".repeat(bytes - 1));
             profile.check()
         };
         let given = MAX_METADATA_BYTES + 1;

@@ -19,11 +19,7 @@ pub struct StoreStatus {
 impl StoreStatus {
     /// Creates the status of a store that isn't quarantined or promised to be lossless.
     pub const fn new(max_ttl: Duration) -> Self {
-        Self {
-            max_ttl,
-            lossless: false,
-            quarantine: None,
-        }
+        Self { max_ttl, lossless: false, quarantine: None }
     }
 }
 
@@ -76,15 +72,10 @@ impl QuarantineCause {
     /// The inverse of [`as_str`](Self::as_str). A name from a newer version gives
     /// [`Unknown`](Self::Unknown).
     pub fn from_name(name: &str) -> Self {
-        [
-            Self::Empty,
-            Self::ServerChanged,
-            Self::WritesLost,
-            Self::Restored,
-        ]
-        .into_iter()
-        .find(|cause| cause.as_str() == name)
-        .unwrap_or(Self::Unknown)
+        [Self::Empty, Self::ServerChanged, Self::WritesLost, Self::Restored]
+            .into_iter()
+            .find(|cause| cause.as_str() == name)
+            .unwrap_or(Self::Unknown)
     }
 }
 

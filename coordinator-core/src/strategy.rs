@@ -30,12 +30,7 @@ pub struct Candidate<'a> {
 impl<'a> Candidate<'a> {
     /// Creates a candidate with weight 1 and no zone that can receive shards.
     pub const fn new(id: &'a str) -> Self {
-        Self {
-            id,
-            weight: 1,
-            zone: None,
-            receives: true,
-        }
+        Self { id, weight: 1, zone: None, receives: true }
     }
 
     /// Sets the weight.
@@ -72,17 +67,12 @@ pub struct PlacementInput<'a> {
 impl<'a> PlacementInput<'a> {
     /// Creates the input for `held.len()` shards. The candidates must be sorted by id.
     pub const fn new(candidates: &'a [Candidate<'a>], held: &'a [Option<MemberIndex>]) -> Self {
-        Self {
-            candidates,
-            held,
-            pinned: &[],
-        }
+        Self { candidates, held, pinned: &[] }
     }
 
     /// Returns the holder's index if it is in range.
     fn holder(&self, held: Option<MemberIndex>) -> Option<usize> {
-        held.map(usize::from)
-            .filter(|at| *at < self.candidates.len())
+        held.map(usize::from).filter(|at| *at < self.candidates.len())
     }
 }
 

@@ -39,11 +39,7 @@ enum TopicName {
 impl<T> Topic<T> {
     /// Creates a topic with a static name.
     pub const fn new(name: &'static str) -> Self {
-        Self {
-            name: TopicName::Static(name),
-            is_channel: false,
-            payload: PhantomData,
-        }
+        Self { name: TopicName::Static(name), is_channel: false, payload: PhantomData }
     }
 
     /// Creates a topic for one of the store's native channels (`NOTIFY` in Postgres, `PUBLISH` in
@@ -52,19 +48,12 @@ impl<T> Topic<T> {
     /// Channels aren't scoped to a group. Their messages have no sequence numbers, so only losses
     /// caused by a disconnect can be reported.
     pub const fn channel(name: &'static str) -> Self {
-        Self {
-            name: TopicName::Static(name),
-            is_channel: true,
-            payload: PhantomData,
-        }
+        Self { name: TopicName::Static(name), is_channel: true, payload: PhantomData }
     }
 
     /// Like [`Self::channel`], but with a name built at run time.
     pub fn channel_named(name: impl Into<String>) -> Self {
-        Self {
-            is_channel: true,
-            ..Self::named(name)
-        }
+        Self { is_channel: true, ..Self::named(name) }
     }
 
     /// Returns whether this is a native channel.
@@ -91,11 +80,7 @@ impl<T> Topic<T> {
 
     /// Returns the same topic with raw bytes as its payload type.
     pub fn untyped(&self) -> Topic {
-        Topic {
-            name: self.name.clone(),
-            is_channel: self.is_channel,
-            payload: PhantomData,
-        }
+        Topic { name: self.name.clone(), is_channel: self.is_channel, payload: PhantomData }
     }
 
     /// Checks that the name is between 1 and 512 bytes long.
@@ -106,11 +91,7 @@ impl<T> Topic<T> {
 
 impl<T> Clone for Topic<T> {
     fn clone(&self) -> Self {
-        Self {
-            name: self.name.clone(),
-            is_channel: self.is_channel,
-            payload: PhantomData,
-        }
+        Self { name: self.name.clone(), is_channel: self.is_channel, payload: PhantomData }
     }
 }
 

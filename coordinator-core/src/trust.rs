@@ -63,27 +63,14 @@ impl LeaseTiming {
         let margin = margin.unwrap_or((ttl / 10).max(MIN_MARGIN));
         let limit = limit.min(HIGHEST_LIMIT);
         if !(MIN_TTL..=limit).contains(&ttl) {
-            return Err(BadTtl::Ttl {
-                given: ttl,
-                least: MIN_TTL,
-                most: limit,
-            });
+            return Err(BadTtl::Ttl { given: ttl, least: MIN_TTL, most: limit });
         }
         let least = ttl * 2 / RATE + Duration::from_millis(10);
         let most = ttl / 2;
         if !(least..=most).contains(&margin) {
-            return Err(BadTtl::Margin {
-                given: margin,
-                ttl,
-                least,
-                most,
-            });
+            return Err(BadTtl::Margin { given: margin, ttl, least, most });
         }
-        Ok(Self {
-            ttl,
-            margin,
-            stops_early: false,
-        })
+        Ok(Self { ttl, margin, stops_early: false })
     }
 
     /// Returns the timing for a holder that begins to stop its work 20% of the TTL before the trust
@@ -97,11 +84,7 @@ impl LeaseTiming {
 
     /// Returns how long before the end of the trust window the holder begins to stop its work.
     pub fn stop_lead(&self) -> Duration {
-        if self.stops_early {
-            self.ttl / 5
-        } else {
-            Duration::ZERO
-        }
+        if self.stops_early { self.ttl / 5 } else { Duration::ZERO }
     }
 
     /// Returns how long the store keeps the lease.
@@ -177,11 +160,7 @@ impl LeaseTiming {
     /// Returns when a renewal's [exclusive time](Self::exclusive_time) ends. It has none if the work
     /// would stop by then.
     pub(crate) fn exclusive_until(&self, sent_at: Moment, time: Duration, until: Moment) -> Moment {
-        if sent_at + time + self.stop_lead() < until {
-            sent_at + time
-        } else {
-            sent_at
-        }
+        if sent_at + time + self.stop_lead() < until { sent_at + time } else { sent_at }
     }
 
     /// Returns `ttl / divisor`, but at most `limit`.
@@ -220,11 +199,7 @@ impl LeaseTiming {
 
 impl Default for LeaseTiming {
     fn default() -> Self {
-        Self {
-            ttl: DEFAULT_TTL,
-            margin: DEFAULT_TTL / 10,
-            stops_early: false,
-        }
+        Self { ttl: DEFAULT_TTL, margin: DEFAULT_TTL / 10, stops_early: false }
     }
 }
 

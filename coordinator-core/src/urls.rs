@@ -72,8 +72,7 @@ fn redact_location(scheme: &str, rest: &str) -> String {
 
 /// Splits a URL at `://`. Returns `None` for a `key=value` string, whose password may contain that.
 pub fn split_scheme(url: &str) -> Option<(&str, &str)> {
-    url.split_once("://")
-        .filter(|(scheme, _)| !scheme.contains(['=', '@']))
+    url.split_once("://").filter(|(scheme, _)| !scheme.contains(['=', '@']))
 }
 
 /// Returns the reason to give for any invalid parameter if the URL's query could be the rest of an
@@ -121,9 +120,8 @@ pub fn end_of_login(rest: &str) -> Option<usize> {
 /// `a:5432,b/db?user=me@tenant`.
 fn is_host_list(rest: &str) -> bool {
     let before = rest.split('@').next().unwrap_or_default();
-    let parameter = before
-        .split_once('?')
-        .and_then(|(_, query)| query.rsplit('&').next()?.split_once('='));
+    let parameter =
+        before.split_once('?').and_then(|(_, query)| query.rsplit('&').next()?.split_once('='));
     !has_invalid_port(rest) && parameter.is_some_and(|(name, _)| TEXT_PARAMETERS.contains(&name))
 }
 
@@ -206,23 +204,14 @@ mod tests {
             ("postgres://me:secret@h/db", "postgres://me:***@h/db"),
             ("postgres://me:s@secret@h/db", "postgres://me:***@h/db"),
             ("postgres://me:s?secret@h/db", "postgres://me:***@h/db"),
-            (
-                "postgres://h/db?user=a&password=secret",
-                "postgres://h/db?user=a&password=***",
-            ),
-            (
-                "postgres://h/db?PassWord=secret&sslmode=require",
-                "postgres://h/db?PassWord=***",
-            ),
+            ("postgres://h/db?user=a&password=secret", "postgres://h/db?user=a&password=***"),
+            ("postgres://h/db?PassWord=secret&sslmode=require", "postgres://h/db?PassWord=***"),
             ("host=h password='my s@cret' user=a", "host=h password=***"),
             (
                 "redis-sentinel://h/main?sentinel_password=secret",
                 "redis-sentinel://h/main?sentinel_password=***",
             ),
-            (
-                "host = h password = 'secret' user=a",
-                "host = h password =***",
-            ),
+            ("host = h password = 'secret' user=a", "host = h password =***"),
             ("postgres://me:s?cr=et@h/db", "postgres://me:***@h/db"),
             ("postgres://me:a/b?c@h/db", "postgres://me:***@h/db"),
             ("postgres://me:s@ec/ret@h/db", "postgres://me:***@h/db"),
@@ -237,29 +226,17 @@ mod tests {
             ("postgres://h:?password=se@cret", "postgres://h:***@***"),
             ("redis://h?pass=se://c?ret@", "redis://h?pass=***@***"),
             ("postgres://me:12,ab?c=secret@h", "postgres://me:***@h"),
-            (
-                "postgres://me:secret@h/db?application_name=web@prod",
-                "postgres://me:***@***",
-            ),
+            ("postgres://me:secret@h/db?application_name=web@prod", "postgres://me:***@***"),
             ("redis://secret@h", "redis://***@h"),
             ("redis://h?pass=secret", "redis://h?pass=***"),
-            (
-                "postgres://h?pass%77ord=secret",
-                "postgres://h?pass%77ord=***",
-            ),
+            ("postgres://h?pass%77ord=secret", "postgres://h?pass%77ord=***"),
             (r#"mysql://h?ssl={"passphrase":"s"}"#, "mysql://h?ssl=***"),
             ("mysql://h?ssl=%7B%22key%22:%22s%22%7D", "mysql://h?ssl=***"),
             ("redis://h?auth=secret", "redis://h?auth=***"),
-            (
-                "postgres://h/db?user=a&pwd=secret",
-                "postgres://h/db?user=a&pwd=***",
-            ),
+            ("postgres://h/db?user=a&pwd=secret", "postgres://h/db?user=a&pwd=***"),
             ("me:secret@h:5432/db", "me:***@h:5432/db"),
             ("URL=postgres://me:secret@h/db", "URL=postgres:***"),
-            (
-                "host=h;user=a;password=s@cret",
-                "host=h;user=a;password=***",
-            ),
+            ("host=h;user=a;password=s@cret", "host=h;user=a;password=***"),
         ] {
             assert_eq!(without_passwords(url), shown);
         }
@@ -282,10 +259,7 @@ mod tests {
     #[test]
     fn only_a_well_formed_scheme_is_shown_of_a_setting_that_did_not_parse() {
         for (setting, shown) in [
-            (
-                "prisma+postgres://h/?api_key=secret",
-                "prisma+postgres://***",
-            ),
+            ("prisma+postgres://h/?api_key=secret", "prisma+postgres://***"),
             (r#"{"password":"secret","url":"redis://h"}"#, "***"),
             ("redis-cli -a secret -u redis://h", "***"),
             ("se:cret", "***"),

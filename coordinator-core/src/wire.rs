@@ -242,10 +242,8 @@ impl<'a> Reader<'a> {
         field: &'static str,
         length: usize,
     ) -> Result<&'a [u8], WireError> {
-        let (taken, rest) = self
-            .rest
-            .split_at_checked(length)
-            .ok_or(WireError::Truncated { field })?;
+        let (taken, rest) =
+            self.rest.split_at_checked(length).ok_or(WireError::Truncated { field })?;
         self.rest = rest;
         Ok(taken)
     }
@@ -286,10 +284,7 @@ mod tests {
         later.text("news");
         assert_eq!(read(&later.finish(), 1), Ok((300, "hi".to_owned())));
         let other = message(2, 2).finish();
-        let rejected = WireError::UnknownVersion {
-            oldest: 2,
-            known: 1,
-        };
+        let rejected = WireError::UnknownVersion { oldest: 2, known: 1 };
         assert_eq!(read(&other, 1), Err(rejected));
         assert_eq!(read(&message(1, 1).finish(), 2).map(|(n, _)| n), Ok(300));
     }
@@ -297,20 +292,14 @@ mod tests {
     #[test]
     fn each_corrupt_field_has_its_own_error() {
         let malformed = |field| Err(WireError::Malformed { field });
-        assert_eq!(
-            read(b"\x01\x01\xac", 1),
-            Err(WireError::Truncated { field: "number" })
-        );
+        assert_eq!(read(b"\x01\x01\xac", 1), Err(WireError::Truncated { field: "number" }));
         assert_eq!(read(b"\x01\x02\x00\x01a", 1), malformed("version"));
         assert_eq!(read(b"\x01\x00\x00\x01a", 1), malformed("version"));
         assert_eq!(read(b"\x01\x01\xff\x7f\x01a", 1), malformed("number"));
         assert_eq!(read(b"\x01\x01\x80\x00\x01a", 1), malformed("number"));
         assert_eq!(read(b"\x01\x01\x00\x00", 1), malformed("text"));
         assert_eq!(read(b"\x01\x01\x00\x01\xff", 1), malformed("text"));
-        assert_eq!(
-            read(b"\x01\x01\x00\x01ab", 1),
-            Err(WireError::Trailing { count: 1 })
-        );
+        assert_eq!(read(b"\x01\x01\x00\x01ab", 1), Err(WireError::Trailing { count: 1 }));
     }
 
     proptest! {

@@ -36,19 +36,12 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(connection: Connection, namespace: String) -> Self {
-        Self {
-            connection,
-            namespace,
-            lanes: Lanes::new(),
-        }
+        Self { connection, namespace, lanes: Lanes::new() }
     }
 
     /// Returns the path of the namespace's Leases.
     pub(crate) fn leases(&self) -> String {
-        format!(
-            "/apis/coordination.k8s.io/v1/namespaces/{}/leases",
-            self.namespace
-        )
+        format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases", self.namespace)
     }
 
     /// Returns the response, or `None` if the Lease doesn't exist or a precondition failed.
@@ -64,27 +57,19 @@ impl Api {
         };
         let parsed = serde_json::from_slice(&self.read(response).await?);
         parsed.map(Some).map_err(|error| {
-            format!(
-                "unexpected response from {}: {error}",
-                self.connection.server
-            )
-            .into()
+            format!("unexpected response from {}: {error}", self.connection.server).into()
         })
     }
 
     /// Reads a collection or another resource that always exists.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, BoxError> {
-        let found = self
-            .call(&self.lanes.lists, Method::GET, path, Bytes::new())
-            .await?;
+        let found = self.call(&self.lanes.lists, Method::GET, path, Bytes::new()).await?;
         found.ok_or_else(|| self.not_served(path))
     }
 
     /// Opens a streaming response, which doesn't count as a request in flight.
     pub(crate) async fn stream(&self, path: &str) -> Result<Body, BoxError> {
-        let found = self
-            .send(&self.lanes.lists, Method::GET, path, Bytes::new())
-            .await?;
+        let found = self.send(&self.lanes.lists, Method::GET, path, Bytes::new()).await?;
         found.map(|it| it.0).ok_or_else(|| self.not_served(path))
     }
 
@@ -114,7 +99,7 @@ impl Api {
                 }
                 _ if method != Method::GET && copies.load(Ordering::Relaxed) > 1 => {
                     return Err(
-                        "the client retried a write that may already have been applied".into(),
+                        "the client retried a write that may already have been applied".into()
                     );
                 }
                 failed => failed?,
@@ -142,9 +127,7 @@ impl Api {
     ) -> Option<Result<Response<Body>, BoxError>> {
         let is_write = request.method() != Method::GET;
         let (deadlines, sent_at) = (lane.deadlines(is_write), Instant::now());
-        let sent = self
-            .connection
-            .send_unless_lost(request, deadlines, || self.probe());
+        let sent = self.connection.send_unless_lost(request, deadlines, || self.probe());
         let response = sent.await;
         // A request that was given up also raises the patience, in case it was only slow.
         lane.record(is_write, sent_at.elapsed().min(deadlines.fail_after));
@@ -228,10 +211,7 @@ fn request(method: &Method, path: &str) -> Builder {
         .uri(path)
         .header(ACCEPT, "application/json")
         .header(CONTENT_TYPE, "application/json")
-        .header(
-            USER_AGENT,
-            concat!("coordinator/", env!("CARGO_PKG_VERSION")),
-        )
+        .header(USER_AGENT, concat!("coordinator/", env!("CARGO_PKG_VERSION")))
 }
 
 fn retry_after(response: &Response<Body>) -> Option<Duration> {

@@ -113,10 +113,8 @@ impl KubernetesBackend {
         let saves_per_second = config.saves_per_second()?;
         let (namespace, prefix) = (api.namespace.clone(), config.prefix.clone());
         let names = Arc::new(Names::new(&prefix, &config.shared_leases));
-        let (store, identity) = (
-            LeaseStore::new(api.clone(), names.clone()),
-            RecordName::identity(),
-        );
+        let (store, identity) =
+            (LeaseStore::new(api.clone(), names.clone()), RecordName::identity());
         let may_write = async {
             if config.is_read_only {
                 return Ok(());
@@ -187,13 +185,8 @@ impl fmt::Debug for KubernetesBackend {
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, BoxError>>) -> Result<T, ConnectError> {
-    let response = lenient_timeout(REQUEST_TIMEOUT, call)
-        .await
-        .unwrap_or_else(|_| {
-            Err(
-                format!("the Kubernetes API server did not respond within {REQUEST_TIMEOUT:?}")
-                    .into(),
-            )
-        });
+    let response = lenient_timeout(REQUEST_TIMEOUT, call).await.unwrap_or_else(|_| {
+        Err(format!("the Kubernetes API server did not respond within {REQUEST_TIMEOUT:?}").into())
+    });
     response.map_err(ConnectError::from_request)
 }

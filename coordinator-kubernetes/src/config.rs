@@ -173,17 +173,13 @@ impl KubernetesConfig {
     }
 
     fn parse(url: &str) -> UrlResult<Self> {
-        let rest = url
-            .strip_prefix("kubernetes:")
-            .ok_or("it must start with `kubernetes:`")?;
+        let rest = url.strip_prefix("kubernetes:").ok_or("it must start with `kubernetes:`")?;
         let (namespace, query) = rest.split_once('?').unwrap_or((rest, ""));
         let namespace = namespace.trim_matches('/');
         if namespace.contains([':', '@', '/', '.', '=']) {
-            return Err(
-                "use `kubernetes:NAMESPACE?PARAMETERS`; the address and credentials come \
+            return Err("use `kubernetes:NAMESPACE?PARAMETERS`; the address and credentials come \
                         from the kubeconfig or the pod"
-                    .into(),
-            );
+                .into());
         }
         let mut config = Self::new();
         config.namespace = (!namespace.is_empty()).then(|| namespace.to_owned());
@@ -254,18 +250,12 @@ impl KubernetesConfig {
                 "has an invalid name; use up to 253 lowercase letters, digits, `-` and `.`"
             } else if lease.strip_prefix(&self.prefix) == Some("-identity") {
                 "holds the store identity; use another name or prefix"
-            } else if self.shared_leases[..index]
-                .iter()
-                .any(|it| it.0 == *key || it.1 == *lease)
-            {
+            } else if self.shared_leases[..index].iter().any(|it| it.0 == *key || it.1 == *lease) {
                 "conflicts with an earlier `shared_lease`; map each election and Lease only once"
             } else {
                 continue;
             };
-            return Err(ConnectError::BadSetting(format!(
-                "Lease `{}` {problem}",
-                excerpt(lease)
-            )));
+            return Err(ConnectError::BadSetting(format!("Lease `{}` {problem}", excerpt(lease))));
         }
         Ok(())
     }
@@ -294,7 +284,5 @@ pub(crate) fn check_label(setting: &str, value: &str) -> Result<(), ConnectError
 fn is_dns_word(text: &str) -> bool {
     !text.is_empty()
         && text.trim_matches('-') == text
-        && text
-            .bytes()
-            .all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }

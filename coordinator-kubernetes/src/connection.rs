@@ -50,18 +50,14 @@ impl Connection {
                 let (cluster, not_before) = (Cluster::discover(&config)?, Instant::now());
                 let mut connection = Self::new(Session::open(&cluster, None)?);
                 connection.server = format!("{SERVER} at {}", cluster.address());
-                let rebuilder = Arc::new(tokio::sync::Mutex::new(Rebuilder {
-                    cluster,
-                    not_before,
-                }));
+                let rebuilder =
+                    Arc::new(tokio::sync::Mutex::new(Rebuilder { cluster, not_before }));
                 let disconnect = disconnect(connection.current.clone(), rebuilder.clone());
                 tokio::spawn(connection.closer.on_close(disconnect));
                 connection.rebuilder = Some(rebuilder);
                 Ok(connection)
             };
-            spawn_blocking(open)
-                .await
-                .map_err(ConnectError::from_request)?
+            spawn_blocking(open).await.map_err(ConnectError::from_request)?
         })
     }
 
@@ -98,8 +94,7 @@ impl Connection {
     }
 
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        self.send_with(&*self.usable_session().await?, request)
-            .await
+        self.send_with(&*self.usable_session().await?, request).await
     }
 
     /// Like `send`, but returns `None` if the request stays unanswered while `probe` succeeds (T8).
@@ -113,9 +108,7 @@ impl Connection {
             Ok(session) => session,
             Err(error) => return Some(Err(error)),
         };
-        let lost = self
-            .silence
-            .until_lost(deadlines, || session.discard_pool(), probe);
+        let lost = self.silence.until_lost(deadlines, || session.discard_pool(), probe);
         tokio::select! {
             biased;
             response = self.send_with(&session, request) => Some(response),
@@ -164,9 +157,7 @@ impl Connection {
     }
 
     fn is_rebuilding(&self) -> bool {
-        self.rebuilder
-            .as_ref()
-            .is_some_and(|it| it.try_lock().is_err())
+        self.rebuilder.as_ref().is_some_and(|it| it.try_lock().is_err())
     }
 
     /// Replaces the client if possible. This completes even if the caller is canceled, because a

@@ -40,18 +40,10 @@ impl Cluster {
             Err(error) if is_missing(&error) && !is_explicit => (in_cluster()?, None),
             Err(error) => return Err(bad_kubeconfig(&error)),
         };
-        let server = settings
-            .server_uri()?
-            .unwrap_or_else(|| config.cluster_url.clone());
+        let server = settings.server_uri()?.unwrap_or_else(|| config.cluster_url.clone());
         transport::check_security(&config, &server, settings.tls_strict)
             .map_err(ConnectError::BadKubeconfig)?;
-        Ok(Self {
-            config,
-            server,
-            path,
-            context,
-            is_strict: settings.tls_strict,
-        })
+        Ok(Self { config, server, path, context, is_strict: settings.tls_strict })
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -120,12 +112,7 @@ fn read_default() -> Result<Kubeconfig, KubeconfigError> {
 
 fn configured_proxy(file: &Kubeconfig) -> Option<&String> {
     let current = file.current_context.as_ref()?;
-    let context = file
-        .contexts
-        .iter()
-        .find(|it| it.name == *current)?
-        .context
-        .as_ref()?;
+    let context = file.contexts.iter().find(|it| it.name == *current)?.context.as_ref()?;
     let cluster = file.clusters.iter().find(|it| it.name == context.cluster)?;
     cluster.cluster.as_ref()?.proxy_url.as_ref()
 }

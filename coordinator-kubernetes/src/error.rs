@@ -79,10 +79,7 @@ impl ConnectError {
 
     /// Recovers the specific cause of a request that failed while connecting.
     pub(crate) fn from_request(error: impl Into<BoxError>) -> Self {
-        let error = error
-            .into()
-            .downcast()
-            .map_or_else(StoreError::unavailable, |it| *it);
+        let error = error.into().downcast().map_or_else(StoreError::unavailable, |it| *it);
         if let Some(refused) = LoginRefused::find(&error) {
             return Self::LoginRefused(refused.clone());
         }
@@ -110,10 +107,7 @@ pub(crate) fn from_transport(error: &kube::Error, server: &str) -> BoxError {
     if let Some(error) = find(error) {
         return unavailable(login_refused(error));
     }
-    let reason = causes(error)
-        .last()
-        .map(ToString::to_string)
-        .unwrap_or_default();
+    let reason = causes(error).last().map(ToString::to_string).unwrap_or_default();
     if !find(error).is_some_and(hyper_util::client::legacy::Error::is_connect) {
         return format!("lost the connection to {server}: {reason}").into();
     }
@@ -151,10 +145,8 @@ fn find<T: Error + 'static>(error: &kube::Error) -> Option<&T> {
 
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     // `io::Error::source` skips the error that it wraps.
-    iter::successors(Some(error), |&error| {
-        match error.downcast_ref::<io::Error>() {
-            Some(error) => error.get_ref().map(|it| it as &(dyn Error + 'static)),
-            None => error.source(),
-        }
+    iter::successors(Some(error), |&error| match error.downcast_ref::<io::Error>() {
+        Some(error) => error.get_ref().map(|it| it as &(dyn Error + 'static)),
+        None => error.source(),
     })
 }

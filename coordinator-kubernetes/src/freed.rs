@@ -27,10 +27,7 @@ pub(crate) fn label(metadata: &mut ObjectMeta, is_free: bool) {
 pub(crate) fn not_recently() -> String {
     let now = current_period();
     let recent = (0..RECENT_PERIODS).map(|age| now.saturating_sub(age).to_string());
-    format!(
-        "{LABEL}%20notin%20({})",
-        recent.collect::<Vec<_>>().join(",")
-    )
+    format!("{LABEL}%20notin%20({})", recent.collect::<Vec<_>>().join(","))
 }
 
 fn current_period() -> u64 {

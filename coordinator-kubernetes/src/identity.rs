@@ -26,11 +26,7 @@ pub(crate) fn load(
         return parse(issued.chain.as_bytes(), issued.key.as_bytes()).map(Some);
     }
     let chain = user.client_certificate_data.as_deref();
-    let chain = read(
-        "client-certificate",
-        chain,
-        user.client_certificate.as_deref(),
-    )?;
+    let chain = read("client-certificate", chain, user.client_certificate.as_deref())?;
     let key = (user.client_key_data.as_ref()).map(ExposeSecret::expose_secret);
     match (chain, read("client-key", key, user.client_key.as_deref())?) {
         (Some(chain), Some(key)) => parse(&chain, &key).map(Some),
@@ -44,9 +40,7 @@ pub(crate) fn load(
 /// The parser's errors can quote the key, so they are omitted.
 fn parse(chain: &[u8], key: &[u8]) -> Result<Identity, BoxError> {
     let chain = CertificateDer::pem_slice_iter(chain).map(|it| Some(it.ok()?.to_vec()));
-    let chain = chain
-        .collect::<Option<Vec<_>>>()
-        .filter(|it| !it.is_empty());
+    let chain = chain.collect::<Option<Vec<_>>>().filter(|it| !it.is_empty());
     let chain = chain.ok_or("the client certificate is not in PEM format")?;
     let key = PrivateKeyDer::from_pem_slice(key).map(|it| it.secret_der().to_vec());
     let key = key.map_err(|_| "the client key is not an unencrypted key in PEM format")?;

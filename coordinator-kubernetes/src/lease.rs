@@ -27,11 +27,7 @@ const BINARY: &str = "base64:";
 const DEFAULT_SECONDS: u32 = 15;
 
 pub(crate) fn to_entry(mut lease: Lease) -> serde_json::Result<Entry> {
-    let value = lease
-        .metadata
-        .annotations
-        .as_mut()
-        .and_then(|it| it.remove(VALUE));
+    let value = lease.metadata.annotations.as_mut().and_then(|it| it.remove(VALUE));
     lease.metadata.managed_fields = None;
     let revision = Revision(serde_json::to_vec(&lease)?.into());
     let is_foreign = value.is_none() || !is_stamped(&lease);
@@ -102,9 +98,7 @@ fn encode(value: &[u8]) -> String {
 
 /// Passes invalid base64 through, so that the kit reports only this record as corrupt.
 fn decode(text: String) -> Vec<u8> {
-    let binary = text
-        .strip_prefix(BINARY)
-        .and_then(|it| BASE64_STANDARD.decode(it).ok());
+    let binary = text.strip_prefix(BINARY).and_then(|it| BASE64_STANDARD.decode(it).ok());
     binary.unwrap_or_else(|| text.into_bytes())
 }
 
@@ -113,28 +107,21 @@ fn annotation<'a>(lease: &'a Lease, name: &str) -> Option<&'a String> {
 }
 
 fn is_stamped(lease: &Lease) -> bool {
-    lease
-        .spec
-        .as_ref()
-        .is_some_and(|it| annotation(lease, STAMP) == Some(&stamp(it)))
+    lease.spec.as_ref().is_some_and(|it| annotation(lease, STAMP) == Some(&stamp(it)))
 }
 
 fn stamp(spec: &LeaseSpec) -> String {
     format!(
         "{} {} {}",
         spec.lease_transitions.unwrap_or(0),
-        spec.renew_time
-            .as_ref()
-            .map_or(0, |it| it.0.as_microsecond()),
+        spec.renew_time.as_ref().map_or(0, |it| it.0.as_microsecond()),
         spec.holder_identity.as_deref().unwrap_or_default(),
     )
 }
 
 fn holder(spec: LeaseSpec) -> LeaseHolder {
     let name = spec.holder_identity.unwrap_or_default();
-    let seconds = spec
-        .lease_duration_seconds
-        .map_or(DEFAULT_SECONDS, i32::unsigned_abs);
+    let seconds = spec.lease_duration_seconds.map_or(DEFAULT_SECONDS, i32::unsigned_abs);
     let ttl = Duration::from_secs(if name.is_empty() { 0 } else { seconds.into() });
     LeaseHolder { name, ttl }
 }
@@ -152,12 +139,7 @@ mod tests {
     #[test]
     fn only_a_new_holder_or_process_is_a_transition() {
         let (writer, mut lease) = (Writer::new(), Lease::default());
-        let writes = [
-            (&writer, "a"),
-            (&writer, "a"),
-            (&writer, "b"),
-            (&Writer::new(), "b"),
-        ];
+        let writes = [(&writer, "a"), (&writer, "a"), (&writer, "b"), (&Writer::new(), "b")];
         let specs = writes.map(|(writer, name)| write(writer, &mut lease, name));
         assert_eq!(specs[0].acquire_time, specs[1].acquire_time);
         assert_eq!(specs.map(|it| it.lease_transitions.unwrap()), [0, 0, 1, 2]);
@@ -169,20 +151,11 @@ mod tests {
             let mut lease = Lease::default();
             write(&Writer::new(), &mut lease, "a");
             change(lease.spec.as_mut().unwrap());
-            to_entry(lease)
-                .unwrap()
-                .foreign_holder
-                .map(|it| it.ttl.as_secs())
+            to_entry(lease).unwrap().foreign_holder.map(|it| it.ttl.as_secs())
         };
         assert_eq!(foreign_seconds(|_| {}), None);
-        assert_eq!(
-            foreign_seconds(|it| it.holder_identity = Some("b".into())),
-            Some(3)
-        );
-        assert_eq!(
-            foreign_seconds(|it| it.lease_transitions = Some(2)),
-            Some(3)
-        );
+        assert_eq!(foreign_seconds(|it| it.holder_identity = Some("b".into())), Some(3));
+        assert_eq!(foreign_seconds(|it| it.lease_transitions = Some(2)), Some(3));
         assert_eq!(foreign_seconds(|it| it.renew_time = None), Some(3));
         assert_eq!(foreign_seconds(|it| it.holder_identity = None), Some(0));
     }

@@ -21,13 +21,8 @@ pub(crate) struct Names {
 
 impl Names {
     pub(crate) fn new(prefix: &str, shared: &[(Key, String)]) -> Self {
-        let shared = shared
-            .iter()
-            .map(|(key, lease)| (RecordName::of_lease(key), lease.clone()));
-        Self {
-            prefix: prefix.to_owned(),
-            shared: shared.collect(),
-        }
+        let shared = shared.iter().map(|(key, lease)| (RecordName::of_lease(key), lease.clone()));
+        Self { prefix: prefix.to_owned(), shared: shared.collect() }
     }
 
     pub(crate) fn is_shared(&self, record: &RecordName) -> bool {
@@ -39,11 +34,9 @@ impl Names {
         match self.shared.get(record) {
             Some(lease) => lease.clone(),
             None if *record == RecordName::identity() => format!("{prefix}-identity"),
-            None => format!(
-                "{prefix}-{}-{}",
-                readable(record),
-                hash(&format!("{prefix}/{record}"))
-            ),
+            None => {
+                format!("{prefix}-{}-{}", readable(record), hash(&format!("{prefix}/{record}")))
+            }
         }
     }
 
@@ -53,12 +46,7 @@ impl Names {
         if let Some((record, _)) = self.shared.iter().find(|it| it.1 == lease) {
             return Some(record.clone());
         }
-        let record = metadata
-            .annotations
-            .as_ref()?
-            .get(RECORD_ANNOTATION)?
-            .clone()
-            .into();
+        let record = metadata.annotations.as_ref()?.get(RECORD_ANNOTATION)?.clone().into();
         (self.lease(&record) == *lease).then_some(record)
     }
 
@@ -99,10 +87,7 @@ impl Names {
         value: &str,
         includes: impl Fn(&RecordName) -> bool,
     ) -> Vec<String> {
-        let labeled = format!(
-            "labelSelector={PREFIX_LABEL}%3D{},{label}%3D{value}",
-            self.prefix
-        );
+        let labeled = format!("labelSelector={PREFIX_LABEL}%3D{},{label}%3D{value}", self.prefix);
         let shared = self.shared.iter().filter(|it| includes(it.0));
         let shared = shared.map(|it| format!("fieldSelector=metadata.name%3D{}", it.1));
         shared.chain([labeled]).collect()
@@ -119,10 +104,7 @@ fn readable(record: &RecordName) -> String {
         text.push_str(rest);
     }
     let words = text.split(|it: char| !it.is_ascii_alphanumeric());
-    let mut text = words
-        .filter(|it| !it.is_empty())
-        .collect::<Vec<_>>()
-        .join("-");
+    let mut text = words.filter(|it| !it.is_empty()).collect::<Vec<_>>().join("-");
     text.truncate(MAX_READABLE_BYTES);
     text
 }
@@ -141,10 +123,7 @@ mod tests {
 
     #[test]
     fn names_are_readable_and_stable() {
-        assert_eq!(
-            lease("Shop/lock/é_1"),
-            "app-lease-shop-lock-1-768dc61d598e479bced3"
-        );
+        assert_eq!(lease("Shop/lock/é_1"), "app-lease-shop-lock-1-768dc61d598e479bced3");
     }
 
     #[test]

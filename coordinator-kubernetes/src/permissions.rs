@@ -14,20 +14,15 @@ use crate::lease::Writer;
 use crate::names::Names;
 
 pub(crate) async fn check_writes(api: &Api, names: &Names) -> Result<(), BoxError> {
-    let (record, mut lease) = (
-        RecordName::from("probe.permissions".to_owned()),
-        Lease::default(),
-    );
+    let (record, mut lease) = (RecordName::from("probe.permissions".to_owned()), Lease::default());
     names.apply(&record, &mut lease.metadata);
     Writer::new().write(&mut lease, &[], None);
     let new = serde_json::to_vec(&lease)?;
     // Without a UID, the API server would treat the update of a missing Lease as a creation.
     lease.metadata.uid = Some("permission-check".to_owned());
     lease.metadata.resource_version = Some("1".to_owned());
-    let (changed, options) = (
-        serde_json::to_vec(&lease)?,
-        serde_json::to_vec(&json!({ "dryRun": ["All"] }))?,
-    );
+    let (changed, options) =
+        (serde_json::to_vec(&lease)?, serde_json::to_vec(&json!({ "dryRun": ["All"] }))?);
     let path = format!("{}/{}", api.leases(), names.lease(&record));
     let (delete, update, create) = join3(
         dry_run(api, Method::DELETE, &path, options),

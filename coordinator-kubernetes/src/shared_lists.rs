@@ -40,9 +40,7 @@ impl SharedLists {
         let send = async {
             let turn = Turn::wait(&queue).await;
             // The request has its own task, so that canceling this call doesn't affect the others.
-            runtime()
-                .spawn(turn.send(request).in_current_span())
-                .await?
+            runtime().spawn(turn.send(request).in_current_span()).await?
         };
         let listing = tokio::select! {
             biased;
@@ -55,10 +53,7 @@ impl SharedLists {
     fn queue(&self, folder: &str) -> Arc<Mutex<Queue>> {
         let mut queues = self.0.lock();
         queues.retain(|_, it| it.strong_count() > 0);
-        let queue = queues
-            .get(folder)
-            .and_then(Weak::upgrade)
-            .unwrap_or_default();
+        let queue = queues.get(folder).and_then(Weak::upgrade).unwrap_or_default();
         queues.insert(folder.to_owned(), Arc::downgrade(&queue));
         queue
     }
@@ -110,10 +105,8 @@ struct Turn {
 
 impl Turn {
     async fn wait(queue: &Arc<Mutex<Queue>>) -> Self {
-        let (failure_limit, wait_limit) = (
-            queue.lock().failures + MAX_FAILURES,
-            Instant::now() + MAX_WAIT,
-        );
+        let (failure_limit, wait_limit) =
+            (queue.lock().failures + MAX_FAILURES, Instant::now() + MAX_WAIT);
         loop {
             let (sent, until) = {
                 let mut state = queue.lock();
@@ -142,11 +135,7 @@ impl Turn {
             callers: callers.clone(),
             running,
         });
-        Self {
-            queue: queue.clone(),
-            callers,
-            _running: receiver,
-        }
+        Self { queue: queue.clone(), callers, _running: receiver }
     }
 
     /// Runs the request for as long as any of its callers is waiting.

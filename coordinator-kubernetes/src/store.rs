@@ -36,12 +36,7 @@ pub(crate) struct LeaseStore {
 
 impl LeaseStore {
     pub(crate) fn new(api: Arc<Api>, names: Arc<Names>) -> Self {
-        Self {
-            api,
-            names,
-            writer: Writer::new(),
-            lists: SharedLists::default(),
-        }
+        Self { api, names, writer: Writer::new(), lists: SharedLists::default() }
     }
 
     fn path(&self, name: &RecordName) -> String {
@@ -80,13 +75,11 @@ impl LeaseStore {
         };
         let (listing, version) = select(&self.api, &self.names, &listed).await?;
         let watch = Watch::open(self.api.clone(), selector, version).await?;
-        let changes = stream::try_unfold(
-            (watch, self.names.clone()),
-            |(mut watch, names)| async move {
+        let changes =
+            stream::try_unfold((watch, self.names.clone()), |(mut watch, names)| async move {
                 let change = next_change(&mut watch, &names).await;
                 change.map(|change| change.zip(Some((watch, names))))
-            },
-        );
+            });
         Ok((listing, changes.boxed()))
     }
 }
@@ -95,10 +88,7 @@ impl LeaseStore {
 impl ClocklessStore for LeaseStore {
     async fn load(&self, name: &RecordName) -> Result<Option<Entry>, BoxError> {
         let (lane, path) = (self.lane(name, &Method::GET), self.path(name));
-        let lease = self
-            .api
-            .call(lane, Method::GET, &path, Bytes::new())
-            .await?;
+        let lease = self.api.call(lane, Method::GET, &path, Bytes::new()).await?;
         Ok(lease.map(to_entry).transpose()?)
     }
 
@@ -115,17 +105,11 @@ impl ClocklessStore for LeaseStore {
             // runtime would block the others.
             return request.await;
         }
-        self.lists
-            .list(folder, || connection.runtime(), request)
-            .await
+        self.lists.list(folder, || connection.runtime(), request).await
     }
 
     async fn names(&self, prefix: &str) -> Result<Option<Vec<RecordName>>, BoxError> {
-        let first_page = format!(
-            "{}?{}&limit=500",
-            self.api.leases(),
-            self.names.select_all()
-        );
+        let first_page = format!("{}?{}&limit=500", self.api.leases(), self.names.select_all());
         let (mut path, mut found) = (first_page.clone(), Vec::new());
         loop {
             let page: ObjectList<Lease> = self.api.get(&path).await?;
@@ -173,10 +157,8 @@ impl ClocklessStore for LeaseStore {
             json!({ "uid": expected.uid, "resourceVersion": expected.resource_version });
         let body = json!({ "preconditions": preconditions }).to_string();
         let (lane, path) = (self.lane(name, &Method::DELETE), self.path(name));
-        let deleted: Option<IgnoredAny> = self
-            .api
-            .call(lane, Method::DELETE, &path, body.into())
-            .await?;
+        let deleted: Option<IgnoredAny> =
+            self.api.call(lane, Method::DELETE, &path, body.into()).await?;
         Ok(deleted.is_some())
     }
 
@@ -196,14 +178,8 @@ impl ClocklessStore for LeaseStore {
     fn guarantees(&self) -> Guarantees {
         Guarantees::unknown()
             .given(Guarantee::SurvivesCrash, "etcd flushes each write to disk")
-            .given(
-                Guarantee::SurvivesFailover,
-                "etcd commits each write to a majority",
-            )
-            .given(
-                Guarantee::NeverEvicts,
-                "the API server never evicts a Lease",
-            )
+            .given(Guarantee::SurvivesFailover, "etcd commits each write to a majority")
+            .given(Guarantee::NeverEvicts, "the API server never evicts a Lease")
             .missing(
                 Guarantee::SeesDeadHolders,
                 "a Lease is not tied to a connection",
@@ -222,12 +198,7 @@ async fn select(api: &Api, names: &Names, selector: &str) -> Result<(Listing, St
             listing.push((name, to_entry(lease)?));
         }
     }
-    Ok((
-        listing,
-        list.metadata
-            .resource_version
-            .ok_or("a list has no resourceVersion")?,
-    ))
+    Ok((listing, list.metadata.resource_version.ok_or("a list has no resourceVersion")?))
 }
 
 async fn next_change(
@@ -248,10 +219,6 @@ async fn next_change(
 
 /// Interleaves the streams until any of them ends, after which changes would be missing.
 fn merge(streams: Vec<Changes>) -> Changes {
-    let terminated = streams
-        .into_iter()
-        .map(|it| it.map(Some).chain(stream::iter([None])));
-    stream::select_all(terminated)
-        .scan((), |(), it| ready(it))
-        .boxed()
+    let terminated = streams.into_iter().map(|it| it.map(Some).chain(stream::iter([None])));
+    stream::select_all(terminated).scan((), |(), it| ready(it)).boxed()
 }

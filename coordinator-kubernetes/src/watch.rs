@@ -75,11 +75,8 @@ impl Watch {
                 WatchEvent::Error(status) => return Err(status.message.into()),
             };
             let (Change::Written(lease) | Change::Deleted(lease)) = &change;
-            self.version = lease
-                .metadata
-                .resource_version
-                .clone()
-                .ok_or("a Lease has no resourceVersion")?;
+            self.version =
+                lease.metadata.resource_version.clone().ok_or("a Lease has no resourceVersion")?;
             return Ok(Some(change));
         }
     }

@@ -33,11 +33,7 @@ struct Namespace {
 
 impl Namespace {
     fn select(&self, store: &str) -> String {
-        format!(
-            "{}?labelSelector=coordinator/prefix={}",
-            self.leases,
-            prefix(store)
-        )
+        format!("{}?labelSelector=coordinator/prefix={}", self.leases, prefix(store))
     }
 }
 
@@ -45,9 +41,7 @@ impl Namespace {
 #[async_trait]
 impl Faults for Namespace {
     async fn forget(&self, store: &str) -> Fault {
-        self.server
-            .request("DELETE", &self.select(store), "")
-            .unwrap();
+        self.server.request("DELETE", &self.select(store), "").unwrap();
         Fault::Done
     }
 
@@ -63,9 +57,7 @@ impl Faults for Namespace {
         for lease in backup["items"].as_array_mut().unwrap() {
             if lease["metadata"]["name"] != format!("{}-identity", prefix(store)) {
                 lease["metadata"]["resourceVersion"].take();
-                self.server
-                    .request("POST", &self.leases, &lease.to_string())
-                    .unwrap();
+                self.server.request("POST", &self.leases, &lease.to_string()).unwrap();
             }
         }
         Fault::Done
@@ -74,18 +66,12 @@ impl Faults for Namespace {
     async fn restart(&self, _: &str) -> Fault {
         let server = self.server;
         server.crash();
-        spawn_blocking(|| server.start_again())
-            .await
-            .unwrap()
-            .unwrap();
+        spawn_blocking(|| server.start_again()).await.unwrap().unwrap();
         Fault::Done
     }
 
     async fn prepare_cut(&self, store: &str) {
-        self.proxies
-            .lock()
-            .await
-            .insert(store.to_owned(), Vec::new());
+        self.proxies.lock().await.insert(store.to_owned(), Vec::new());
     }
 
     async fn cut(&self, store: &str, connection: usize) -> Fault {
@@ -104,9 +90,7 @@ fn prefix(store: &str) -> String {
 }
 
 fn is_check(part_of_name: &str) -> bool {
-    thread::current()
-        .name()
-        .is_some_and(|it| it.contains(part_of_name))
+    thread::current().name().is_some_and(|it| it.contains(part_of_name))
 }
 
 /// Gives the checks that restart or saturate the API server exclusive use of it.
@@ -133,11 +117,7 @@ fn fixture() -> Fixture<Backend> {
     };
     let reservation = reserve_server();
     let (namespace, proxies) = (server.create_namespace().unwrap(), Proxies::default());
-    let url = format!(
-        "{}&server=https://{}/",
-        server.url_of(&namespace),
-        server.address()
-    );
+    let url = format!("{}&server=https://{}/", server.url_of(&namespace), server.address());
     fixture_at(url.clone(), proxies.clone())
         .address(move |_| {
             let _held_by_the_fixture = &reservation;
@@ -159,12 +139,8 @@ fn fixture_at(url: String, proxies: Proxies) -> Fixture<Backend> {
             url = proxy.url(&url);
             proxies.push(proxy);
         }
-        let config = KubernetesConfig::from_url(&url)
-            .unwrap()
-            .prefix(prefix(store));
-        let config = config
-            .max_ttl(max_ttl_for(store, MAX_TTL))
-            .trust_empty_store(true);
+        let config = KubernetesConfig::from_url(&url).unwrap().prefix(prefix(store));
+        let config = config.max_ttl(max_ttl_for(store, MAX_TTL)).trust_empty_store(true);
         KubernetesBackend::connect(config).await.unwrap()
     };
     Fixture::from(connect)

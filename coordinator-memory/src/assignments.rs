@@ -18,8 +18,7 @@ impl AssignmentRequests for Connection {
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, StoreError> {
         let (group, keyspace) = (group.clone(), keyspace.clone());
-        self.request(move |state| Ok(state.data.document(&group, &keyspace)))
-            .await
+        self.request(move |state| Ok(state.data.document(&group, &keyspace))).await
     }
 
     async fn lead(
@@ -42,10 +41,7 @@ impl AssignmentRequests for Connection {
         self.write(is_stored, move |state| {
             let context = state.context();
             let (group, keyspace) = (swap.group.clone(), swap.keyspace.clone());
-            let record = state
-                .data
-                .assignments
-                .entry((group.clone(), keyspace.clone()));
+            let record = state.data.assignments.entry((group.clone(), keyspace.clone()));
             let members = state.data.groups.entry(group.clone()).or_default();
             let swapped = record.or_default().swap(&swap, members, context)?;
             if let Swapped::Stored(epoch) = swapped {
@@ -55,9 +51,7 @@ impl AssignmentRequests for Connection {
                     epoch,
                     ended: swap.ended,
                 });
-                state
-                    .notifier
-                    .notify(&Subject::Keyspace(group.clone(), keyspace));
+                state.notifier.notify(&Subject::Keyspace(group.clone(), keyspace));
                 state.notifier.notify(&Subject::Group(group));
             }
             Ok(swapped)

@@ -115,10 +115,7 @@ impl CheckpointRequests for Connection {
         let changes = self.server.changes.clone();
         self.request(move |state| {
             let checkpoints = &mut state.data.checkpoints;
-            if checkpoints
-                .get(&key)
-                .is_some_and(|it| it.is_claimed_above(up_to))
-            {
+            if checkpoints.get(&key).is_some_and(|it| it.is_claimed_above(up_to)) {
                 return Ok(Some(false));
             }
             checkpoints.remove(&key);

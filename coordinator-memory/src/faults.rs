@@ -18,45 +18,30 @@ pub struct Delay {
 
 impl Delay {
     /// No delay.
-    pub const NONE: Self = Self {
-        min: Duration::ZERO,
-        max: Duration::ZERO,
-    };
+    pub const NONE: Self = Self { min: Duration::ZERO, max: Duration::ZERO };
 }
 
 impl From<Duration> for Delay {
     fn from(duration: Duration) -> Self {
-        Self {
-            min: duration,
-            max: duration,
-        }
+        Self { min: duration, max: duration }
     }
 }
 
 impl From<Range<Duration>> for Delay {
     fn from(range: Range<Duration>) -> Self {
-        Self {
-            min: range.start,
-            max: range.end,
-        }
+        Self { min: range.start, max: range.end }
     }
 }
 
 impl From<RangeInclusive<Duration>> for Delay {
     fn from(range: RangeInclusive<Duration>) -> Self {
-        Self {
-            min: *range.start(),
-            max: *range.end(),
-        }
+        Self { min: *range.start(), max: *range.end() }
     }
 }
 
 /// The faults enabled on a link.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "the faults are independent and can be combined"
-)]
+#[expect(clippy::struct_excessive_bools, reason = "the faults are independent and can be combined")]
 pub(crate) struct Faults {
     pub(crate) cut_requests: bool,
     pub(crate) cut_replies: bool,
@@ -191,11 +176,7 @@ mod tests {
             let delay = Delay::from(range.clone());
             (0..100).map(|_| random.delay(delay)).collect::<Vec<_>>()
         };
-        assert!(
-            draw(1)
-                .iter()
-                .all(|delay| (range.start..=range.end).contains(delay))
-        );
+        assert!(draw(1).iter().all(|delay| (range.start..=range.end).contains(delay)));
         assert_eq!(draw(1), draw(1));
         assert_ne!(draw(1), draw(2));
     }

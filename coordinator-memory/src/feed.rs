@@ -63,20 +63,11 @@ impl ClusterBus for Connection {
         self.reach_bus().await.map_err(failed)?;
         let topics = topics.iter().cloned().collect();
         let reader = self.is_durable.then(|| self.log_reader(&topics, &start));
-        let reader = reader
-            .transpose()
-            .map_err(|bad| BusError::rejected("subscribe to", &any, bad))?;
+        let reader =
+            reader.transpose().map_err(|bad| BusError::rejected("subscribe to", &any, bad))?;
         let (link, process) = (self.link.clone(), self.process.pause_switch.clone());
-        let (id, queue) = self
-            .server
-            .bus
-            .subscribe(topics, link, &process, self.is_durable);
-        let live = MemoryFeed {
-            id,
-            queue,
-            server: self.server.clone(),
-            process,
-        };
+        let (id, queue) = self.server.bus.subscribe(topics, link, &process, self.is_durable);
+        let live = MemoryFeed { id, queue, server: self.server.clone(), process };
         let Some(reader) = reader else {
             return Ok(Box::new(live));
         };

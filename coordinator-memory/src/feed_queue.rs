@@ -48,11 +48,7 @@ struct QueueState {
 
 impl FeedQueue {
     pub(crate) fn new(limits: Limits) -> Self {
-        Self {
-            limits,
-            state: Mutex::default(),
-            changed: Notify::new(),
-        }
+        Self { limits, state: Mutex::default(), changed: Notify::new() }
     }
 
     /// Queues a batch of frames with their delays. Frames that don't fit are reported as a gap. If

@@ -156,10 +156,7 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn new(limit: usize) -> Self {
-        Self {
-            entries: VecDeque::new(),
-            limit,
-        }
+        Self { entries: VecDeque::new(), limit }
     }
 
     pub(crate) fn record(&mut self, entry: Entry) {

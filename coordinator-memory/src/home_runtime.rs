@@ -17,9 +17,7 @@ impl HomeRuntime {
     pub(crate) fn handle(&self) -> Option<Handle> {
         let mut home = self.0.lock();
         if let Ok(current) = Handle::try_current()
-            && home
-                .as_ref()
-                .is_none_or(|home| home.id() != current.id() && has_shut_down(home))
+            && home.as_ref().is_none_or(|home| home.id() != current.id() && has_shut_down(home))
         {
             *home = Some(current);
         }

@@ -75,11 +75,7 @@ impl LeaseRequests for Connection {
             let release = record.release_under(&state.identity, &claim, token, None, now);
             if release == Release::Released {
                 state.wait_queues.released(&claim.key, next.as_ref(), now);
-                state.record(Event::Released {
-                    key: claim.key.clone(),
-                    owner: claim.owner,
-                    token,
-                });
+                state.record(Event::Released { key: claim.key.clone(), owner: claim.owner, token });
             }
             state.notifier.notify(&Subject::Key(claim.key));
             Ok(release)
@@ -89,8 +85,7 @@ impl LeaseRequests for Connection {
 
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, StoreError> {
         let key = key.clone();
-        self.request(move |state| Ok(state.data.holder(&key, state.now())))
-            .await
+        self.request(move |state| Ok(state.data.holder(&key, state.now()))).await
     }
 
     async fn holders_of(&self, keys: &[Key]) -> Result<Option<Vec<Option<Holder>>>, StoreError> {
@@ -113,8 +108,7 @@ impl LeaseRequests for Connection {
     }
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), StoreError> {
-        self.wait_for_hint(wait_for_turn(self.server.clone(), claim.clone()))
-            .await
+        self.wait_for_hint(wait_for_turn(self.server.clone(), claim.clone())).await
     }
 
     async fn changed(&self, key: &Key) -> Result<(), StoreError> {
@@ -170,8 +164,7 @@ impl LeaseRequests for Connection {
 
     async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, StoreError> {
         let prefix = prefix.clone();
-        self.request(move |state| Ok(Some(state.data.holders(&prefix, state.now()))))
-            .await
+        self.request(move |state| Ok(Some(state.data.holders(&prefix, state.now())))).await
     }
 }
 
@@ -232,10 +225,7 @@ mod tests {
         let clock = WallClock::new(WALL_CLOCK_START);
         let mut state = State::new(clock, Duration::from_secs(30), 16, None);
         let key = Key::from("k");
-        assert!(matches!(
-            state.acquire(&claim(1)),
-            Ok(Acquisition::Granted(_))
-        ));
+        assert!(matches!(state.acquire(&claim(1)), Ok(Acquisition::Granted(_))));
         let (now, held_until) = (state.now(), state.held_until(&key));
         let enqueued = state.wait_queues.enqueue(&claim(2), held_until, now);
         assert!(enqueued.is_some(), "the claim should be queued");
@@ -245,15 +235,8 @@ mod tests {
             matches!(&newcomer, Acquisition::HeldBy(by) if by.owner.as_str() == "m2"),
             "{newcomer:?}"
         );
-        assert_eq!(
-            state.data.holder(&key, state.now()),
-            None,
-            "the lease should be free"
-        );
-        assert!(matches!(
-            state.acquire(&claim(2)),
-            Ok(Acquisition::Granted(_))
-        ));
+        assert_eq!(state.data.holder(&key, state.now()), None, "the lease should be free");
+        assert!(matches!(state.acquire(&claim(2)), Ok(Acquisition::Granted(_))));
     }
 
     /// Retrying a claim doesn't add another history entry.
@@ -262,22 +245,14 @@ mod tests {
         let clock = WallClock::new(WALL_CLOCK_START);
         let mut state = State::new(clock, Duration::from_secs(30), 2, None);
         for _ in 0..3 {
-            assert!(matches!(
-                state.acquire(&claim(1)),
-                Ok(Acquisition::Granted(_))
-            ));
+            assert!(matches!(state.acquire(&claim(1)), Ok(Acquisition::Granted(_))));
         }
         assert_eq!(state.history.entries().len(), 1);
         tokio::time::advance(Duration::from_secs(10)).await;
         state.acquire(&claim(2)).unwrap();
         tokio::time::advance(Duration::from_secs(10)).await;
         state.acquire(&claim(3)).unwrap();
-        let at: Vec<u64> = state
-            .history
-            .entries()
-            .iter()
-            .map(|entry| entry.at.as_secs())
-            .collect();
+        let at: Vec<u64> = state.history.entries().iter().map(|entry| entry.at.as_secs()).collect();
         assert_eq!(at, [10, 20], "the oldest entry should be evicted");
     }
 }

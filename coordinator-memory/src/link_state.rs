@@ -49,11 +49,7 @@ impl LinkState {
         let up = Duration::from_micros(random.random_range(0..1_000_000_000_000));
         Self {
             name,
-            clock: Arc::new(MemberClock::new(
-                Moment::since_origin(up),
-                true_time,
-                changes,
-            )),
+            clock: Arc::new(MemberClock::new(Moment::since_origin(up), true_time, changes)),
             random: Random::new(random),
             faults: Mutex::new(Faults::none()),
             processes: Mutex::new(Processes {
@@ -121,9 +117,7 @@ impl LinkState {
         let processes = {
             let processes = self.processes.lock();
             let former = processes.former.iter().filter_map(Weak::upgrade);
-            former
-                .chain([processes.current.clone()])
-                .collect::<Vec<_>>()
+            former.chain([processes.current.clone()]).collect::<Vec<_>>()
         };
         for process in processes {
             act(&process);

@@ -39,11 +39,7 @@ impl LogReader {
         data: &StoreData,
     ) -> Result<Self, BadCursor> {
         let store = settings.fingerprint();
-        let after = |number| Position {
-            store,
-            identity: data.position.identity,
-            number,
-        };
+        let after = |number| Position { store, identity: data.position.identity, number };
         let position = match start {
             Start::Now => after(data.log.last),
             Start::Oldest => after(data.log.floor(&topics)),
@@ -51,11 +47,7 @@ impl LogReader {
                 Position::parse(cursor).ok_or_else(|| BadCursor(cursor.clone()))?
             }
         };
-        Ok(Self {
-            topics,
-            store,
-            position,
-        })
+        Ok(Self { topics, store, position })
     }
 
     /// Returns the next gap or message, or `None` at the end of the log.
@@ -65,10 +57,7 @@ impl LogReader {
         }
         let (number, frame) = data.log.next(&self.topics, self.position.number)?;
         self.position.number = *number;
-        Some(FeedEvent::Frame {
-            frame: frame.clone(),
-            cursor: Some(self.position.cursor()),
-        })
+        Some(FeedEvent::Frame { frame: frame.clone(), cursor: Some(self.position.cursor()) })
     }
 
     /// Reports a position that belongs to another log (U15). Numbers aren't reused after data loss,
@@ -119,9 +108,6 @@ impl Position {
     }
 
     fn cursor(self) -> Cursor {
-        Cursor::new(format!(
-            "memory-{:x}-{}-{}",
-            self.store, self.identity, self.number
-        ))
+        Cursor::new(format!("memory-{:x}-{}-{}", self.store, self.identity, self.number))
     }
 }

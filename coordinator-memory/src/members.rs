@@ -91,11 +91,7 @@ impl MemberRequests for Connection {
             let context = state.context();
             let eviction = state.data.group(&group).evict(&id, incarnation, context);
             if eviction != Eviction::Ended {
-                state.record(Event::Evicted {
-                    group: group.clone(),
-                    id,
-                    incarnation,
-                });
+                state.record(Event::Evicted { group: group.clone(), id, incarnation });
             }
             state.notifier.notify(&Subject::Group(group));
             Ok(eviction)
@@ -105,14 +101,12 @@ impl MemberRequests for Connection {
 
     async fn snapshot(&self, group: &Group) -> Result<Snapshot, StoreError> {
         let group = group.clone();
-        self.request(move |state| Ok(state.data.snapshot(&group, state.now())))
-            .await
+        self.request(move |state| Ok(state.data.snapshot(&group, state.now()))).await
     }
 
     async fn changed(&self, group: &Group, known: Versions) -> Result<(), StoreError> {
         let subject = Subject::Group(group.clone());
-        self.wait_for_change(subject, |data| data.versions(group) != known)
-            .await
+        self.wait_for_change(subject, |data| data.versions(group) != known).await
     }
 }
 

@@ -36,10 +36,7 @@ impl<'a> Observed<'a> {
 
     /// Returns an incarnation of a member, or `None` if the store has no record of it.
     pub fn member(&self, group: &Group, id: &MemberId, incarnation: Incarnation) -> Option<Member> {
-        self.data
-            .groups
-            .get(group)?
-            .member(id, incarnation, self.now)
+        self.data.groups.get(group)?.member(id, incarnation, self.now)
     }
 
     /// Returns whether an incarnation is live, or `None` if the store has no record of it.

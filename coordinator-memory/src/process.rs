@@ -176,10 +176,7 @@ impl Tasks {
 
 impl SimProcess {
     pub(crate) fn new(paused: bool) -> Self {
-        Self {
-            pause_switch: Arc::new(PauseSwitch::new(paused)),
-            tasks: Mutex::default(),
-        }
+        Self { pause_switch: Arc::new(PauseSwitch::new(paused)), tasks: Mutex::default() }
     }
 
     /// Creates the process's only executor.
@@ -232,8 +229,6 @@ impl Executor for SimExecutor {
 
 impl fmt::Debug for SimExecutor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Process")
-            .field("pause_switch", &self.pause_switch)
-            .finish_non_exhaustive()
+        f.debug_struct("Process").field("pause_switch", &self.pause_switch).finish_non_exhaustive()
     }
 }

@@ -107,16 +107,8 @@ impl StoreInfo for Server {
     fn guarantees(&self) -> Guarantees {
         let remedy = "use an external store";
         Guarantees::unknown()
-            .missing(
-                Guarantee::SurvivesCrash,
-                "data is only kept in this process's memory",
-                remedy,
-            )
-            .missing(
-                Guarantee::SurvivesFailover,
-                "data is not replicated",
-                remedy,
-            )
+            .missing(Guarantee::SurvivesCrash, "data is only kept in this process's memory", remedy)
+            .missing(Guarantee::SurvivesFailover, "data is not replicated", remedy)
             .missing(
                 Guarantee::SeesDeadHolders,
                 "crashed members are only detected when their leases expire",

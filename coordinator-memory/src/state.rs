@@ -119,11 +119,7 @@ impl State {
     }
 
     pub(crate) fn context(&self) -> RequestContext {
-        RequestContext {
-            now: self.now(),
-            max_ttl: self.max_ttl,
-            quarantine: self.quarantine(),
-        }
+        RequestContext { now: self.now(), max_ttl: self.max_ttl, quarantine: self.quarantine() }
     }
 
     /// Deletes released and expired leases four times per retention period (K3). Requests trigger
@@ -195,9 +191,7 @@ impl State {
         if let Some(cause) = cause {
             self.start_quarantine(cause);
         }
-        self.record(Event::MemoryLost {
-            memory: self.identity.clone(),
-        });
+        self.record(Event::MemoryLost { memory: self.identity.clone() });
     }
 
     /// Keeps tokens rising if a busy key has got too far ahead of the clock for the quarantine to

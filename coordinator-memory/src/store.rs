@@ -64,10 +64,7 @@ impl MemoryStore {
                 observer: None,
                 request_timeout: Duration::from_secs(5),
                 payload_limit: None,
-                feed_limits: Limits {
-                    frames: 64 * 1024,
-                    bytes: 64 * 1024 * 1024,
-                },
+                feed_limits: Limits { frames: 64 * 1024, bytes: 64 * 1024 * 1024 },
             },
         }
     }
@@ -120,10 +117,7 @@ impl MemoryStore {
     /// Returns the handle for injecting a member's faults. You can call this before the member
     /// connects.
     pub fn link(&self, name: impl Into<MemberId>) -> Link {
-        Link {
-            state: self.server.link(name.into()),
-            server: self.server.clone(),
-        }
+        Link { state: self.server.link(name.into()), server: self.server.clone() }
     }
 
     /// Stops the server. Requests fail with `Unavailable` and feeds are disconnected until
@@ -358,8 +352,6 @@ impl MemoryStoreBuilder {
 
     /// Creates the store and starts its clock.
     pub fn build(self) -> MemoryStore {
-        MemoryStore {
-            server: Arc::new(Server::new(self.settings)),
-        }
+        MemoryStore { server: Arc::new(Server::new(self.settings)) }
     }
 }

@@ -109,17 +109,14 @@ impl StoreData {
     /// reported, so members that saw a lost version still notice the change.
     pub(crate) fn succeed(&mut self, former: &Self, now: Moment) {
         let reported = former.groups.values().map(GroupRecord::versions);
-        let reported = reported
-            .map(|it| it.members.max(it.reports))
-            .fold(former.version_floor, Ord::max);
+        let reported =
+            reported.map(|it| it.members.max(it.reports)).fold(former.version_floor, Ord::max);
         self.version_floor = Version::new((reported.get() + 1).max(millis(now)));
         for group in self.groups.values_mut() {
             group.raise_versions(self.version_floor);
         }
         self.log.last = self.log.last.max(former.log.last);
-        self.leases
-            .values_mut()
-            .for_each(LeaseRecord::mark_inherited);
+        self.leases.values_mut().for_each(LeaseRecord::mark_inherited);
     }
 }
 

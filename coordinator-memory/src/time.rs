@@ -30,10 +30,7 @@ pub(crate) struct WallClock {
 
 impl WallClock {
     pub(crate) fn new(start: Moment) -> Self {
-        Self {
-            origin: Instant::now(),
-            base: start,
-        }
+        Self { origin: Instant::now(), base: start }
     }
 
     /// Returns the time since the store was created, ignoring steps.
@@ -171,11 +168,8 @@ mod tests {
     /// A-RATE, T5.
     #[tokio::test(start_paused = true)]
     async fn a_members_clock_runs_fast_or_slow_and_jumps_ahead_but_never_back() {
-        let clock = MemberClock::new(
-            Moment::ZERO,
-            WallClock::new(WALL_CLOCK_START),
-            Arc::default(),
-        );
+        let clock =
+            MemberClock::new(Moment::ZERO, WallClock::new(WALL_CLOCK_START), Arc::default());
         tokio::time::advance(Duration::from_secs(10)).await;
         assert_eq!(clock.now().as_duration(), Duration::from_secs(10));
         clock.set_rate(0.5);
@@ -192,11 +186,8 @@ mod tests {
     /// M4, V5.
     #[tokio::test(start_paused = true)]
     async fn wall_clock_steps_do_not_affect_the_monotonic_clock() {
-        let clock = MemberClock::new(
-            Moment::ZERO,
-            WallClock::new(WALL_CLOCK_START),
-            Arc::default(),
-        );
+        let clock =
+            MemberClock::new(Moment::ZERO, WallClock::new(WALL_CLOCK_START), Arc::default());
         let right = clock.wall_millis();
         assert_eq!(right, millis(WALL_CLOCK_START));
         clock.step_wall(3_600_000);

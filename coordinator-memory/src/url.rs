@@ -22,9 +22,5 @@ pub fn store_name(url: &str) -> Option<String> {
     let mut query = Query::parse(&query.replace('?', "&"));
     query.take_if(|name| matches!(name, "durable" | "spill" | "retention"));
     let rest = query.join("&");
-    Some(if rest.is_empty() {
-        name.to_owned()
-    } else {
-        format!("{name}?{rest}")
-    })
+    Some(if rest.is_empty() { name.to_owned() } else { format!("{name}?{rest}") })
 }

@@ -51,11 +51,7 @@ impl Turn {
 
     /// Returns when the queue must next be polled for this reservation.
     fn next_change(&self) -> Moment {
-        if self.shared {
-            self.until
-        } else {
-            self.shared_from
-        }
+        if self.shared { self.until } else { self.shared_from }
     }
 
     /// Returns the process the lease is reserved for, or `None` if any of the member's processes
@@ -138,11 +134,7 @@ impl WaitQueues {
             turn_length: (claim.ttl / 4).clamp(MIN_TURN, MAX_TURN),
             woken: woken.clone(),
         });
-        Some(Enqueued {
-            ticket,
-            woken,
-            task_lost: queue.task_lost.clone(),
-        })
+        Some(Enqueued { ticket, woken, task_lost: queue.task_lost.clone() })
     }
 
     /// Records that the queue task was dropped, possibly with waiters remaining.
@@ -448,12 +440,7 @@ mod tests {
         queues.released(&key, Some(&MemberId::from("m9")), at(0));
         poll(&mut queues, at(999));
         assert_eq!(whose(&queues, at(999)).unwrap(), "m9");
-        assert!(
-            queues
-                .turn(&key, at(999))
-                .unwrap()
-                .admits(&claim(9), at(999))
-        );
+        assert!(queues.turn(&key, at(999)).unwrap().admits(&claim(9), at(999)));
         poll(&mut queues, at(1000));
         assert_eq!(whose(&queues, at(1000)).unwrap(), "m1");
     }

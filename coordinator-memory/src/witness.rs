@@ -19,11 +19,7 @@ pub(crate) struct Witness {
 
 impl Witness {
     pub(crate) fn new(link: Arc<LinkState>, process: Arc<SimProcess>) -> Self {
-        Self {
-            link,
-            process,
-            seen: Mutex::default(),
-        }
+        Self { link, process, seen: Mutex::default() }
     }
 
     pub(crate) fn acknowledge(&self, position: WritePosition) {

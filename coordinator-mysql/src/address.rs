@@ -70,13 +70,7 @@ impl Address {
             MEMBER => Some(Id::of(&[kind, scope])),
             _ => None,
         };
-        Self {
-            kind,
-            scope: scope.to_owned(),
-            name: name.to_owned(),
-            id,
-            counter,
-        }
+        Self { kind, scope: scope.to_owned(), name: name.to_owned(), id, counter }
     }
 
     pub(crate) fn lease(key: &Key) -> Self {
@@ -95,11 +89,7 @@ impl Address {
     /// checkpoints.
     pub(crate) fn checkpoint(group: &Group, keyspace: &Keyspace, shard: Option<ShardId>) -> Self {
         let scope = Key::scoped(group, "shard", keyspace.as_str());
-        Self::new(
-            "checkpoint",
-            scope.as_str(),
-            &shard.map(|it| it.to_string()).unwrap_or_default(),
-        )
+        Self::new("checkpoint", scope.as_str(), &shard.map(|it| it.to_string()).unwrap_or_default())
     }
 
     /// Parses the key of a shard's lease, `group/shard/keyspace/number`, into the addresses of its
@@ -109,10 +99,7 @@ impl Address {
         let (keyspace, shard) = rest.strip_prefix("shard/")?.rsplit_once('/')?;
         let group = Group::new(percent_decoded(group)?);
         let address = Self::checkpoint(&group, &keyspace.into(), Some(shard.parse().ok()?));
-        let planned = match keyspace
-            .strip_prefix("$item/")
-            .and_then(|it| it.split_once('/'))
-        {
+        let planned = match keyspace.strip_prefix("$item/").and_then(|it| it.split_once('/')) {
             Some((set, _)) => percent_decoded(set)?,
             None => keyspace.to_owned(),
         };

@@ -27,10 +27,7 @@ impl Body for AssignmentRecord {
     }
 
     fn change(&self, _: &Stored<Self>) -> Change {
-        Change {
-            is_grant: true,
-            ..Change::default()
-        }
+        Change { is_grant: true, ..Change::default() }
     }
 }
 
@@ -40,10 +37,8 @@ impl Assignments {
     /// Tombstones the incarnations in `swap.ended`, or returns the ones that may still be live.
     /// Tombstones are permanent, so the document needs no transaction with them (S2).
     async fn end_members(&self, swap: &Swap) -> StoreResult<Vec<(MemberId, Incarnation)>> {
-        let listing = self
-            .0
-            .list::<GroupRecord>(&Address::member(&swap.group, &"".into()), "")
-            .await?;
+        let listing =
+            self.0.list::<GroupRecord>(&Address::member(&swap.group, &"".into()), "").await?;
         let mut members = BTreeMap::from_iter(listing.records);
         let (mut live, mut due) = (Vec::new(), Vec::new());
         for (id, incarnation) in &swap.ended {
@@ -62,12 +57,7 @@ impl Assignments {
             let end = |member: &mut GroupRecord, view: View| {
                 member.end_if_due(id, incarnation, view.context)
             };
-            if !self
-                .0
-                .update(&Address::member(&swap.group, id), end)
-                .await?
-                .0?
-            {
+            if !self.0.update(&Address::member(&swap.group, id), end).await?.0? {
                 return Ok(vec![(id.clone(), incarnation)]);
             }
         }
@@ -95,11 +85,7 @@ impl AssignmentRequests for Assignments {
         token: FencingToken,
     ) -> StoreResult<PlannerFence> {
         let decide = |it: &mut AssignmentRecord, _| it.lead(token);
-        Ok(self
-            .0
-            .update(&Address::assignment(group, keyspace), decide)
-            .await?
-            .0)
+        Ok(self.0.update(&Address::assignment(group, keyspace), decide).await?.0)
     }
 
     async fn swap(&self, swap: &Swap) -> StoreResult<Swapped> {
@@ -136,24 +122,13 @@ impl AssignmentRequests for Assignments {
             if body.load().map(|it| it.epoch) != known {
                 return Ok(());
             }
-            self.0
-                .poller
-                .changed(Watch::Record(address.id), revision)
-                .await;
+            self.0.poller.changed(Watch::Record(address.id), revision).await;
         }
     }
 
     async fn keyspaces(&self, group: &Group) -> StoreResult<Option<BTreeSet<Keyspace>>> {
-        let listing = self
-            .0
-            .list::<AssignmentRecord>(&Address::assignment(group, &"".into()), "")
-            .await?;
-        Ok(Some(
-            listing
-                .records
-                .into_iter()
-                .map(|(name, _)| name.into())
-                .collect(),
-        ))
+        let listing =
+            self.0.list::<AssignmentRecord>(&Address::assignment(group, &"".into()), "").await?;
+        Ok(Some(listing.records.into_iter().map(|(name, _)| name.into()).collect()))
     }
 }

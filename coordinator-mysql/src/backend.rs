@@ -79,33 +79,17 @@ impl MySqlBackend {
             if config.cleanup {
                 janitor.run_while_open(&pool.spawner, &records, janitor::run);
             }
-            let store = Arc::new(Store {
-                id,
-                records: records.clone(),
-                _janitor: janitor.clone(),
-            });
-            let mut parts = Backend::from_locks(StoreAdapter::new(
-                Leases::new(records.clone()),
-                store.clone(),
-            ));
-            parts.members = Some(Arc::new(StoreAdapter::new(
-                Members(records.clone()),
-                store.clone(),
-            )));
-            parts.assignments = Some(Arc::new(StoreAdapter::new(
-                Assignments(records.clone()),
-                store.clone(),
-            )));
-            parts.checkpoints = Some(Arc::new(StoreAdapter::new(
-                Checkpoints(records.clone()),
-                store.clone(),
-            )));
+            let store = Arc::new(Store { id, records: records.clone(), _janitor: janitor.clone() });
+            let mut parts =
+                Backend::from_locks(StoreAdapter::new(Leases::new(records.clone()), store.clone()));
+            parts.members =
+                Some(Arc::new(StoreAdapter::new(Members(records.clone()), store.clone())));
+            parts.assignments =
+                Some(Arc::new(StoreAdapter::new(Assignments(records.clone()), store.clone())));
+            parts.checkpoints =
+                Some(Arc::new(StoreAdapter::new(Checkpoints(records.clone()), store.clone())));
             parts.bus = Some(Arc::new(Bus::new(records, janitor)));
-            Ok(Self {
-                store,
-                parts,
-                sharing: Sharing::default(),
-            })
+            Ok(Self { store, parts, sharing: Sharing::default() })
         })
     }
 
@@ -127,8 +111,7 @@ impl MySqlBackend {
     /// Checks that the user may insert and update rows, without changing any. Connecting to an
     /// existing store succeeds without those privileges.
     pub async fn check_writes(&self) -> Result<(), ConnectError> {
-        self.check("INSERT INTO {t} SELECT * FROM {t} WHERE FALSE")
-            .await?;
+        self.check("INSERT INTO {t} SELECT * FROM {t} WHERE FALSE").await?;
         self.check("UPDATE {t} SET id = id WHERE FALSE").await
     }
 
@@ -195,9 +178,7 @@ impl Closable for MySqlBackend {
 
 impl fmt::Debug for MySqlBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MySqlBackend")
-            .field("store", &self.store.id)
-            .finish_non_exhaustive()
+        f.debug_struct("MySqlBackend").field("store", &self.store.id).finish_non_exhaustive()
     }
 }
 

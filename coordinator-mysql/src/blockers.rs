@@ -41,31 +41,23 @@ pub(crate) struct Blockers {
 
 impl Blockers {
     pub(crate) fn new() -> Self {
-        Self {
-            rows: BlockedRows::new(HINT),
-            denied_at: Arc::default(),
-        }
+        Self { rows: BlockedRows::new(HINT), denied_at: Arc::default() }
     }
 
     /// Reports that the current request found `row` locked, and returns the same error.
     pub(crate) fn report(&self, pool: &Arc<Pool>, row: FenceRow) -> Blocked {
         let (shared, denied_at) = (pool.clone(), self.denied_at.clone());
         let lookup = async move {
-            if denied_at
-                .lock()
-                .is_some_and(|at| at.elapsed() < DENIAL_PAUSE)
-            {
+            if denied_at.lock().is_some_and(|at| at.elapsed() < DENIAL_PAUSE) {
                 return Vec::new();
             }
-            describe_blockers(&shared, row)
-                .await
-                .unwrap_or_else(|error| {
-                    debug!(%error, "cannot identify the transaction that holds a fence");
-                    if Class::of(&error) == Some(Class::Privilege) {
-                        *denied_at.lock() = Some(Instant::now());
-                    }
-                    Vec::new()
-                })
+            describe_blockers(&shared, row).await.unwrap_or_else(|error| {
+                debug!(%error, "cannot identify the transaction that holds a fence");
+                if Class::of(&error) == Some(Class::Privilege) {
+                    *denied_at.lock() = Some(Instant::now());
+                }
+                Vec::new()
+            })
         };
         // A lease request times out after a third of its TTL, but other requests have longer.
         let delay = match row {
@@ -116,10 +108,7 @@ fn blockers_of(tag: &str, is_mariadb: bool) -> Statement {
     let (waits, id) = if is_mariadb {
         ("information_schema.innodb_lock_waits", "trx_id")
     } else {
-        (
-            "performance_schema.data_lock_waits",
-            "engine_transaction_id",
-        )
+        ("performance_schema.data_lock_waits", "engine_transaction_id")
     };
     // InnoDB reports times in the server's time zone.
     Statement::new(format!(
@@ -142,16 +131,8 @@ fn describe(session: &Row, is_alone: bool) -> StoreResult<BlockingSession> {
     };
     // On MariaDB, all transactions that haven't written anything have the ID zero.
     let is_ambiguous = session.number(4)? == 1 && !is_alone;
-    let doubt = if is_ambiguous {
-        ", may be unrelated"
-    } else {
-        ""
-    };
+    let doubt = if is_ambiguous { ", may be unrelated" } else { "" };
     let (name, age) = (format!("connection {id}"), session.number(5)?);
     let details = format!("{user}@{host}, {state}{doubt}");
-    Ok(BlockingSession::new(
-        name,
-        details,
-        Some(Duration::from_secs(age)),
-    ))
+    Ok(BlockingSession::new(name, details, Some(Duration::from_secs(age))))
 }

@@ -57,10 +57,7 @@ impl CheckpointRequests for Checkpoints {
         let prefix = Address::checkpoint(group, keyspace, None);
         let records = self.0.list::<CheckpointRecord>(&prefix, "").await?.records;
         Ok(Some(
-            records
-                .iter()
-                .filter_map(|(shard, it)| shard.parse().ok().zip(it.stored()))
-                .collect(),
+            records.iter().filter_map(|(shard, it)| shard.parse().ok().zip(it.stored())).collect(),
         ))
     }
 
@@ -74,16 +71,11 @@ impl CheckpointRequests for Checkpoints {
         // `DISTINCT` would need a temporary table, because only a prefix of the column is indexed.
         let sql = "SELECT scope FROM {p}_record \
                    WHERE kind = ? AND scope > ? AND scope < ? AND body IS NOT NULL";
-        let select = Statement::new(sql)
-            .bytes(prefix.kind)
-            .bytes(&prefix.scope)
-            .bytes(end);
+        let select = Statement::new(sql).bytes(prefix.kind).bytes(&prefix.scope).bytes(end);
         let mut found = CheckpointKeyspaces::default();
         for row in self.0.pool.read(select).await? {
             let scope = row.text(0)?;
-            found
-                .names
-                .extend(scope.strip_prefix(&prefix.scope).map(Keyspace::from));
+            found.names.extend(scope.strip_prefix(&prefix.scope).map(Keyspace::from));
         }
         Ok(Some(found))
     }
@@ -118,17 +110,13 @@ impl CheckpointRequests for Checkpoints {
         }
         let sql = "DELETE FROM {p}_record WHERE id = ? AND revision = ? AND {writable}";
         let delete = Statement::new(sql).bytes(address.id).number(old.revision);
-        Ok(Some(
-            old.revision == 0 || self.0.pool.write_slow(delete).await?,
-        ))
+        Ok(Some(old.revision == 0 || self.0.pool.write_slow(delete).await?))
     }
 
     async fn store_time(&self, _: &Group) -> StoreResult<Option<StoreTime>> {
         let sql = format!("SELECT {HEADER}, i.intact_since FROM {{p}}_identity i");
         let (_, rows) = self.0.identity.read(Statement::new(sql)).await?;
         let (now, intact_since) = (rows[0].number(0)? / 1000, rows[0].number(5)? / 1000);
-        Ok(Some(
-            StoreTime::new(now).intact_since(Some(intact_since.min(now))),
-        ))
+        Ok(Some(StoreTime::new(now).intact_since(Some(intact_since.min(now)))))
     }
 }

@@ -74,24 +74,18 @@ impl MySqlConfig {
     /// `ssl-ca` without `ssl-mode` implies `verify_identity`. `enable-cleartext-plugin=true` sends
     /// the password unhashed, as IAM authentication requires, and implies the same mode.
     pub fn from_url(url: &str) -> Result<Self, ConnectError> {
-        let bad = |reason: &str| ConnectError::BadUrl {
-            reason: reason.to_owned(),
-        };
+        let bad = |reason: &str| ConnectError::BadUrl { reason: reason.to_owned() };
         let rest = dialects::after_scheme(url).map_err(bad)?;
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         // An unescaped password could otherwise appear in errors as a port, database or parameter.
         let is_ambiguous = rest.contains('#')
-            || rest
-                .split_once(['/', '?'])
-                .is_some_and(|(_, tail)| tail.contains('@'));
+            || rest.split_once(['/', '?']).is_some_and(|(_, tail)| tail.contains('@'));
         // A URL that names a socket often has no host.
         let base = format!("mysql://{}", location.replace("@/", "@localhost/"));
         let options = base.parse().ok().filter(|_| !is_ambiguous);
         let mut config = Self::new(options.ok_or_else(|| {
-            bad(
-                "expected `mysql://user:password@host:port/database`, with special \
-             characters percent-encoded",
-            )
+            bad("expected `mysql://user:password@host:port/database`, with special \
+             characters percent-encoded")
         })?);
         let applied = config.apply(Query::parse(query));
         applied.map_err(|error| bad(&error.to_string()))?;
@@ -258,9 +252,7 @@ fn take_options(
         implies_verification |= bool::parse(&it)?;
         options = options.enable_cleartext_plugin(bool::parse(&it)?);
     }
-    for it in query.take_all(&[
-        "socket", "user", "password", "ssl-ca", "ssl-cert", "ssl-key",
-    ])? {
+    for it in query.take_all(&["socket", "user", "password", "ssl-ca", "ssl-cert", "ssl-key"])? {
         options = match it.name {
             "socket" => options.socket(it.value),
             "user" => options.username(&it.value),
@@ -284,9 +276,7 @@ fn take_options(
 
 pub(crate) fn is_valid_prefix(prefix: &str) -> bool {
     (1..=MAX_PREFIX_BYTES).contains(&prefix.len())
-        && prefix
-            .bytes()
-            .all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+        && prefix.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'_'))
 }
 
 // The sqlx options would show the password.

@@ -107,10 +107,7 @@ impl Connector {
         let opened = Box::pin(self.open(credentials)).await;
         let failure = opened.as_ref().err();
         let unusable = failure.filter(|it| {
-            matches!(
-                it,
-                ConnectError::ReadOnly { .. } | ConnectError::Rejected { .. }
-            )
+            matches!(it, ConnectError::ReadOnly { .. } | ConnectError::Rejected { .. })
         });
         *self.unusable.lock() = unusable.map(|error| (error.clone(), Instant::now()));
         opened
@@ -153,13 +150,7 @@ impl Connector {
             Ok((server, id)) if server.is_writable || self.config.accepts_replica => {
                 let (fingerprint, boot) = (server.fingerprint, server.boot);
                 *self.server.lock() = server;
-                Ok(Session {
-                    connection,
-                    id,
-                    server: fingerprint,
-                    boot,
-                    opened_at: Instant::now(),
-                })
+                Ok(Session { connection, id, server: fingerprint, boot, opened_at: Instant::now() })
             }
             Ok(_) => Err(ConnectError::ReadOnly { address }),
             Err(error) => Err(ConnectError::from_store(address, &error)),
@@ -190,10 +181,7 @@ impl Connector {
         if let Some(error) = ServerError::of(error) {
             let reason = error.to_string();
             return if error.class() == Class::Login {
-                ConnectError::LoginRefused {
-                    address,
-                    source: LoginRefused::new(reason),
-                }
+                ConnectError::LoginRefused { address, source: LoginRefused::new(reason) }
             } else if matches!(error.class(), Class::MissingDatabase | Class::Privilege) {
                 ConnectError::Rejected { address, reason }
             } else {
@@ -211,9 +199,9 @@ impl Connector {
             sqlx::Error::Tls(cause) => with_ca_hint(format!(
                 "TLS failed: {cause}; check `ssl-mode` and the `rustls` feature"
             )),
-            sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::InvalidData => with_ca_hint(
-                format!("TLS failed: {cause}; check `ssl-ca` and the host name"),
-            ),
+            sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::InvalidData => {
+                with_ca_hint(format!("TLS failed: {cause}; check `ssl-ca` and the host name"))
+            }
             sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::NotFound && is_tcp => {
                 format!("cannot read `ssl-ca`, `ssl-cert` or `ssl-key`: {cause}")
             }
@@ -229,10 +217,7 @@ impl Connector {
     }
 
     fn unreachable(&self, reason: String) -> ConnectError {
-        ConnectError::Unreachable {
-            address: self.config.address(),
-            reason,
-        }
+        ConnectError::Unreachable { address: self.config.address(), reason }
     }
 }
 

@@ -75,10 +75,7 @@ pub enum ConnectError {
 impl ConnectError {
     /// Returns whether the error is retryable.
     pub fn is_transient(&self) -> bool {
-        matches!(
-            self,
-            Self::Unreachable { .. } | Self::ReadOnly { .. } | Self::OtherPrimary { .. }
-        )
+        matches!(self, Self::Unreachable { .. } | Self::ReadOnly { .. } | Self::OtherPrimary { .. })
     }
 
     pub(crate) fn from_store(address: String, error: &StoreError) -> Self {
@@ -201,9 +198,9 @@ pub(crate) fn unusable_plugin(error: &sqlx::Error, user: &str) -> Option<String>
         "`caching_sha2_password` on MySQL or `mysql_native_password` on MariaDB";
     match (error, ServerError::of(error)) {
         // MySQL picks a random plugin for an unknown user, and 8.4 may pick one that isn't loaded.
-        (_, Some(error @ ServerError { number: 1524, .. })) => Some(format!(
-            "{error}; check that user `{user}` exists, and that it uses {SUPPORTED}"
-        )),
+        (_, Some(error @ ServerError { number: 1524, .. })) => {
+            Some(format!("{error}; check that user `{user}` exists, and that it uses {SUPPORTED}"))
+        }
         (sqlx::Error::Protocol(text), _) if text.contains("unknown authentication plugin") => {
             // sqlx appends its own source location.
             let text = text.split(" (").next()?;

@@ -38,16 +38,12 @@ impl Feeds {
     pub(crate) fn add(&self, topics: &[Topic], cursor: Cursor) -> Arc<Subscription> {
         let subscription = Arc::new(Subscription {
             topics: topics.iter().map(|it| it.name().to_owned()).collect(),
-            filter: topics
-                .iter()
-                .fold(0, |bits, it| bits | messages::topic_bit(it.name())),
+            filter: topics.iter().fold(0, |bits, it| bits | messages::topic_bit(it.name())),
             cursor: Mutex::new(cursor),
             queue: SubscriberQueue::new(BTreeSet::new()),
             gap: Mutex::default(),
         });
-        self.subscriptions
-            .lock()
-            .push(Arc::downgrade(&subscription));
+        self.subscriptions.lock().push(Arc::downgrade(&subscription));
         self.added.notify_one();
         subscription
     }
@@ -86,10 +82,7 @@ impl Feeds {
 async fn catch_up(records: &Records, subscriptions: &[Arc<Subscription>]) -> StoreResult<u64> {
     let head = messages::head(records).await?;
     let filter = subscriptions.iter().fold(0, |bits, it| bits | it.filter);
-    let mut after = subscriptions
-        .iter()
-        .map(|it| it.resume(head))
-        .fold(head.id, u64::min);
+    let mut after = subscriptions.iter().map(|it| it.resume(head)).fold(head.id, u64::min);
     while after < head.id
         && let Some(page) = messages::page(&records.pool, after, filter).await?
     {
@@ -105,11 +98,7 @@ impl Subscription {
     /// Waits for the next event. This method is cancel safe.
     pub(crate) async fn next(&self) -> FeedEvent {
         loop {
-            let gap = self
-                .gap
-                .lock()
-                .take()
-                .map(|cause| FeedEvent::Gap(Gap::new(cause)));
+            let gap = self.gap.lock().take().map(|cause| FeedEvent::Gap(Gap::new(cause)));
             if let Some(event) = gap.or_else(|| self.queue.pop()) {
                 return event;
             }
@@ -135,10 +124,7 @@ impl Subscription {
         }
         for (_, row) in page.rows.iter().filter(|(id, _)| *id > cursor.id) {
             if row.topics & self.filter != 0 {
-                let wanted = row
-                    .frames
-                    .iter()
-                    .filter(|it| self.topics.contains(it.topic.name()));
+                let wanted = row.frames.iter().filter(|it| self.topics.contains(it.topic.name()));
                 self.queue.push(wanted.cloned().collect());
                 for bad in &row.malformed {
                     self.queue.malformed(bad.clone());

@@ -59,9 +59,7 @@ pub trait Fence: LeaseGuard {
         let connection: &mut MySqlConnection = tx;
         async move {
             let _watch = self.__watch_fence();
-            fence(Connection::Sqlx(connection), self.lease(), None)
-                .await
-                .map(drop)
+            fence(Connection::Sqlx(connection), self.lease(), None).await.map(drop)
         }
     }
 
@@ -168,13 +166,11 @@ pub trait SaveIn: ShardGuard {
             let saved = fence(Connection::Sqlx(connection), lease.clone(), None).await?;
             let key = &lease?.key;
             let parsed = saved.map(|text| {
-                text.as_str()
-                    .parse::<P>()
-                    .map_err(|error| FenceError::Malformed {
-                        key: key.clone(),
-                        found: text.as_str().chars().take(120).collect(),
-                        source: error.into(),
-                    })
+                text.as_str().parse::<P>().map_err(|error| FenceError::Malformed {
+                    key: key.clone(),
+                    found: text.as_str().chars().take(120).collect(),
+                    source: error.into(),
+                })
             });
             parsed.transpose()
         }
@@ -191,9 +187,7 @@ pub trait SaveIn: ShardGuard {
         let position = Position::new(position.to_string());
         async move {
             let _watch = self.__watch_fence();
-            fence(Connection::Sqlx(connection), self.lease(), Some(position))
-                .await
-                .map(drop)
+            fence(Connection::Sqlx(connection), self.lease(), Some(position)).await.map(drop)
         }
     }
 }

@@ -189,11 +189,7 @@ impl Identity {
         let (known, now, generation) = (self.known(), row.time(0)?, row.number(1)?);
         let quarantine = Some(row.time(2)?.since(now)).filter(|left| !left.is_zero());
         let view = View {
-            context: RequestContext {
-                now,
-                max_ttl: known.max_ttl,
-                quarantine,
-            },
+            context: RequestContext { now, max_ttl: known.max_ttl, quarantine },
             generation,
             high_water: FencingToken::new(row.number(3)?),
             is_doubtful: now < known.doubtful_until,
@@ -231,19 +227,13 @@ impl Identity {
         if let Some(configured) = self.pool.config().max_ttl.filter(|_| is_starting) {
             check_max_ttl(configured, found.max_ttl)?;
         }
-        let store = if is_starting {
-            found.store
-        } else {
-            known.store
-        };
+        let store = if is_starting { found.store } else { known.store };
         if self.pool.config().is_read_only {
             self.accept(store, &read_only::preview(&self.pool, found).await?, began);
             return Ok(true);
         }
         self.pool.affinity.prefer(found.recorded.server);
-        let contest = self
-            .rivalry
-            .may_take_over(&self.pool, (known, &found), began);
+        let contest = self.rivalry.may_take_over(&self.pool, (known, &found), began);
         if found.is_foreign() && !contest.await? {
             return Ok(false);
         }
@@ -294,10 +284,7 @@ impl Identity {
         self.evidence.advance(found.generation);
         let is_intact = !self.evidence.is_in_use()
             || (found.predecessor == known.generation
-                && self
-                    .evidence
-                    .is_intact(&self.pool, found.predecessor)
-                    .await?);
+                && self.evidence.is_intact(&self.pool, found.predecessor).await?);
         Ok(if is_intact { loss } else { Some(Loss::Rows) })
     }
 
@@ -334,11 +321,7 @@ impl Identity {
 
     /// Returns `None` if a table is missing.
     async fn inspect(&self, known: Known) -> StoreResult<Option<Found>> {
-        let row = match self
-            .pool
-            .read_one(Statement::new(INSPECT).number(known.store))
-            .await
-        {
+        let row = match self.pool.read_one(Statement::new(INSPECT).number(known.store)).await {
             Err(error) if Class::of(&error) == Some(Class::MissingTable) => {
                 // `CREATE TABLE` can't be made conditional, so check beforehand.
                 let select = Statement::new("SELECT {writable}");
@@ -370,12 +353,8 @@ impl Identity {
         let (config, is_starting) = (self.pool.config(), known.store == 0);
         if !is_starting && !config.is_read_only {
             self.report_loss(known.generation);
-            let due = *self
-                .known
-                .lock()
-                .missing_since
-                .get_or_insert_with(Instant::now)
-                + REPAIR_DELAY;
+            let due =
+                *self.known.lock().missing_since.get_or_insert_with(Instant::now) + REPAIR_DELAY;
             if Instant::now() < due {
                 sleep_until(due).await;
                 return Ok(());
@@ -383,35 +362,22 @@ impl Identity {
         }
         if config.is_read_only || !config.migrate && (is_starting || found.is_none()) {
             let prefix = config.prefix.clone();
-            return Err(StoreError::unavailable(ConnectError::NotInitialized {
-                prefix,
-            }));
+            return Err(StoreError::unavailable(ConnectError::NotInitialized { prefix }));
         }
         let Some(found) = found else {
             // A running process without the `CREATE` privilege waits for the tables to return.
             let failed = |error| {
-                if is_starting {
-                    error
-                } else {
-                    StoreError::unavailable(error)
-                }
+                if is_starting { error } else { StoreError::unavailable(error) }
             };
             return schema::create(&self.pool).await.map_err(failed);
         };
         let (store, max_ttl) = if is_starting {
-            (
-                rand::random_range(1..1 << 62),
-                config.max_ttl.unwrap_or(MAX_TTL),
-            )
+            (rand::random_range(1..1 << 62), config.max_ttl.unwrap_or(MAX_TTL))
         } else {
             (known.store, known.max_ttl)
         };
-        let mut successor = Successor::new(
-            &found,
-            known,
-            (max_ttl, self.min_quarantine()),
-            Loss::Emptied,
-        );
+        let mut successor =
+            Successor::new(&found, known, (max_ttl, self.min_quarantine()), Loss::Emptied);
         // I5
         let is_trusted = is_starting && config.trust_empty_store && !found.was_used;
         if is_trusted {

@@ -236,12 +236,7 @@ mod tests {
     fn a_new_generation_needs_a_quarantine_that_began_since_the_last_check() {
         let at = |seconds| Moment::since_origin(Duration::from_secs(seconds));
         let max_ttl = Duration::from_secs(30);
-        let known = Known {
-            generation: 5,
-            checked_at: at(1000),
-            max_ttl,
-            ..Known::default()
-        };
+        let known = Known { generation: 5, checked_at: at(1000), max_ttl, ..Known::default() };
         let is_accepted = |generation, began, now| {
             let found = Found {
                 generation,

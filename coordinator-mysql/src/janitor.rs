@@ -36,9 +36,7 @@ pub(crate) async fn run(records: Arc<Records>) {
 async fn sweep(records: &Records) -> StoreResult<()> {
     let (view, _) = records
         .identity
-        .read(Statement::new(format!(
-            "SELECT {HEADER} FROM {{p}}_identity i"
-        )))
+        .read(Statement::new(format!("SELECT {HEADER} FROM {{p}}_identity i")))
         .await?;
     delete_messages(records, view).await?;
     // During a quarantine, holders may still restore leases that appear to have expired (I6).
@@ -50,10 +48,8 @@ async fn sweep(records: &Records) -> StoreResult<()> {
         loop {
             let sql = "SELECT id, revision, body, scope, name FROM {p}_record \
                 WHERE kind = ? AND revision < ? AND id > ? ORDER BY id LIMIT 256";
-            let idle = Statement::new(sql)
-                .bytes(kind)
-                .time(view.context.now - retention)
-                .bytes(after);
+            let idle =
+                Statement::new(sql).bytes(kind).time(view.context.now - retention).bytes(after);
             let page = records.pool.read(idle).await?;
             let Some(last) = page.last() else { break };
             after = Id::from_bytes(last.bytes(0)?)?;
@@ -83,12 +79,7 @@ async fn delete_messages(records: &Records, view: View) -> StoreResult<()> {
         .await?
         .number(0)?;
     let sql = "DELETE FROM {p}_message WHERE id <= ? AND {writable} ORDER BY id LIMIT 256";
-    while last > 0
-        && records
-            .pool
-            .write_slow(Statement::new(sql).number(last))
-            .await?
-    {}
+    while last > 0 && records.pool.write_slow(Statement::new(sql).number(last)).await? {}
     Ok(())
 }
 
@@ -111,10 +102,7 @@ async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResu
     }
     // Raise the high-water mark first, because grants rely on it once the record is gone.
     let sql = "UPDATE {p}_identity SET high_water = GREATEST(high_water, ?) WHERE {writable}";
-    records
-        .pool
-        .write_slow(Statement::new(sql).number(highest))
-        .await?;
+    records.pool.write_slow(Statement::new(sql).number(highest)).await?;
     let unchanged: Vec<_> = removable
         .iter()
         .map(|(id, revision)| format!("(r.id = {id} AND r.revision = {revision})"))
@@ -127,11 +115,7 @@ async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResu
         unchanged.join(" OR "),
         view.generation
     );
-    records
-        .pool
-        .write_slow(Statement::new(delete))
-        .await
-        .map(drop)
+    records.pool.write_slow(Statement::new(delete)).await.map(drop)
 }
 
 /// Returns the fences that an open transaction has locked, which cleanup must not wait for (F3).
@@ -162,18 +146,11 @@ async fn sweep_members(records: &Records, page: &[Row]) -> StoreResult<()> {
                 }
             })
             .await?;
-        if swept
-            .body
-            .last_incarnation(&address.name.as_str().into())
-            .is_none()
-        {
+        if swept.body.last_incarnation(&address.name.as_str().into()).is_none() {
             let delete = Statement::new(
                 "DELETE FROM {p}_record WHERE id = ? AND revision = ? AND {writable}",
             );
-            records
-                .pool
-                .write(delete.bytes(address.id).number(swept.revision))
-                .await?;
+            records.pool.write(delete.bytes(address.id).number(swept.revision)).await?;
         }
     }
     Ok(())

@@ -130,13 +130,7 @@ impl Leases {
         let last_seen = |it: &Address| self.seen.lock().get(&it.id).map(|it| it.0.clone());
         let seen: Vec<_> = addresses.iter().map(last_seen).collect();
         let mut leases = Vec::new();
-        for (found, seen) in self
-            .records
-            .read_many(&addresses)
-            .await?
-            .into_iter()
-            .zip(seen)
-        {
+        for (found, seen) in self.records.read_many(&addresses).await?.into_iter().zip(seen) {
             let found = found?;
             let is_lost = is_behind_fence(&found) || seen.is_some_and(|it| was_lost(&it, &found));
             leases.push((!is_lost && !found.was_shortened).then_some(found));
@@ -162,10 +156,7 @@ impl Leases {
         attempts: &mut Attempts,
     ) -> StoreResult<Option<u64>> {
         let (change, read_at) = (lease.change(&old), Instant::now());
-        let Some(mut new) = self
-            .records
-            .write(address, (old, lease), change, attempts)
-            .await?
+        let Some(mut new) = self.records.write(address, (old, lease), change, attempts).await?
         else {
             return Ok(None);
         };
@@ -210,11 +201,8 @@ impl Leases {
     async fn until_available(&self, claim: &Claim) -> StoreResult<()> {
         let address = Address::lease(&claim.key);
         loop {
-            let (trial, revision) = self
-                .update(&address, |lease, old| {
-                    acquire(&mut lease.clone(), claim, old)
-                })
-                .await?;
+            let (trial, revision) =
+                self.update(&address, |lease, old| acquire(&mut lease.clone(), claim, old)).await?;
             let free_in = match trial {
                 Ok(Acquisition::HeldBy(holder)) => holder.free_in,
                 Err(Refusal::Quarantined(left)) => Some(left),
@@ -225,10 +213,7 @@ impl Leases {
     }
 
     async fn wait(&self, address: &Address, revision: u64, limit: Option<Duration>) {
-        let changed = self
-            .records
-            .poller
-            .changed(Watch::Record(address.id), revision);
+        let changed = self.records.poller.changed(Watch::Record(address.id), revision);
         timeout(limit.unwrap_or(Duration::MAX), changed).await.ok();
     }
 }
@@ -267,10 +252,7 @@ impl LeaseRequests for Leases {
             let update = Priority::Urgent.scope(self.update(&address, decide));
             let (renewal, view) = update.await?.0;
             if let Some(renewal) = renewal? {
-                let quarantine = view
-                    .context
-                    .quarantine
-                    .filter(|_| renewal == Renewal::Renewed);
+                let quarantine = view.context.quarantine.filter(|_| renewal == Renewal::Renewed);
                 return Ok((renewal, quarantine.map(|_| view.memory())));
             }
             self.records.identity.report_loss(view.generation);
@@ -291,10 +273,7 @@ impl LeaseRequests for Leases {
         if let Some(old) = self.recent(&address) {
             let mut lease = old.body.clone();
             if decide(&mut lease, &old) == Release::Released
-                && self
-                    .write(&address, old, lease, &mut Attempts::default())
-                    .await?
-                    .is_some()
+                && self.write(&address, old, lease, &mut Attempts::default()).await?.is_some()
             {
                 return Ok(Release::Released);
             }
@@ -304,9 +283,7 @@ impl LeaseRequests for Leases {
 
     async fn holder(&self, key: &Key) -> StoreResult<Option<Holder>> {
         Ok(self
-            .update(&Address::lease(key), |lease, old| {
-                lease.holder(old.view.context.now)
-            })
+            .update(&Address::lease(key), |lease, old| lease.holder(old.view.context.now))
             .await?
             .0)
     }
@@ -330,8 +307,7 @@ impl LeaseRequests for Leases {
                     return self.changed(key).await;
                 };
                 let free_in = lease.body.held_for(lease.view.context.now);
-                self.wait(&Address::lease(key), lease.revision, free_in)
-                    .await;
+                self.wait(&Address::lease(key), lease.revision, free_in).await;
                 Ok(())
             }));
         }
@@ -344,9 +320,8 @@ impl LeaseRequests for Leases {
 
     async fn changed(&self, key: &Key) -> StoreResult<()> {
         let address = Address::lease(key);
-        let (free_in, revision) = self
-            .update(&address, |lease, old| lease.held_for(old.view.context.now))
-            .await?;
+        let (free_in, revision) =
+            self.update(&address, |lease, old| lease.held_for(old.view.context.now)).await?;
         self.wait(&address, revision, free_in).await;
         Ok(())
     }
@@ -382,10 +357,7 @@ fn acquire(
     claim: &Claim,
     old: &Stored<LeaseRecord>,
 ) -> Result<Acquisition, Refusal> {
-    let floor = old
-        .view
-        .high_water
-        .max(FencingToken::new(old.counter.number));
+    let floor = old.view.high_water.max(FencingToken::new(old.counter.number));
     let response = lease.acquire_above(floor, claim, context(old))?;
     match (&response, old.view.context.quarantine) {
         // A repeated claim must not succeed on a restored grant that may have been superseded (I2).
@@ -411,10 +383,8 @@ fn renew(
     }
     let holder = lease.holder(old.view.context.now);
     if old.view.is_doubtful && holder.is_none_or(|holder| holder.token != token) {
-        let full = RequestContext {
-            quarantine: Some(old.view.context.max_ttl),
-            ..old.view.context
-        };
+        let full =
+            RequestContext { quarantine: Some(old.view.context.max_ttl), ..old.view.context };
         if lease.clone().renew(claim, token, full) == Ok(Renewal::Renewed) {
             return Ok(None);
         }

@@ -27,14 +27,10 @@ impl Body for GroupRecord {
     }
 
     fn held_for(&self, now: Moment) -> Option<Duration> {
-        let left = self
-            .snapshot(now)
-            .members
-            .into_iter()
-            .filter_map(|member| match member.state {
-                MemberState::Live { expires_in, .. } => Some(expires_in),
-                MemberState::Due | MemberState::Ended { .. } => None,
-            });
+        let left = self.snapshot(now).members.into_iter().filter_map(|member| match member.state {
+            MemberState::Live { expires_in, .. } => Some(expires_in),
+            MemberState::Due | MemberState::Ended { .. } => None,
+        });
         left.max()
     }
 
@@ -51,14 +47,8 @@ impl Body for GroupRecord {
             // A new record seeds both of its versions, but has no report yet.
             reports: (after.reports != before.reports && before != Versions::default()).into(),
         };
-        let counter = (after != before).then_some(CounterChange::Versions {
-            add,
-            limit: u64::MAX,
-        });
-        Change {
-            counter,
-            ..Change::default()
-        }
+        let counter = (after != before).then_some(CounterChange::Versions { add, limit: u64::MAX });
+        Change { counter, ..Change::default() }
     }
 }
 
@@ -78,17 +68,10 @@ impl Members {
             {
                 // Each concurrent join adds one to the counter, so this enforces the limit (S10)
                 // without making joins conflict while there is room.
-                let spare = (MAX_MEMBERS as u64)
-                    .checked_sub(live + 1)
-                    .ok_or(Refusal::GroupFull)?;
+                let spare = (MAX_MEMBERS as u64).checked_sub(live + 1).ok_or(Refusal::GroupFull)?;
                 *limit = old.counter.number + spare;
             }
-            if self
-                .0
-                .write(&address, (old, member), change, &mut attempts)
-                .await?
-                .is_some()
-            {
+            if self.0.write(&address, (old, member), change, &mut attempts).await?.is_some() {
                 return Ok(joined);
             }
         }
@@ -98,17 +81,9 @@ impl Members {
 impl MemberRequests for Members {
     async fn join(&self, join: &Join) -> StoreResult<Joined> {
         let mut joined = self.admit(join).await?;
-        if let Joined::Member {
-            incarnation,
-            snapshot,
-            ..
-        } = &mut joined
-        {
+        if let Joined::Member { incarnation, snapshot, .. } = &mut joined {
             let granted = snapshot.get(&join.id, *incarnation).map(|it| it.state);
-            *snapshot = self
-                .snapshot(&join.group)
-                .await
-                .map_err(StoreError::indeterminate)?;
+            *snapshot = self.snapshot(&join.group).await.map_err(StoreError::indeterminate)?;
             let mut members = snapshot.members.iter_mut();
             let own = members.find(|it| it.id == join.id && it.incarnation == *incarnation);
             let lost = || StoreError::indeterminate("the store lost data during the request");
@@ -116,9 +91,7 @@ impl MemberRequests for Members {
             // has passed since then as well (T1).
             if let (
                 MemberState::Live { expires_in, .. },
-                Some(MemberState::Live {
-                    expires_in: full, ..
-                }),
+                Some(MemberState::Live { expires_in: full, .. }),
             ) = (&mut own.ok_or_else(lost)?.state, granted)
             {
                 *expires_in = full;
@@ -176,19 +149,13 @@ impl MemberRequests for Members {
     }
 
     async fn snapshot(&self, group: &Group) -> StoreResult<Snapshot> {
-        let mut listing = self
-            .0
-            .list::<GroupRecord>(&Address::member(group, &"".into()), "")
-            .await?;
+        let mut listing =
+            self.0.list::<GroupRecord>(&Address::member(group, &"".into()), "").await?;
         listing.records.sort_by(|a, b| a.0.cmp(&b.0));
         let now = listing.view.context.now;
         Ok(Snapshot {
             versions: versions(listing.view, listing.counter),
-            members: listing
-                .records
-                .iter()
-                .flat_map(|(_, it)| it.snapshot(now).members)
-                .collect(),
+            members: listing.records.iter().flat_map(|(_, it)| it.snapshot(now).members).collect(),
         })
     }
 
@@ -200,10 +167,7 @@ impl MemberRequests for Members {
             if versions(view, counter) != known {
                 return Ok(());
             }
-            self.0
-                .poller
-                .changed(watch, counter.number + counter.reports)
-                .await;
+            self.0.poller.changed(watch, counter.number + counter.reports).await;
         }
     }
 }

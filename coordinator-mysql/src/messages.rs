@@ -53,12 +53,7 @@ pub(crate) async fn append(records: &Records, batch: &[Frame]) -> StoreResult<()
         bytes.extend_from_slice(&encoded);
         topics |= topic_bit(frame.topic.name());
         if bytes.len() >= FULL_BYTES || index + 1 == batch.len() {
-            insert(
-                records,
-                std::mem::take(&mut topics),
-                &std::mem::take(&mut bytes),
-            )
-            .await?;
+            insert(records, std::mem::take(&mut topics), &std::mem::take(&mut bytes)).await?;
         }
     }
     Ok(())
@@ -70,10 +65,7 @@ async fn insert(records: &Records, topics: u64, frames: &[u8]) -> StoreResult<()
         FROM (SELECT MAX(id) AS id FROM {p}_message) head WHERE {writable}";
     let mut conflicts = 0;
     loop {
-        let insert = Statement::new(sql)
-            .number(topics)
-            .number(frames.len() as u64)
-            .bytes(frames);
+        let insert = Statement::new(sql).number(topics).number(frames.len() as u64).bytes(frames);
         match records.pool.write_slow(insert).await {
             Ok(true) => return Ok(()),
             Err(error) if Class::of(&error) == Some(Class::Conflict) => {}
@@ -91,10 +83,7 @@ async fn insert(records: &Records, topics: u64, frames: &[u8]) -> StoreResult<()
 pub(crate) async fn head(records: &Records) -> StoreResult<Cursor> {
     let sql = format!("SELECT {HEADER}, (SELECT MAX(id) FROM {{p}}_message) FROM {{p}}_identity i");
     let (view, rows) = records.identity.read(Statement::new(sql)).await?;
-    Ok(Cursor {
-        generation: view.generation,
-        id: rows[0].number(5)?,
-    })
+    Ok(Cursor { generation: view.generation, id: rows[0].number(5)? })
 }
 
 /// Reads the next rows. Returns `None` if there are none, or if some were deleted during the read.
@@ -120,13 +109,7 @@ pub(crate) async fn page(pool: &Arc<Pool>, after: u64, topics: u64) -> StoreResu
         let sql = "SELECT id, frames, topics FROM {p}_message \
             WHERE id BETWEEN ? AND ? AND topics & ? ORDER BY id";
         for row in pool
-            .read(
-                Statement::new(sql)
-                    .number(first)
-                    .number(last)
-                    .number(topics)
-                    .returning(bytes),
-            )
+            .read(Statement::new(sql).number(first).number(last).number(topics).returning(bytes))
             .await?
         {
             rows.push((row.number(0)?, decode(row.bytes(1)?, row.number(2)?)));
@@ -136,10 +119,7 @@ pub(crate) async fn page(pool: &Arc<Pool>, after: u64, topics: u64) -> StoreResu
 }
 
 fn decode(mut bytes: &[u8], topics: u64) -> Batch {
-    let mut batch = Batch {
-        topics,
-        ..Batch::default()
-    };
+    let mut batch = Batch { topics, ..Batch::default() };
     while !bytes.is_empty() {
         let split = bytes.split_first_chunk().and_then(|(length, rest)| {
             rest.split_at_checked(u64::from_be_bytes(*length).try_into().ok()?)

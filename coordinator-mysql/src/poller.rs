@@ -40,19 +40,15 @@ pub(crate) struct Poller {
 
 impl Poller {
     pub(crate) fn new(pool: Arc<Pool>) -> Self {
-        Self {
-            pool,
-            waiters: Arc::default(),
-            task: Task::default(),
-        }
+        Self { pool, waiters: Arc::default(), task: Task::default() }
     }
 
     /// Waits until the number may differ from `known`, or polling fails or stops.
     pub(crate) async fn changed(&self, watch: Watch, known: u64) {
         let mut waiter = self.waiters.lock().add(watch);
-        let mut shutdown = self.task.keep_running(&self.pool.spawner, || {
-            run(self.pool.clone(), self.waiters.clone())
-        });
+        let mut shutdown = self
+            .task
+            .keep_running(&self.pool.spawner, || run(self.pool.clone(), self.waiters.clone()));
         tokio::select! {
             () = async { while waiter.notified().await == Some(known) {} } => {}
             () = shutdown.wait() => {}
@@ -108,29 +104,21 @@ async fn poll(pool: &Arc<Pool>, watches: &[Watch]) -> StoreResult<BTreeMap<Id, u
         match *watch {
             Watch::Record(id) => records.push(id),
             Watch::Group(id) => groups.push(id),
-            Watch::Messages => queries.push(format!(
-                "SELECT {}, MAX(id) FROM {{p}}_message",
-                Id::default()
-            )),
+            Watch::Messages => {
+                queries.push(format!("SELECT {}, MAX(id) FROM {{p}}_message", Id::default()))
+            }
         }
     }
-    for (source, ids) in [
-        ("revision FROM {p}_record", records),
-        ("number + reports FROM {p}_counter", groups),
-    ] {
+    for (source, ids) in
+        [("revision FROM {p}_record", records), ("number + reports FROM {p}_counter", groups)]
+    {
         if !ids.is_empty() {
-            queries.push(format!(
-                "SELECT id, {source} WHERE id IN ({})",
-                Id::list(ids.into_iter())
-            ));
+            queries
+                .push(format!("SELECT id, {source} WHERE id IN ({})", Id::list(ids.into_iter())));
         }
     }
-    let rows = pool
-        .read(Statement::new(queries.join(" UNION ALL ")))
-        .await?;
-    rows.iter()
-        .map(|row| Ok((Id::from_bytes(row.bytes(0)?)?, row.number(1)?)))
-        .collect()
+    let rows = pool.read(Statement::new(queries.join(" UNION ALL "))).await?;
+    rows.iter().map(|row| Ok((Id::from_bytes(row.bytes(0)?)?, row.number(1)?))).collect()
 }
 
 #[cfg(test)]
@@ -144,13 +132,10 @@ mod tests {
     #[test]
     fn a_wait_ends_when_the_polling_runtime_shuts_down() {
         // This runtime never runs a task, so nothing connects.
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let entered = runtime.enter();
-        let poller = Poller::new(Pool::new(
-            MySqlConfig::from_url("mysql://localhost/app").unwrap(),
-        ));
+        let poller =
+            Poller::new(Pool::new(MySqlConfig::from_url("mysql://localhost/app").unwrap()));
         drop(entered);
         let mut changed = pin!(poller.changed(Watch::Messages, 0));
         let mut context = Context::from_waker(Waker::noop());

@@ -137,10 +137,7 @@ impl Pool {
 
     /// Reads a statement's only row.
     pub(crate) async fn read_one(self: &Arc<Self>, statement: Statement) -> StoreResult<Row> {
-        self.read(statement)
-            .await?
-            .pop()
-            .ok_or_else(|| StoreError::unreadable("no rows"))
+        self.read(statement).await?.pop().ok_or_else(|| StoreError::unreadable("no rows"))
     }
 
     /// Runs a write and returns whether it matched any row.
@@ -198,12 +195,7 @@ impl Pool {
             permits = self.limits.acquire(Priority::current(), access == Access::Write) => permits,
             error = self.until_stalled(access) => return Err(error),
         };
-        self.spawn(Request {
-            statement,
-            access,
-            permits,
-        })
-        .await
+        self.spawn(Request { statement, access, permits }).await
     }
 
     async fn spawn(self: &Arc<Self>, request: Request) -> StoreResult<Response> {
@@ -259,12 +251,8 @@ impl Pool {
         caller: &mut Caller,
     ) -> StoreResult<Response> {
         let (statement, access) = (&request.statement, request.access);
-        let timed_out = || {
-            Err(StoreError::new(
-                access.if_unknown(),
-                "MySQL did not respond in time",
-            ))
-        };
+        let timed_out =
+            || Err(StoreError::new(access.if_unknown(), "MySQL did not respond in time"));
         if caller.is_closed() {
             self.keep(session);
             return Ok(Response::default());
@@ -283,10 +271,7 @@ impl Pool {
                 }
             }
         };
-        let sent = lenient_timeout(
-            STATEMENT_TIMEOUT,
-            self.send(&mut session, statement, access),
-        );
+        let sent = lenient_timeout(STATEMENT_TIMEOUT, self.send(&mut session, statement, access));
         let response = tokio::select! {
             biased;
             response = sent => response.unwrap_or_else(|_| timed_out()),
@@ -373,10 +358,7 @@ async fn execute(
                 Some(text) => connection.fetch_all(text),
                 None => connection.fetch_all(statement.query(prefix)),
             };
-            Ok((
-                rows.await.map_err(failed)?.into_iter().map(Row).collect(),
-                0,
-            ))
+            Ok((rows.await.map_err(failed)?.into_iter().map(Row).collect(), 0))
         }
         Access::Write => {
             let done = match text {
@@ -390,10 +372,7 @@ async fn execute(
 
 /// Returns whether the connection must be replaced.
 fn is_fatal(error: &StoreError) -> bool {
-    !matches!(
-        Class::of(error),
-        Some(Class::Conflict | Class::MissingTable)
-    )
+    !matches!(Class::of(error), Some(Class::Conflict | Class::MissingTable))
 }
 
 /// Waits before retrying after a conflict. The jitter keeps any one writer from starving.

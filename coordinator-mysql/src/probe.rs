@@ -37,15 +37,9 @@ impl Probe {
     pub fn connect(config: MySqlConfig) -> Precompiled<'static, Result<Self, ConnectError>> {
         Precompiled::new(async move {
             let connector = Connector::new(config.clone(), Closer::default());
-            let session = connector
-                .connect(|credentials| connector.log_in(credentials))
-                .await?;
+            let session = connector.connect(|credentials| connector.log_in(credentials)).await?;
             let server = connector.server.lock().clone();
-            Ok(Self {
-                config,
-                server,
-                connection: session.connection,
-            })
+            Ok(Self { config, server, connection: session.connection })
         })
     }
 
@@ -100,8 +94,6 @@ impl Answer {
 
 impl fmt::Debug for Probe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Probe")
-            .field("config", &self.config)
-            .finish_non_exhaustive()
+        f.debug_struct("Probe").field("config", &self.config).finish_non_exhaustive()
     }
 }

@@ -179,9 +179,7 @@ impl Records {
         address: &Address,
         select: Statement,
     ) -> StoreResult<(Stored<B>, Row)> {
-        let select = select
-            .bytes(address.counter.unwrap_or_default())
-            .bytes(address.id);
+        let select = select.bytes(address.counter.unwrap_or_default()).bytes(address.id);
         let (view, mut rows) = self.identity.read(select).await?;
         let row = rows.swap_remove(0);
         Ok((Stored::from_row(&row, view, &address.name)?, row))
@@ -206,11 +204,7 @@ impl Records {
             .number(prefix.name.len() as u64)
             .bytes(&prefix.name);
         let (view, rows) = self.identity.read(select).await?;
-        let mut listing = Listing {
-            view,
-            counter: Counter::default(),
-            records: Vec::new(),
-        };
+        let mut listing = Listing { view, counter: Counter::default(), records: Vec::new() };
         for row in rows {
             let name = row.text(10)?;
             let stored = Stored::<B>::from_row(&row, view, &name)?;
@@ -238,10 +232,7 @@ impl Records {
             let mut body = old.body.clone();
             let response = decide(&mut body, old.view);
             let change = body.change(&old);
-            if let Some(new) = self
-                .write(address, (old, body), change, &mut attempts)
-                .await?
-            {
+            if let Some(new) = self.write(address, (old, body), change, &mut attempts).await? {
                 return Ok((response, new));
             }
         }
@@ -265,10 +256,7 @@ impl Records {
             Some(CounterChange::Fence(_)) => FenceRow::Lease(address.id, old.counter.number),
             Some(CounterChange::Versions { .. }) | None => FenceRow::Record(address.id),
         };
-        match self
-            .attempt(address, (&old, &new), &change, is_blocked)
-            .await
-        {
+        match self.attempt(address, (&old, &new), &change, is_blocked).await {
             Ok(true) => {
                 self.blockers.forget(fence);
                 self.notify(address, &old, &change);
@@ -311,9 +299,7 @@ impl Records {
                 WHERE id = ? AND {writable}";
             // If this fails, the next attempt repeats it.
             drop(
-                self.pool
-                    .write_blocked(Statement::new(sql).number(token).bytes(address.id))
-                    .await,
+                self.pool.write_blocked(Statement::new(sql).number(token).bytes(address.id)).await,
             );
         }
     }
@@ -322,10 +308,7 @@ impl Records {
         // The record comes first, because cleanup finds a lease's counter through its record.
         if old.revision == 0 {
             self.pool
-                .write_slow(insert_empty(
-                    address,
-                    micros(old.view.context.now.as_duration()),
-                ))
+                .write_slow(insert_empty(address, micros(old.view.context.now.as_duration())))
                 .await?;
         }
         if let Some(id) = address.counter.filter(|_| !old.has_counter) {
@@ -349,15 +332,10 @@ impl Records {
             Some(Err(_)) => (Some(self.queue_grant(new).await?), true),
             turn => (turn.and_then(Result::ok), false),
         };
-        if let Some(table) = change
-            .probe
-            .or((raises_fence && is_blocked).then_some("counter"))
-        {
+        if let Some(table) = change.probe.or((raises_fence && is_blocked).then_some("counter")) {
             // `UPDATE` has no `NOWAIT`, and would occupy a connection while it waits (F3).
             let probe = format!("SELECT 1 FROM {{p}}_{table} WHERE id = ? FOR UPDATE NOWAIT");
-            self.pool
-                .read(Statement::new(probe).bytes(address.id))
-                .await?;
+            self.pool.read(Statement::new(probe).bytes(address.id)).await?;
         }
         if change.is_grant && !is_checked {
             self.identity.check_before_grant().await?;
@@ -366,10 +344,7 @@ impl Records {
             && old.revision == 0
             && !old.has_counter
         {
-            return self
-                .pool
-                .write_slow(insert_lease(address, new, token))
-                .await;
+            return self.pool.write_slow(insert_lease(address, new, token)).await;
         }
         if old.revision == 0 || (address.counter.is_some() && !old.has_counter) {
             return self.create(address, old).await.map(|()| false);
@@ -377,10 +352,7 @@ impl Records {
         if change.is_renewal {
             let (pool, renewal) = (self.pool.clone(), Replacement::new(address.id, old, new));
             let send = |batch| replace_many(pool, batch);
-            return self
-                .renewals
-                .submit(&self.pool.spawner, renewal, send)
-                .await;
+            return self.renewals.submit(&self.pool.spawner, renewal, send).await;
         }
         let update = update(address, old, new, change.counter);
         if change.probe.is_some() || raises_fence {
@@ -430,17 +402,12 @@ impl<B: Body> Stored<B> {
         if row.number(6)? != view.generation {
             body.inherit();
         }
-        let excess = body
-            .times()
-            .map(|it| it.clamp_to(view.context.now, view.context.max_ttl));
+        let excess = body.times().map(|it| it.clamp_to(view.context.now, view.context.max_ttl));
         Ok(Self {
             body,
             view,
             revision: row.number(5)?,
-            counter: Counter {
-                number: row.number(8)?,
-                reports: row.number(9)?,
-            },
+            counter: Counter { number: row.number(8)?, reports: row.number(9)? },
             has_counter: !row.bytes(8)?.is_empty(),
             was_shortened: excess > Some(STEP_TOLERANCE) && !view.is_read_only,
         })
@@ -469,9 +436,7 @@ impl<B: Body> Stored<B> {
 
     fn held_until(&self) -> Option<u64> {
         let now = self.view.context.now;
-        self.body
-            .held_for(now)
-            .map(|left| micros((now + left).as_duration()))
+        self.body.held_for(now).map(|left| micros((now + left).as_duration()))
     }
 }
 
@@ -537,21 +502,14 @@ fn update<B: Body>(
         Some(CounterChange::Fence(token)) => {
             let sql =
                 format!("UPDATE {BOTH} SET c.number = ?, c.reports = ?, {SET} WHERE {UNCHANGED}");
-            Statement::new(sql)
-                .bytes(id)
-                .number(token)
-                .number(new.view.generation)
+            Statement::new(sql).bytes(id).number(token).number(new.view.generation)
         }
         Some(CounterChange::Versions { add, limit }) => {
             let sql = format!(
                 "UPDATE {BOTH} AND c.number <= ? \
                  SET c.number = c.number + ?, c.reports = c.reports + ?, {SET} WHERE {UNCHANGED}"
             );
-            Statement::new(sql)
-                .bytes(id)
-                .number(limit)
-                .number(add.number)
-                .number(add.reports)
+            Statement::new(sql).bytes(id).number(limit).number(add.number).number(add.reports)
         }
     };
     update

@@ -213,12 +213,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_server_that_stops_reading_ends_the_relay() {
         let (mut server, _never_read) = tokio::io::duplex(16);
-        let sent = send(
-            &mut [0_u8; 32].as_slice(),
-            &mut server,
-            &AtomicBool::new(true),
-        )
-        .await;
+        let sent = send(&mut [0_u8; 32].as_slice(), &mut server, &AtomicBool::new(true)).await;
         assert_eq!(sent.map_err(|it| it.kind()), Err(io::ErrorKind::TimedOut));
     }
 }

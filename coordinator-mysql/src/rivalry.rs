@@ -112,17 +112,9 @@ impl State {
             None => {
                 let server = found.actual.server;
                 let is_renewal = recent.is_some_and(|it| it.server == server);
-                self.sighting = Some(Sighting {
-                    pin: found.pin,
-                    server,
-                    at: Instant::now(),
-                    is_renewal,
-                });
-                if is_renewal {
-                    Verdict::Refuse { is_news: true }
-                } else {
-                    Verdict::LookAgain
-                }
+                self.sighting =
+                    Some(Sighting { pin: found.pin, server, at: Instant::now(), is_renewal });
+                if is_renewal { Verdict::Refuse { is_news: true } } else { Verdict::LookAgain }
             }
         }
     }

@@ -113,10 +113,7 @@ impl Server {
 
     pub(crate) fn guarantees(&self) -> Guarantees {
         let guarantees = Guarantees::unknown()
-            .given(
-                Guarantee::NeverEvicts,
-                "MySQL keeps rows until they are deleted",
-            )
+            .given(Guarantee::NeverEvicts, "MySQL keeps rows until they are deleted")
             .missing(
                 Guarantee::SeesDeadHolders,
                 "takeovers wait for a dead holder's TTL to expire",
@@ -127,13 +124,9 @@ impl Server {
                 "a replica may be missing recent commits",
                 "stop the old primary or make it read-only before promoting a replica",
             );
-        let binlog = self.sync_binlog.map_or("log_bin = OFF".to_owned(), |it| {
-            format!("sync_binlog = {it}")
-        });
-        let found = format!(
-            "innodb_flush_log_at_trx_commit = {}, {binlog}",
-            self.flush_log
-        );
+        let binlog =
+            self.sync_binlog.map_or("log_bin = OFF".to_owned(), |it| format!("sync_binlog = {it}"));
+        let found = format!("innodb_flush_log_at_trx_commit = {}, {binlog}", self.flush_log);
         if matches!((self.flush_log, self.sync_binlog), (1 | 3, None | Some(1))) {
             guarantees.given(Guarantee::SurvivesCrash, found)
         } else {
@@ -150,15 +143,8 @@ async fn run(connection: &mut MySqlConnection, statement: Statement) -> StoreRes
 }
 
 fn is_supported(version: &str) -> bool {
-    let oldest = if version.contains("MariaDB") {
-        [10, 6]
-    } else {
-        [8, 0]
-    };
-    version
-        .split('.')
-        .map_while(|part| part.parse::<u32>().ok())
-        .ge(oldest)
+    let oldest = if version.contains("MariaDB") { [10, 6] } else { [8, 0] };
+    version.split('.').map_while(|part| part.parse::<u32>().ok()).ge(oldest)
 }
 
 fn find_unsupported(labels: &str) -> Option<Unsupported> {
@@ -187,12 +173,7 @@ mod tests {
 
     #[test]
     fn each_product_has_its_own_minimum_version() {
-        for version in [
-            "8.0.36-log",
-            "9.6.0",
-            "10.6.4-MariaDB",
-            "10.11.6-MariaDB-0+deb12u1",
-        ] {
+        for version in ["8.0.36-log", "9.6.0", "10.6.4-MariaDB", "10.11.6-MariaDB-0+deb12u1"] {
             assert!(is_supported(version), "{version}");
         }
         for version in ["5.7.44", "10.5.27-MariaDB", ""] {

@@ -51,11 +51,7 @@ enum Parameter {
 
 impl Statement {
     pub(crate) fn new(sql: impl Into<Cow<'static, str>>) -> Self {
-        Self {
-            sql: sql.into(),
-            parameters: Vec::new(),
-            data_bytes: 0,
-        }
+        Self { sql: sql.into(), parameters: Vec::new(), data_bytes: 0 }
     }
 
     /// Sends a whole transaction as one request, so that the server commits it without waiting for
@@ -70,8 +66,7 @@ impl Statement {
 
     /// Binds a number, saturating at the limit of `BIGINT`.
     pub(crate) fn number(mut self, number: u64) -> Self {
-        self.parameters
-            .push(Parameter::Number(number.try_into().unwrap_or(i64::MAX)));
+        self.parameters.push(Parameter::Number(number.try_into().unwrap_or(i64::MAX)));
         self
     }
 
@@ -80,8 +75,7 @@ impl Statement {
     }
 
     pub(crate) fn bytes(mut self, bytes: impl AsRef<[u8]>) -> Self {
-        self.parameters
-            .push(Parameter::Bytes(bytes.as_ref().to_vec()));
+        self.parameters.push(Parameter::Bytes(bytes.as_ref().to_vec()));
         self.data_bytes += bytes.as_ref().len();
         self
     }
@@ -129,15 +123,12 @@ impl Statement {
     }
 
     pub(crate) fn query(&self, prefix: &str) -> Query<'_, MySql, MySqlArguments> {
-        self.parameters
-            .iter()
-            .fold(
-                sqlx::query(self.sql(prefix)),
-                |query, parameter| match parameter {
-                    Parameter::Number(number) => query.bind(number),
-                    Parameter::Bytes(bytes) => query.bind(bytes),
-                },
-            )
+        self.parameters.iter().fold(sqlx::query(self.sql(prefix)), |query, parameter| {
+            match parameter {
+                Parameter::Number(number) => query.bind(number),
+                Parameter::Bytes(bytes) => query.bind(bytes),
+            }
+        })
     }
 }
 
@@ -173,24 +164,17 @@ pub(crate) struct Row(pub(crate) MySqlRow);
 impl Row {
     /// Reads an integer of any width or signedness, since these differ between servers.
     pub(crate) fn number(&self, column: usize) -> StoreResult<u64> {
-        let number: Option<u64> = self
-            .0
-            .try_get_unchecked(column)
-            .map_err(StoreError::rejected)?;
+        let number: Option<u64> = self.0.try_get_unchecked(column).map_err(StoreError::rejected)?;
         Ok(number.unwrap_or_default())
     }
 
     pub(crate) fn time(&self, column: usize) -> StoreResult<Moment> {
-        Ok(Moment::since_origin(Duration::from_micros(
-            self.number(column)?,
-        )))
+        Ok(Moment::since_origin(Duration::from_micros(self.number(column)?)))
     }
 
     pub(crate) fn bytes(&self, column: usize) -> StoreResult<&[u8]> {
-        let bytes: Option<&[u8]> = self
-            .0
-            .try_get_unchecked(column)
-            .map_err(StoreError::rejected)?;
+        let bytes: Option<&[u8]> =
+            self.0.try_get_unchecked(column).map_err(StoreError::rejected)?;
         Ok(bytes.unwrap_or_default())
     }
 
@@ -200,9 +184,7 @@ impl Row {
 
     /// Reads every column of a statement that was sent as text.
     pub(crate) fn into_texts(self) -> Vec<String> {
-        (0..self.0.len())
-            .map(|column| self.text(column).unwrap_or_default())
-            .collect()
+        (0..self.0.len()).map(|column| self.text(column).unwrap_or_default()).collect()
     }
 }
 

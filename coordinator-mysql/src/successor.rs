@@ -54,9 +54,8 @@ impl<'a> Successor<'a> {
 
     /// Returns a statement that creates the identity row, unless it exists.
     pub(crate) fn insert(&self, store: u64) -> Statement {
-        let (columns, values): (Vec<_>, Vec<_>) = (self.columns().into_iter())
-            .map(|(column, value)| (column, value.to_string()))
-            .unzip();
+        let (columns, values): (Vec<_>, Vec<_>) =
+            (self.columns().into_iter()).map(|(column, value)| (column, value.to_string())).unzip();
         self.with_quarantine_row(format!(
             "INSERT IGNORE INTO {{p}}_identity ({}, version, store, id) \
              SELECT {}, {}, {store}, 1 FROM DUAL WHERE {{writable}}",
@@ -68,9 +67,7 @@ impl<'a> Successor<'a> {
 
     /// Returns a statement that replaces the identity row, unless it has changed.
     pub(crate) fn update(&self) -> Statement {
-        let assignments = self
-            .columns()
-            .map(|(column, value)| format!("{column} = {value}"));
+        let assignments = self.columns().map(|(column, value)| format!("{column} = {value}"));
         self.with_quarantine_row(format!(
             "UPDATE {{p}}_identity SET {} WHERE generation = {} AND max_ttl = {} AND {{writable}}",
             assignments.join(", "),
@@ -81,11 +78,7 @@ impl<'a> Successor<'a> {
 
     fn columns(&self) -> [(&'static str, i64); 7] {
         let Found { now, actual, .. } = *self.found;
-        let ends = if self.quarantine.is_zero() {
-            Moment::ZERO
-        } else {
-            now + self.quarantine
-        };
+        let ends = if self.quarantine.is_zero() { Moment::ZERO } else { now + self.quarantine };
         [
             ("generation", self.generation),
             ("server", actual.server),

@@ -94,11 +94,6 @@ mod tests {
         let options = MySqlConnectOptions::new().ssl_ca("ca.pem");
         assert_eq!(settings(&options, true).mode, TlsMode::VerifyCa);
         assert_eq!(settings(&options, false).mode, TlsMode::Prefer);
-        assert!(
-            security_report()
-                .warnings
-                .keys()
-                .any(|it| it.contains("ignores `ssl-ca`"))
-        );
+        assert!(security_report().warnings.keys().any(|it| it.contains("ignores `ssl-ca`")));
     }
 }

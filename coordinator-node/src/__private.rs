@@ -69,10 +69,7 @@ pub fn blockage(node: &Node, lock: &str) -> Option<String> {
     let lock = excerpt(lock);
     let failures = node.inner.context.recoveries.current(usize::MAX);
     let found = failures.into_iter().find(|it| {
-        it.name
-            .split_once('/')
-            .is_some_and(|(_, name)| name == lock)
-            && it.error.contains(BLOCKED)
+        it.name.split_once('/').is_some_and(|(_, name)| name == lock) && it.error.contains(BLOCKED)
     });
     found.map(|it| it.error)
 }
@@ -110,11 +107,7 @@ pub fn explain_timeout(run: &crate::ScheduledRun, reason: String) {
 
 /// Publishes that the program which ran these shards has failed, before the member exits.
 pub async fn report_exit(node: &Node, keyspace: &str, shards: &[u16], error: &str) {
-    let failing = FailingWork::new(
-        &node.inner.context,
-        &node.inner.membership,
-        &keyspace.into(),
-    );
+    let failing = FailingWork::new(&node.inner.context, &node.inner.membership, &keyspace.into());
     Box::pin(failing.report_exit(shards, error)).await;
 }
 
@@ -124,11 +117,7 @@ pub const CRONTAB_PROBLEM: &str = "coordinator:crontab-";
 /// Returns a handle for reporting a problem with one stage of applying the crontab.
 pub fn crontab_problem(node: &Node, stage: &str) -> Problem {
     let (node, name) = (&node.inner, format!("{CRONTAB_PROBLEM}{stage}"));
-    Problem(FailingWork::new(
-        &node.context,
-        &node.membership,
-        &name.into(),
-    ))
+    Problem(FailingWork::new(&node.context, &node.membership, &name.into()))
 }
 
 /// Describes a failure to start a schedule as if it were a run.
@@ -152,9 +141,7 @@ pub fn failed_start(node: &Node, at: jiff::Timestamp, error: &str) -> crate::Run
 /// Returns what members have published about their failing work, including departed members.
 pub async fn failure_reports(operator: &Operator) -> Result<Vec<FailureReport>, CheckpointError> {
     match &operator.backend().checkpoints {
-        Some(store) => Ok(FailureReports::read(&**store, operator.group())
-            .await?
-            .all()),
+        Some(store) => Ok(FailureReports::read(&**store, operator.group()).await?.all()),
         None => Ok(Vec::new()),
     }
 }

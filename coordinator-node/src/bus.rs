@@ -349,10 +349,7 @@ impl Inner {
     fn close_feeds(&self) {
         let ended = {
             let mut feeds = self.feeds.lock();
-            let closed = Feeds {
-                closed: true,
-                ..Feeds::default()
-            };
+            let closed = Feeds { closed: true, ..Feeds::default() };
             std::mem::replace(&mut *feeds, closed)
         };
         for feed in ended.shared.into_values().chain(ended.dedicated) {

@@ -94,16 +94,9 @@ struct ElectionHistory {
 impl Election {
     pub(crate) fn new(node: &Arc<NodeInner>, config: ElectionConfig) -> Self {
         let key = Key::scoped(&node.context.group, "election", &config.name);
-        let inner = Inner {
-            config,
-            key,
-            history: Mutex::default(),
-            changed: Arc::new(Notify::new()),
-        };
-        Self {
-            node: node.clone(),
-            inner: Arc::new(inner),
-        }
+        let inner =
+            Inner { config, key, history: Mutex::default(), changed: Arc::new(Notify::new()) };
+        Self { node: node.clone(), inner: Arc::new(inner) }
     }
 
     /// Campaigns for leadership, and runs `work` each time this member is elected. The work is
@@ -273,10 +266,7 @@ impl Election {
         self.finish_term(handle, lost).await;
         let shutting_down = self.node.context.draining.is_cancelled();
         match ended {
-            Ok(Err(source)) => Err(RunError::Work {
-                name: self.name(),
-                source,
-            }),
+            Ok(Err(source)) => Err(RunError::Work { name: self.name(), source }),
             Ok(Ok(())) if !asked_to_finish => Ok(ControlFlow::Break(())),
             Err(lost) if shutting_down && lost.cause == LostCause::Overran => Err(lost.into()),
             Ok(Ok(())) | Err(_) if shutting_down => Ok(ControlFlow::Break(())),
@@ -470,10 +460,7 @@ impl Election {
     }
 
     fn drain_timeout(&self) -> Duration {
-        self.inner
-            .config
-            .drain_timeout
-            .unwrap_or(self.node.context.drain_timeout)
+        self.inner.config.drain_timeout.unwrap_or(self.node.context.drain_timeout)
     }
 
     pub(crate) fn name(&self) -> String {
@@ -483,8 +470,6 @@ impl Election {
 
 impl fmt::Debug for Election {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Election")
-            .field("key", &self.inner.key)
-            .finish_non_exhaustive()
+        f.debug_struct("Election").field("key", &self.inner.key).finish_non_exhaustive()
     }
 }

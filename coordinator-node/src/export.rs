@@ -161,19 +161,13 @@ impl GroupState {
         let Some(bus) = &self.context.backend.bus else {
             return Ok(Some(Vec::new()));
         };
-        let (store, prefix) = (
-            self.store()?,
-            Topic::named(scoped(&self.context.group, "topic", "")),
-        );
-        let Some(topics) = store
-            .call(|| bus.__stored_topics(&prefix), BusError::kind)
-            .await?
+        let (store, prefix) =
+            (self.store()?, Topic::named(scoped(&self.context.group, "topic", "")));
+        let Some(topics) = store.call(|| bus.__stored_topics(&prefix), BusError::kind).await?
         else {
             return Ok((!bus.capabilities().durable).then(Vec::new));
         };
-        let names = topics
-            .iter()
-            .filter_map(|it| it.name().strip_prefix(prefix.name()));
+        let names = topics.iter().filter_map(|it| it.name().strip_prefix(prefix.name()));
         Ok(Some(names.map(str::to_owned).collect()))
     }
 
@@ -233,8 +227,6 @@ impl GroupState {
 
 impl fmt::Debug for GroupState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GroupState")
-            .field("group", &self.context.group)
-            .finish_non_exhaustive()
+        f.debug_struct("GroupState").field("group", &self.context.group).finish_non_exhaustive()
     }
 }

@@ -185,14 +185,8 @@ impl Mode {
     fn tag(&self) -> Option<OwnerTag> {
         match self {
             Self::Exclusive | Self::All(_) => None,
-            Self::Permit {
-                limit,
-                allows_other_limits: false,
-            } => Some(OwnerTag::Limit(*limit)),
-            Self::Permit {
-                limit,
-                allows_other_limits: true,
-            } => Some(OwnerTag::OwnLimit(*limit)),
+            Self::Permit { limit, allows_other_limits: false } => Some(OwnerTag::Limit(*limit)),
+            Self::Permit { limit, allows_other_limits: true } => Some(OwnerTag::OwnLimit(*limit)),
             Self::Read => Some(OwnerTag::Reader),
             Self::Write => Some(OwnerTag::Writer),
         }
@@ -205,11 +199,7 @@ impl Lock {
     }
 
     fn with_mode(node: &Arc<NodeInner>, config: LockConfig, mode: Mode) -> Self {
-        Self {
-            node: node.clone(),
-            config: Arc::new(config),
-            mode,
-        }
+        Self { node: node.clone(), config: Arc::new(config), mode }
     }
 
     /// Waits for the lock, retrying through outages and quarantines.
@@ -459,19 +449,14 @@ impl Lock {
         let held = match &self.mode {
             Mode::Exclusive => {
                 let request = Request::new(self, &self.config)?;
-                request
-                    .campaign(&self.key(keys::LOCK), Role::Work, patience)
-                    .await
+                request.campaign(&self.key(keys::LOCK), Role::Work, patience).await
             }
             Mode::Permit { limit, .. } => semaphore::acquire(self, *limit, patience).await,
             Mode::Read => read_write::read(self, patience).await,
             Mode::Write => read_write::write(self, patience).await,
             Mode::All(configs) => multi::acquire(self, configs, patience).await,
         }?;
-        Ok(held.map(|held| LockGuard {
-            held,
-            node: self.node.clone(),
-        }))
+        Ok(held.map(|held| LockGuard { held, node: self.node.clone() }))
     }
 
     fn key(&self, kind: &str) -> Key {
@@ -489,9 +474,7 @@ impl Lock {
     }
 
     fn drain_timeout(&self) -> Duration {
-        self.config
-            .drain_timeout
-            .unwrap_or(self.node.context.drain_timeout)
+        self.config.drain_timeout.unwrap_or(self.node.context.drain_timeout)
     }
 
     fn name(&self) -> String {
@@ -512,9 +495,7 @@ impl LockKeys for Lock {
 
 impl fmt::Debug for Lock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lock")
-            .field("key", &self.key(self.mode.kind()))
-            .finish_non_exhaustive()
+        f.debug_struct("Lock").field("key", &self.key(self.mode.kind())).finish_non_exhaustive()
     }
 }
 

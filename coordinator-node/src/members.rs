@@ -118,10 +118,7 @@ impl Membership {
         context: &Arc<Context>,
         profile: Profile,
     ) -> Result<Arc<Self>, StartError> {
-        let pending = PendingRequests {
-            profile,
-            ..PendingRequests::default()
-        };
+        let pending = PendingRequests { profile, ..PendingRequests::default() };
         let membership = Arc::new(Self {
             context: context.clone(),
             pending: Mutex::new(pending),
@@ -154,12 +151,11 @@ impl Membership {
             return Ok(self);
         };
         let profile = self.pending.lock().profile.clone();
-        self.check_fits_bus(&profile)
-            .map_err(|error| StartError::Rejected {
-                group: context.group.clone(),
-                what: "the metadata, which the bus must carry",
-                source: error.into(),
-            })?;
+        self.check_fits_bus(&profile).map_err(|error| StartError::Rejected {
+            group: context.group.clone(),
+            what: "the metadata, which the bus must carry",
+            source: error.into(),
+        })?;
         let bus_membership = BusMembership::new(self.clone(), bus);
         // The task exits when the node stops or leaves the group.
         drop(context.tasks.spawn(bus_membership.run()));
@@ -185,10 +181,7 @@ impl Membership {
         let given = handle::metadata_size(&profile.metadata);
         match excess {
             0 => Ok(()),
-            _ => Err(BadMetadata {
-                given,
-                most: given.saturating_sub(excess),
-            }),
+            _ => Err(BadMetadata { given, most: given.saturating_sub(excess) }),
         }
     }
 
@@ -319,8 +312,7 @@ impl Membership {
         let live = u32::try_from(snapshot.live().count()).unwrap_or(u32::MAX);
         telemetry::gauge(telemetry::MEMBERS, f64::from(live), &[]);
         tracing::debug!(live, version = %snapshot.versions.members, "members");
-        self.roster
-            .send_if_modified(|roster| roster.update(snapshot));
+        self.roster.send_if_modified(|roster| roster.update(snapshot));
         live
     }
 
@@ -382,7 +374,6 @@ pub(crate) struct WantsReports(Arc<Membership>);
 
 impl Drop for WantsReports {
     fn drop(&mut self) {
-        self.0
-            .update_requests(|pending| pending.planners = pending.planners.saturating_sub(1));
+        self.0.update_requests(|pending| pending.planners = pending.planners.saturating_sub(1));
     }
 }

@@ -218,9 +218,7 @@ impl Node {
         let draining = self.inner.context.draining.clone();
         let runtime_ended = self.inner.context.runtime_ended.clone();
         async move {
-            runtime_ended
-                .run_until_cancelled(draining.cancelled())
-                .await;
+            runtime_ended.run_until_cancelled(draining.cancelled()).await;
         }
     }
 

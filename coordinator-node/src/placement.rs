@@ -133,12 +133,7 @@ impl Placement {
         target: PinTarget,
     ) -> Result<bool> {
         let (keyspace, work) = (keyspace.into(), work.into());
-        self.apply(Change::Pin {
-            keyspace,
-            work,
-            target,
-        })
-        .await
+        self.apply(Change::Pin { keyspace, work, target }).await
     }
 
     /// Removes a pin. The work only moves if the keyspace needs rebalancing.
@@ -176,9 +171,7 @@ impl Placement {
     /// A keyspace ignores all controls while one of these members is its planner.
     pub async fn ignored_by(&self) -> Result<Vec<MemberId>> {
         let snapshot = self.store.snapshot().await?;
-        let serving = snapshot
-            .live()
-            .filter(|it| !it.profile.keyspaces.is_empty());
+        let serving = snapshot.live().filter(|it| !it.profile.keyspaces.is_empty());
         let older = serving.filter(|member| !obeys_controls(member));
         Ok(older.map(|member| member.id.clone()).collect())
     }

@@ -291,10 +291,7 @@ impl Schedule {
             let scheduler = self.into_scheduler(name, election)?;
             run_terms(&scheduler, work).await
         });
-        context
-            .failures
-            .supervise(label, Listed::UntilRestart, terms)
-            .await
+        context.failures.supervise(label, Listed::UntilRestart, terms).await
     }
 
     /// Like [`Self::run`], but clones `work` for each run. This lets you pass an `async move`
@@ -329,9 +326,7 @@ impl Schedule {
         let rejected = |source: BoxError| AcquireError::rejected(&name, source);
         check_name("schedule", &self.name).map_err(|error| rejected(error.into()))?;
         check_name("election", &name).map_err(|error| rejected(error.into()))?;
-        self.settings
-            .check()
-            .map_err(|error| rejected(error.into()))?;
+        self.settings.check().map_err(|error| rejected(error.into()))?;
         let calendar = Calendar::new(&self.cron, &self.time_zone);
         let calendar = calendar.map_err(|error| rejected(error.into()))?;
         let Some(store) = context.backend.checkpoints.clone() else {

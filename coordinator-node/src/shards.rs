@@ -37,10 +37,7 @@ impl Node {
     /// Returns a handle for serving a sharded keyspace. Each shard is owned by at most one of the
     /// members that serve the keyspace.
     pub fn sharding(&self, config: impl Into<ShardConfig>) -> Sharding {
-        Sharding {
-            node: self.inner.clone(),
-            config: config.into(),
-        }
+        Sharding { node: self.inner.clone(), config: config.into() }
     }
 
     /// Serves a sharded keyspace, running `work` for each shard this member owns.

@@ -78,10 +78,7 @@ metrics! {
 
 #[cfg(feature = "metrics")]
 fn labels(labels: &[(&'static str, &str)]) -> Vec<metrics::Label> {
-    labels
-        .iter()
-        .map(|(name, value)| metrics::Label::new(*name, (*value).to_owned()))
-        .collect()
+    labels.iter().map(|(name, value)| metrics::Label::new(*name, (*value).to_owned())).collect()
 }
 
 /// Adds to a counter.

@@ -25,18 +25,12 @@ async fn invalid_node_settings_are_rejected() {
     let store = MemoryStore::new();
     let named = |group: &str| Node::builder(group).backend(store.connect("x"));
     let bad: [(NodeBuilder, &str); 10] = [
-        (
-            builder(&store, "a").ttl(Duration::ZERO),
-            "TTL must be between 200ms and 30s, got 0ns",
-        ),
+        (builder(&store, "a").ttl(Duration::ZERO), "TTL must be between 200ms and 30s, got 0ns"),
         (
             builder(&store, "a").ttl(Duration::from_millis(60)),
             "TTL must be between 200ms and 30s, got 60ms",
         ),
-        (
-            builder(&store, "a").ttl(Duration::MAX),
-            "TTL must be between 200ms and 30s",
-        ),
+        (builder(&store, "a").ttl(Duration::MAX), "TTL must be between 200ms and 30s"),
         (
             builder(&store, "a").drain_timeout(Duration::ZERO),
             "drain_timeout must be greater than zero",
@@ -44,24 +38,14 @@ async fn invalid_node_settings_are_rejected() {
         (builder(&store, ""), "member name must not be empty"),
         (named(""), "group name must not be empty"),
         (named(&"g".repeat(513)), "is 513 bytes; the limit is 512"),
-        (
-            builder(&store, "a").metadata("k", "v".repeat(20_000)),
-            "16384",
-        ),
-        (
-            builder(&store, "a").url("memory:"),
-            "both `backend` and `url`",
-        ),
+        (builder(&store, "a").metadata("k", "v".repeat(20_000)), "16384"),
+        (builder(&store, "a").url("memory:"), "both `backend` and `url`"),
         (Node::builder("g"), "set either `backend` or `url`"),
     ];
     for (builder, expected) in bad {
         let error = within(60.0, builder.start()).await.expect_err(expected);
         assert!(matches!(error, StartError::Rejected { .. }), "{error:?}");
-        assert!(
-            error_chain(&error).contains(expected),
-            "{}",
-            error_chain(&error)
-        );
+        assert!(error_chain(&error).contains(expected), "{}", error_chain(&error));
     }
 }
 
@@ -70,9 +54,8 @@ async fn invalid_node_settings_are_rejected() {
 async fn a_duplicate_name_is_rejected_until_its_owner_leaves() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
-    let error = within(60.0, builder(&store, "a").start())
-        .await
-        .expect_err("the name should be taken");
+    let error =
+        within(60.0, builder(&store, "a").start()).await.expect_err("the name should be taken");
     assert!(
         matches!(&error, StartError::DuplicateName { member, .. } if member.as_str() == "a"),
         "{error:?}"
@@ -85,16 +68,8 @@ async fn a_duplicate_name_is_rejected_until_its_owner_leaves() {
 async fn a_missing_guarantee_reports_the_finding_and_remedy() {
     let store = MemoryStore::new();
     let demanding = builder(&store, "a").require([Guarantee::SurvivesCrash]);
-    let error = demanding
-        .start()
-        .await
-        .expect_err("the memory store is not durable");
-    let StartError::MissingGuarantee {
-        guarantee,
-        found,
-        remedy,
-    } = error
-    else {
+    let error = demanding.start().await.expect_err("the memory store is not durable");
+    let StartError::MissingGuarantee { guarantee, found, remedy } = error else {
         panic!("{error:?}")
     };
     assert_eq!(guarantee, Guarantee::SurvivesCrash);
@@ -110,25 +85,16 @@ async fn a_keyspace_mismatch_reports_both_values() {
     pass(5.0).await;
     let bad = [
         (ShardConfig::new("orders", 0), ["0", "1"]),
-        (
-            ShardConfig::new("", 8),
-            ["keyspace name", "must not be empty"],
-        ),
+        (ShardConfig::new("", 8), ["keyspace name", "must not be empty"]),
         (ShardConfig::new("orders", 64), ["64", "32"]),
-        (
-            ShardConfig::new("orders", 32).routing(Routing::Xxh3),
-            ["xxh3-64", "fnv1a-64"],
-        ),
+        (ShardConfig::new("orders", 32).routing(Routing::Xxh3), ["xxh3-64", "fnv1a-64"]),
     ];
     for (config, expected) in bad {
         let error = within(60.0, b.run_shards(config, |_| async { Ok(()) })).await;
         let error = error.expect_err("the config should be rejected");
         let rejected = matches!(error, RunError::Acquire(AcquireError::Rejected { .. }));
         let text = error_chain(&error);
-        assert!(
-            rejected && expected.iter().all(|it| text.contains(it)),
-            "{text}"
-        );
+        assert!(rejected && expected.iter().all(|it| text.contains(it)), "{text}");
     }
     drop(first);
 }
@@ -136,30 +102,17 @@ async fn a_keyspace_mismatch_reports_both_values() {
 #[tokio::test(start_paused = true)]
 async fn missing_backend_parts_are_reported() {
     let store = MemoryStore::new();
-    let bare = Backend {
-        bus: store.connect("a").bus,
-        ..Backend::default()
-    };
-    let a = Node::builder("g")
-        .backend(bare)
-        .start()
-        .await
-        .expect("node should start");
+    let bare = Backend { bus: store.connect("a").bus, ..Backend::default() };
+    let a = Node::builder("g").backend(bare).start().await.expect("node should start");
     let parts = [
         a.election("e").campaign().await.err(),
         a.lock("l").try_acquire().await.err(),
         a.shards("orders").await.err(),
     ];
     for error in parts {
-        assert!(
-            matches!(error, Some(AcquireError::MissingPart { .. })),
-            "{error:?}"
-        );
+        assert!(matches!(error, Some(AcquireError::MissingPart { .. })), "{error:?}");
     }
-    assert!(
-        a.health().is_ready(),
-        "missing parts should not affect readiness"
-    );
+    assert!(a.health().is_ready(), "missing parts should not affect readiness");
 }
 
 #[tokio::test(start_paused = true)]
@@ -182,12 +135,7 @@ async fn errors_shorten_huge_input() {
     let topic = coordinator_node::Topic::<String>::named(huge);
     check(a.bus().publish(&topic, &String::new()).await);
     check(a.bus().subscribe(&topic).await);
-    check(
-        Node::builder(huge)
-            .backend(store.connect("b"))
-            .start()
-            .await,
-    );
+    check(Node::builder(huge).backend(store.connect("b")).start().await);
     check(Node::builder("g").url(huge).start().await);
     check(builder(&store, huge).start().await);
     check(builder(&store, "b").zone(huge).start().await);

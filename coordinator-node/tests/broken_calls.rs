@@ -39,11 +39,7 @@ async fn a_hanging_checkpoint_save_is_retried() {
     let mut backend = store.connect("a");
     // The save follows the read of the group's mark and the load.
     backend.checkpoints = break_call(&backend, 2, Fault::Hangs).0.checkpoints;
-    let a = Node::builder("test")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
+    let a = Node::builder("test").backend(backend).start().await.unwrap();
     let mut shards = a.shards(ShardConfig::new("orders", 1)).await.unwrap();
     let shard = within(30.0, shards.next()).await.unwrap();
     assert_eq!(shard.load::<u64>().await.unwrap(), None);
@@ -88,10 +84,7 @@ mod extended {
                 }
                 let operator = builder(&store, "operator").operator().await.unwrap();
                 let history = operator.history().await.unwrap();
-                assert!(
-                    history.iter().any(|entry| entry.name == "orders"),
-                    "{history:?}"
-                );
+                assert!(history.iter().any(|entry| entry.name == "orders"), "{history:?}");
             }
         }
     }

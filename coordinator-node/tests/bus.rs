@@ -15,10 +15,7 @@ async fn node(store: &MemoryStore, name: &str) -> Node {
 }
 
 async fn pair(seed: u64) -> (MemoryStore, Node, Node) {
-    let store = MemoryStore::builder()
-        .seed(seed)
-        .trust_empty_store(true)
-        .build();
+    let store = MemoryStore::builder().seed(seed).trust_empty_store(true).build();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     (store, a, b)
 }
@@ -54,10 +51,7 @@ impl Tally {
             match incoming {
                 Incoming::Message(message) => {
                     let expected = tally.next.to_string();
-                    assert_eq!(
-                        message.payload, expected,
-                        "out of order without a preceding gap"
-                    );
+                    assert_eq!(message.payload, expected, "out of order without a preceding gap");
                     tally.next += 1;
                 }
                 Incoming::Gap(gap) => match gap.missing {
@@ -119,15 +113,9 @@ async fn every_loss_is_reported_with_its_size_whatever_the_bus_does() {
         }
         link.clear();
         let tally = Tally::of(&mut inbox, SILENCE).await;
-        assert_eq!(
-            tally.next, COUNT,
-            "seed {seed}: some messages are unaccounted for"
-        );
+        assert_eq!(tally.next, COUNT, "seed {seed}: some messages are unaccounted for");
         assert!(tally.missing > 50, "seed {seed}: {tally:?}");
-        assert_eq!(
-            tally.unknown, 1,
-            "seed {seed}: expected one reconnect, got {tally:?}"
-        );
+        assert_eq!(tally.unknown, 1, "seed {seed}: expected one reconnect, got {tally:?}");
     }
 }
 
@@ -161,10 +149,7 @@ async fn a_subscription_made_during_an_outage_is_live_after_it() {
     let bus = b.bus();
     let waiting = tokio::spawn(async move { bus.subscribe(&NUMBERS).await });
     sleep(Duration::from_secs(2)).await;
-    assert!(
-        !waiting.is_finished(),
-        "subscribe should wait for the reconnect"
-    );
+    assert!(!waiting.is_finished(), "subscribe should wait for the reconnect");
     store.link("b").clear();
     let mut inbox = waiting.await.unwrap().unwrap();
     sleep(Duration::from_millis(1)).await;
@@ -216,10 +201,7 @@ async fn a_message_whose_reply_was_lost_arrives_once() {
 /// messages.
 #[tokio::test(start_paused = true)]
 async fn a_paused_member_gets_a_gap_without_delaying_others() {
-    let store = MemoryStore::builder()
-        .trust_empty_store(true)
-        .feed_limit(100, usize::MAX)
-        .build();
+    let store = MemoryStore::builder().trust_empty_store(true).feed_limit(100, usize::MAX).build();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     let mut frozen = subscribe(&b).await;
     let mut awake = subscribe(&a).await;
@@ -233,33 +215,20 @@ async fn a_paused_member_gets_a_gap_without_delaying_others() {
     publish(&a, 1_000..1_001);
     let tally = Tally::of(&mut frozen, SILENCE).await;
     assert_eq!((tally.next, tally.missing), (1_001, 900));
-    assert!(
-        tally.unknown > 0,
-        "the backend should report its own gap first"
-    );
+    assert!(tally.unknown > 0, "the backend should report its own gap first");
 }
 
 /// B13, B5.
 #[tokio::test(start_paused = true)]
 async fn an_oversized_payload_is_rejected_without_a_gap() {
-    let store = MemoryStore::builder()
-        .trust_empty_store(true)
-        .payload_limit(1_000)
-        .build();
+    let store = MemoryStore::builder().trust_empty_store(true).payload_limit(1_000).build();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     let mut inbox = subscribe(&b).await;
     publish(&a, 0..1);
     let error = a.bus().publish(&NUMBERS, &"é".repeat(501)).await;
     assert!(matches!(error, Err(BusError::Rejected { .. })));
     publish(&a, 1..2);
-    assert_eq!(
-        Tally::of(&mut inbox, SILENCE).await,
-        Tally {
-            next: 2,
-            missing: 0,
-            unknown: 0
-        }
-    );
+    assert_eq!(Tally::of(&mut inbox, SILENCE).await, Tally { next: 2, missing: 0, unknown: 0 });
 }
 
 /// H17: shutdown flushes queued messages, and nothing is delivered after it returns.
@@ -309,11 +278,7 @@ async fn a_publisher_clock_jump_does_not_hide_early_loss() {
     store.link("b").bus_loss(0.0);
     publish(&a, 3..5);
     let tally = Tally::of(&mut subscription, Duration::from_secs(10)).await;
-    let reported = Tally {
-        next: 5,
-        missing: 3,
-        unknown: 0,
-    };
+    let reported = Tally { next: 5, missing: 3, unknown: 0 };
     assert_eq!(tally, reported);
 }
 
@@ -381,10 +346,7 @@ async fn a_long_backlog_does_not_keep_packets_in_memory() {
 /// U8: the backend drops 900 messages, and the subscriber's queue then drops the gap and 90 more.
 #[tokio::test(start_paused = true)]
 async fn a_gap_that_covers_a_loss_of_unknown_size_has_no_count() {
-    let store = MemoryStore::builder()
-        .trust_empty_store(true)
-        .feed_limit(100, usize::MAX)
-        .build();
+    let store = MemoryStore::builder().trust_empty_store(true).feed_limit(100, usize::MAX).build();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     let mut small = b.bus().subscribe(&BLOBS).capacity(10).await.unwrap();
     store.link("b").pause();

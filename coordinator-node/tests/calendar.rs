@@ -17,21 +17,14 @@ fn at(text: &str) -> Timestamp {
 
 fn times(expression: &str, zone: &str, after: &str, count: usize) -> Vec<Timestamp> {
     let calendar = Calendar::new(expression, zone).unwrap();
-    successors(Some(at(after)), |time| calendar.next_after(*time))
-        .skip(1)
-        .take(count)
-        .collect()
+    successors(Some(at(after)), |time| calendar.next_after(*time)).skip(1).take(count).collect()
 }
 
 #[test]
 fn intervals_are_aligned_to_the_epoch_in_every_zone() {
     for (expression, after, expected) in [
         ("@every 90m", "2027-01-01T00:00Z", "2027-01-01T01:30Z"),
-        (
-            "@EVERY\t1h30m ",
-            "2027-01-01T01:29:59.9Z",
-            "2027-01-01T01:30Z",
-        ),
+        ("@EVERY\t1h30m ", "2027-01-01T01:29:59.9Z", "2027-01-01T01:30Z"),
         ("@every 2d", "1970-01-04T05:00Z", "1970-01-05T00:00Z"),
         ("@every 1s", "1969-12-31T23:59:59.5Z", "1970-01-01T00:00Z"),
     ] {
@@ -98,10 +91,7 @@ fn errors_say_what_to_write_instead() {
         ("60/15 * * * *", "minute field; use values in 0-59"),
         ("CRON_TZ=UTC 0 3 * * *", "`--time-zone`"),
         ("0 24-2 * * *", "hour field; use values in 0-23"),
-        (
-            "0 0 * * Fryday",
-            "weekday field; use values in 0-7 or SUN-SAT",
-        ),
+        ("0 0 * * Fryday", "weekday field; use values in 0-7 or SUN-SAT"),
         ("", "expected minute, hour"),
         ("90m", "`@every 90m`"),
         ("@daily;", "extra `;`"),
@@ -119,9 +109,7 @@ fn errors_say_what_to_write_instead() {
         ("* 2 * 3 SUN#L", "never due"),
         (&"1,".repeat(100_000), "the limit is 4096"),
     ] {
-        let error = Calendar::new(expression, "Europe/Berlin")
-            .unwrap_err()
-            .to_string();
+        let error = Calendar::new(expression, "Europe/Berlin").unwrap_err().to_string();
         assert!(error.contains(expected) && error.len() < 400, "{error}");
     }
 }
@@ -172,16 +160,9 @@ fn expressions_that_croner_accepts_keep_their_due_times() {
             (Err(_), Err(_)) | (_, Err(CalendarError::NeverDue { .. })) => continue,
             (_, calendar) => panic!("{expression}: {:?}", calendar.err()),
         };
-        for start in [
-            "2027-03-28T00:58Z",
-            "2027-10-31T00:20Z",
-            "2027-10-31T01:00Z",
-        ] {
+        for start in ["2027-03-28T00:58Z", "2027-10-31T00:20Z", "2027-10-31T01:00Z"] {
             let mut time = at(start);
-            for due in cron
-                .iter_after(time.in_tz("Europe/Berlin").unwrap())
-                .take(4)
-            {
+            for due in cron.iter_after(time.in_tz("Europe/Berlin").unwrap()).take(4) {
                 assert_eq!(
                     calendar.next_after(time),
                     Some(due.timestamp()),
@@ -207,21 +188,13 @@ const TICK: SignedDuration = SignedDuration::from_mins(15);
 type Matches = fn(DateTime) -> bool;
 
 const PATTERNS: [(&str, Matches); 7] = [
-    ("30 23 * * 6", |it| {
-        (it.minute(), it.hour(), it.weekday()) == (30, 23, Weekday::Saturday)
-    }),
+    ("30 23 * * 6", |it| (it.minute(), it.hour(), it.weekday()) == (30, 23, Weekday::Saturday)),
     ("0 0 * * *", |it| (it.minute(), it.hour()) == (0, 0)),
-    ("0 12 30 12 *", |it| {
-        (it.minute(), it.hour(), it.day(), it.month()) == (0, 12, 30, 12)
-    }),
+    ("0 12 30 12 *", |it| (it.minute(), it.hour(), it.day(), it.month()) == (0, 12, 30, 12)),
     ("15 2 * * *", |it| (it.minute(), it.hour()) == (15, 2)),
-    ("0,45 22-3 * * *", |it| {
-        it.minute() % 45 == 0 && !(4..22).contains(&it.hour())
-    }),
+    ("0,45 22-3 * * *", |it| it.minute() % 45 == 0 && !(4..22).contains(&it.hour())),
     ("*/15 * * * *", |_| true),
-    ("*/30 2,23 * * *", |it| {
-        it.minute() % 30 == 0 && matches!(it.hour(), 2 | 23)
-    }),
+    ("*/30 2,23 * * *", |it| it.minute() % 30 == 0 && matches!(it.hour(), 2 | 23)),
 ];
 
 /// Watches the local clock like a cron daemon, and returns the ticks at which a job starts.
@@ -247,9 +220,7 @@ fn simulate(
 }
 
 fn compare_around(name: &str, zone: &TimeZone, transition: Timestamp) {
-    let ticks: Vec<_> = (-110..=110)
-        .map(|index| transition + TICK * index)
-        .collect();
+    let ticks: Vec<_> = (-110..=110).map(|index| transition + TICK * index).collect();
     let end = *ticks.last().unwrap();
     for pattern @ (expression, _) in PATTERNS {
         let calendar = Calendar::new(expression, name).unwrap();
@@ -294,9 +265,8 @@ fn due_times_match_a_simulated_clock_around_transitions() {
         let zone = TimeZone::get(name).unwrap();
         let transitions = zone.following(at(&format!("{year}-01-01T00:00Z")));
         // Some databases add a no-op transition at the end of 32-bit time.
-        let transitions = transitions
-            .map(|it| it.timestamp())
-            .filter(|it| it.as_second() != i64::from(i32::MAX));
+        let transitions =
+            transitions.map(|it| it.timestamp()).filter(|it| it.as_second() != i64::from(i32::MAX));
         for transition in transitions.take(3) {
             compare_around(name, &zone, transition);
         }

@@ -27,20 +27,12 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        Self {
-            store: Store::default(),
-            hosts: MemoryStore::new(),
-        }
+        Self { store: Store::default(), hosts: MemoryStore::new() }
     }
 
     async fn backend(&self, name: &str) -> Backend {
-        let host = Backend {
-            bus: None,
-            ..self.hosts.connect(name)
-        };
-        let backend = ClocklessBackend::new("clockless")
-            .trust_empty_store(true)
-            .based_on(host);
+        let host = Backend { bus: None, ..self.hosts.connect(name) };
+        let backend = ClocklessBackend::new("clockless").trust_empty_store(true).based_on(host);
         backend.connect(self.store.clone()).await.unwrap()
     }
 
@@ -81,10 +73,7 @@ impl Cluster {
             "{kind:?}: {is_acquired} after {seconds} s"
         );
         let (is_acquired, seconds) = self.attempt(kind).await;
-        assert!(
-            is_acquired && seconds < 1.0,
-            "{kind:?} again: {is_acquired} after {seconds} s"
-        );
+        assert!(is_acquired && seconds < 1.0, "{kind:?} again: {is_acquired} after {seconds} s");
     }
 }
 
@@ -136,10 +125,7 @@ async fn a_single_attempt_takes_over_from_a_dead_holder() {
 async fn a_single_attempt_gives_up_when_an_unconfirmed_holder_renews() {
     for (held, wanted) in CONFLICTS {
         let cluster = Cluster::new();
-        let _guard = held
-            .try_acquire(&cluster.skewed_node("old").await)
-            .await
-            .unwrap();
+        let _guard = held.try_acquire(&cluster.skewed_node("old").await).await.unwrap();
         let (is_acquired, seconds) = cluster.attempt(wanted).await;
         assert!(
             !is_acquired && (1.0..5.0).contains(&seconds),
@@ -154,20 +140,14 @@ async fn a_single_attempt_does_not_wait_for_a_holder_that_renewed_recently() {
         let cluster = Cluster::new();
         let _guard = held.try_acquire(&cluster.node("old").await).await.unwrap();
         let (is_acquired, seconds) = cluster.attempt(wanted).await;
-        assert!(
-            !is_acquired && seconds < 1.0,
-            "{wanted:?}: {is_acquired} after {seconds} s"
-        );
+        assert!(!is_acquired && seconds < 1.0, "{wanted:?}: {is_acquired} after {seconds} s");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiting_for_a_dead_holder_does_not_suggest_a_deadlock() {
     let (cluster, logs) = (Cluster::new(), Logs::capture());
-    let lock = cluster
-        .node("old")
-        .await
-        .lock(LockConfig::new("a").ttl(TTL * 2));
+    let lock = cluster.node("old").await.lock(LockConfig::new("a").ttl(TTL * 2));
     let _guard = lock.acquire().await.unwrap();
     cluster.crash("old").await;
     assert!(cluster.attempt(Kind::Lock).await.0);
@@ -181,10 +161,7 @@ async fn a_dead_holder_does_not_delay_a_free_permit() {
     let _guard = kind.try_acquire(&cluster.node("old").await).await.unwrap();
     cluster.crash("old").await;
     let (is_acquired, seconds) = cluster.attempt(kind).await;
-    assert!(
-        is_acquired && seconds < 1.0,
-        "{is_acquired} after {seconds} s"
-    );
+    assert!(is_acquired && seconds < 1.0, "{is_acquired} after {seconds} s");
 }
 
 #[tokio::test(start_paused = true)]

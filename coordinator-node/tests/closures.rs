@@ -21,13 +21,11 @@ async fn work_on_shards_owns_what_it_captures() {
     let a = node(&MemoryStore::new(), "a").await;
     let seen = Arc::new(Mutex::new(Vec::new()));
     let (pool, other) = (seen.clone(), seen.clone());
-    let fixed = a
-        .sharding(ShardConfig::new("orders", 3))
-        .run(async move |shard| {
-            pool.lock().unwrap().push(shard.id().get());
-            shard.draining().await;
-            Ok(())
-        });
+    let fixed = a.sharding(ShardConfig::new("orders", 3)).run(async move |shard| {
+        pool.lock().unwrap().push(shard.id().get());
+        shard.draining().await;
+        Ok(())
+    });
     let dense = a.sharding("feeds").run_dense(async move |part| {
         other.lock().unwrap().push(100 + part.index());
         part.draining().await;
@@ -58,11 +56,9 @@ async fn run_shards_takes_a_closure_that_cannot_be_cloned() {
 #[tokio::test(start_paused = true)]
 async fn elections_and_locks_need_no_variable_in_try_join_and_spawn() {
     let a = node(&MemoryStore::new(), "a").await;
-    let ((), response) = tokio::try_join!(
-        a.election("e").run(async |_| Ok(())),
-        a.lock("l").run(async |_| Ok(42)),
-    )
-    .unwrap();
+    let ((), response) =
+        tokio::try_join!(a.election("e").run(async |_| Ok(())), a.lock("l").run(async |_| Ok(42)),)
+            .unwrap();
     assert_eq!(response, 42);
     let _held = tokio::try_join!(a.election("e").campaign(), a.lock("l").acquire()).unwrap();
     let second = tokio::spawn(a.lock("l").try_acquire());
@@ -79,11 +75,7 @@ async fn topics_live_long_enough_in_try_join() {
     let a = node(&MemoryStore::new(), "a").await;
     let (news, sport) =
         tokio::try_join!(a.bus().subscribe(&NEWS), a.bus().subscribe(&SPORT)).unwrap();
-    tokio::try_join!(
-        a.bus().publish(&NEWS, &"hello".to_owned()),
-        publish(&a, &SPORT)
-    )
-    .unwrap();
+    tokio::try_join!(a.bus().publish(&NEWS, &"hello".to_owned()), publish(&a, &SPORT)).unwrap();
     for mut received in [news, sport] {
         let next = within(1.0, received.next()).await;
         assert!(matches!(next, Some(Incoming::Message(message)) if message.payload == "hello"));
@@ -101,9 +93,7 @@ where
     let (ended, waited) = tokio::join!(first(end.clone()), async {
         pass(1.0).await;
         let mut second = pin!(second);
-        let waited = timeout(Duration::from_secs(100), &mut second)
-            .await
-            .is_err();
+        let waited = timeout(Duration::from_secs(100), &mut second).await.is_err();
         end.notify_one();
         if waited {
             within(1.0, second).await;
@@ -190,10 +180,7 @@ async fn a_failed_shard_restarts_once_its_moved_guard_is_dropped() {
     let (first, helper) = within(10.0, begun.recv()).await.unwrap();
     pass(600.0).await;
     assert_eq!(a.health().failing.len(), 1);
-    assert!(
-        begun.is_empty(),
-        "the first attempt's guard should block the restart"
-    );
+    assert!(begun.is_empty(), "the first attempt's guard should block the restart");
     assert!(first.token().is_ok());
     helper.notify_one();
     let (second, _) = within(10.0, begun.recv()).await.unwrap();

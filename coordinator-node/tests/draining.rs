@@ -130,10 +130,7 @@ async fn a_lock_acquired_while_draining_shares_the_drain_deadline() {
     let error = within(60.0, stuck).await.unwrap_err();
     assert!(matches!(&error, RunError::Lost(lost) if lost.cause == LostCause::Overran));
     let names = vec!["lock/late".to_owned()];
-    assert_eq!(
-        shutdown.await.unwrap(),
-        Err(ShutdownError::CutShort { names })
-    );
+    assert_eq!(shutdown.await.unwrap(), Err(ShutdownError::CutShort { names }));
     assert!(watch.seconds() < 10.1, "{}", watch.seconds());
 }
 

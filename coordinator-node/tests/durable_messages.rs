@@ -170,10 +170,8 @@ async fn a_cursor_from_elsewhere_never_skips_messages() {
 async fn durable_and_best_effort_nodes_exchange_messages() {
     let durable = connect("memory:?durable=true").await;
     let plain = connect("memory:").await;
-    let subscriptions = [
-        subscribe(&durable, Start::Now).await,
-        subscribe(&plain, Start::Now).await,
-    ];
+    let subscriptions =
+        [subscribe(&durable, Start::Now).await, subscribe(&plain, Start::Now).await];
     publish(&durable, "stored").await;
     pass(1.0).await;
     publish(&plain, "not stored").await;

@@ -31,15 +31,8 @@ async fn a_second_member_stays_a_follower_and_observes_the_leader() {
     let leadership = lead(&a.election("e")).await;
     let election = b.election("e");
     let campaign = election.campaign();
-    assert!(
-        tokio::time::timeout(Duration::from_secs(300), campaign)
-            .await
-            .is_err()
-    );
-    assert!(
-        leadership.token().is_ok(),
-        "the leader should still hold the lease"
-    );
+    assert!(tokio::time::timeout(Duration::from_secs(300), campaign).await.is_err());
+    assert!(leadership.token().is_ok(), "the leader should still hold the lease");
     assert_eq!(sees_leader(&election, |_| true).await, leadership.term());
 }
 
@@ -79,10 +72,7 @@ async fn a_leader_that_is_cut_off_steps_down_before_its_successor_starts() {
             watch.seconds()
         },
     );
-    assert!(
-        lost_at <= 9.0 + 0.1 && lost_at < started_at,
-        "{lost_at} {started_at}"
-    );
+    assert!(lost_at <= 9.0 + 0.1 && lost_at < started_at, "{lost_at} {started_at}");
     assert!(started_at < 13.0, "{started_at}");
 }
 
@@ -99,10 +89,7 @@ async fn a_leader_that_was_paused_past_its_lease_has_lost_it_when_it_wakes() {
     store.link("a").resume();
     pass(30.0).await;
     assert!(first.token().is_err());
-    assert!(
-        second.token().is_ok(),
-        "E12: the old leader must not take the lease back"
-    );
+    assert!(second.token().is_ok(), "E12: the old leader must not take the lease back");
 }
 
 /// E13: covers concurrent shutdowns, shutdown during an outage, and restarting afterward.
@@ -115,22 +102,12 @@ async fn shutdown_is_idempotent_and_bounded_during_an_outage() {
     let watch = Stopwatch::start();
     drop(leadership);
     let (one, two) = tokio::join!(a.shutdown(), a.shutdown());
-    assert!(
-        matches!(one, Err(ShutdownError::Unconfirmed { .. })),
-        "{one:?}"
-    );
+    assert!(matches!(one, Err(ShutdownError::Unconfirmed { .. })), "{one:?}");
     assert_eq!(one, two);
     assert!(watch.seconds() < 15.0, "{}", watch.seconds());
     store.start();
-    let error = a
-        .election("e")
-        .campaign()
-        .await
-        .expect_err("the node has shut down");
-    assert!(
-        matches!(error, AcquireError::ShuttingDown { .. }),
-        "{error}"
-    );
+    let error = a.election("e").campaign().await.expect_err("the node has shut down");
+    assert!(matches!(error, AcquireError::ShuttingDown { .. }), "{error}");
     let again = node(&store, "a").await;
     drop(lead(&again.election("e")).await);
 }
@@ -143,21 +120,14 @@ async fn dropping_a_node_releases_its_leases_and_membership() {
     let leadership = lead(&a.election("e")).await;
     drop(a);
     pass(5.0).await;
-    assert!(
-        leadership.token().is_ok(),
-        "a guard should keep its node alive"
-    );
+    assert!(leadership.token().is_ok(), "a guard should keep its node alive");
     drop(leadership);
     let watch = Stopwatch::start();
     let _successor = lead(&b.election("e")).await;
     assert!(watch.seconds() < 1.0, "{}", watch.seconds());
     pass(1.0).await;
     let members = b.members();
-    assert_eq!(
-        members.current().len(),
-        1,
-        "the dropped node should have left"
-    );
+    assert_eq!(members.current().len(), 1, "the dropped node should have left");
 }
 
 /// E14, W5: the panic unwinds through `run`, and another member takes over immediately.
@@ -167,15 +137,9 @@ async fn a_panic_in_the_work_ends_its_term_and_not_the_node() {
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     let election = a.election("e");
     let work = tokio::spawn(async move {
-        election
-            .run(async |_term| panic!("a bug in the user's work"))
-            .await
+        election.run(async |_term| panic!("a bug in the user's work")).await
     });
-    assert!(
-        work.await
-            .expect_err("the panic should reach the caller")
-            .is_panic()
-    );
+    assert!(work.await.expect_err("the panic should reach the caller").is_panic());
     let watch = Stopwatch::start();
     let _successor = lead(&b.election("e")).await;
     assert!(watch.seconds() < 1.0, "{}", watch.seconds());
@@ -198,16 +162,9 @@ async fn each_term_ends_once_with_the_first_cause() {
     let stalled = lead(&election).await;
     assert_eq!(within(31.0, stalled.lost()).await.cause, LostCause::Stalled);
     store.stop();
-    assert_eq!(
-        stalled.lost().await.cause,
-        LostCause::Stalled,
-        "the first cause should win"
-    );
+    assert_eq!(stalled.lost().await.cause, LostCause::Stalled, "the first cause should win");
     store.start();
-    let error = stalled
-        .resign()
-        .await
-        .expect_err("the lease was already lost");
+    let error = stalled.resign().await.expect_err("the lease was already lost");
     assert!(matches!(error, ReleaseError::Lost(lost) if lost.cause == LostCause::Stalled));
 }
 
@@ -223,11 +180,7 @@ async fn a_dropped_campaign_leaves_no_lease_behind() {
         drop(campaign.await);
         let watch = Stopwatch::start();
         let _leadership = lead(&b.election("e")).await;
-        assert!(
-            watch.seconds() < 1.0,
-            "dropped after {millis} ms: {}",
-            watch.seconds()
-        );
+        assert!(watch.seconds() < 1.0, "dropped after {millis} ms: {}", watch.seconds());
     }
 }
 
@@ -300,19 +253,9 @@ async fn waiting_for_work_is_not_stalling() {
 async fn run_returns_when_the_work_finishes() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
-    a.election("e")
-        .run(async |_term| Ok(()))
-        .await
-        .expect("work should exit cleanly");
-    let error = a
-        .election("e")
-        .run(async |_term| Err("no disk".into()))
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(&error, RunError::Work { name, .. } if name == "election/e"),
-        "{error}"
-    );
+    a.election("e").run(async |_term| Ok(())).await.expect("work should exit cleanly");
+    let error = a.election("e").run(async |_term| Err("no disk".into())).await.unwrap_err();
+    assert!(matches!(&error, RunError::Work { name, .. } if name == "election/e"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -350,11 +293,7 @@ async fn work_is_canceled_on_lease_loss_and_restarted_after_recovery() {
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_drains_the_work_and_drops_it_at_its_deadline() {
     let store = MemoryStore::new();
-    let a = builder(&store, "a")
-        .drain_timeout(Duration::from_secs(25))
-        .start()
-        .await
-        .unwrap();
+    let a = builder(&store, "a").drain_timeout(Duration::from_secs(25)).start().await.unwrap();
     let b = node(&store, "b").await;
     let election = a.election("e");
     let finishing = tokio::spawn({
@@ -370,11 +309,8 @@ async fn a_shutdown_drains_the_work_and_drops_it_at_its_deadline() {
                 .await
         }
     });
-    let wedged = tokio::spawn(async move {
-        election
-            .run(async |_term| std::future::pending().await)
-            .await
-    });
+    let wedged =
+        tokio::spawn(async move { election.run(async |_term| std::future::pending().await).await });
     pass(1.0).await;
     let watch = Stopwatch::start();
     let (ended, _successor) = tokio::join!(a.shutdown(), async { lead(&b.election("e")).await });
@@ -384,20 +320,10 @@ async fn a_shutdown_drains_the_work_and_drops_it_at_its_deadline() {
         Err(ShutdownError::CutShort { names }),
         "the lease should have been released"
     );
-    assert!(
-        (25.0..26.0).contains(&watch.seconds()),
-        "{}",
-        watch.seconds()
-    );
+    assert!((25.0..26.0).contains(&watch.seconds()), "{}", watch.seconds());
     finishing.await.unwrap().expect("work should exit cleanly");
-    let error = wedged
-        .await
-        .unwrap()
-        .expect_err("the work should be canceled");
-    assert_eq!(
-        error.to_string(),
-        "lost the lease on `test/election/e`: overran"
-    );
+    let error = wedged.await.unwrap().expect_err("the work should be canceled");
+    assert_eq!(error.to_string(), "lost the lease on `test/election/e`: overran");
 }
 
 /// W1: a lease is not released while its guard exists, even after the drain timeout.
@@ -428,23 +354,14 @@ async fn invalid_election_settings_are_rejected() {
             ElectionConfig::new("e").ttl(Duration::ZERO),
             "TTL must be between 200ms and 30s, got 0ns",
         ),
-        (
-            ElectionConfig::new("e").ttl(Duration::from_millis(60)),
-            "between 200ms and 30s",
-        ),
-        (
-            ElectionConfig::new("e").margin(Duration::from_secs(6)),
-            "between 30ms and 5s",
-        ),
+        (ElectionConfig::new("e").ttl(Duration::from_millis(60)), "between 200ms and 30s"),
+        (ElectionConfig::new("e").margin(Duration::from_secs(6)), "between 30ms and 5s"),
         (
             ElectionConfig::new("e").stall_limit(Duration::ZERO),
             "stall_limit must be greater than zero",
         ),
         (ElectionConfig::new(""), "election name must not be empty"),
-        (
-            ElectionConfig::new("x".repeat(513)),
-            "is 513 bytes; the limit is 512",
-        ),
+        (ElectionConfig::new("x".repeat(513)), "is 513 bytes; the limit is 512"),
     ];
     for (config, expected) in bad {
         let error = a.election(config).campaign().await.expect_err(expected);

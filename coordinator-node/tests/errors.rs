@@ -35,52 +35,19 @@ fn check(error: impl Error + Send + Sync + 'static) {
 #[test]
 fn causes_are_printed_once_and_can_be_found() {
     let shard = ShardId::new(0);
-    check(ConnectError::Unavailable {
-        url: "u".into(),
-        source: cause(),
-    });
-    check(StartError::Connect(ConnectError::Rejected {
-        url: "u".into(),
-        source: cause(),
-    }));
-    check(StartError::Rejected {
-        group: "g".into(),
-        what: "backend",
-        source: cause(),
-    });
-    check(StartError::Unavailable {
-        group: "g".into(),
-        waited: Duration::ZERO,
-        source: cause(),
-    });
-    check(AcquireError::Rejected {
-        name: "n".into(),
-        source: cause(),
-    });
+    check(ConnectError::Unavailable { url: "u".into(), source: cause() });
+    check(StartError::Connect(ConnectError::Rejected { url: "u".into(), source: cause() }));
+    check(StartError::Rejected { group: "g".into(), what: "backend", source: cause() });
+    check(StartError::Unavailable { group: "g".into(), waited: Duration::ZERO, source: cause() });
+    check(AcquireError::Rejected { name: "n".into(), source: cause() });
     check(RunError::Acquire(AcquireError::Unavailable {
         name: "n".into(),
         source: LockError::unavailable("acquire", "k", cause()).into(),
     }));
-    check(SaveError::Malformed {
-        keyspace: "k".into(),
-        shard,
-        found: "x".into(),
-        source: cause(),
-    });
-    check(SaveError::Rejected {
-        keyspace: "k".into(),
-        shard,
-        source: cause(),
-    });
-    check(SaveError::Unavailable {
-        keyspace: "k".into(),
-        shard,
-        source: cause(),
-    });
-    check(TransferError::Unavailable {
-        name: "n".into(),
-        source: cause(),
-    });
+    check(SaveError::Malformed { keyspace: "k".into(), shard, found: "x".into(), source: cause() });
+    check(SaveError::Rejected { keyspace: "k".into(), shard, source: cause() });
+    check(SaveError::Unavailable { keyspace: "k".into(), shard, source: cause() });
+    check(TransferError::Unavailable { name: "n".into(), source: cause() });
 }
 
 #[tokio::test(start_paused = true)]

@@ -49,10 +49,7 @@ async fn shards_follow_members_that_come_and_go() {
     let _c = join(&store, &log, "c", drain).await;
     within(20.0, until(|| balanced(&log, &["a", "b", "c"]))).await;
     let kept = |name: &str, before: &[u16]| log.held_by(name).iter().all(|it| before.contains(it));
-    assert!(
-        kept("a", &of_a) && kept("b", &of_b),
-        "H2: existing members should not gain shards"
-    );
+    assert!(kept("a", &of_a) && kept("b", &of_b), "H2: existing members should not gain shards");
     let (of_a, of_c) = (log.held_by("a"), log.held_by("c"));
     b.shutdown().await.expect("shutdown should be clean");
     within(20.0, until(|| balanced(&log, &["a", "c"]))).await;
@@ -100,14 +97,8 @@ async fn an_isolated_owner_stops_before_the_takeover_and_rejoins_empty() {
     store.link("b").heal();
     within(60.0, until(|| balanced(&log, &["a", "b"]))).await;
     let back: Vec<_> = log.ownerships().into_iter().skip(before).collect();
-    let regained = back
-        .iter()
-        .filter(|ownership| ownership.member.as_str() == "b")
-        .count();
-    assert_eq!(
-        regained, 6,
-        "each shard should be granted again exactly once"
-    );
+    let regained = back.iter().filter(|ownership| ownership.member.as_str() == "b").count();
+    assert_eq!(regained, 6, "each shard should be granted again exactly once");
     log.check_one_owner();
 }
 
@@ -166,17 +157,11 @@ async fn a_stuck_shard_is_taken_over_after_its_member_was_evicted() {
     // Allow for the drain timeout, one TTL until eviction, another until expiry, and two planning
     // rounds.
     within(120.0, until(|| log.held_by("b").len() >= 6)).await;
-    assert!(
-        (20.0..45.0).contains(&watch.seconds()),
-        "{}",
-        watch.seconds()
-    );
+    assert!((20.0..45.0).contains(&watch.seconds()), "{}", watch.seconds());
     let held = |shard: &OwnedShard| shard.token().is_ok();
     let taken = log.held_by("b");
     let kept = kept.lock().unwrap();
-    let mut old = kept
-        .iter()
-        .filter(|shard| taken.contains(&shard.id().get()));
+    let mut old = kept.iter().filter(|shard| taken.contains(&shard.id().get()));
     assert!(!old.any(held), "leaked guards should report the loss");
 }
 
@@ -195,10 +180,7 @@ async fn a_rolling_restart_with_static_names_moves_no_shard() {
     within(30.0, until(|| balanced(&log, &names))).await;
     let before = names.map(|name| log.held_by(name));
     for (at, name) in names.into_iter().enumerate() {
-        nodes[at]
-            .shutdown()
-            .await
-            .expect("shutdown should be clean");
+        nodes[at].shutdown().await.expect("shutdown should be clean");
         pass(3.0).await;
         nodes[at] = node(&store, name).await;
         drop(serve(&nodes[at], &log, config(), QUICK));
@@ -216,17 +198,8 @@ async fn a_slow_shutdown_within_the_grace_period_moves_no_shards() {
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     drop(serve(&a, &log, config(), QUICK));
     drop(serve(&b, &log, config(), QUICK));
-    drop(serve(
-        &a,
-        &mails,
-        ShardConfig::new("mails", 1),
-        Duration::from_secs(6),
-    ));
-    within(
-        30.0,
-        until(|| balanced(&log, &["a", "b"]) && mails.held_by("a") == [0]),
-    )
-    .await;
+    drop(serve(&a, &mails, ShardConfig::new("mails", 1), Duration::from_secs(6)));
+    within(30.0, until(|| balanced(&log, &["a", "b"]) && mails.held_by("a") == [0])).await;
     let before = log.held_by("a");
     let watch = Stopwatch::start();
     a.shutdown().await.expect("shutdown should be clean");
@@ -247,22 +220,13 @@ async fn a_keyspace_that_a_member_stops_serving_goes_to_the_others() {
     let running = serve(&b, &log, orders(), QUICK);
     within(30.0, until(|| balanced(&log, &["a", "b"]))).await;
     let members = b.members();
-    let incarnation = || {
-        members
-            .current()
-            .iter()
-            .find(|it| it.id.as_str() == "b")
-            .map(|it| it.incarnation)
-    };
+    let incarnation =
+        || members.current().iter().find(|it| it.id.as_str() == "b").map(|it| it.incarnation);
     let before = incarnation();
     running.abort();
     within(30.0, until(|| log.held_by("a") == all())).await;
     pass(60.0).await;
-    assert_eq!(
-        incarnation(),
-        before,
-        "the member should not have been evicted"
-    );
+    assert_eq!(incarnation(), before, "the member should not have been evicted");
     log.check_one_owner();
 }
 
@@ -320,10 +284,7 @@ async fn a_dense_shard_is_reserved_for_a_restarting_member() {
             let me = node.id().to_string();
             let work = move |part: DenseShard| {
                 let token = part.token().expect("lease should be held");
-                parts
-                    .lock()
-                    .unwrap()
-                    .push((me.clone(), part.index(), token));
+                parts.lock().unwrap().push((me.clone(), part.index(), token));
                 async move {
                     part.draining().await;
                     Ok(())
@@ -332,11 +293,7 @@ async fn a_dense_shard_is_reserved_for_a_restarting_member() {
             node.run_dense(config, work).await
         })
     };
-    let (a, b, c) = (
-        node(&store, "a").await,
-        node(&store, "b").await,
-        node(&store, "c").await,
-    );
+    let (a, b, c) = (node(&store, "a").await, node(&store, "b").await, node(&store, "c").await);
     for node in [&a, &b, &c] {
         drop(run(node.clone()));
     }
@@ -352,10 +309,7 @@ async fn a_dense_shard_is_reserved_for_a_restarting_member() {
         panic!("unexpected repartitioning: {after:?}");
     };
     assert_eq!((name.as_str(), again), ("b", index));
-    assert!(
-        higher > token,
-        "the new token should fence out the previous incarnation"
-    );
+    assert!(higher > token, "the new token should fence out the previous incarnation");
 }
 
 /// S11: with `Handoff::Immediate`, the new split doesn't wait for the old one.
@@ -377,48 +331,29 @@ async fn immediate_handoff_starts_new_shards_while_old_ones_drain() {
     within(30.0, until(|| kept.lock().unwrap().len() == 3)).await;
     assert!(watch.seconds() < 5.0, "{}", watch.seconds());
     let kept = kept.lock().unwrap();
-    assert!(
-        kept[0].token().is_ok(),
-        "the old shard should still be draining"
-    );
+    assert!(kept[0].token().is_ok(), "the old shard should still be draining");
     let (one, other) = (&kept[1], &kept[2]);
     assert_eq!((one.count().get(), other.count().get()), (2, 2));
     assert_eq!(one.epoch(), other.epoch());
     for key in 0..100_u32 {
         let owners = [one, other].map(|part| part.owns(key.to_be_bytes()));
-        assert_ne!(
-            owners[0], owners[1],
-            "key {key} should have exactly one owner"
-        );
+        assert_ne!(owners[0], owners[1], "key {key} should have exactly one owner");
     }
 }
 
 /// Groups are isolated from each other (H6), and a node can serve several keyspaces.
 #[tokio::test(start_paused = true)]
 async fn groups_and_keyspaces_do_not_disturb_each_other() {
-    let (store, one, other, mails) = (
-        MemoryStore::new(),
-        Log::default(),
-        Log::default(),
-        Log::default(),
-    );
+    let (store, one, other, mails) =
+        (MemoryStore::new(), Log::default(), Log::default(), Log::default());
     let a = join(&store, &one, "a", QUICK).await;
     drop(serve(&a, &mails, ShardConfig::new("mails", 3), QUICK));
-    let elsewhere = Node::builder("elsewhere")
-        .member("a")
-        .backend(store.connect("x"));
+    let elsewhere = Node::builder("elsewhere").member("a").backend(store.connect("x"));
     let elsewhere = elsewhere.start().await.expect("node should start");
     drop(serve(&elsewhere, &other, orders(), QUICK));
-    within(
-        30.0,
-        until(|| balanced(&one, &["a"]) && balanced(&other, &["a"])),
-    )
-    .await;
+    within(30.0, until(|| balanced(&one, &["a"]) && balanced(&other, &["a"]))).await;
     within(30.0, until(|| mails.held_by("a") == [0, 1, 2])).await;
-    elsewhere
-        .shutdown()
-        .await
-        .expect("shutdown should be clean");
+    elsewhere.shutdown().await.expect("shutdown should be clean");
     pass(30.0).await;
     assert!(balanced(&one, &["a"]));
 }
@@ -429,11 +364,7 @@ async fn members_with_generated_names_get_shards() {
     let mut nodes = Vec::new();
     for at in 0..3 {
         let backend = store.connect(format!("process-{at}"));
-        let node = Node::builder("test")
-            .backend(backend)
-            .start()
-            .await
-            .unwrap();
+        let node = Node::builder("test").backend(backend).start().await.unwrap();
         drop(serve(&node, &log, orders(), QUICK));
         nodes.push(node);
     }

@@ -33,13 +33,7 @@ async fn many_locks_push_out_only_older_locks() {
     assert!((200..500).contains(&locks.len()), "{}", locks.len());
     assert_eq!(locks.last().unwrap().name, "999");
     assert_eq!(history(&store, "election").await.len(), 1);
-    let held = store
-        .connect("b")
-        .locks
-        .unwrap()
-        .holders(&"test/".into())
-        .await
-        .unwrap();
+    let held = store.connect("b").locks.unwrap().holders(&"test/".into()).await.unwrap();
     assert!(held.into_keys().eq([Key::from("test/election/scheduler")]));
 }
 
@@ -58,26 +52,13 @@ async fn concurrent_writers_do_not_lose_entries() {
 #[tokio::test(start_paused = true)]
 async fn an_unresponsive_ledger_does_not_delay_locks_or_duplicate_entries() {
     let store = MemoryStore::new();
-    let backend = Backend {
-        checkpoints: store.connect("ledger").checkpoints,
-        ..store.connect("a")
-    };
-    let node = Node::builder("test")
-        .backend(backend)
-        .keep_history()
-        .start()
-        .await
-        .unwrap();
+    let backend =
+        Backend { checkpoints: store.connect("ledger").checkpoints, ..store.connect("a") };
+    let node = Node::builder("test").backend(backend).keep_history().start().await.unwrap();
     store.link("ledger").lose_replies(true);
     for _ in 0..3 {
         let watch = Stopwatch::start();
-        node.lock("x")
-            .acquire()
-            .await
-            .unwrap()
-            .release()
-            .await
-            .unwrap();
+        node.lock("x").acquire().await.unwrap().release().await.unwrap();
         assert!(watch.seconds() < 0.001);
         pass(1.0).await;
     }
@@ -98,11 +79,7 @@ async fn a_suspended_leaders_term_ends_before_its_successors_begins() {
     store.link("a").resume();
     pass(5.0).await;
     let entries = history(&store, "election").await;
-    assert_eq!(
-        entries.last().unwrap().to.as_ref(),
-        Some(b.id()),
-        "{entries:#?}"
-    );
+    assert_eq!(entries.last().unwrap().to.as_ref(), Some(b.id()), "{entries:#?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,54 +104,25 @@ async fn a_crash_is_recorded_as_the_cause_of_takeovers() {
         let entries = history(&store, kind).await.into_iter();
         entries.map(|it| it.cause).collect::<Vec<_>>()
     };
-    assert_eq!(
-        causes("election").await,
-        ["it was free", "a is gone, and recorded no end"]
-    );
-    assert_eq!(
-        causes("shards").await,
-        ["first assignment", "b joined", "a missed its heartbeats"]
-    );
-    let keyspaces = store
-        .connect("c")
-        .assignments
-        .unwrap()
-        .keyspaces(&"test".into())
-        .await
-        .unwrap();
+    assert_eq!(causes("election").await, ["it was free", "a is gone, and recorded no end"]);
+    assert_eq!(causes("shards").await, ["first assignment", "b joined", "a missed its heartbeats"]);
+    let keyspaces =
+        store.connect("c").assignments.unwrap().keyspaces(&"test".into()).await.unwrap();
     assert_eq!(keyspaces, ["orders".into()].into());
 }
 
 #[tokio::test(start_paused = true)]
 async fn requests_reach_only_their_own_term_and_instance() {
     let store = MemoryStore::new();
-    let node = builder(&store, "a")
-        .keep_history()
-        .drain_on_request()
-        .start()
-        .await
-        .unwrap();
+    let node = builder(&store, "a").keep_history().drain_on_request().start().await.unwrap();
     let term = lead(&node.election("job")).await;
     let operator = builder(&store, "operator").operator().await.unwrap();
     pass(1.0).await;
-    operator
-        .ask_to_resign("test/election/job".into(), FencingToken::new(0))
-        .await
-        .unwrap();
-    operator
-        .ask_to_drain(Instance::from_random(1))
-        .await
-        .unwrap();
-    assert!(
-        tokio::time::timeout(Duration::from_secs(1), term.draining())
-            .await
-            .is_err()
-    );
+    operator.ask_to_resign("test/election/job".into(), FencingToken::new(0)).await.unwrap();
+    operator.ask_to_drain(Instance::from_random(1)).await.unwrap();
+    assert!(tokio::time::timeout(Duration::from_secs(1), term.draining()).await.is_err());
 
-    operator
-        .ask_to_drain(node.members().current()[0].instance)
-        .await
-        .unwrap();
+    operator.ask_to_drain(node.members().current()[0].instance).await.unwrap();
     within(1.0, term.draining()).await;
     drop(term);
     node.shutdown().await.unwrap();

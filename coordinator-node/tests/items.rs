@@ -62,12 +62,7 @@ async fn checkpoints_follow_names_when_slots_are_reused() {
         Ok(loaded.send(position)?)
     }));
     let router = node.router(&set);
-    for (name, position) in [
-        ("x", None),
-        (&longest, None),
-        ("x", Some(1)),
-        (&longest, Some(400)),
-    ] {
+    for (name, position) in [("x", None), (&longest, None), ("x", Some(1)), (&longest, Some(400))] {
         list.send_replace(names(&[name]));
         assert_eq!(within(60.0, loads.recv()).await, Some(position));
         until(|| router.owner_of(name) == Some("a".into())).await;
@@ -109,21 +104,13 @@ async fn errors_name_the_setting_or_item_at_fault() {
         ("".into(), numbered(1), "set name must not be empty"),
         ("s".repeat(101).into(), numbered(1), "the limit is 100"),
         (config().refresh_every(zero), numbered(1), "refresh_every"),
-        (
-            config().refresh_timeout(zero),
-            numbered(1),
-            "refresh_timeout",
-        ),
+        (config().refresh_timeout(zero), numbered(1), "refresh_timeout"),
         (config().stall_limit(zero), numbered(1), "stall_limit"),
         (config(), names(&["x", ""]), "item name must not be empty"),
         (config(), names(&["x\0"]), "NUL"),
         (config(), vec!["x".repeat(401)], "the limit is 400"),
         (config(), numbered(30_000), "several sets"),
-        (
-            config().on_error(OnError::Stop),
-            names(&["x/y"]),
-            "item `x/y` in `a/set`",
-        ),
+        (config().on_error(OnError::Stop), names(&["x/y"]), "item `x/y` in `a/set`"),
     ] {
         let error = error_of(&node, config, list).await;
         assert!(error.contains(expected), "{error}");
@@ -149,10 +136,7 @@ async fn an_items_name_is_its_routing_key() {
     let node = fleet.join("a", ["x"]).await;
     until(|| fleet.starts() == 1).await;
     let owner = async |key| node.owner_of_key("set", key).await.unwrap().map(|it| it.id);
-    assert_eq!(
-        (owner("x").await, owner("y").await),
-        (Some("a".into()), None)
-    );
+    assert_eq!((owner("x").await, owner("y").await), (Some("a".into()), None));
 }
 
 /// N3.
@@ -190,11 +174,7 @@ async fn a_handoff_waits_for_queued_saves_but_not_for_queued_loads() {
 #[tokio::test(start_paused = true)]
 async fn a_move_is_attributed_to_a_cordon_that_is_lifted_while_the_item_drains() {
     let fleet = Fleet::new();
-    let a = builder(&fleet.store, "a")
-        .keep_history()
-        .start()
-        .await
-        .unwrap();
+    let a = builder(&fleet.store, "a").keep_history().start().await.unwrap();
     fleet.serve(&a, "a", "set".into(), ["x"]);
     until(|| fleet.owner("x") == Some("a")).await;
     fleet.join("b", ["x"]).await;
@@ -206,8 +186,5 @@ async fn a_move_is_attributed_to_a_cordon_that_is_lifted_while_the_item_drains()
     pass(5.0).await;
     let operator = builder(&fleet.store, "operator").operator().await.unwrap();
     let last = operator.history().await.unwrap().pop().unwrap();
-    assert_eq!(
-        (&*last.cause, last.items),
-        ("a was cordoned", names(&["x"]))
-    );
+    assert_eq!((&*last.cause, last.items), ("a was cordoned", names(&["x"])));
 }

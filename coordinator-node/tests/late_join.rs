@@ -37,11 +37,7 @@ async fn a_profile_that_a_late_join_overwrote_is_announced_again() {
     let b = node(&store, "b").await;
     let backend = intercept_with(store.connect("a"), Arc::new(LateJoins));
     let a = Node::builder("test").member("a").backend(backend);
-    let _a = a
-        .metadata("port", "8080")
-        .start()
-        .await
-        .expect("node should start");
+    let _a = a.metadata("port", "8080").start().await.expect("node should start");
     let mut members = b.members();
     within(15.0, async {
         loop {

@@ -222,10 +222,7 @@ async fn work_is_canceled_at_shutdown_despite_a_slow_clock() {
     });
     pass(1.0).await;
     let ended = within(3_700.0, a.shutdown()).await;
-    assert!(
-        matches!(ended, Err(ShutdownError::Overran { .. })),
-        "{ended:?}"
-    );
+    assert!(matches!(ended, Err(ShutdownError::Overran { .. })), "{ended:?}");
     let ran = within(30.0, running).await.expect("task panicked");
     assert!(was_cut_short(&ran.expect_err("the work never finishes")));
 }
@@ -239,22 +236,12 @@ fn was_cut_short(error: &RunError) -> bool {
 async fn maximum_durations_do_not_overflow() {
     let store = MemoryStore::new();
     let endless = Duration::MAX;
-    let a = builder(&store, "a")
-        .drain_timeout(endless)
-        .start()
+    let a = builder(&store, "a").drain_timeout(endless).start().await.unwrap();
+    a.lock(LockConfig::new("l").stall_limit(endless).drain_timeout(endless))
+        .run(async |held| Ok(held.token()?))
         .await
-        .unwrap();
-    a.lock(
-        LockConfig::new("l")
-            .stall_limit(endless)
-            .drain_timeout(endless),
-    )
-    .run(async |held| Ok(held.token()?))
-    .await
-    .expect("lease should be free");
-    let config = ElectionConfig::new("e")
-        .cool_down(endless)
-        .stall_limit(endless);
+        .expect("lease should be free");
+    let config = ElectionConfig::new("e").cool_down(endless).stall_limit(endless);
     let election = a.election(config);
     let running = tokio::spawn(async move {
         let work = async |term: coordinator_node::Leadership| {
@@ -264,13 +251,8 @@ async fn maximum_durations_do_not_overflow() {
         election.run(work).await
     });
     pass(30.0).await;
-    a.election("e")
-        .transfer_to(a.id())
-        .await
-        .expect("should be the leader");
-    within(5.0, a.shutdown())
-        .await
-        .expect("shutdown should be clean");
+    a.election("e").transfer_to(a.id()).await.expect("should be the leader");
+    within(5.0, a.shutdown()).await.expect("shutdown should be clean");
     running.await.unwrap().expect("work should exit cleanly");
 }
 
@@ -279,11 +261,8 @@ async fn maximum_durations_do_not_overflow() {
 async fn shutdown_on_a_signal_only_waits_for_the_work() {
     let store = MemoryStore::new();
     let (signal, asked) = tokio::sync::oneshot::channel::<()>();
-    let a = builder(&store, "a")
-        .shutdown_on(async move { drop(asked.await) })
-        .start()
-        .await
-        .unwrap();
+    let a =
+        builder(&store, "a").shutdown_on(async move { drop(asked.await) }).start().await.unwrap();
     let election = a.election("e");
     let running = async {
         let work = async |term: coordinator_node::Leadership| {
@@ -310,10 +289,7 @@ async fn a_canceled_start_stops_sending_heartbeats() {
     for millis in [10, 60, 99] {
         let starting = builder(&store, "a").start();
         let duration = Duration::from_millis(millis);
-        assert!(
-            tokio::time::timeout(duration, starting).await.is_err(),
-            "{millis} ms"
-        );
+        assert!(tokio::time::timeout(duration, starting).await.is_err(), "{millis} ms");
         store.link("a").clear();
         let again = builder(&store, "a").start();
         drop(within(30.0, again).await.expect("node should start"));
@@ -364,11 +340,7 @@ async fn a_dropped_campaign_releases_its_latest_grant() {
     let locks = store.connect("w").locks.unwrap();
     let key = Key::scoped(&"test".into(), "election", "e");
     let owner = locks.holder(&key).await.unwrap().map(|holder| holder.owner);
-    assert_eq!(
-        owner,
-        Some(a.id().clone()),
-        "the lease should have been granted"
-    );
+    assert_eq!(owner, Some(a.id().clone()), "the lease should have been granted");
     campaign.abort();
     pass(0.1).await;
     mute.store(false, Ordering::Relaxed);
@@ -429,15 +401,9 @@ async fn a_clock_jump_at_any_point_does_not_orphan_the_lease() {
     for reading in 1..30 {
         let store = MemoryStore::new();
         let b = node(&store, "b").await;
-        let inner = store
-            .connect("probe")
-            .clock
-            .expect("backend should have a clock");
-        let clock = Arc::new(Jumps {
-            inner,
-            readings: AtomicI64::new(0),
-            ahead: AtomicU64::new(0),
-        });
+        let inner = store.connect("probe").clock.expect("backend should have a clock");
+        let clock =
+            Arc::new(Jumps { inner, readings: AtomicI64::new(0), ahead: AtomicU64::new(0) });
         let (armed, jumping) = (AtomicBool::new(true), clock.clone());
         let (backend, _faulty) = faulty_locks(&store, "a", move |call| {
             if call == Call::Renew && armed.swap(false, Ordering::Relaxed) {
@@ -446,14 +412,7 @@ async fn a_clock_jump_at_any_point_does_not_orphan_the_lease() {
             Fault::None
         });
         let local: Option<Arc<dyn Clock>> = Some(clock.clone());
-        let a = start(
-            "a",
-            Backend {
-                clock: local,
-                ..backend
-            },
-        )
-        .await;
+        let a = start("a", Backend { clock: local, ..backend }).await;
         let kept = lead(&a.election("e")).await;
         while clock.ahead.load(Ordering::Relaxed) == 0 {
             pass(0.5).await;
@@ -476,11 +435,7 @@ async fn the_driver_survives_backend_panics() {
     let script = Arc::new(Mutex::new(None));
     let current = script.clone();
     let (a, _faulty) = faulty_node(&store, "a", move |call| {
-        if *current.lock().unwrap() == Some(call) {
-            Fault::Panics
-        } else {
-            Fault::None
-        }
+        if *current.lock().unwrap() == Some(call) { Fault::Panics } else { Fault::None }
     })
     .await;
     let panics_in = |call| *script.lock().unwrap() = call;
@@ -510,9 +465,7 @@ async fn the_driver_survives_backend_panics() {
     drop(again);
     panics_in(None);
     pass(5.0).await;
-    within(20.0, a.shutdown())
-        .await
-        .expect("shutdown should be clean");
+    within(20.0, a.shutdown()).await.expect("shutdown should be clean");
 }
 
 /// E13: no backend fault can prevent cancellation or shutdown.
@@ -534,10 +487,7 @@ async fn backend_faults_do_not_block_shutdown() {
         match fault {
             Fault::HeldForever => assert!(matches!(tried, Ok(None)), "{tried:?}"),
             Fault::Rejects => assert!(matches!(tried, Err(AcquireError::Rejected { .. }))),
-            _ => assert!(
-                matches!(tried, Err(AcquireError::Unavailable { .. })),
-                "{tried:?}"
-            ),
+            _ => assert!(matches!(tried, Err(AcquireError::Unavailable { .. })), "{tried:?}"),
         }
         let election = a.election("e");
         let running = tokio::spawn(async move { election.run(async |_term| Ok(())).await });
@@ -567,11 +517,7 @@ async fn spurious_hints_do_not_cause_a_busy_loop() {
         let b = node(&store, "b").await;
         let _held = lead(&b.election("e")).await;
         let script = move |call| {
-            if call == Call::Wait {
-                fault
-            } else {
-                Fault::None
-            }
+            if call == Call::Wait { fault } else { Fault::None }
         };
         let (a, faulty) = faulty_node(&store, "a", script).await;
         let election = a.election("e");
@@ -612,11 +558,7 @@ async fn many_waiters_do_not_cause_a_thundering_herd() {
     })
     .await;
     let asked = faulty.acquires.load(Ordering::Relaxed);
-    assert!(
-        asked < 1_001 + 1_200,
-        "{asked} requests for 1,000 handoffs in {} s",
-        watch.seconds()
-    );
+    assert!(asked < 1_001 + 1_200, "{asked} requests for 1,000 handoffs in {} s", watch.seconds());
 }
 
 /// E17.
@@ -635,15 +577,10 @@ async fn an_observer_recovers_from_a_hanging_request() {
     })
     .await;
     let mut observer = a.election("e").observe();
-    let term = within(30.0, observer.leader())
-        .await
-        .expect("expected a leader");
+    let term = within(30.0, observer.leader()).await.expect("expected a leader");
     assert_eq!(term.leader.as_str(), "b");
     a.shutdown().await.unwrap();
-    assert!(
-        !within(1.0, observer.changed()).await,
-        "the observer should close on shutdown"
-    );
+    assert!(!within(1.0, observer.changed()).await, "the observer should close on shutdown");
     assert!(!within(1.0, a.election("e").observe().changed()).await);
 }
 
@@ -676,20 +613,14 @@ async fn a_campaign_that_is_dropped_after_any_poll_leaves_no_lease_behind() {
 async fn a_release_waits_for_in_flight_renewals() {
     let store = MemoryStore::new();
     let slow = |call| {
-        if call == Call::Renew {
-            Fault::Slow
-        } else {
-            Fault::None
-        }
+        if call == Call::Renew { Fault::Slow } else { Fault::None }
     };
     let (a, faulty) = faulty_node(&store, "a", slow).await;
     let term = lead(&a.election("e")).await;
     while !faulty.renewing.load(Ordering::Relaxed) {
         pass(0.1).await;
     }
-    within(5.0, term.resign())
-        .await
-        .expect("store should confirm");
+    within(5.0, term.resign()).await.expect("store should confirm");
     assert!(!faulty.overtaken.load(Ordering::Relaxed));
     assert!(!faulty.renewing.load(Ordering::Relaxed));
 }
@@ -701,11 +632,7 @@ async fn campaigns_on_one_node_are_mutually_exclusive() {
     let a = node(&store, "a").await;
     let (one, other) = (a.election("e"), a.election("e"));
     let campaigns = async { tokio::join!(one.campaign(), one.campaign(), other.campaign()) };
-    assert!(
-        tokio::time::timeout(Duration::from_mins(1), campaigns)
-            .await
-            .is_err()
-    );
+    assert!(tokio::time::timeout(Duration::from_mins(1), campaigns).await.is_err());
     let term = lead(&one).await;
     let token = term.token().unwrap();
     let (next, ()) = tokio::join!(lead(&other), async {
@@ -727,27 +654,18 @@ fn a_guard_can_be_dropped_without_a_runtime() {
     let (store, a, b, held, kept) = first.block_on(async {
         let store = MemoryStore::new();
         let (a, b) = (node(&store, "a").await, node(&store, "b").await);
-        let (held, kept) = (
-            lead(&a.election("e")).await,
-            lead(&a.election("kept")).await,
-        );
+        let (held, kept) = (lead(&a.election("e")).await, lead(&a.election("kept")).await);
         (store, a, b, held, kept)
     });
     drop(held);
     first.block_on(async {
         let watch = Stopwatch::start();
         drop(lead(&b.election("e")).await);
-        assert!(
-            watch.seconds() < 0.5,
-            "the lease should be released in the background"
-        );
+        assert!(watch.seconds() < 0.5, "the lease should be released in the background");
     });
     drop(first);
     let dropped = std::panic::catch_unwind(AssertUnwindSafe(move || {
         drop((kept.view().token(), kept, a, b, store));
     }));
-    assert!(
-        dropped.is_ok(),
-        "dropping without a runtime should not panic"
-    );
+    assert!(dropped.is_ok(), "dropping without a runtime should not panic");
 }

@@ -69,12 +69,7 @@ impl World {
     fn begins(&self, key: &'static str, by: &'static str, view: LeaseView) {
         self.terms.fetch_add(1, Ordering::Relaxed);
         let cause = None;
-        let seen = Seen {
-            key,
-            by,
-            view,
-            cause,
-        };
+        let seen = Seen { key, by, view, cause };
         self.seen.lock().unwrap().push(seen);
         self.check();
     }
@@ -96,10 +91,7 @@ impl World {
                 }
                 (Err(lost), None) => term.cause = Some(lost.cause),
                 (Err(lost), Some(cause)) => {
-                    assert_eq!(
-                        lost.cause, cause,
-                        "seed {seed}: the cause of a loss changed (E18)"
-                    );
+                    assert_eq!(lost.cause, cause, "seed {seed}: the cause of a loss changed (E18)");
                 }
                 (Ok(_), Some(cause)) => panic!("seed {seed}: a term was revived after `{cause}`"),
             }
@@ -126,8 +118,7 @@ impl World {
 
     fn has_leader(&self) -> bool {
         let seen = self.seen.lock().unwrap();
-        seen.iter()
-            .any(|term| term.key == "leader" && term.view.token().is_ok())
+        seen.iter().any(|term| term.key == "leader" && term.view.token().is_ok())
     }
 
     /// Checks TOKENS-RISE against the store's history.
@@ -230,11 +221,7 @@ impl App {
                 let election = self.node.election(election);
                 let led = election
                     .run(|term| lead(world.clone(), name, link.clone(), term, how, duration));
-                drop(
-                    AssertUnwindSafe(timeout(max_wait, led))
-                        .catch_unwind()
-                        .await,
-                );
+                drop(AssertUnwindSafe(timeout(max_wait, led)).catch_unwind().await);
             }
             5..7 => {
                 let lock = self.node.lock(lock);
@@ -355,13 +342,7 @@ async fn supervise(world: Arc<World>, name: &'static str, index: u64) {
         let process_main = async move {
             if let Ok(node) = builder.start().await {
                 let link = own;
-                let app = App {
-                    world,
-                    node,
-                    name,
-                    link,
-                    random,
-                };
+                let app = App { world, node, name, link, random };
                 app.live().await;
             }
         };
@@ -428,11 +409,7 @@ async fn inject_faults(world: &World) {
 }
 
 async fn run_seed(seed: u64) -> u32 {
-    let alive = || {
-        tokio::runtime::Handle::current()
-            .metrics()
-            .num_alive_tasks()
-    };
+    let alive = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = alive();
     let store = MemoryStore::builder().seed(seed).max_ttl(MAX_TTL).build();
     let world = Arc::new(World {
@@ -453,10 +430,7 @@ async fn run_seed(seed: u64) -> u32 {
     let healed = Instant::now();
     while !world.has_leader() {
         let waited = healed.elapsed();
-        assert!(
-            waited < RECOVERY,
-            "seed {seed}: no leader {waited:?} after the last fault"
-        );
+        assert!(waited < RECOVERY, "seed {seed}: no leader {waited:?} after the last fault");
         sleep(Duration::from_millis(20)).await;
         world.check();
     }

@@ -28,10 +28,7 @@ async fn waiters_acquire_the_lock_in_fifo_order() {
     let order = order.into_inner().unwrap();
     let numbers: Vec<u32> = order.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, [1, 2, 3]);
-    assert!(
-        order.is_sorted_by_key(|(_, token)| *token),
-        "E15: {order:?}"
-    );
+    assert!(order.is_sorted_by_key(|(_, token)| *token), "E15: {order:?}");
     assert!(watch.seconds() < 5.2, "{}", watch.seconds());
 }
 
@@ -39,12 +36,7 @@ async fn waiters_acquire_the_lock_in_fifo_order() {
 async fn try_acquire_does_not_wait_for_a_held_lock() {
     let store = MemoryStore::new();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
-    let held = a
-        .lock("report")
-        .try_acquire()
-        .await
-        .unwrap()
-        .expect("lease should be free");
+    let held = a.lock("report").try_acquire().await.unwrap().expect("lease should be free");
     assert!(b.lock("report").try_acquire().await.unwrap().is_none());
     held.release().await.unwrap();
     assert!(b.lock("report").try_acquire().await.unwrap().is_some());
@@ -55,9 +47,8 @@ async fn try_acquire_fails_during_an_outage_without_leaking_the_lock() {
     let store = MemoryStore::new();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     store.link("a").lose_replies(true);
-    let error = within(20.0, a.lock("report").try_acquire())
-        .await
-        .expect_err("the response is lost");
+    let error =
+        within(20.0, a.lock("report").try_acquire()).await.expect_err("the response is lost");
     assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
     store.link("a").lose_replies(false);
     pass(3.0).await;
@@ -74,11 +65,7 @@ async fn a_dropped_acquire_leaves_the_queue() {
     let a = node(&store, "a").await;
     let lock: Lock = a.lock("l");
     let held = lock.acquire().await.unwrap();
-    assert!(
-        tokio::time::timeout(Duration::from_secs(3), lock.acquire())
-            .await
-            .is_err()
-    );
+    assert!(tokio::time::timeout(Duration::from_secs(3), lock.acquire()).await.is_err());
     drop(held);
     let watch = Stopwatch::start();
     drop(within(60.0, lock.acquire()).await.unwrap());
@@ -90,21 +77,14 @@ async fn a_dropped_acquire_leaves_the_queue() {
 async fn a_restarted_holder_waits_for_its_old_lock_to_expire() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
-    let held = a
-        .lock(LockConfig::new("l").ttl(Duration::from_secs(4)))
-        .acquire()
-        .await
-        .unwrap();
+    let held = a.lock(LockConfig::new("l").ttl(Duration::from_secs(4))).acquire().await.unwrap();
     let token = held.token().unwrap();
     store.link("a").crash();
     let watch = Stopwatch::start();
     let again = node(&store, "a").await;
     let next = again.lock("l").acquire().await.unwrap();
     assert!(next.token().unwrap() > token);
-    assert!(
-        watch.seconds() >= 3.6,
-        "granted within the first holder's trust window"
-    );
+    assert!(watch.seconds() >= 3.6, "granted within the first holder's trust window");
     assert!(held.token().is_err());
 }
 
@@ -112,11 +92,7 @@ async fn a_restarted_holder_waits_for_its_old_lock_to_expire() {
 async fn run_drops_the_work_when_the_lock_is_lost() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
-    let done = a
-        .lock("l")
-        .run(async |held| Ok(held.token()?))
-        .await
-        .expect("lease should be held");
+    let done = a.lock("l").run(async |held| Ok(held.token()?)).await.expect("lease should be held");
     assert!(done.get() > 0);
     let lock = a.lock("l");
     let running = lock.run(async |_held| -> Result<(), _> { std::future::pending().await });
@@ -133,9 +109,7 @@ async fn a_release_during_an_outage_is_unconfirmed() {
     let a = node(&store, "a").await;
     let held = a.lock("l").acquire().await.unwrap();
     store.stop();
-    let error = within(60.0, held.release())
-        .await
-        .expect_err("the store is down");
+    let error = within(60.0, held.release()).await.expect_err("the store is down");
     assert!(matches!(error, ReleaseError::Unconfirmed { .. }), "{error}");
 }
 
@@ -164,10 +138,7 @@ async fn data_loss_does_not_create_two_holders() {
     assert_eq!(held.token().unwrap(), token);
     held.release().await.unwrap();
     let next = within(60.0, lock.acquire()).await.unwrap();
-    assert!(
-        next.token().unwrap() > token,
-        "E20: tokens must keep increasing after data loss"
-    );
+    assert!(next.token().unwrap() > token, "E20: tokens must keep increasing after data loss");
 }
 
 /// W6: work that blocks its thread past the TTL can't be canceled in time. Its result is discarded

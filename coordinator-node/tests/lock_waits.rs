@@ -69,9 +69,7 @@ async fn try_acquire_succeeds_right_after_this_node_gave_the_lock_up() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
     // Random delays reorder the requests.
-    store
-        .link("a")
-        .delay(Duration::ZERO..=Duration::from_millis(20));
+    store.link("a").delay(Duration::ZERO..=Duration::from_millis(20));
     for round in 0..200 {
         let held = a.lock("l").try_acquire().await.unwrap();
         drop(held.unwrap_or_else(|| panic!("round {round}")));
@@ -103,10 +101,7 @@ async fn try_acquire_does_not_mistake_a_lost_release_for_another_holder() {
     // With this TTL, the attempt stops waiting before the release is retried.
     let impatient = LockConfig::new("l").ttl(Duration::from_secs(1));
     let attempt = a.lock(impatient).try_acquire().await;
-    assert!(
-        matches!(attempt, Err(AcquireError::Unavailable { .. })),
-        "{attempt:?}"
-    );
+    assert!(matches!(attempt, Err(AcquireError::Unavailable { .. })), "{attempt:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -114,10 +109,7 @@ async fn try_run_runs_the_work_only_if_the_lock_is_free() {
     let store = MemoryStore::new();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     let outer = a.lock("l").try_run(async |_| {
-        let skipped: Option<()> = b
-            .lock("l")
-            .try_run(async |_| panic!("the lock is held"))
-            .await?;
+        let skipped: Option<()> = b.lock("l").try_run(async |_| panic!("the lock is held")).await?;
         Ok(skipped)
     });
     assert_eq!(outer.await.unwrap(), Some(None));

@@ -25,11 +25,7 @@ fn guarded(backend: &Backend, refuses: &Arc<AtomicBool>) -> Backend {
 }
 
 async fn start(backend: Backend) -> Node {
-    Node::builder("test")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap()
+    Node::builder("test").backend(backend).start().await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]

@@ -55,25 +55,18 @@ async fn votes_and_heartbeats_on_the_bus_keep_the_default_limit() {
     let store = store();
     let by_vote = ElectionConfig::new("e").by_vote(Quorum::Live).ttl(LIMIT);
     let election = node(&store, "a").await.election(by_vote);
-    let backend = Backend {
-        members: None,
-        ..store.connect("b")
-    };
+    let backend = Backend { members: None, ..store.connect("b") };
     let start = Node::builder("test").backend(backend).ttl(LIMIT).start();
-    for error in [
-        election.campaign().await.unwrap_err().to_string(),
-        start.await.unwrap_err().to_string(),
-    ] {
+    for error in
+        [election.campaign().await.unwrap_err().to_string(), start.await.unwrap_err().to_string()]
+    {
         assert!(error.contains("200ms and 30s"), "{error}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn shards_are_rejected_if_the_planner_lease_would_exceed_the_limit() {
-    let backend = Backend {
-        locks: MemoryStore::new().connect("a").locks,
-        ..store().connect("a")
-    };
+    let backend = Backend { locks: MemoryStore::new().connect("a").locks, ..store().connect("a") };
     let a = Node::builder("test").backend(backend).ttl(LIMIT).start();
     let error = a.await.unwrap().shards("orders").await.unwrap_err();
     assert!(error.to_string().contains("200ms and 30s"), "{error}");

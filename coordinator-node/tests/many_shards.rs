@@ -31,9 +31,7 @@ impl Executor for Counting {
             counts.polls.fetch_add(1, Relaxed);
             counts.spawned_in_poll.store(0, Relaxed);
             let polled = task.as_mut().poll(context);
-            counts
-                .most_spawned
-                .fetch_max(counts.spawned_in_poll.load(Relaxed), Relaxed);
+            counts.most_spawned.fetch_max(counts.spawned_in_poll.load(Relaxed), Relaxed);
             polled
         }));
     }
@@ -56,12 +54,7 @@ async fn owner_of(store: &MemoryStore, shards: u16) -> (Node, Arc<Counts>) {
     let counts = Arc::new(Counts::default());
     let mut backend = store.connect("a");
     backend.executor = Some(Arc::new(Counting(counts.clone())));
-    let node = Node::builder("test")
-        .member("a")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
+    let node = Node::builder("test").member("a").backend(backend).start().await.unwrap();
     serve(&node, shards, &counts);
     until(|| counts.running.load(Relaxed) == usize::from(shards)).await;
     pass(5.0).await;

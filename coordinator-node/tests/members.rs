@@ -79,11 +79,7 @@ async fn a_member_rejoins_after_its_record_is_deleted() {
     let before = members.current()[0].incarnation;
     assert_eq!(store.erase_member("test", "a"), 1);
     let back = async {
-        while members
-            .current()
-            .first()
-            .is_none_or(|member| member.incarnation == before)
-        {
+        while members.current().first().is_none_or(|member| member.incarnation == before) {
             assert!(members.changed().await);
         }
     };
@@ -114,21 +110,13 @@ async fn all_members_rejoin_after_a_long_outage() {
     let (a, _b) = (node(&store, "a").await, node(&store, "b").await);
     let mut members = a.members();
     sees(&mut members, &["a", "b"]).await;
-    let before: Vec<_> = members
-        .current()
-        .iter()
-        .map(|member| member.incarnation)
-        .collect();
+    let before: Vec<_> = members.current().iter().map(|member| member.incarnation).collect();
     store.stop();
     pass(60.0).await;
     store.start();
     let back = || {
         let current = members.current();
-        current.len() == 2
-            && current
-                .iter()
-                .zip(&before)
-                .all(|(now, old)| now.incarnation > *old)
+        current.len() == 2 && current.iter().zip(&before).all(|(now, old)| now.incarnation > *old)
     };
     within(15.0, async {
         while !back() {
@@ -142,10 +130,7 @@ async fn all_members_rejoin_after_a_long_outage() {
 #[tokio::test(start_paused = true)]
 async fn announced_metadata_reaches_the_others_and_survives_a_rejoin() {
     let store = MemoryStore::new();
-    let (a, b) = (
-        builder(&store, "a").metadata("port", "80"),
-        node(&store, "b").await,
-    );
+    let (a, b) = (builder(&store, "a").metadata("port", "80"), node(&store, "b").await);
     let a = a.start().await.unwrap();
     let mut members = b.members();
     let port = |members: &Members| {
@@ -160,9 +145,7 @@ async fn announced_metadata_reaches_the_others_and_survives_a_rejoin() {
     };
     within(5.0, sees_port(&mut members, "80")).await;
     store.link("a").lose_requests(true);
-    a.members()
-        .announce([("port", "8080")])
-        .expect("metadata should be accepted");
+    a.members().announce([("port", "8080")]).expect("metadata should be accepted");
     pass(1.0).await;
     store.link("a").clear();
     within(5.0, sees_port(&mut members, "8080")).await;
@@ -170,10 +153,7 @@ async fn announced_metadata_reaches_the_others_and_survives_a_rejoin() {
     pass(30.0).await;
     store.link("a").heal();
     within(15.0, sees_port(&mut members, "8080")).await;
-    let error = a
-        .members()
-        .announce([("x", "y".repeat(20_000))])
-        .unwrap_err();
+    let error = a.members().announce([("x", "y".repeat(20_000))]).unwrap_err();
     assert_eq!((error.given, error.most), (20_001, 16_384));
 }
 
@@ -191,9 +171,7 @@ async fn a_profile_lost_in_a_failover_is_announced_again() {
         let found = current.iter().find(|member| member.id.as_str() == "a");
         found.is_some_and(|member| member.profile.metadata.contains_key("port"))
     };
-    a.members()
-        .announce([("port", "8080")])
-        .expect("metadata should be accepted");
+    a.members().announce([("port", "8080")]).expect("metadata should be accepted");
     within(5.0, async {
         while !announced(&members) {
             assert!(members.changed().await);
@@ -211,9 +189,7 @@ async fn a_duplicate_static_name_is_rejected() {
     let store = MemoryStore::new();
     let _first = node(&store, "a").await;
     let watch = Stopwatch::start();
-    let error = within(60.0, builder(&store, "a").start())
-        .await
-        .unwrap_err();
+    let error = within(60.0, builder(&store, "a").start()).await.unwrap_err();
     assert!(
         matches!(error, StartError::DuplicateName { ref member, .. } if member.as_str() == "a")
     );
@@ -230,11 +206,7 @@ async fn a_restart_after_a_crash_waits_for_its_previous_incarnation() {
     let watch = Stopwatch::start();
     let second = within(60.0, builder(&store, "a").start()).await;
     second.expect("node should start");
-    assert!(
-        (5.0..11.0).contains(&watch.seconds()),
-        "{}",
-        watch.seconds()
-    );
+    assert!((5.0..11.0).contains(&watch.seconds()), "{}", watch.seconds());
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,9 +214,7 @@ async fn start_times_out_if_the_store_is_down() {
     let store = MemoryStore::new();
     store.stop();
     let watch = Stopwatch::start();
-    let error = within(60.0, builder(&store, "a").start())
-        .await
-        .unwrap_err();
+    let error = within(60.0, builder(&store, "a").start()).await.unwrap_err();
     assert!(matches!(error, StartError::Unavailable { .. }), "{error}");
     assert!(watch.seconds() < 15.0, "{}", watch.seconds());
 }
@@ -270,24 +240,12 @@ async fn health_reports_a_quarantine() {
     let a = node(&store, "a").await;
     assert_eq!(a.health().quarantine, None);
     store.forget_everything();
-    let error = a
-        .lock("l")
-        .try_acquire()
-        .await
-        .expect_err("the store is quarantined");
+    let error = a.lock("l").try_acquire().await.expect_err("the store is quarantined");
     assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
-    let left = a
-        .health()
-        .quarantine
-        .expect("quarantine should be reported");
+    let left = a.health().quarantine.expect("quarantine should be reported");
     assert!(left > Duration::from_secs(25), "{left:?}");
-    assert!(
-        a.health().is_ready(),
-        "a quarantine should not affect readiness"
-    );
-    let held = within(60.0, a.lock("l").acquire())
-        .await
-        .expect("lease should be free");
+    assert!(a.health().is_ready(), "a quarantine should not affect readiness");
+    let held = within(60.0, a.lock("l").acquire()).await.expect("lease should be free");
     assert_eq!(a.health().quarantine, None);
     drop(held);
 }
@@ -307,9 +265,7 @@ async fn handles_remain_usable_after_shutdown() {
     ended.expect("shutdown should be clean");
     assert!(left <= 1);
     assert!(!a.members().changed().await);
-    a.members()
-        .announce([("late", "word")])
-        .expect("metadata should be accepted");
+    a.members().announce([("late", "word")]).expect("metadata should be accepted");
 }
 
 /// The backend only provides locks.
@@ -321,11 +277,7 @@ async fn a_node_without_members_starts_and_shuts_down() {
         clock: store.connect("a").clock,
         ..Backend::default()
     };
-    let a = Node::builder("test")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
+    let a = Node::builder("test").backend(backend).start().await.unwrap();
     assert_eq!(a.members().current(), []);
     assert_eq!(a.members().source(), MemberSource::Nothing);
     let quiet = tokio::time::timeout(Duration::from_secs(60), async {
@@ -341,9 +293,7 @@ async fn a_node_without_members_starts_and_shuts_down() {
 async fn groups_do_not_see_each_other() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
-    let other = Node::builder("other")
-        .member("a")
-        .backend(store.connect("x"));
+    let other = Node::builder("other").member("a").backend(store.connect("x"));
     let other = other.start().await.expect("node should start");
     let mut members = a.members();
     sees(&mut members, &["a"]).await;
@@ -370,11 +320,7 @@ async fn a_member_paused_during_a_failover_does_not_spin() {
     store.link("a").resume();
     // Virtual time would stop if the node read the store in a hot loop.
     pass(60.0).await;
-    let names: Vec<String> = members
-        .current()
-        .iter()
-        .map(|it| it.id.to_string())
-        .collect();
+    let names: Vec<String> = members.current().iter().map(|it| it.id.to_string()).collect();
     assert_eq!(names, ["a", "b"]);
 }
 
@@ -415,19 +361,12 @@ mod extended {
         }
         // Run for three TTLs.
         for number in 1..=10 {
-            let known = members
-                .snapshot(&group)
-                .await
-                .expect("store should respond")
-                .versions;
+            let known = members.snapshot(&group).await.expect("store should respond").versions;
             for (id, incarnation) in &incarnations {
                 let mut beat = Heartbeat::new(group.clone(), id.clone(), *incarnation, number, ttl);
                 beat.known = known;
                 let beat = members.heartbeat(&beat).await;
-                assert!(
-                    matches!(beat, Ok(HeartbeatOutcome::Alive { .. })),
-                    "{id}: {beat:?}"
-                );
+                assert!(matches!(beat, Ok(HeartbeatOutcome::Alive { .. })), "{id}: {beat:?}");
             }
             pass(3.0).await;
         }

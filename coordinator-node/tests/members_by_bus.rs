@@ -20,13 +20,7 @@ use coordinator_node::{
 
 /// Strips a backend down to its bus, clock, executor and seed.
 fn only_bus(all: Backend) -> Backend {
-    Backend {
-        locks: None,
-        members: None,
-        assignments: None,
-        checkpoints: None,
-        ..all
-    }
+    Backend { locks: None, members: None, assignments: None, checkpoints: None, ..all }
 }
 
 /// Returns a builder for a bus-only node in group `test`.
@@ -36,10 +30,7 @@ fn builder(store: &MemoryStore, name: &str) -> NodeBuilder {
 }
 
 async fn node(store: &MemoryStore, name: &str) -> Node {
-    builder(store, name)
-        .start()
-        .await
-        .expect("node should start")
+    builder(store, name).start().await.expect("node should start")
 }
 
 async fn fleet(store: &MemoryStore, names: &[&str]) -> Vec<Node> {
@@ -85,11 +76,7 @@ async fn members_detect_joins_leaves_and_crashes() {
     let _c = node(&store, "c").await;
     sees(&mut members, &["a", "b", "c"]).await;
     sees(&mut b.members(), &["a", "b", "c"]).await;
-    assert!(
-        watch.seconds() < 1.1,
-        "discovery took {} s",
-        watch.seconds()
-    );
+    assert!(watch.seconds() < 1.1, "discovery took {} s", watch.seconds());
     let watch = Stopwatch::start();
     b.shutdown().await.expect("shutdown should be clean");
     sees(&mut members, &["a", "c"]).await;
@@ -201,19 +188,11 @@ async fn a_bus_outage_causes_no_expiry_or_heartbeat_storm() {
     store.stop();
     published.store(0, Ordering::Relaxed);
     pass(60.0).await;
-    assert_eq!(
-        published.load(Ordering::Relaxed),
-        0,
-        "nothing should be sent during the outage"
-    );
+    assert_eq!(published.load(Ordering::Relaxed), 0, "nothing should be sent during the outage");
     assert!(nodes.iter().all(is_isolated));
     store.start();
     pass(1.1).await;
-    assert_eq!(
-        published.load(Ordering::Relaxed),
-        20,
-        "expected one heartbeat per member"
-    );
+    assert_eq!(published.load(Ordering::Relaxed), 20, "expected one heartbeat per member");
     pass(30.0).await;
     assert!(!nodes.iter().any(is_isolated));
     for watcher in &mut watchers {
@@ -237,10 +216,7 @@ async fn a_paused_member_is_dropped_but_keeps_its_own_view() {
         pass(4.0).await;
     }
     let change = tokio::time::timeout(Duration::from_millis(1), watcher.changed());
-    assert!(
-        change.await.is_err(),
-        "a missed heartbeat should be tolerated"
-    );
+    assert!(change.await.is_err(), "a missed heartbeat should be tolerated");
     store.link("c").pause();
     pass(60.0).await;
     assert_eq!(names(&watcher), ["a", "b"]);
@@ -250,10 +226,7 @@ async fn a_paused_member_is_dropped_but_keeps_its_own_view() {
     within(1.0, sees(&mut watcher, &["a", "b", "c"])).await;
     pass(30.0).await;
     let change = tokio::time::timeout(Duration::from_millis(1), own.changed());
-    assert!(
-        change.await.is_err(),
-        "the paused member's view should not change"
-    );
+    assert!(change.await.is_err(), "the paused member's view should not change");
 }
 
 /// M4: a one-hour clock jump causes neither a false expiry nor a busy loop.
@@ -276,10 +249,7 @@ async fn a_clock_jump_does_not_expire_members() {
         pass(10.0).await;
     }
     let beats = published.load(Ordering::Relaxed);
-    assert!(
-        (27..=40).contains(&beats),
-        "three members sent {beats} heartbeats in three TTLs"
-    );
+    assert!((27..=40).contains(&beats), "three members sent {beats} heartbeats in three TTLs");
     assert!(!nodes.iter().any(is_isolated));
     for watcher in &mut watchers {
         let change = tokio::time::timeout(Duration::from_millis(1), watcher.changed());
@@ -292,12 +262,7 @@ async fn a_clock_jump_does_not_expire_members() {
 async fn groups_on_one_bus_are_isolated() {
     let store = MemoryStore::new();
     let mut nodes = Vec::new();
-    for (group, name) in [
-        ("g", "a"),
-        ("g", "b"),
-        ("g/members", "a"),
-        ("g%2Fmembers", "c"),
-    ] {
+    for (group, name) in [("g", "a"), ("g", "b"), ("g/members", "a"), ("g%2Fmembers", "c")] {
         let backend = only_bus(store.connect(format!("{group}-{name}")));
         let node = Node::builder(group).member(name).backend(backend);
         nodes.push(node.start().await.unwrap());
@@ -332,10 +297,7 @@ async fn a_node_starts_without_its_bus_and_finds_the_others_when_it_is_up() {
 #[tokio::test(start_paused = true)]
 async fn announcements_reach_every_member() {
     let store = MemoryStore::new();
-    let a = builder(&store, "a")
-        .metadata("port", "80")
-        .zone("eu")
-        .weight(3);
+    let a = builder(&store, "a").metadata("port", "80").zone("eu").weight(3);
     let (a, b) = (a.start().await.unwrap(), node(&store, "b").await);
     let port = |members: &Members| {
         let current = members.current();
@@ -345,14 +307,9 @@ async fn announcements_reach_every_member() {
     let mut members = b.members();
     sees(&mut members, &["a", "b"]).await;
     let reported = port(&members).unwrap();
-    assert_eq!(
-        (reported.metadata["port"].as_str(), reported.weight),
-        ("80", 3)
-    );
+    assert_eq!((reported.metadata["port"].as_str(), reported.weight), ("80", 3));
     assert_eq!(reported.zone.as_deref(), Some("eu"));
-    a.members()
-        .announce([("port", "8080")])
-        .expect("metadata should be accepted");
+    a.members().announce([("port", "8080")]).expect("metadata should be accepted");
     within(0.4, async {
         while port(&members).unwrap().metadata["port"] != "8080" {
             assert!(members.changed().await);
@@ -373,9 +330,7 @@ async fn metadata_over_the_bus_limit_is_rejected() {
     assert_eq!(error.given, 301);
     assert!((150..300).contains(&error.most), "{error}");
     let fits = error.most - 1;
-    a.members()
-        .announce([("k", "v".repeat(fits))])
-        .expect("metadata should be accepted");
+    a.members().announce([("k", "v".repeat(fits))]).expect("metadata should be accepted");
     let b = node(&store, "b").await;
     sees(&mut b.members(), &["a", "b"]).await;
     let refused = builder(&store, "c").metadata("k", "v".repeat(300)).start();
@@ -422,24 +377,19 @@ async fn invalid_heartbeats_are_dropped() {
     let nodes = fleet(&store, &["a", "b"]).await;
     let bus = store.connect("noise").bus.unwrap();
     let beat = |group: &str, id: &str| {
-        let word = MessageKind::Beat(
-            coordinator_node::core::machine::failure_detector::HeartbeatBody {
+        let word =
+            MessageKind::Beat(coordinator_node::core::machine::failure_detector::HeartbeatBody {
                 ttl: Duration::from_secs(10),
                 asks: true,
                 fixed: false,
                 profile: Profile::new(),
-            },
-        );
+            });
         encode_heartbeat(group, id, word)
     };
     let mut later = beat("test", "z").to_vec();
     later[..2].copy_from_slice(&[2, 2]);
-    let noise = [
-        Bytes::from_static(b"\xff\xff\xff"),
-        Bytes::new(),
-        beat("other", "z"),
-        later.into(),
-    ];
+    let noise =
+        [Bytes::from_static(b"\xff\xff\xff"), Bytes::new(), beat("other", "z"), later.into()];
     let publish = async |payload: Bytes| {
         let topic = Topic::new("test/members/beats");
         let frame = Frame::new(topic, "z".into(), Instance::from_random(99), payload);
@@ -501,9 +451,7 @@ async fn a_shutdown_does_not_wait_for_a_bus_that_is_gone() {
     store.link("b").lose_requests(true);
     for node in &nodes[..2] {
         let watch = Stopwatch::start();
-        within(10.0, node.shutdown())
-            .await
-            .expect("shutdown should be clean");
+        within(10.0, node.shutdown()).await.expect("shutdown should be clean");
         assert!(watch.seconds() <= 7.5, "{}", watch.seconds());
     }
     sees(&mut nodes[2].members(), &["c"]).await;
@@ -519,10 +467,7 @@ async fn sharding_requires_a_membership_store() {
     let missing = matches!(error, RunError::Acquire(AcquireError::MissingPart { .. }));
     assert!(missing, "{error}");
     let all = store.connect("b");
-    let backend = Backend {
-        members: None,
-        ..all
-    };
+    let backend = Backend { members: None, ..all };
     let b = Node::builder("test").member("b").backend(backend);
     let b = b.start().await.unwrap();
     assert_eq!(b.members().source(), MemberSource::Bus);
@@ -612,18 +557,12 @@ mod extended {
             nodes.push(counted(&store, &format!("m{number:02}"), &published).await);
         }
         pass(2.0).await;
-        let all: Vec<_> = nodes
-            .iter()
-            .map(|node| names(&node.members()).len())
-            .collect();
+        let all: Vec<_> = nodes.iter().map(|node| names(&node.members()).len()).collect();
         assert_eq!(all, vec![50; 50]);
         let joining = published.swap(0, Ordering::Relaxed);
         assert!(joining <= 50 * 4, "{joining} heartbeats");
         pass(100.0).await;
         let idle = published.load(Ordering::Relaxed);
-        assert!(
-            (1_450..=1_950).contains(&idle),
-            "{idle} heartbeats in ten TTLs"
-        );
+        assert!((1_450..=1_950).contains(&idle), "{idle} heartbeats in ten TTLs");
     }
 }

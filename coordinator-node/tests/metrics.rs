@@ -61,12 +61,7 @@ async fn exercise_all(store: &MemoryStore, mut sample: impl FnMut()) {
     sample();
     term.resign().await.expect("store should confirm");
 
-    let mut messages = b
-        .bus()
-        .subscribe(&NEWS)
-        .capacity(4)
-        .await
-        .expect("bus should be available");
+    let mut messages = b.bus().subscribe(&NEWS).capacity(4).await.expect("bus should be available");
     let raw: Topic<Bytes> = Topic::new("news");
     store.link("a").cut();
     let publish = |_| a.bus().publish(&NEWS, &"news".into());
@@ -77,21 +72,10 @@ async fn exercise_all(store: &MemoryStore, mut sample: impl FnMut()) {
     for published in publishing {
         published.await.expect("publish should succeed");
     }
-    a.bus()
-        .publish(&raw, &Bytes::from_static(&[0xff]))
-        .await
-        .expect("publish should succeed");
-    while tokio::time::timeout(Duration::from_secs(8), messages.next())
-        .await
-        .is_ok()
-    {}
-    a.bus()
-        .publish(&raw, &Bytes::from_static(&[0xff]))
-        .await
-        .expect("publish should succeed");
-    within(5.0, messages.next())
-        .await
-        .expect("bus should be available");
+    a.bus().publish(&raw, &Bytes::from_static(&[0xff])).await.expect("publish should succeed");
+    while tokio::time::timeout(Duration::from_secs(8), messages.next()).await.is_ok() {}
+    a.bus().publish(&raw, &Bytes::from_static(&[0xff])).await.expect("publish should succeed");
+    within(5.0, messages.next()).await.expect("bus should be available");
 
     let config = || ShardConfig::new("orders", 8);
     let (first, second) = (a.clone(), b.clone());
@@ -114,12 +98,8 @@ async fn exercise_all(store: &MemoryStore, mut sample: impl FnMut()) {
     sample();
     let (a, b) = tokio::join!(a.shutdown(), b.shutdown());
     drop((a, b));
-    one.await
-        .expect("task panicked")
-        .expect("work should exit cleanly");
-    two.await
-        .expect("task panicked")
-        .expect("work should exit cleanly");
+    one.await.expect("task panicked").expect("work should exit cleanly");
+    two.await.expect("task panicked").expect("work should exit cleanly");
     sample();
 }
 
@@ -138,10 +118,7 @@ async fn vote(a: &Node, b: &Node) {
 async fn wedge(a: &Node, b: &Node) {
     let config = || ShardConfig::new("wedged", 2);
     let mut shards = b.shards(config()).await.unwrap();
-    let kept = [
-        within(5.0, shards.next()).await,
-        within(5.0, shards.next()).await,
-    ];
+    let kept = [within(5.0, shards.next()).await, within(5.0, shards.next()).await];
     let other = a.shards(config()).await.unwrap();
     pass(45.0).await;
     drop((kept, other));
@@ -150,21 +127,12 @@ async fn wedge(a: &Node, b: &Node) {
 /// Runs two bus-only nodes with the same name, and sends a malformed heartbeat (G6).
 async fn bus_only_nodes(store: &MemoryStore) {
     let only_bus = |name: &str| {
-        let backend = Backend {
-            members: None,
-            ..store.connect(name)
-        };
+        let backend = Backend { members: None, ..store.connect(name) };
         Node::builder("test").member("x").backend(backend)
     };
-    let one = only_bus("x")
-        .start()
-        .await
-        .expect("bus should be available");
+    let one = only_bus("x").start().await.expect("bus should be available");
     pass(1.0).await;
-    let two = only_bus("twin")
-        .start()
-        .await
-        .expect("bus should be available");
+    let two = only_bus("twin").start().await.expect("bus should be available");
     let bus = store.connect("noise").bus.expect("bus should be available");
     let topic = Topic::new("test/members/beats");
     let noise = Bytes::from_static(b"noise");
@@ -184,17 +152,9 @@ async fn every_metric_is_recorded_with_its_declared_labels() {
     exercise_all(&MemoryStore::new(), || seen.sample(&snapshotter)).await;
 
     for metric in METRICS {
-        assert!(
-            seen.moved.contains(metric.name),
-            "{} was never updated",
-            metric.name
-        );
+        assert!(seen.moved.contains(metric.name), "{} was never updated", metric.name);
         let declared: BTreeSet<String> = metric.labels.iter().map(ToString::to_string).collect();
-        assert_eq!(
-            seen.labels[metric.name], declared,
-            "wrong labels for {}",
-            metric.name
-        );
+        assert_eq!(seen.labels[metric.name], declared, "wrong labels for {}", metric.name);
         let counts = metric.name.ends_with("_total");
         assert_eq!(
             counts,
@@ -204,9 +164,6 @@ async fn every_metric_is_recorded_with_its_declared_labels() {
         );
     }
     let declared: BTreeSet<&str> = METRICS.iter().map(|metric| metric.name).collect();
-    let undeclared = seen
-        .labels
-        .keys()
-        .filter(|name| !declared.contains(name.as_str()));
+    let undeclared = seen.labels.keys().filter(|name| !declared.contains(name.as_str()));
     assert_eq!(undeclared.collect::<Vec<_>>(), Vec::<&String>::new());
 }

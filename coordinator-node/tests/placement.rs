@@ -84,26 +84,16 @@ impl Fleet {
         self.placement.apply(change.clone()).await.unwrap();
         pass(3.0).await;
         for it in &moves {
-            assert_eq!(
-                self.owner("orders", it.work.clone()).await,
-                it.to,
-                "{change:?}"
-            );
+            assert_eq!(self.owner("orders", it.work.clone()).await, it.to, "{change:?}");
         }
-        assert_eq!(
-            self.log.ownerships().len() - grants,
-            moves.len(),
-            "{change:?}"
-        );
+        assert_eq!(self.log.ownerships().len() - grants, moves.len(), "{change:?}");
         moves.len()
     }
 
     /// Returns the saved positions of `orders`, in shard order.
     async fn positions(&self) -> Vec<String> {
         let all = self.placement.checkpoints("orders").await.unwrap();
-        all.into_values()
-            .filter_map(|it| Some(it.position?.to_string()))
-            .collect()
+        all.into_values().filter_map(|it| Some(it.position?.to_string())).collect()
     }
 }
 
@@ -113,21 +103,11 @@ struct Starts(Arc<Mutex<BTreeMap<Work, Vec<u64>>>>);
 
 impl Starts {
     fn record(&self, work: impl Into<Work>, position: u64) {
-        self.0
-            .lock()
-            .unwrap()
-            .entry(work.into())
-            .or_default()
-            .push(position);
+        self.0.lock().unwrap().entry(work.into()).or_default().push(position);
     }
 
     fn of(&self, work: impl Into<Work>) -> Vec<u64> {
-        self.0
-            .lock()
-            .unwrap()
-            .get(&work.into())
-            .cloned()
-            .unwrap_or_default()
+        self.0.lock().unwrap().get(&work.into()).cloned().unwrap_or_default()
     }
 
     /// Serves `orders`, advancing each position once per `period` and again when draining.
@@ -162,9 +142,6 @@ fn at(position: u64) -> Position {
 #[track_caller]
 fn assert_rejected<T: Debug>(result: Result<T, PlacementError>, message: &str) {
     let error = result.unwrap_err();
-    assert!(
-        matches!(error, PlacementError::Rejected { .. }),
-        "{error:?}"
-    );
+    assert!(matches!(error, PlacementError::Rejected { .. }), "{error:?}");
     assert!(error.to_string().contains(message), "{error}");
 }

@@ -31,10 +31,7 @@ impl ShardOwners {
     fn begin(&self, who: &str, shard: u16) -> Working {
         let mut state = self.0.lock().unwrap();
         let before = state.owners.insert(shard, who.to_owned());
-        assert_eq!(
-            before, None,
-            "ONE-OWNER: {who} started shard {shard}, which is already owned"
-        );
+        assert_eq!(before, None, "ONE-OWNER: {who} started shard {shard}, which is already owned");
         state.begun += 1;
         let tracker = self.clone();
         Working { tracker, shard }
@@ -89,9 +86,7 @@ fn serve(node: &Node, tracker: &ShardOwners, config: ShardConfig) -> JoinHandle<
                 Ok(())
             }
         };
-        node.run_shards(config, work)
-            .await
-            .expect("work should exit cleanly");
+        node.run_shards(config, work).await.expect("work should exit cleanly");
     })
 }
 
@@ -127,9 +122,7 @@ async fn shards_are_shared_evenly_as_members_come_and_go() {
     c.shutdown().await.expect("shutdown should be clean");
     assert_eq!(tracker.owners(), BTreeMap::new());
     for serving in [serving_a, serving_b, serving_c] {
-        within(1.0, serving)
-            .await
-            .expect("work should exit cleanly");
+        within(1.0, serving).await.expect("work should exit cleanly");
     }
 }
 
@@ -214,16 +207,9 @@ async fn a_rolling_restart_within_the_grace_period_moves_no_shard() {
         let old = nodes.remove(name).expect("member should be live");
         old.shutdown().await.expect("shutdown should be clean");
         pass(10.0).await;
-        let rest: BTreeMap<_, _> = before
-            .clone()
-            .into_iter()
-            .filter(|(_, owner)| owner != name)
-            .collect();
-        assert_eq!(
-            tracker.owners(),
-            rest,
-            "{name}'s shards should stay reserved"
-        );
+        let rest: BTreeMap<_, _> =
+            before.clone().into_iter().filter(|(_, owner)| owner != name).collect();
+        assert_eq!(tracker.owners(), rest, "{name}'s shards should stay reserved");
         let new = node(&store, name).await;
         serve(&new, &tracker, config());
         nodes.insert(name, new);
@@ -249,11 +235,7 @@ async fn simultaneous_joins_are_batched() {
     }
     let all: Vec<&str> = names.iter().map(String::as_str).collect();
     tracker.settles(&all, &[10; 24]).await;
-    assert!(
-        tracker.begun() <= 240 * 3,
-        "{} starts for 240 shards",
-        tracker.begun()
-    );
+    assert!(tracker.begun() <= 240 * 3, "{} starts for 240 shards", tracker.begun());
 }
 
 /// Shares are proportional to weight, and a member with weight 0 gets nothing.

@@ -63,10 +63,7 @@ async fn an_idle_fleet_sends_little_besides_heartbeats() {
     counts.take();
     pass(100.0).await;
     let [heartbeats, snapshots, loads, swaps] = counts.take();
-    assert!(
-        (85..=100).contains(&heartbeats),
-        "3 members, every 3.3 s: {heartbeats}"
-    );
+    assert!((85..=100).contains(&heartbeats), "3 members, every 3.3 s: {heartbeats}");
     assert!(snapshots <= 60, "{snapshots}");
     assert!(loads <= 130, "{loads}");
     assert_eq!(swaps, 0);
@@ -75,9 +72,6 @@ async fn an_idle_fleet_sends_little_besides_heartbeats() {
     within(30.0, until(|| shares(&["a", "b", "c", "d"], 15))).await;
     let [heartbeats, snapshots, loads, swaps] = counts.take();
     let all = [heartbeats, snapshots, loads, swaps];
-    assert!(
-        heartbeats <= 40 && snapshots <= 40 && loads <= 40 && swaps <= 6,
-        "{all:?}"
-    );
+    assert!(heartbeats <= 40 && snapshots <= 40 && loads <= 40 && swaps <= 6, "{all:?}");
     drop(members);
 }

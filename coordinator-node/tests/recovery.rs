@@ -37,11 +37,7 @@ impl Fleet {
             serve(node, &shards, config, Duration::ZERO);
         }
         pass(30.0).await;
-        let fleet = Self {
-            nodes,
-            terms,
-            shards,
-        };
+        let fleet = Self { nodes, terms, shards };
         assert!(fleet.has_leader() && fleet.has_owners());
         fleet
     }

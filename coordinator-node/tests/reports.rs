@@ -78,10 +78,7 @@ async fn placement_reports_and_history_serialize() {
     pinned.await.unwrap();
 
     let controls = to_value(placement.controls().await.unwrap()).unwrap();
-    assert_eq!(
-        controls["pins"],
-        json!({ "orders": { "0": { "member": "a" } } })
-    );
+    assert_eq!(controls["pins"], json!({ "orders": { "0": { "member": "a" } } }));
     let checkpoints = to_value(placement.checkpoints("orders").await.unwrap()).unwrap();
     assert_eq!(checkpoints["0"]["position"], "7");
     let owner = to_value(a.owner_of("orders", 0).await.unwrap()).unwrap();

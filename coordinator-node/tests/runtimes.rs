@@ -18,10 +18,7 @@ fn runtime() -> Runtime {
 
 /// Starts a node with the default executor, as real backends do.
 async fn start() -> Node {
-    let backend = Backend {
-        executor: None,
-        ..MemoryStore::new().connect("a")
-    };
+    let backend = Backend { executor: None, ..MemoryStore::new().connect("a") };
     let builder = Node::builder("test").backend(backend);
     builder.start().await.unwrap()
 }

@@ -38,22 +38,12 @@ async fn each_run_starts_once_across_200_failovers_with_clock_skew() {
     for round in 1..=200 {
         let name = round.to_string();
         nodes.push(fleet.start(&name, minutely).await);
-        fleet
-            .store
-            .link(name)
-            .wall_step(random.random_range(-9_000..9_000));
+        fleet.store.link(name).wall_step(random.random_range(-9_000..9_000));
         // Pick a time between shortly before the run starts and shortly after it ends.
-        fleet
-            .until(f64::from(round * 120) + random.random_range(-15.0..25.0))
-            .await;
+        fleet.until(f64::from(round * 120) + random.random_range(-15.0..25.0)).await;
         let leader = locks.holder(&key).await.unwrap().unwrap();
         assert!(last_token.replace(leader.token) < Some(leader.token));
-        let node = nodes.remove(
-            nodes
-                .iter()
-                .position(|node| *node.id() == leader.owner)
-                .unwrap(),
-        );
+        let node = nodes.remove(nodes.iter().position(|node| *node.id() == leader.owner).unwrap());
         let link = fleet.store.link(node.id());
         match round % 5 {
             0 => link.crash(),
@@ -77,18 +67,13 @@ async fn each_run_starts_once_across_200_failovers_with_clock_skew() {
 
 #[tokio::test(start_paused = true)]
 async fn missed_runs_are_caught_up_once_or_skipped() {
-    for (limit, expected) in [
-        (Duration::MAX, &[1, 5, 6][..]),
-        (Duration::from_secs(15), &[1, 6]),
-    ] {
+    for (limit, expected) in [(Duration::MAX, &[1, 5, 6][..]), (Duration::from_secs(15), &[1, 6])] {
         let fleet = Fleet::at(MIDNIGHT);
         let first = fleet.start("a", minutely).await;
         fleet.until(90.0).await;
         first.shutdown().await.unwrap();
         fleet.until(330.0).await;
-        fleet
-            .start("b", |node| minutely(node).skip_after(limit))
-            .await;
+        fleet.start("b", |node| minutely(node).skip_after(limit)).await;
         fleet.until(390.0).await;
         assert_eq!(fleet.minutes(), expected);
     }
@@ -195,12 +180,8 @@ async fn a_leader_that_shuts_down_while_it_records_a_due_time_leaves_it_to_the_n
 #[tokio::test(start_paused = true)]
 async fn day_and_weekday_are_combined_as_in_a_crontab() {
     // January 1, 2025 is a Wednesday.
-    for (cron, runs) in [
-        ("1 0 */2 * 1", 0),
-        ("1 0 */2 * 3", 1),
-        ("1 0 1 * 1", 1),
-        ("1 0 * * 3", 1),
-    ] {
+    for (cron, runs) in [("1 0 */2 * 1", 0), ("1 0 */2 * 3", 1), ("1 0 1 * 1", 1), ("1 0 * * 3", 1)]
+    {
         let fleet = Fleet::at(MIDNIGHT);
         fleet.start("a", |node| node.schedule("job", cron)).await;
         fleet.until(90.0).await;

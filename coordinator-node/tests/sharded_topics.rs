@@ -58,8 +58,7 @@ impl ClusterBus for Log {
     async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
         let is_event =
             |it: &&Frame| it.kind == FrameKind::Message && it.topic.name().ends_with("events");
-        self.frames
-            .send_modify(|log| log.extend(batch.iter().filter(is_event).cloned()));
+        self.frames.send_modify(|log| log.extend(batch.iter().filter(is_event).cloned()));
         Ok(())
     }
 
@@ -73,13 +72,7 @@ impl ClusterBus for Log {
         let (frames, reads) = (self.frames.subscribe(), self.reads.clone());
         let (inject, injected) = mpsc::unbounded_channel();
         self.feeds.lock().unwrap().push(inject);
-        Ok(Box::new(LogFeed {
-            injected,
-            frames,
-            next,
-            floor,
-            reads,
-        }))
+        Ok(Box::new(LogFeed { injected, frames, next, floor, reads }))
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -121,11 +114,7 @@ impl Member {
         if let Some(log) = log {
             backend.bus = Some(log.clone());
         }
-        let node = Node::builder("test")
-            .backend(backend)
-            .start()
-            .await
-            .unwrap();
+        let node = Node::builder("test").backend(backend).start().await.unwrap();
         let mut service = node.shards(ShardConfig::new("k", count)).await.unwrap();
         let mut shards = Vec::new();
         for _ in 0..count {
@@ -135,12 +124,7 @@ impl Member {
             assert_ne!(key, "poison");
             key.clone()
         });
-        Self {
-            node,
-            topic,
-            shards,
-            _service: service,
-        }
+        Self { node, topic, shards, _service: service }
     }
 
     async fn publish(&self, numbers: std::ops::Range<usize>) {
@@ -150,10 +134,7 @@ impl Member {
     }
 
     async fn subscribe(&self, shard: usize, start: Start) -> ShardSubscription<String> {
-        self.shards[shard]
-            .subscribe(&self.topic, start)
-            .await
-            .unwrap()
+        self.shards[shard].subscribe(&self.topic, start).await.unwrap()
     }
 
     /// Checks that the shard receives exactly its keys among `numbers`, in order.
@@ -163,10 +144,7 @@ impl Member {
         events: &mut ShardSubscription<String>,
         numbers: std::ops::Range<usize>,
     ) {
-        for key in numbers
-            .map(|it| it.to_string())
-            .filter(|key| self.shards[shard].owns(key))
-        {
+        for key in numbers.map(|it| it.to_string()).filter(|key| self.shards[shard].owns(key)) {
             match next(events).await {
                 ShardEvent::Message(message) => assert_eq!(message.payload, key),
                 other => panic!("expected {key}, got {other:?}"),
@@ -200,9 +178,7 @@ async fn sixty_four_shards_read_the_log_about_once_from_any_positions() {
         let member = &Member::start(Some(&log), 64).await;
         member.publish(0..2_000).await;
         let mut all = join_all((0..64).map(|shard| async move {
-            let mut events = member
-                .subscribe(shard, Start::After(cursor(start(shard))))
-                .await;
+            let mut events = member.subscribe(shard, Start::After(cursor(start(shard)))).await;
             member.expect(shard, &mut events, start(shard)..2_000).await;
             events
         }))
@@ -235,10 +211,7 @@ async fn stalled_and_late_shards_catch_up_from_the_log_and_then_share_again() {
         member.expect(1, &mut stalled, 0..20_000),
         member.expect(2, &mut late, 100..20_000)
     );
-    assert!(
-        log.reads.load(Ordering::Relaxed) > 23_000,
-        "the buffer is unbounded"
-    );
+    assert!(log.reads.load(Ordering::Relaxed) > 23_000, "the buffer is unbounded");
     member.publish(20_000..20_100).await;
     for (shard, events) in [&mut fast, &mut stalled, &mut late].into_iter().enumerate() {
         member.expect(shard, events, 20_000..20_100).await;
@@ -280,20 +253,14 @@ async fn an_idle_shard_advances_once_per_interval() {
         let event = within(11.0, events.next()).await.unwrap();
         assert!(matches!(event, ShardEvent::Progress(at) if at == cursor(count)));
     }
-    assert!(
-        tokio::time::timeout(Duration::from_mins(1), events.next())
-            .await
-            .is_err()
-    );
+    assert!(tokio::time::timeout(Duration::from_mins(1), events.next()).await.is_err());
 }
 
 /// U24.
 #[tokio::test(start_paused = true)]
 async fn a_best_effort_bus_reports_a_gap_to_the_slow_shard_only() {
     let member = Member::start(None, 2).await;
-    let rejected = member.shards[0]
-        .subscribe(&member.topic, Start::Oldest)
-        .await;
+    let rejected = member.shards[0].subscribe(&member.topic, Start::Oldest).await;
     assert!(matches!(rejected, Err(BusError::Rejected { .. })));
     let mut fast = member.subscribe(0, Start::Now).await;
     let mut slow = member.subscribe(1, Start::Now).await;
@@ -310,12 +277,7 @@ async fn a_best_effort_bus_reports_a_gap_to_the_slow_shard_only() {
     }
     pass(1.0).await;
     assert!(matches!(next(&mut slow).await, ShardEvent::Gap(gap) if gap.cause == GapCause::Slow));
-    member
-        .node
-        .bus()
-        .publish(&EVENTS, &"poison".into())
-        .await
-        .unwrap();
+    member.node.bus().publish(&EVENTS, &"poison".into()).await.unwrap();
     assert!(matches!(next(&mut fast).await, ShardEvent::Malformed(_)));
     drop(member.shards);
     member.node.shutdown().await.unwrap();
@@ -352,10 +314,7 @@ async fn a_shard_gets_a_gap_for_a_best_effort_message_sent_while_it_had_no_subsc
     let mut stalled = member.subscribe(1, Start::Oldest).await;
     member.publish(0..17_000).await;
     member.expect(0, &mut fast, 0..17_000).await;
-    log.inject(|| FeedEvent::Frame {
-        frame: log.frames.borrow()[0].clone(),
-        cursor: None,
-    });
+    log.inject(|| FeedEvent::Frame { frame: log.frames.borrow()[0].clone(), cursor: None });
     pass(1.0).await;
     let event = next(&mut stalled).await;
     assert!(matches!(event, ShardEvent::Gap(gap) if gap.cause == GapCause::Lost));

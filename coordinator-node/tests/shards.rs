@@ -32,10 +32,7 @@ async fn a_granted_shard_uses_the_grant_epoch_as_its_token() {
     within(1.0, until(|| log.held_by("a") == [0])).await;
     assert_eq!(log.ownerships()[0].token, epoch.get());
     a.shutdown().await.expect("shutdown should be clean");
-    running
-        .await
-        .expect("task panicked")
-        .expect("work should exit cleanly");
+    running.await.expect("task panicked").expect("work should exit cleanly");
     assert!(log.held_by("a").is_empty());
 }
 
@@ -46,13 +43,10 @@ async fn a_shard_is_acked_only_when_its_work_has_drained() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let _running = serve(&a, &log, orders(), Duration::from_secs(5));
     let mut plan = Plan::new(&store, "orders", TWO);
-    let token = plan
-        .store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
-        .await;
+    let token = plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")]).await;
     until(|| log.held_by("a") == [0, 1]).await;
     let watch = Stopwatch::start();
-    plan.store_plan(&[Planned::Revoking("a", token), Planned::Still("a", token)])
-        .await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Still("a", token)]).await;
     within(30.0, plan.acked("a")).await;
     assert!((5.0..5.5).contains(&watch.seconds()), "{}", watch.seconds());
     assert_eq!(log.held_by("a"), [1], "the other shard should keep running");
@@ -68,14 +62,9 @@ async fn a_slow_drain_is_canceled_at_its_deadline() {
     let token = plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     until(|| log.held_by("a") == [0]).await;
     let watch = Stopwatch::start();
-    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free])
-        .await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free]).await;
     within(30.0, plan.acked("a")).await;
-    assert!(
-        (10.0..10.5).contains(&watch.seconds()),
-        "{}",
-        watch.seconds()
-    );
+    assert!((10.0..10.5).contains(&watch.seconds()), "{}", watch.seconds());
     assert!(log.held_by("a").is_empty());
 }
 
@@ -116,19 +105,11 @@ async fn a_guard_that_outlives_its_work_is_never_acked_and_is_named_at_shutdown(
     let mut plan = Plan::new(&store, "orders", TWO);
     let token = plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     until(|| kept.lock().unwrap().len() == 1).await;
-    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free])
-        .await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free]).await;
     pass(20.0).await;
     let report = plan.report("a").await;
-    assert_eq!(
-        report.draining.len(),
-        1,
-        "the leaked guard should keep the shard draining"
-    );
-    assert_eq!(
-        kept.lock().unwrap()[0].token().unwrap_err().cause,
-        LostCause::Overran
-    );
+    assert_eq!(report.draining.len(), 1, "the leaked guard should keep the shard draining");
+    assert_eq!(kept.lock().unwrap()[0].token().unwrap_err().cause, LostCause::Overran);
     let error = a.shutdown().await.expect_err("the guard is still held");
     let ShutdownError::Overran { names } = error else {
         panic!("{error}");
@@ -143,17 +124,14 @@ async fn a_disconnected_member_stops_at_its_deadline_and_rejoins_empty() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let _running = serve(&a, &log, orders(), QUICK);
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
-        .await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")]).await;
     until(|| log.held_by("a") == [0, 1]).await;
     let old = plan.incarnation("a").await;
     let watch = Stopwatch::start();
     store.link("a").cut();
     until(|| log.held_by("a").is_empty()).await;
     assert!(watch.seconds() <= 9.1, "{}", watch.seconds());
-    let early = plan
-        .swap(&[Planned::Free, Planned::Free], vec![("a".into(), old)])
-        .await;
+    let early = plan.swap(&[Planned::Free, Planned::Free], vec![("a".into(), old)]).await;
     assert!(
         matches!(early, Swapped::NotEnded(_)),
         "the store's lease should outlast the trust window"
@@ -204,26 +182,15 @@ async fn a_member_that_was_frozen_past_its_lease_finds_everything_lost_on_waking
 #[tokio::test(start_paused = true)]
 async fn members_never_revert_to_an_older_plan() {
     let store = MemoryStore::new();
-    let (a, b, log) = (
-        node(&store, "a").await,
-        node(&store, "b").await,
-        Log::default(),
-    );
-    let _running = (
-        serve(&a, &log, orders(), QUICK),
-        serve(&b, &log, orders(), QUICK),
-    );
+    let (a, b, log) = (node(&store, "a").await, node(&store, "b").await, Log::default());
+    let _running = (serve(&a, &log, orders(), QUICK), serve(&b, &log, orders(), QUICK));
     let mut plan = Plan::new(&store, "orders", TWO);
-    let first = plan
-        .store_plan(&[Planned::Owned("a"), Planned::Owned("b")])
-        .await;
+    let first = plan.store_plan(&[Planned::Owned("a"), Planned::Owned("b")]).await;
     until(|| log.held_by("a") == [0] && log.held_by("b") == [1]).await;
-    plan.store_plan(&[Planned::Revoking("a", first), Planned::Still("b", first)])
-        .await;
+    plan.store_plan(&[Planned::Revoking("a", first), Planned::Still("b", first)]).await;
     plan.acked("a").await;
     store.link("a").delay(Duration::from_secs(2));
-    plan.store_plan(&[Planned::Owned("b"), Planned::Still("b", first)])
-        .await;
+    plan.store_plan(&[Planned::Owned("b"), Planned::Still("b", first)]).await;
     until(|| log.held_by("b") == [0, 1]).await;
     pass(10.0).await;
     assert!(log.held_by("a").is_empty());
@@ -238,26 +205,14 @@ async fn a_shard_count_mismatch_reports_both_counts() {
     let mut plan = Plan::new(&store, "orders", TWO);
     plan.store_plan(&[Planned::Free, Planned::Free]).await;
     let work = |_: OwnedShard| async { Ok(()) };
-    let error = a
-        .run_shards(ShardConfig::new("orders", 3), work)
-        .await
-        .unwrap_err();
+    let error = a.run_shards(ShardConfig::new("orders", 3), work).await.unwrap_err();
     let RunError::Acquire(AcquireError::Rejected { source, .. }) = error else {
         panic!("{error}");
     };
     let text = source.to_string();
-    assert!(
-        text.contains("2 shards") && text.contains("3 shards"),
-        "{text}"
-    );
-    let dense = a
-        .run_dense("orders", |_| async { Ok(()) })
-        .await
-        .unwrap_err();
-    assert!(matches!(
-        dense,
-        RunError::Acquire(AcquireError::Rejected { .. })
-    ));
+    assert!(text.contains("2 shards") && text.contains("3 shards"), "{text}");
+    let dense = a.run_dense("orders", |_| async { Ok(()) }).await.unwrap_err();
+    assert!(matches!(dense, RunError::Acquire(AcquireError::Rejected { .. })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -274,10 +229,7 @@ async fn invalid_shard_settings_are_rejected() {
     assert!(empty.contains("empty"), "{empty}");
     let zero = refused(orders().drain_timeout(Duration::ZERO)).await;
     assert!(zero.contains("drain_timeout"), "{zero}");
-    let _first = a
-        .shards(orders())
-        .await
-        .expect("keyspace should be available");
+    let _first = a.shards(orders()).await.expect("keyspace should be available");
     let second = refused(orders()).await;
     assert!(second.contains("already"), "{second}");
 }
@@ -291,8 +243,7 @@ async fn an_ack_that_was_lost_is_repeated() {
     let mut plan = Plan::new(&store, "orders", TWO);
     let token = plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     until(|| log.held_by("a") == [0]).await;
-    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free])
-        .await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free]).await;
     pass(0.5).await;
     store.link("a").lose_requests(true);
     pass(2.0).await;
@@ -398,21 +349,14 @@ async fn health_lists_a_failing_shard_until_it_recovers_or_is_released() {
             return Ok(());
         };
         fault?.forget();
-        Err(anyhow::anyhow!("no such table")
-            .context("cannot read orders")
-            .into())
+        Err(anyhow::anyhow!("no such table").context("cannot read orders").into())
     }));
     let mut plan = Plan::new(&store, "orders", TWO);
     plan.store_plan(&[Planned::Free, Planned::Owned("a")]).await;
     let failing = || -> Vec<String> {
         let all = a.health().failing.into_iter();
-        all.map(|one| {
-            format!(
-                "{}/{} {}: {}",
-                one.keyspace, one.shard, one.failures, one.error
-            )
-        })
-        .collect()
+        all.map(|one| format!("{}/{} {}: {}", one.keyspace, one.shard, one.failures, one.error))
+            .collect()
     };
     pass(110.0).await;
     assert_eq!(failing(), ["orders/1 3: cannot read orders: no such table"]);
@@ -439,24 +383,15 @@ async fn on_error_stop_returns_the_failure() {
             shard.draining().await;
             Ok(())
         };
-        runner
-            .run_shards(orders().on_error(OnError::Stop), work)
-            .await
+        runner.run_shards(orders().on_error(OnError::Stop), work).await
     });
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
-        .await;
-    let error = within(20.0, running)
-        .await
-        .expect("task panicked")
-        .unwrap_err();
+    plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")]).await;
+    let error = within(20.0, running).await.expect("task panicked").unwrap_err();
     let RunError::Work { name, source } = error else {
         panic!("{error}");
     };
-    assert_eq!(
-        (name.as_str(), source.to_string().as_str()),
-        ("orders/0", "no such table")
-    );
+    assert_eq!((name.as_str(), source.to_string().as_str()), ("orders/0", "no such table"));
 }
 
 /// A member that stops serving a keyspace keeps acknowledging revocations for it, and its other
@@ -469,16 +404,12 @@ async fn dropping_one_keyspace_drains_it_without_affecting_others() {
     let _running = serve(&a, &other, ShardConfig::new("mails", 1), QUICK);
     let mut mails = Plan::new(&store, "mails", Layout::Fixed { shards: 1 });
     let mut plan = Plan::new(&store, "orders", TWO);
-    let token = plan
-        .store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
-        .await;
+    let token = plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")]).await;
     mails.store_plan(&[Planned::Owned("a")]).await;
     let taken = within(5.0, shards.next()).await.expect("expected a shard");
     let served = || {
         let members = a.members().current();
-        members
-            .iter()
-            .any(|member| member.profile.keyspaces.contains(&"orders".into()))
+        members.iter().any(|member| member.profile.keyspaces.contains(&"orders".into()))
     };
     until(served).await;
     drop(shards);
@@ -486,8 +417,7 @@ async fn dropping_one_keyspace_drains_it_without_affecting_others() {
     until(|| !served()).await;
     // The member still acknowledges a revocation after it stops serving, once the shard's guard is
     // dropped.
-    plan.store_plan(&[Planned::Revoking("a", token), Planned::Revoking("a", token)])
-        .await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Revoking("a", token)]).await;
     pass(2.0).await;
     assert_eq!(
         plan.report("a").await.draining.len(),
@@ -498,11 +428,7 @@ async fn dropping_one_keyspace_drains_it_without_affecting_others() {
     within(5.0, plan.acked("a")).await;
     let incarnation = plan.incarnation("a").await;
     pass(60.0).await;
-    assert_eq!(
-        plan.incarnation("a").await,
-        incarnation,
-        "the member should not have been evicted"
-    );
+    assert_eq!(plan.incarnation("a").await, incarnation, "the member should not have been evicted");
     assert_eq!(other.held_by("a"), [0]);
     // When the keyspace is served again, the member gets shards again.
     let mut again = a.shards(orders()).await.unwrap();
@@ -521,8 +447,7 @@ async fn dropping_run_cancels_the_work_and_acks_in_the_background() {
     until(|| log.held_by("a") == [0]).await;
     running.abort();
     within(0.1, until(|| log.held_by("a").is_empty())).await;
-    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free])
-        .await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free]).await;
     within(5.0, plan.acked("a")).await;
 }
 
@@ -538,8 +463,7 @@ async fn a_member_stops_and_rejoins_if_the_store_loses_its_grant() {
     until(|| log.held_by("a") == [1]).await;
     pass(5.0).await;
     let replica = store.replica();
-    plan.store_plan(&[Planned::Owned("a"), Planned::Still("a", first)])
-        .await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Still("a", first)]).await;
     until(|| log.held_by("a") == [0, 1]).await;
     let old = plan.incarnation("a").await;
     let watch = Stopwatch::start();
@@ -560,8 +484,7 @@ async fn a_lossless_failover_does_not_interrupt_shards() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let _running = serve(&a, &log, orders(), QUICK);
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
-        .await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")]).await;
     until(|| log.held_by("a") == [0, 1]).await;
     pass(5.0).await;
     let replica = store.replica();
@@ -597,11 +520,7 @@ async fn missing_parts_are_named() {
     let store = MemoryStore::new();
     let mut backend = unplanned(&store, "a");
     backend.checkpoints = None;
-    let a = crate::support::builder(&store, "a")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
+    let a = crate::support::builder(&store, "a").backend(backend).start().await.unwrap();
     let mut shards = a.shards(orders()).await.unwrap();
     let mut plan = Plan::new(&store, "orders", TWO);
     plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
@@ -611,28 +530,11 @@ async fn missing_parts_are_named() {
 
     let mut backend = store.connect("b");
     (backend.members, backend.assignments) = (None, None);
-    let b = crate::support::builder(&store, "b")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
+    let b = crate::support::builder(&store, "b").backend(backend).start().await.unwrap();
     let error = b.shards(orders()).await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            AcquireError::MissingPart {
-                part: "assignments",
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert!(matches!(error, AcquireError::MissingPart { part: "assignments", .. }), "{error}");
     assert_eq!(b.router("orders").owner_of("x"), None);
-    assert_eq!(
-        b.members().source(),
-        MemberSource::Bus,
-        "membership should fall back to the bus"
-    );
+    assert_eq!(b.members().source(), MemberSource::Bus, "membership should fall back to the bus");
 }
 
 /// A router tracks the assignment even on a node that doesn't serve the keyspace.

@@ -63,11 +63,7 @@ async fn stuck_work_from_an_earlier_incarnation_blocks_new_grants() {
     // Give `a` plenty of time to rejoin. It must not be granted any shards, because it couldn't run
     // them.
     pass(120.0).await;
-    assert_eq!(
-        log.held_by("b").len(),
-        6,
-        "the stuck member should get no shards"
-    );
+    assert_eq!(log.held_by("b").len(), 6, "the stuck member should get no shards");
     drop(std::mem::take(&mut *kept.lock().unwrap()));
     let shared = || log.held_by("a").len() == 3 && log.held_by("b").len() == 3;
     within(30.0, until(shared)).await;
@@ -106,10 +102,7 @@ async fn a_stuck_member_is_left_out_of_the_next_dense_split() {
     });
     within(120.0, until(|| log.held_by("b") == [0])).await;
     pass(60.0).await;
-    let whole = log
-        .ownerships()
-        .into_iter()
-        .filter(|ownership| ownership.to.is_none());
+    let whole = log.ownerships().into_iter().filter(|ownership| ownership.to.is_none());
     assert_eq!(whole.count(), 1, "`b` should own the whole keyspace");
     drop(a);
 }
@@ -130,10 +123,7 @@ async fn a_slow_shutdown_does_not_delay_other_handoffs() {
     let ending = tokio::spawn(async move { a.shutdown().await });
     within(30.0, until(|| log.held_by("b").len() == 6)).await;
     assert!(watch.seconds() < 5.0, "{}", watch.seconds());
-    ending
-        .await
-        .expect("task panicked")
-        .expect("shutdown should be clean");
+    ending.await.expect("task panicked").expect("shutdown should be clean");
     log.check_one_owner();
 }
 
@@ -174,23 +164,14 @@ async fn an_unreadable_document_is_neither_applied_nor_acked() {
         .await;
         let epoch = overwrite(&store, "orders", text).await;
         pass(60.0).await;
-        assert_eq!(
-            plan.report("a").await.seen,
-            seen,
-            "the document should not be acked"
-        );
+        assert_eq!(plan.report("a").await.seen, seen, "the document should not be acked");
         assert_eq!(log.held_by("a").len(), 6, "the shards should keep running");
         assert_eq!(router.owner_of("k"), Some(a.id().clone()));
         // A new member gets an error when it tries to serve.
         let b = crate::support::fleet::node(&store, "b").await;
-        let refused = within(30.0, serve(&b, &log, orders(), QUICK))
-            .await
-            .unwrap();
+        let refused = within(30.0, serve(&b, &log, orders(), QUICK)).await.unwrap();
         assert!(
-            matches!(
-                refused,
-                Err(RunError::Acquire(AcquireError::Rejected { .. }))
-            ),
+            matches!(refused, Err(RunError::Acquire(AcquireError::Rejected { .. }))),
             "{refused:?}"
         );
         // The overwrite raised the fence, so the test's planner can't replace the document.
@@ -225,10 +206,7 @@ async fn planners_back_off_from_an_unreadable_document() {
     pass(600.0).await;
     assert!(shared(), "the shards should keep running");
     let elections = grants() - before;
-    assert!(
-        elections <= 60,
-        "{elections} planner elections in ten minutes"
-    );
+    assert!(elections <= 60, "{elections} planner elections in ten minutes");
     for node in [a, b] {
         node.shutdown().await.expect("shutdown should be clean");
     }
@@ -244,18 +222,12 @@ async fn a_dropped_service_can_be_restarted_immediately() {
     for at in 0..60_u32 {
         let running = serve(&a, &log, orders(), QUICK);
         tokio::time::sleep(Duration::from_millis(u64::from(at * at))).await;
-        assert!(
-            !running.is_finished(),
-            "the keyspace should not be rejected"
-        );
+        assert!(!running.is_finished(), "the keyspace should not be rejected");
         running.abort();
         let cancelled = running.await.expect_err("the task was aborted");
         assert!(cancelled.is_cancelled());
     }
-    let manual = a
-        .shards(orders())
-        .await
-        .expect("keyspace should be available");
+    let manual = a.shards(orders()).await.expect("keyspace should be available");
     drop(manual);
     let _running = serve(&a, &log, orders(), QUICK);
     let shared = || log.held_by("a").len() == 3 && log.held_by("b").len() == 3;
@@ -280,10 +252,7 @@ async fn dropping_the_manual_handle_hands_off_all_shards() {
     drop(shards);
     within(1.0, taken[0].draining()).await;
     within(1.0, taken[1].draining()).await;
-    assert!(
-        taken[0].token().is_ok(),
-        "a draining shard should still be owned"
-    );
+    assert!(taken[0].token().is_ok(), "a draining shard should still be owned");
     drop(serve(&b, &log, orders(), QUICK));
     within(15.0, until(|| log.held_by("b").len() == 4)).await;
     drop(taken);
@@ -298,11 +267,7 @@ async fn members_of_weight_zero_own_nothing_and_plan_nothing() {
     let (store, log) = (MemoryStore::new(), Log::default());
     let mut idle = Vec::new();
     for name in ["a", "b"] {
-        let node = crate::support::builder(&store, name)
-            .weight(0)
-            .start()
-            .await
-            .unwrap();
+        let node = crate::support::builder(&store, name).weight(0).start().await.unwrap();
         drop(serve(&node, &log, orders(), QUICK));
         drop(node.run_dense("mailer", |_| async { Ok(()) }));
         idle.push(node);
@@ -335,10 +300,7 @@ async fn late_saves_and_unreadable_positions_are_errors() {
     assert_eq!(shard.load::<u64>().await.unwrap(), None);
     shard.save("ten").await.unwrap();
     let malformed = shard.load::<u64>().await.unwrap_err();
-    assert!(
-        matches!(malformed, SaveError::Malformed { .. }),
-        "{malformed}"
-    );
+    assert!(matches!(malformed, SaveError::Malformed { .. }), "{malformed}");
     let long = "x".repeat(64 * 1024 + 1);
     let rejected = shard.save(long).await.unwrap_err();
     assert!(matches!(rejected, SaveError::Rejected { .. }), "{rejected}");
@@ -356,10 +318,7 @@ async fn late_saves_and_unreadable_positions_are_errors() {
     assert!(matches!(lost, SaveError::Lost(_)), "{lost}");
     drop(shard);
     let again = within(60.0, shards.next()).await.unwrap();
-    assert_eq!(
-        again.load::<String>().await.unwrap(),
-        Some("ten".to_owned())
-    );
+    assert_eq!(again.load::<String>().await.unwrap(), Some("ten".to_owned()));
 }
 
 /// A store whose hints always fire immediately, which the contract allows.
@@ -398,10 +357,7 @@ impl Interceptor for SpuriousHints {
 #[tokio::test(start_paused = true)]
 async fn spurious_hints_do_not_cause_a_busy_loop() {
     let (store, loads) = (MemoryStore::new(), Arc::new(AtomicU32::new(0)));
-    let hints = SpuriousHints {
-        loads: loads.clone(),
-        first_read_hangs: false,
-    };
+    let hints = SpuriousHints { loads: loads.clone(), first_read_hangs: false };
     let backend = intercept_with(unplanned(&store, "a"), Arc::new(hints));
     let a = Node::builder("test").member("a").backend(backend);
     let a = a.start().await.unwrap();
@@ -410,30 +366,21 @@ async fn spurious_hints_do_not_cause_a_busy_loop() {
     let _running = serve(&a, &log, orders(), QUICK);
     pass(30.0).await;
     let without = loads.swap(0, Ordering::Relaxed);
-    assert!(
-        without < 3 * 30 * 10 + 50,
-        "{without} reads in 30 s with no document"
-    );
+    assert!(without < 3 * 30 * 10 + 50, "{without} reads in 30 s with no document");
     let mut plan = Plan::new(&store, "orders", Layout::Fixed { shards: 6 });
     plan.store_plan(&[Planned::Owned("a"); 6]).await;
     within(5.0, until(|| log.held_by("a").len() == 6)).await;
     loads.store(0, Ordering::Relaxed);
     pass(30.0).await;
     let with = loads.load(Ordering::Relaxed);
-    assert!(
-        with < 3 * 30 * 10 + 50,
-        "{with} reads in 30 s with an unchanged document"
-    );
+    assert!(with < 3 * 30 * 10 + 50, "{with} reads in 30 s with an unchanged document");
 }
 
 /// BOUNDED: a hanging read times out and is retried.
 #[tokio::test(start_paused = true)]
 async fn a_router_recovers_from_a_hanging_read() {
     let store = MemoryStore::new();
-    let hints = SpuriousHints {
-        loads: Arc::default(),
-        first_read_hangs: true,
-    };
+    let hints = SpuriousHints { loads: Arc::default(), first_read_hangs: true };
     let backend = intercept_with(unplanned(&store, "a"), Arc::new(hints));
     let a = Node::builder("test").member("a").backend(backend);
     let a = a.start().await.unwrap();

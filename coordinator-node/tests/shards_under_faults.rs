@@ -110,8 +110,7 @@ impl Observer {
 
     /// Checks ONE-OWNER.
     fn check_owners(&mut self) {
-        self.holders
-            .retain(|holder| holder.working.strong_count() > 0);
+        self.holders.retain(|holder| holder.working.strong_count() > 0);
         let holding: Vec<&Holder> = self.holders.iter().filter(|it| it.holds()).collect();
         let mut violations = Vec::new();
         for (at, one) in holding.iter().enumerate() {
@@ -144,8 +143,7 @@ impl Observer {
     }
 
     fn died(&mut self, member: &str, generation: u64) {
-        self.holders
-            .retain(|it| it.member != member || it.generation != generation);
+        self.holders.retain(|it| it.member != member || it.generation != generation);
     }
 
     /// Applies an event to the shard's fenced sink (H15).
@@ -162,20 +160,14 @@ impl Observer {
         }
         sink.fence = token;
         if event > sink.next {
-            self.violations.push(format!(
-                "shard {shard}: got event {event}, but {} was skipped",
-                sink.next
-            ));
+            self.violations
+                .push(format!("shard {shard}: got event {event}, but {} was skipped", sink.next));
         }
         sink.next = sink.next.max(event + 1);
     }
 
     fn chance(&mut self, probability: f64) -> bool {
-        !self.quiet
-            && self
-                .random
-                .as_mut()
-                .is_some_and(|random| random.random_bool(probability))
+        !self.quiet && self.random.as_mut().is_some_and(|random| random.random_bool(probability))
     }
 
     fn record_data_loss(&mut self) {
@@ -263,9 +255,7 @@ impl Fleet {
         let stop = host.stop.clone();
         let generation = async move {
             let node = Node::builder("fleet").member(me.name).backend(backend);
-            let node = node
-                .drain_timeout(DRAIN)
-                .shutdown_on(async move { stop.notified().await });
+            let node = node.drain_timeout(DRAIN).shutdown_on(async move { stop.notified().await });
             let Ok(node) = node.start().await else {
                 return; // The test will restart it.
             };
@@ -278,8 +268,7 @@ impl Fleet {
                     return serve_orders_manually(&node, config.clone(), me.clone()).await;
                 }
                 let me = me.clone();
-                node.run_shards(config.clone(), move |shard| order(shard, me.clone()))
-                    .await
+                node.run_shards(config.clone(), move |shard| order(shard, me.clone())).await
             });
             let dense = serve(&node, mails, &me, || {
                 let me = me.clone();
@@ -335,9 +324,7 @@ impl Fleet {
                 self.stepped = Instant::now();
                 self.store.step_forward(Duration::from_millis(500));
             }
-            _ => self
-                .store
-                .step_back(Duration::from_millis(random.random_range(0..3_000))),
+            _ => self.store.step_back(Duration::from_millis(random.random_range(0..3_000))),
         }
     }
 
@@ -353,10 +340,7 @@ impl Fleet {
         let now = Instant::now();
         let freed: Vec<_> = {
             let mut observer = lock(&self.observer);
-            let (freed, kept) = observer
-                .wedged
-                .drain(..)
-                .partition(|(until, _)| *until <= now);
+            let (freed, kept) = observer.wedged.drain(..).partition(|(until, _)| *until <= now);
             observer.wedged = kept;
             freed
         };
@@ -414,26 +398,17 @@ impl Fleet {
     /// Returns a description of what is wrong with the fleet, or `None` if it is healthy.
     fn problem(&self, members: usize) -> Option<String> {
         let (fixed, dense) = self.owners();
-        let mut held: BTreeMap<_, u16> = self.hosts[..members]
-            .iter()
-            .map(|host| (host.name, 0))
-            .collect();
+        let mut held: BTreeMap<_, u16> =
+            self.hosts[..members].iter().map(|host| (host.name, 0)).collect();
         for owner in fixed.values() {
             *held.entry(owner).or_default() += 1;
         }
         let spread = held.values().max().unwrap() - held.values().min().unwrap();
         let whole = dense.len() == members
-            && dense
-                .values()
-                .all(|(count, _)| usize::from(*count) == members);
+            && dense.values().all(|(count, _)| usize::from(*count) == members);
         let owned = fixed.len() == usize::from(self.shards);
-        (!owned || spread > 1 || !whole).then(|| {
-            format!(
-                "{} of {} owned, {held:?}, dense {dense:?}",
-                fixed.len(),
-                self.shards
-            )
-        })
+        (!owned || spread > 1 || !whole)
+            .then(|| format!("{} of {} owned, {held:?}, dense {dense:?}", fixed.len(), self.shards))
     }
 }
 
@@ -678,10 +653,7 @@ async fn stay_quiet(seed: u64, fleet: &mut Fleet, all: usize) {
     let before = (fleet.swaps(), fleet.owners());
     sleep(Duration::from_mins(2)).await;
     let after = (fleet.swaps(), fleet.owners());
-    assert_eq!(
-        before, after,
-        "COORDINATOR_SEED={seed}: a stable fleet was rebalanced"
-    );
+    assert_eq!(before, after, "COORDINATOR_SEED={seed}: a stable fleet was rebalanced");
     if all < 3 {
         return;
     }
@@ -708,10 +680,7 @@ async fn stay_quiet(seed: u64, fleet: &mut Fleet, all: usize) {
         );
     }
     let plans = fleet.swaps() - after.0;
-    assert!(
-        plans <= 8,
-        "COORDINATOR_SEED={seed}: {plans} plans for a single leave"
-    );
+    assert!(plans <= 8, "COORDINATOR_SEED={seed}: {plans} plans for a single leave");
 }
 
 /// Shuts down the fleet and checks that all tasks exit in time.
@@ -744,11 +713,7 @@ mod extended {
     /// H4, H5, H6, H8, H10, H12, H14, H15, M3, M7, S1, S2, S3, S4, S8, S11, S12, C1, G7, I2.
     #[tokio::test(start_paused = true)]
     async fn fixed_and_dense_keyspaces_keep_their_promises_under_random_faults_and_recover() {
-        let number = |name| {
-            std::env::var(name)
-                .ok()
-                .and_then(|text| text.parse::<u64>().ok())
-        };
+        let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
         let seeds = match (number("COORDINATOR_SEED"), number("COORDINATOR_SEEDS")) {
             (Some(seed), _) => seed..seed + 1,
             (None, seeds) => 0..seeds.unwrap_or(SEEDS),

@@ -37,8 +37,7 @@ async fn granted<T>(seconds: f64, task: JoinHandle<Result<T, AcquireError>>) -> 
 async fn leases(store: &MemoryStore) -> Vec<(Key, LockLease)> {
     let locks = store.connect("observer").locks.unwrap();
     let held = locks.holders(&"test/".into()).await.unwrap().into_iter();
-    held.map(|(key, it)| (key.clone(), LockLease::parse(&key, &it.owner).unwrap()))
-        .collect()
+    held.map(|(key, it)| (key.clone(), LockLease::parse(&key, &it.owner).unwrap())).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,10 +71,7 @@ async fn waiters_do_not_delay_a_shutdown() {
         writer.await.unwrap().unwrap_err(),
         both.await.unwrap().unwrap_err(),
     ] {
-        assert!(
-            matches!(error, AcquireError::ShuttingDown { .. }),
-            "{error}"
-        );
+        assert!(matches!(error, AcquireError::ShuttingDown { .. }), "{error}");
     }
     assert_eq!(leases(&store).await.len(), 3);
 }
@@ -110,14 +106,8 @@ async fn bad_input_is_rejected_without_contacting_the_store() {
         (a.semaphore("", 1).try_acquire().await.err(), "empty"),
         (a.rw_lock("").read().try_acquire().await.err(), "empty"),
         (a.locks(numbers(0)).try_acquire().await.err(), "but got 0"),
-        (
-            a.locks(numbers(257)).try_acquire().await.err(),
-            "but got 257",
-        ),
-        (
-            a.locks(["a", &"z".repeat(513)]).try_acquire().await.err(),
-            "513 bytes",
-        ),
+        (a.locks(numbers(257)).try_acquire().await.err(), "but got 257"),
+        (a.locks(["a", &"z".repeat(513)]).try_acquire().await.err(), "513 bytes"),
     ] {
         let error = error.unwrap();
         assert!(matches!(error, AcquireError::Rejected { .. }), "{error}");
@@ -143,14 +133,8 @@ async fn tools_can_identify_leases_whatever_the_names_contain() {
     let held = tokio::try_join!(locks.acquire(), rw.read().acquire(), semaphore.acquire()).unwrap();
     let keys = [locks.keys(), rw.read().keys(), semaphore.keys()].concat();
     let permit = LockLeaseKind::Permit { slot: 0, limit: 2 };
-    assert_eq!(
-        kinds(&keys).await,
-        [LockLeaseKind::Lock, LockLeaseKind::Reader, permit]
-    );
+    assert_eq!(kinds(&keys).await, [LockLeaseKind::Lock, LockLeaseKind::Reader, permit]);
     drop(held);
     let _writer = rw.write().acquire().await.unwrap();
-    assert_eq!(
-        kinds(&rw.write().keys()).await,
-        [LockLeaseKind::Internal, LockLeaseKind::Writer]
-    );
+    assert_eq!(kinds(&rw.write().keys()).await, [LockLeaseKind::Internal, LockLeaseKind::Writer]);
 }

@@ -22,22 +22,12 @@ async fn a_signaled_node_stops_as_soon_as_its_work_does() {
         Ok(())
     });
     within(60.0, led).await.expect("work should exit cleanly");
-    within(60.0, b.shutdown())
-        .await
-        .expect("shutdown should be clean");
+    within(60.0, b.shutdown()).await.expect("shutdown should be clean");
     // The signal arrives after 10 s, and the work takes 3 s to finish. The shutdown itself adds no
     // delay.
-    assert!(
-        (12.9..13.1).contains(&watch.seconds()),
-        "{}",
-        watch.seconds()
-    );
+    assert!((12.9..13.1).contains(&watch.seconds()), "{}", watch.seconds());
     pass(0.1).await;
-    assert_eq!(
-        a.members().current().len(),
-        1,
-        "the node should have left the group"
-    );
+    assert_eq!(a.members().current().len(), 1, "the node should have left the group");
 }
 
 #[tokio::test(start_paused = true)]
@@ -60,16 +50,9 @@ async fn work_started_on_a_node_that_shuts_down_ends_cleanly() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
     a.shutdown().await.unwrap();
-    a.election("e")
-        .run(async |_| Ok(()))
-        .await
-        .expect("work should exit cleanly");
-    a.run_shards("orders", |_| async { Ok(()) })
-        .await
-        .expect("work should exit cleanly");
-    a.run_dense("mail", |_| async { Ok(()) })
-        .await
-        .expect("work should exit cleanly");
+    a.election("e").run(async |_| Ok(())).await.expect("work should exit cleanly");
+    a.run_shards("orders", |_| async { Ok(()) }).await.expect("work should exit cleanly");
+    a.run_dense("mail", |_| async { Ok(()) }).await.expect("work should exit cleanly");
 }
 
 /// P16: the backend owns the connections the store uses to detect that the process is alive.
@@ -81,11 +64,7 @@ fn a_valid_view_keeps_the_backend_alive_after_runtime_shutdown() {
         let (view, members) = runtime.block_on(async {
             let backend = MemoryStore::new().connect("a");
             let members = Arc::downgrade(backend.members.as_ref().unwrap());
-            let a = Node::builder("test")
-                .backend(backend)
-                .start()
-                .await
-                .unwrap();
+            let a = Node::builder("test").backend(backend).start().await.unwrap();
             let mut shards = a.shards(ShardConfig::new("orders", 1)).await.unwrap();
             let shard = shards.next().await.unwrap();
             let lock = a.lock("l").acquire().await.unwrap();
@@ -108,15 +87,9 @@ async fn a_guard_in_scope_is_named_along_with_the_remedy() {
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     let _held = a.lock("report").acquire().await.unwrap();
     let error = a.shutdown().await.unwrap_err().to_string();
-    assert!(
-        error.contains("lock/report") && error.contains("still in scope"),
-        "{error}"
-    );
+    assert!(error.contains("lock/report") && error.contains("still in scope"), "{error}");
 
     let _hold = b.hold_drain("http").unwrap();
     let error = b.shutdown().await.unwrap_err().to_string();
-    assert!(
-        error.contains("hold/http") && error.contains("`DrainGuard`"),
-        "{error}"
-    );
+    assert!(error.contains("hold/http") && error.contains("`DrainGuard`"), "{error}");
 }

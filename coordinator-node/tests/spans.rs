@@ -21,9 +21,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Scopes {
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         if event.metadata().target() == module_path!() {
             let scope = context.event_scope(event).into_iter();
-            let names: Vec<_> = scope
-                .flat_map(|it| it.from_root().map(|it| it.name()))
-                .collect();
+            let names: Vec<_> = scope.flat_map(|it| it.from_root().map(|it| it.name())).collect();
             self.0.lock().unwrap().push(names.join(":"));
         }
     }

@@ -33,20 +33,10 @@ async fn an_election_is_handed_to_the_named_member() {
     }
     let watch = Stopwatch::start();
     // `b` has waited longer than `c`, so the transfer must override the queue order.
-    observer
-        .election("e")
-        .transfer_to(c.id())
-        .await
-        .expect("transfer should succeed");
+    observer.election("e").transfer_to(c.id()).await.expect("transfer should succeed");
     assert!(watch.seconds() < 1.0, "{}", watch.seconds());
-    a.election("e")
-        .transfer_to(a.id())
-        .await
-        .expect("the successor can request a transfer");
-    a.election("e")
-        .transfer_to(b.id())
-        .await
-        .expect("the leader can request a transfer");
+    a.election("e").transfer_to(a.id()).await.expect("the successor can request a transfer");
+    a.election("e").transfer_to(b.id()).await.expect("the leader can request a transfer");
     sees_leader(&observer.election("e"), |term| term.leader == *b.id()).await;
 }
 
@@ -54,48 +44,18 @@ async fn an_election_is_handed_to_the_named_member() {
 async fn failed_transfers_return_specific_errors() {
     let store = MemoryStore::new();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
-    let error = a
-        .election("e")
-        .transfer_to(b.id())
-        .await
-        .expect_err("there is no leader");
+    let error = a.election("e").transfer_to(b.id()).await.expect_err("there is no leader");
     assert!(matches!(error, TransferError::NoLeader { .. }), "{error}");
     run(&a, "e");
     pass(1.0).await;
-    let error = b
-        .election("e")
-        .transfer_to(&"z".into())
-        .await
-        .expect_err("no such member");
-    assert!(
-        matches!(error, TransferError::UnknownSuccessor { .. }),
-        "{error}"
-    );
-    let error = b
-        .election("e")
-        .transfer_to(b.id())
-        .await
-        .expect_err("`b` is not campaigning");
+    let error = b.election("e").transfer_to(&"z".into()).await.expect_err("no such member");
+    assert!(matches!(error, TransferError::UnknownSuccessor { .. }), "{error}");
+    let error = b.election("e").transfer_to(b.id()).await.expect_err("`b` is not campaigning");
     assert!(matches!(error, TransferError::NotReady { .. }), "{error}");
-    let backend = Backend {
-        bus: None,
-        ..store.connect("c")
-    };
-    let c = Node::builder("test")
-        .member("c")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
-    let error = c
-        .election("e")
-        .transfer_to(b.id())
-        .await
-        .expect_err("`c` has no bus");
-    assert!(
-        matches!(error, TransferError::MissingPart { part: "bus", .. }),
-        "{error}"
-    );
+    let backend = Backend { bus: None, ..store.connect("c") };
+    let c = Node::builder("test").member("c").backend(backend).start().await.unwrap();
+    let error = c.election("e").transfer_to(b.id()).await.expect_err("`c` has no bus");
+    assert!(matches!(error, TransferError::MissingPart { part: "bus", .. }), "{error}");
 }
 
 /// W7, E11: a higher-priority candidate never preempts the leader. Instead, the leader hands off
@@ -121,25 +81,11 @@ async fn a_leader_hands_off_to_a_stable_higher_priority_candidate() {
 #[tokio::test(start_paused = true)]
 async fn a_priority_without_a_bus_is_an_error_that_names_the_part() {
     let store = MemoryStore::new();
-    let backend = Backend {
-        bus: None,
-        ..store.connect("a")
-    };
-    let a = Node::builder("test")
-        .member("a")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
-    let error = a
-        .election(ElectionConfig::new("e").priority(1))
-        .campaign()
-        .await;
+    let backend = Backend { bus: None, ..store.connect("a") };
+    let a = Node::builder("test").member("a").backend(backend).start().await.unwrap();
+    let error = a.election(ElectionConfig::new("e").priority(1)).campaign().await;
     let error = error.expect_err("priorities require a bus");
-    assert!(
-        matches!(error, AcquireError::MissingPart { part: "bus", .. }),
-        "{error}"
-    );
+    assert!(matches!(error, AcquireError::MissingPart { part: "bus", .. }), "{error}");
     drop(within(5.0, lead(&a.election("e"))).await);
     pass(Duration::from_secs(1).as_secs_f64()).await;
 }
@@ -215,16 +161,11 @@ async fn a_successor_that_cannot_take_over_does_not_disturb_the_leader() {
             }
             _ => {}
         }
-        let error = within(6.0, a.election("e").transfer_to(b.id()))
-            .await
-            .expect_err(case);
+        let error = within(6.0, a.election("e").transfer_to(b.id())).await.expect_err(case);
         assert!(error.to_string().ends_with(expected), "{case}: {error}");
         let operator = builder(&store, "operator").operator().await.unwrap();
         let key = Key::scoped(operator.group(), "election", "e");
-        let error = operator
-            .ask_to_hand_over(key, "b".into())
-            .await
-            .expect_err(case);
+        let error = operator.ask_to_hand_over(key, "b".into()).await.expect_err(case);
         assert!(matches!(error, BusError::Rejected { .. }), "{error}");
         assert!(error.to_string().ends_with(expected), "{case}: {error}");
         pass(1.0).await;
@@ -236,36 +177,23 @@ async fn a_successor_that_cannot_take_over_does_not_disturb_the_leader() {
 async fn a_transfer_ends_the_cool_down_of_the_successor() {
     let store = MemoryStore::new();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
-    run(
-        &a,
-        ElectionConfig::new("e").cool_down(Duration::from_hours(1)),
-    );
+    run(&a, ElectionConfig::new("e").cool_down(Duration::from_hours(1)));
     pass(1.0).await;
     run(&b, "e");
     store.link("a").cut();
     sees_leader(&b.election("e"), |term| term.leader == *b.id()).await;
     store.link("a").heal();
     pass(30.0).await;
-    within(1.0, b.election("e").transfer_to(a.id()))
-        .await
-        .unwrap();
+    within(1.0, b.election("e").transfer_to(a.id())).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_vote_is_not_transferred_to_a_voter_that_only_observes_or_is_absent() {
     let store = MemoryStore::new();
     let join = async |name: &str| {
-        let backend = Backend {
-            members: None,
-            assignments: None,
-            locks: None,
-            ..store.connect(name)
-        };
-        let node = builder(&store, name)
-            .backend(backend)
-            .start()
-            .await
-            .unwrap();
+        let backend =
+            Backend { members: None, assignments: None, locks: None, ..store.connect(name) };
+        let node = builder(&store, name).backend(backend).start().await.unwrap();
         let voters = ["a", "b", "c"].map(Into::into).into();
         node.election(ElectionConfig::new("e").by_vote(Quorum::Fixed(voters)))
     };
@@ -275,32 +203,22 @@ async fn a_vote_is_not_transferred_to_a_voter_that_only_observes_or_is_absent() 
     let error = a.transfer_to(&"b".into()).await.unwrap_err();
     assert!(matches!(error, TransferError::NotReady { .. }), "{error}");
     let error = b.transfer_to(&"c".into()).await.unwrap_err();
-    assert!(
-        matches!(error, TransferError::UnknownSuccessor { .. }),
-        "{error}"
-    );
+    assert!(matches!(error, TransferError::UnknownSuccessor { .. }), "{error}");
     assert!(term.draining().now_or_never().is_none());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_can_transfer_without_a_working_bus() {
     let store = MemoryStore::new();
-    let backend = Backend {
-        bus: None,
-        ..store.connect("b")
-    };
+    let backend = Backend { bus: None, ..store.connect("b") };
     let b = builder(&store, "b").backend(backend).start().await.unwrap();
     let (a, c) = (node(&store, "a").await, node(&store, "c").await);
     for node in [&a, &b, &c] {
         run(node, "e");
         pass(1.0).await;
     }
-    within(1.0, a.election("e").transfer_to(b.id()))
-        .await
-        .unwrap();
-    within(1.0, b.election("e").transfer_to(c.id()))
-        .await
-        .unwrap();
+    within(1.0, a.election("e").transfer_to(b.id())).await.unwrap();
+    within(1.0, b.election("e").transfer_to(c.id())).await.unwrap();
     store.link("c").cut_bus();
     c.election("e").transfer_to(a.id()).await.unwrap();
 }
@@ -317,8 +235,6 @@ async fn a_successor_of_an_older_version_does_not_have_to_confirm() {
     pass(1.0).await;
     let operator = builder(&store, "operator").operator().await.unwrap();
     let key = Key::scoped(operator.group(), "election", "e");
-    within(1.0, operator.ask_to_hand_over(key, "old".into()))
-        .await
-        .unwrap();
+    within(1.0, operator.ask_to_hand_over(key, "old".into())).await.unwrap();
     within(1.0, term.draining()).await;
 }

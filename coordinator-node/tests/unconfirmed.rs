@@ -62,11 +62,7 @@ impl Alarming {
 
     async fn node(self: &Arc<Self>) -> Node {
         let Backend { locks, clock, .. } = MemoryStore::new().connect("a");
-        let backend = Backend {
-            locks,
-            clock,
-            ..Backend::default()
-        };
+        let backend = Backend { locks, clock, ..Backend::default() };
         let backend = intercept_with(backend, self.clone());
         let node = Node::builder("test").member("a").backend(backend);
         node.start().await.expect("node should start")
@@ -188,11 +184,7 @@ async fn start_workers(node: &Node) -> Vec<(&'static str, Work, LeaseView)> {
     });
     all.push(("Lock::run", work, views.recv().await.unwrap()));
     for name in ["guard.run", "guard.until_drain", "guard.tick"] {
-        let guard = node
-            .lock(name)
-            .acquire()
-            .await
-            .expect("lease should be free");
+        let guard = node.lock(name).acquire().await.expect("lease should be free");
         let (work, view) = (Work::default(), guard.view());
         let doing = work.clone();
         tokio::spawn(async move {
@@ -229,15 +221,9 @@ async fn an_alarm_pauses_work_until_a_later_renewal_succeeds() {
             pass(0.001).await;
             assert_eq!(cause(&view), Some(LostCause::Unconfirmed), "{name}");
             assert_eq!(view.trust_left(), Duration::ZERO, "{name}");
-            assert!(
-                work.is_paused().await,
-                "{name} ran with an unconfirmed lease"
-            );
+            assert!(work.is_paused().await, "{name} ran with an unconfirmed lease");
             let reported = tokio::time::timeout(Duration::from_secs(2), &mut lost).await;
-            assert!(
-                reported.is_err(),
-                "{name} reported an unconfirmed lease as lost"
-            );
+            assert!(reported.is_err(), "{name} reported an unconfirmed lease as lost");
             assert_eq!(cause(&view), Some(LostCause::Unconfirmed), "{name}");
             store.response(Response::Normal);
             pass(1.0).await;
@@ -252,11 +238,7 @@ async fn an_alarm_pauses_work_until_a_later_renewal_succeeds() {
 async fn every_alarm_pauses_the_work() {
     let store = Alarming::new(true);
     let node = store.node().await;
-    let guard = node
-        .lock("l")
-        .acquire()
-        .await
-        .expect("lease should be free");
+    let guard = node.lock("l").acquire().await.expect("lease should be free");
     for alarm in 1..=3 {
         store.response(Response::Indeterminate);
         store.alarm.notify_waiters();
@@ -290,10 +272,7 @@ async fn a_paused_lease_expires_at_its_trust_deadline() {
         matches!(&ended, Err(RunError::Lost(lost)) if lost.cause == LostCause::Expired),
         "{ended:?}"
     );
-    assert!(
-        paused.elapsed() > Duration::from_secs(7),
-        "the lease expired early"
-    );
+    assert!(paused.elapsed() > Duration::from_secs(7), "the lease expired early");
 }
 
 /// A renewal sent before the alarm may have been processed before the lease was lost.
@@ -301,11 +280,7 @@ async fn a_paused_lease_expires_at_its_trust_deadline() {
 async fn an_alarm_renews_immediately_despite_an_in_flight_renewal() {
     let store = Alarming::new(true);
     let node = store.node().await;
-    let guard = node
-        .lock("l")
-        .acquire()
-        .await
-        .expect("lease should be free");
+    let guard = node.lock("l").acquire().await.expect("lease should be free");
     // Raise the term's first alarm, then another while a renewal is hanging.
     store.alarm.notify_waiters();
     pass(0.001).await;
@@ -313,11 +288,7 @@ async fn an_alarm_renews_immediately_despite_an_in_flight_renewal() {
     assert!(guard.token().is_ok());
     store.response(Response::Never);
     pass(3.5).await;
-    assert_eq!(
-        store.renewals(),
-        2,
-        "the periodic renewal should be in flight"
-    );
+    assert_eq!(store.renewals(), 2, "the periodic renewal should be in flight");
     store.response(Response::Normal);
     store.alarm.notify_waiters();
     pass(0.001).await;
@@ -330,11 +301,7 @@ async fn paused_work_does_not_count_as_stalled() {
     let store = Alarming::new(true);
     let node = store.node().await;
     let config = LockConfig::new("l").stall_limit(Duration::from_secs(2));
-    let guard = node
-        .lock(config)
-        .acquire()
-        .await
-        .expect("lease should be free");
+    let guard = node.lock(config).acquire().await.expect("lease should be free");
     store.response(Response::Indeterminate);
     store.alarm.notify_waiters();
     pass(6.0).await;
@@ -348,18 +315,12 @@ async fn paused_work_does_not_count_as_stalled() {
 async fn a_paused_leader_may_resign() {
     let store = Alarming::new(true);
     let node = store.node().await;
-    let leadership = node
-        .election("e")
-        .campaign()
-        .await
-        .expect("lease should be free");
+    let leadership = node.election("e").campaign().await.expect("lease should be free");
     store.response(Response::Indeterminate);
     store.alarm.notify_waiters();
     pass(0.001).await;
     assert!(leadership.token().is_err());
-    within(5.0, leadership.resign())
-        .await
-        .expect("store should confirm");
+    within(5.0, leadership.resign()).await.expect("store should confirm");
 }
 
 /// P17. Each task stands for a thread, which the node can't suspend.
@@ -417,19 +378,11 @@ async fn a_leader_that_fails_after_a_pause_returns_its_error() {
 async fn alarms_only_pause_work_if_the_backend_opts_in() {
     let store = Alarming::new(false);
     let node = store.node().await;
-    let guard = node
-        .lock("l")
-        .acquire()
-        .await
-        .expect("lease should be free");
+    let guard = node.lock("l").acquire().await.expect("lease should be free");
     store.response(Response::Indeterminate);
     store.alarm.notify_waiters();
     pass(0.001).await;
-    assert_eq!(
-        store.renewals(),
-        1,
-        "the alarm should still trigger a renewal"
-    );
+    assert_eq!(store.renewals(), 1, "the alarm should still trigger a renewal");
     assert!(guard.token().is_ok());
 }
 
@@ -444,23 +397,13 @@ fn a_guard_keeps_its_backend_when_the_runtime_has_ended_in_real_time() {
         let node = store.node().await;
         let lock = node.lock(LockConfig::new("l").ttl(MAX_TTL));
         let guard = lock.acquire().await.expect("lease should be free");
-        let leadership = node
-            .election("e")
-            .campaign()
-            .await
-            .expect("lease should be free");
+        let leadership = node.election("e").campaign().await.expect("lease should be free");
         (guard, leadership)
     });
     drop(runtime);
-    assert!(
-        guard.token().is_ok(),
-        "the lease must still be trusted for this test"
-    );
+    assert!(guard.token().is_ok(), "the lease must still be trusted for this test");
     drop(guard);
-    assert!(
-        kept.upgrade().is_some(),
-        "the leadership should keep the backend alive"
-    );
+    assert!(kept.upgrade().is_some(), "the leadership should keep the backend alive");
     drop(leadership);
     assert!(kept.upgrade().is_none(), "the backend leaked");
 }

@@ -31,9 +31,7 @@ fn fixed(node: &Node) -> Election {
 
 /// Campaigns in all the elections and returns the first winner.
 async fn first(elections: &[&Election]) -> (usize, Leadership) {
-    let campaigns = elections
-        .iter()
-        .map(|election| Box::pin(election.campaign()));
+    let campaigns = elections.iter().map(|election| Box::pin(election.campaign()));
     let (leadership, at, others) = futures_util::future::select_all(campaigns).await;
     drop(others);
     (at, leadership.expect("expected a leader"))
@@ -41,11 +39,7 @@ async fn first(elections: &[&Election]) -> (usize, Leadership) {
 
 async fn three(store: &MemoryStore) -> [Node; 3] {
     let [a, b, c] = VOTERS;
-    [
-        bus_only(store, a).await,
-        bus_only(store, b).await,
-        bus_only(store, c).await,
-    ]
+    [bus_only(store, a).await, bus_only(store, b).await, bus_only(store, c).await]
 }
 
 /// E1, E2, E10, E17: one voter is elected, and all voters observe the same leader.
@@ -56,17 +50,11 @@ async fn three_voters_elect_one_leader_using_only_a_bus() {
     let elections = nodes.each_ref().map(fixed);
     let began = Instant::now();
     let (at, leadership) = first(&elections.each_ref()).await;
-    assert!(
-        began.elapsed() < Duration::from_secs(7),
-        "{:?}",
-        began.elapsed()
-    );
+    assert!(began.elapsed() < Duration::from_secs(7), "{:?}", began.elapsed());
     assert_eq!(leadership.term().leader, VOTERS[at].into());
     for election in &elections {
         let mut observer = election.observe();
-        let term = within(3.0, observer.leader())
-            .await
-            .expect("expected a leader");
+        let term = within(3.0, observer.leader()).await.expect("expected a leader");
         assert_eq!(term, leadership.term());
     }
     // A healthy leader keeps its lease.
@@ -82,28 +70,16 @@ async fn resigning_hands_off_promptly() {
     let elections = nodes.each_ref().map(fixed);
     let (at, leadership) = first(&elections.each_ref()).await;
     let token = leadership.token().expect("should be the leader");
-    let others: Vec<_> = (0..3)
-        .filter(|other| *other != at)
-        .map(|other| &elections[other])
-        .collect();
+    let others: Vec<_> =
+        (0..3).filter(|other| *other != at).map(|other| &elections[other]).collect();
     let next = async {
         let began = Instant::now();
-        leadership
-            .resign()
-            .await
-            .expect("resignation should succeed");
+        leadership.resign().await.expect("resignation should succeed");
         began
     };
     let ((_, leadership), began) = tokio::join!(first(&others), next);
-    assert!(
-        began.elapsed() < Duration::from_millis(200),
-        "{:?}",
-        began.elapsed()
-    );
-    assert!(
-        leadership.token().expect("should be the leader") > token,
-        "E15"
-    );
+    assert!(began.elapsed() < Duration::from_millis(200), "{:?}", began.elapsed());
+    assert!(leadership.token().expect("should be the leader") > token, "E15");
 }
 
 /// E4, E5: a disconnected leader uses its own clock to step down before its lease expires.
@@ -115,10 +91,8 @@ async fn a_leader_that_is_cut_off_stops_before_another_starts() {
     let (at, leadership) = first(&elections.each_ref()).await;
     pass(5.0).await;
     store.link(VOTERS[at]).cut();
-    let others: Vec<_> = (0..3)
-        .filter(|other| *other != at)
-        .map(|other| &elections[other])
-        .collect();
+    let others: Vec<_> =
+        (0..3).filter(|other| *other != at).map(|other| &elections[other]).collect();
     let lost = async {
         let lost = leadership.lost().await;
         (lost.cause, Instant::now())
@@ -143,11 +117,7 @@ async fn a_killed_leader_is_replaced_within_the_bound() {
         let began = Instant::now();
         let (_, leadership) = first(&elections.iter().collect::<Vec<_>>()).await;
         // Allow for promises to expire, one timeout and two split votes.
-        assert!(
-            began.elapsed() < Duration::from_secs(14),
-            "{:?}",
-            began.elapsed()
-        );
+        assert!(began.elapsed() < Duration::from_secs(14), "{:?}", began.elapsed());
         let leader = leadership.term().leader;
         pass(3.0).await;
         store.link(leader.as_str()).crash();
@@ -175,10 +145,7 @@ async fn a_transfer_goes_to_the_named_member() {
     let (campaign, rival) = (elections[next].campaign(), elections[other].campaign());
     let handed_over = async {
         pass(1.0).await;
-        elections[other]
-            .transfer_to(&successor)
-            .await
-            .expect("transfer should succeed");
+        elections[other].transfer_to(&successor).await.expect("transfer should succeed");
     };
     tokio::select! {
         biased;
@@ -195,11 +162,8 @@ async fn invalid_vote_settings_are_rejected() {
     let store = MemoryStore::new();
     let node = bus_only(&store, "x").await;
     let error_for = async |config: ElectionConfig| {
-        let error = node
-            .election(config)
-            .campaign()
-            .await
-            .expect_err("the config should be rejected");
+        let error =
+            node.election(config).campaign().await.expect_err("the config should be rejected");
         error.to_string()
     };
     let e = |quorum| ElectionConfig::new("e").by_vote(quorum);
@@ -210,15 +174,9 @@ async fn invalid_vote_settings_are_rejected() {
     assert!(error.contains("the voter list is empty"), "{error}");
     let error = error_for(e(Quorum::fixed(["x", "y"]))).await;
     assert!(error.contains("this node already uses"), "{error}");
-    let live = node
-        .election(e(Quorum::Live).ttl(Duration::from_secs(3)))
-        .campaign()
-        .await;
+    let live = node.election(e(Quorum::Live).ttl(Duration::from_secs(3))).campaign().await;
     let missing = live.expect_err("there is no store");
-    assert!(
-        matches!(missing, AcquireError::MissingPart { part: "locks", .. }),
-        "{missing}"
-    );
+    assert!(matches!(missing, AcquireError::MissingPart { part: "locks", .. }), "{missing}");
 }
 
 /// S12: the store grants the lease, so a bus partition can't produce a second leader.
@@ -237,10 +195,7 @@ async fn live_has_one_leader_while_the_bus_is_split_and_both_sides_reach_the_sto
     let max_wait = tokio::time::timeout(Duration::from_secs(120), &mut campaign);
     if let Ok(next) = max_wait.await {
         let next = next.expect("should be the leader");
-        assert!(
-            leadership.token().is_err(),
-            "two leaders: {next:?} and {leadership:?}"
-        );
+        assert!(leadership.token().is_err(), "two leaders: {next:?} and {leadership:?}");
     }
 }
 
@@ -369,10 +324,7 @@ async fn campaigns_on_one_node_take_turns() {
     let mut second = Box::pin(election.campaign());
     let early = tokio::time::timeout(Duration::from_secs(10), &mut second).await;
     assert!(early.is_err(), "terms must not overlap");
-    leadership
-        .resign()
-        .await
-        .expect("resignation should succeed");
+    leadership.resign().await.expect("resignation should succeed");
     let second = within(10.0, second).await.expect("should be the leader");
     assert!(second.token().is_ok());
 }

@@ -69,11 +69,7 @@ impl Interceptor for Faulty {
 
     async fn next_event(&self, feed: &mut dyn Feed) -> Option<FeedEvent> {
         let drop = |left: u32| left.checked_sub(1);
-        if self
-            .flood
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, drop)
-            .is_ok()
-        {
+        if self.flood.fetch_update(Ordering::Relaxed, Ordering::Relaxed, drop).is_ok() {
             return Some(FeedEvent::Malformed(BadFrame::new("rubbish")));
         }
         let event = feed.next().await;
@@ -89,10 +85,7 @@ struct Voter {
 
 impl Voter {
     async fn start(store: &MemoryStore, name: &str, fault: Fault) -> Self {
-        let bus = Arc::new(Faulty {
-            fault: Mutex::new(fault),
-            flood: AtomicU32::new(0),
-        });
+        let bus = Arc::new(Faulty { fault: Mutex::new(fault), flood: AtomicU32::new(0) });
         let backend = Backend {
             locks: None,
             members: None,
@@ -171,10 +164,7 @@ async fn the_election_recovers_from_bus_faults_during_a_term() {
         let leadership = tokio::time::timeout(Duration::from_secs(20), first(&elections)).await;
         let leadership = leadership.unwrap_or_else(|_| panic!("{fault:?}: no leader"));
         pass(10.0).await;
-        assert!(
-            leadership.token().is_ok(),
-            "{fault:?}: the new leader lost its lease"
-        );
+        assert!(leadership.token().is_ok(), "{fault:?}: the new leader lost its lease");
     }
 }
 
@@ -185,9 +175,7 @@ async fn a_flood_of_garbage_does_not_delay_requests() {
     let voters = three(&store, Fault::None).await;
     let elections = voters.each_ref().map(Voter::election);
     let leadership = first(&elections).await;
-    let at = VOTERS
-        .iter()
-        .position(|name| leadership.term().leader == (*name).into());
+    let at = VOTERS.iter().position(|name| leadership.term().leader == (*name).into());
     let flood = &voters[at.expect("leader should be a voter")].bus.flood;
     flood.store(1_000_000, Ordering::Relaxed);
     // Advance time to wake the receiving task.
@@ -197,10 +185,7 @@ async fn a_flood_of_garbage_does_not_delay_requests() {
     let resign = leadership.resign();
     resign.await.expect("resignation should succeed");
     let after = flood.load(Ordering::Relaxed);
-    assert!(
-        after > 0,
-        "{before}, {after}: the resignation waited for the flood"
-    );
+    assert!(after > 0, "{before}, {after}: the resignation waited for the flood");
 }
 
 /// Records a term, and checks that its token is the highest so far.
@@ -225,9 +210,7 @@ async fn elections_work_with_maximum_length_names() {
     let voters = Quorum::fixed([long.as_str()]);
     let election = node.election(ElectionConfig::new("y".repeat(512)).by_vote(voters));
     let leadership = lead(&election).await;
-    within(10.0, leadership.resign())
-        .await
-        .expect("resignation should succeed");
+    within(10.0, leadership.resign()).await.expect("resignation should succeed");
 }
 
 /// V9: the election fails instead of hanging.

@@ -46,11 +46,7 @@ async fn schedules_take_async_move_closures_and_anyhow() {
     }));
     tokio::spawn(a.schedule("fails", "* * * * *").run_with_error(fails));
     let boxed = a.schedule("boxed", "@daily");
-    tokio::spawn(async {
-        boxed
-            .run_with_error(async |_| -> WorkResult { Ok(()) })
-            .await
-    });
+    tokio::spawn(async { boxed.run_with_error(async |_| -> WorkResult { Ok(()) }).await });
     within(121.0, until(|| runs.load(Ordering::Relaxed) == 2)).await;
     assert_eq!(a.health().failures[0].error, "disk full");
 }
@@ -161,12 +157,9 @@ macro_rules! fail_everywhere {
 
 #[tokio::test(start_paused = true)]
 async fn a_boxed_error_is_the_source() {
-    for error in fail_everywhere!(
-        run_with_error,
-        try_run_with_error,
-        run_dense_with_error,
-        BoxError
-    ) {
+    for error in
+        fail_everywhere!(run_with_error, try_run_with_error, run_dense_with_error, BoxError)
+    {
         assert!(std::error::Error::source(&error).unwrap().is::<NotFound>());
     }
 }

@@ -84,9 +84,7 @@ impl AssignmentRequests for Assignments {
         ];
         let row = self.connections.call_row(LEAD, &parameters).await?;
         Ok(match row.read::<Option<i64>>(0)? {
-            Some(token) => PlannerFence::Fenced {
-                by: FencingToken::new(unsigned(token)),
-            },
+            Some(token) => PlannerFence::Fenced { by: FencingToken::new(unsigned(token)) },
             None => PlannerFence::Led(stored(&row, 1)?),
         })
     }
@@ -169,12 +167,8 @@ fn swapped(row: &Row, swap: &Swap) -> Result<Swapped, StoreError> {
     let value = unsigned(number.unwrap_or_default());
     Ok(match verdict {
         Verdict::Stored => Swapped::Stored(Epoch::new(value)),
-        Verdict::Conflict => Swapped::Conflict {
-            found: number.map(|_| Epoch::new(value)),
-        },
-        Verdict::Fenced => Swapped::Fenced {
-            by: FencingToken::new(value),
-        },
+        Verdict::Conflict => Swapped::Conflict { found: number.map(|_| Epoch::new(value)) },
+        Verdict::Fenced => Swapped::Fenced { by: FencingToken::new(value) },
         Verdict::NotEnded => Swapped::NotEnded(still_live(row, swap)?),
         Verdict::Quarantined => return Err(quarantined(number)),
         Verdict::NumbersExhausted => return Err(StoreError::rejected(Refusal::NumbersExhausted)),

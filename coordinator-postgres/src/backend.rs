@@ -120,10 +120,7 @@ impl From<PostgresBackend> for Backend {
             bus: backend.bus.map(|bus| bus as Arc<dyn ClusterBus>),
             locks: Some(backend.leases),
             members: Some(Arc::new(StoreAdapter::new(members, connections.clone()))),
-            assignments: Some(Arc::new(StoreAdapter::new(
-                assignments,
-                connections.clone(),
-            ))),
+            assignments: Some(Arc::new(StoreAdapter::new(assignments, connections.clone()))),
             checkpoints: Some(Arc::new(StoreAdapter::new(checkpoints, connections))),
             ..Self::default()
         }

@@ -83,9 +83,7 @@ pub(crate) struct Blockers(BlockedRows<FenceRow>);
 
 impl Default for Blockers {
     fn default() -> Self {
-        Self(BlockedRows::new(
-            "look for `idle in transaction` in pg_stat_activity",
-        ))
+        Self(BlockedRows::new("look for `idle in transaction` in pg_stat_activity"))
     }
 }
 
@@ -94,12 +92,10 @@ impl Blockers {
     pub(crate) fn report(&self, connections: &Arc<Connections>, row: FenceRow) {
         let shared = connections.clone();
         let lookup = async move {
-            describe_blockers(&shared, row)
-                .await
-                .unwrap_or_else(|error| {
-                    debug!(%error, "cannot identify the transaction that holds a fence");
-                    Vec::new()
-                })
+            describe_blockers(&shared, row).await.unwrap_or_else(|error| {
+                debug!(%error, "cannot identify the transaction that holds a fence");
+                Vec::new()
+            })
         };
         let (blocked, task) = self.0.wait(row, row.lookup_delay(), lookup);
         blocked.report();

@@ -204,10 +204,8 @@ impl PostgresBus {
         let (state, is_used) = self.wait_until_caught_up(topics).await?;
         // The session may have disconnected again since we waited for it.
         let queue = notifier.add_feed(topics.iter().cloned().collect());
-        let feed = LiveFeed {
-            queue: queue.ok_or_else(down)?,
-            connections: self.connections.clone(),
-        };
+        let feed =
+            LiveFeed { queue: queue.ok_or_else(down)?, connections: self.connections.clone() };
         Ok((feed, state, is_used))
     }
 
@@ -222,9 +220,8 @@ impl PostgresBus {
         let result = lenient_timeout(LISTENER_TIMEOUT, session.query(&statement, &[])).await;
         let timed_out = |_| StoreError::unavailable("the listener connection timed out");
         let rows = result.map_err(timed_out)??;
-        let row = rows
-            .first()
-            .ok_or_else(|| StoreError::unavailable("the query returned no rows"))?;
+        let row =
+            rows.first().ok_or_else(|| StoreError::unavailable("the query returned no rows"))?;
         Ok((log::state_from_row(topics, row), row.get(0)))
     }
 }
@@ -263,11 +260,7 @@ impl ClusterBus for PostgresBus {
         let any = topics.first().cloned().unwrap_or(Topic::new("*"));
         let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
         if self.shutdown.has_begun() {
-            return Err(BusError::rejected(
-                "subscribe to",
-                &any,
-                RuntimeShutdown::MESSAGE,
-            ));
+            return Err(BusError::rejected("subscribe to", &any, RuntimeShutdown::MESSAGE));
         }
         let feed = if topics.iter().any(Topic::is_channel) {
             start.must_be_now()?;
@@ -285,9 +278,9 @@ impl ClusterBus for PostgresBus {
         match self.spill {
             Spill::Overflow => Capabilities::new().inline_limit(MAX_INLINE_BYTES),
             Spill::Always => Capabilities::new().durable(),
-            Spill::Never => Capabilities::new()
-                .inline_limit(MAX_INLINE_BYTES)
-                .payload_limit(MAX_INLINE_BYTES),
+            Spill::Never => {
+                Capabilities::new().inline_limit(MAX_INLINE_BYTES).payload_limit(MAX_INLINE_BYTES)
+            }
         }
     }
 }

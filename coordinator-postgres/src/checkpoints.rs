@@ -56,10 +56,7 @@ pub(crate) struct Checkpoints {
 impl Checkpoints {
     pub(crate) fn new(connections: Arc<Connections>) -> Self {
         let blockers = Blockers::default();
-        Self {
-            connections,
-            blockers,
-        }
+        Self { connections, blockers }
     }
 }
 
@@ -75,16 +72,10 @@ impl CheckpointRequests for Checkpoints {
         let (shard, token) = (i32::from(shard.get()), i64::from(token));
         let parameters: [&dyn Param; _] =
             [&id, &shard, &group.as_str(), &keyspace.as_str(), &token];
-        let fence = FenceRow::Checkpoint {
-            keyspace: id,
-            shard,
-        };
+        let fence = FenceRow::Checkpoint { keyspace: id, shard };
         let mut retry = RowLockRetry::default();
         loop {
-            let row = self
-                .connections
-                .call_prepared_row(LOAD, &parameters)
-                .await?;
+            let row = self.connections.call_prepared_row(LOAD, &parameters).await?;
             if let Some(by) = row.read::<Option<i64>>(1)? {
                 let by = FencingToken::new(unsigned(by));
                 return Ok(Load::Fenced { by });
@@ -107,10 +98,7 @@ impl CheckpointRequests for Checkpoints {
         let number = i64::try_from(checkpoint.number).unwrap_or(i64::MAX);
         let id = keyspace_id(&checkpoint.group, &checkpoint.keyspace);
         let shard = i32::from(checkpoint.shard.get());
-        let fence = FenceRow::Checkpoint {
-            keyspace: id,
-            shard,
-        };
+        let fence = FenceRow::Checkpoint { keyspace: id, shard };
         let parameters: [&dyn Param; _] = [
             &id,
             &shard,
@@ -209,21 +197,15 @@ impl CheckpointRequests for Checkpoints {
         if !keyspace.as_str().starts_with(SCHEDULE_PREFIX) {
             return Ok(None);
         }
-        let parameters: [&dyn Param; _] = [
-            &keyspace_id(group, keyspace),
-            &i32::from(shard.get()),
-            &i64::from(up_to),
-        ];
+        let parameters: [&dyn Param; _] =
+            [&keyspace_id(group, keyspace), &i32::from(shard.get()), &i64::from(up_to)];
         let row = self.connections.call_row(DELETE, &parameters).await?;
         Ok(Some(row.read(0)?))
     }
 
     async fn store_time(&self, _: &Group) -> Result<Option<StoreTime>, StoreError> {
-        let statement = if self.connections.config.is_read_only {
-            read_only::STORE_TIME
-        } else {
-            STORE_TIME
-        };
+        let statement =
+            if self.connections.config.is_read_only { read_only::STORE_TIME } else { STORE_TIME };
         let row = self.connections.call_row(statement, &[]).await?;
         let now = StoreTime::new(unsigned(row.read(0)?));
         let since: Option<i64> = row.read(1)?;

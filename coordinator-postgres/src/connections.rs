@@ -129,10 +129,9 @@ impl Connections {
         let listener = listener.map(|first| {
             ReconnectingSession::start("listener", first, ListenerDialer(factory.clone()))
         });
-        let pool_options = listener.is_some().then(|| SessionOptions {
-            custom_plans: true,
-            ..options_without_idle_limit(&config)
-        });
+        let pool_options = listener
+            .is_some()
+            .then(|| SessionOptions { custom_plans: true, ..options_without_idle_limit(&config) });
         let pool = Arc::new(Pool::new(&config, schema.clone(), &target, pool_options));
         let must_poll = listener.is_none() && !config.is_read_only;
         Ok(Arc::new_cyclic(|this| Self {
@@ -173,14 +172,9 @@ impl Connections {
     /// Starts the first session's warm-up now, if `connect` has left it for later.
     pub(crate) fn start_deferred_warm_up(&self) {
         self.deferred_warm_up.call_once(|| {
-            if let Some(session) = self
-                .control
-                .current()
-                .filter(|_| self.config.defers_warm_up)
-            {
+            if let Some(session) = self.control.current().filter(|_| self.config.defers_warm_up) {
                 let factory = self.factory.clone();
-                self.runtime
-                    .spawn(async move { factory.warm_up(&session).await });
+                self.runtime.spawn(async move { factory.warm_up(&session).await });
             }
         });
     }
@@ -267,11 +261,7 @@ impl Connections {
             verdict.is_ok_and(|verdict| verdict.parse().is_ok_and(Verdict::is_durable_write))
         };
         if let Some(row) = rows.iter().find(is_write) {
-            let position = if is_lossless {
-                row.read(row.len() - 1)?
-            } else {
-                None
-            };
+            let position = if is_lossless { row.read(row.len() - 1)? } else { None };
             self.data_check.record_write(position);
         }
         Ok(rows)
@@ -386,10 +376,8 @@ impl Connections {
     /// Returns the control and listening sessions if both are open and direct (P7), and the server
     /// didn't restart between the two connections being opened.
     pub(crate) fn direct_sessions(&self) -> Option<[Arc<Session>; 2]> {
-        let sessions = [
-            self.control().current()?,
-            self.listener().and_then(ReconnectingSession::current)?,
-        ];
+        let sessions =
+            [self.control().current()?, self.listener().and_then(ReconnectingSession::current)?];
         let facts = self.facts();
         let ((server_info, identity), (listener_info, listener_run)) =
             (facts.control?, facts.listener?);
@@ -427,19 +415,13 @@ impl Connections {
     /// for a dead holder's lease to expire.
     pub(crate) fn schema_waits_for_ttl(&self) -> bool {
         let facts = self.facts.lock();
-        facts
-            .control
-            .as_ref()
-            .is_some_and(|(_, identity)| identity.row_leases)
+        facts.control.as_ref().is_some_and(|(_, identity)| identity.row_leases)
     }
 
     /// Returns whether the server was a standby when the control session was opened.
     pub(crate) fn is_standby(&self) -> bool {
         let facts = self.facts.lock();
-        facts
-            .control
-            .as_ref()
-            .is_some_and(|(info, _)| info.is_standby)
+        facts.control.as_ref().is_some_and(|(info, _)| info.is_standby)
     }
 
     pub(crate) fn facts(&self) -> ServerFacts {
@@ -500,16 +482,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_password_after_a_mistyped_separator_is_not_shown() {
-        for name in [
-            "schema",
-            "spill",
-            "retention",
-            "connect_timeout",
-            "sslmode",
-            "port",
-            "dbname",
-            "user",
-        ] {
+        for name in
+            ["schema", "spill", "retention", "connect_timeout", "sslmode", "port", "dbname", "user"]
+        {
             let config = PostgresConfig::new(format!("postgres://h/db?{name}=x;password=SECRET"));
             let error = resolve(config).map(drop).expect_err(name);
             assert!(!format!("{error} {error:?}").contains("SECRET"), "{error}");

@@ -242,11 +242,7 @@ impl Check<'_> {
     }
 
     pub(crate) const fn statement(&self) -> &'static str {
-        if self.is_version_3 {
-            CHECK_DATA_V3
-        } else {
-            CHECK_DATA
-        }
+        if self.is_version_3 { CHECK_DATA_V3 } else { CHECK_DATA }
     }
 
     /// Returns the parameters for [`statement`](Self::statement).
@@ -270,16 +266,12 @@ impl Check<'_> {
     /// Records the result and logs any problems found.
     pub(crate) fn finish(&self, row: &Row) -> Result<Checked, Error> {
         if row.try_get("is_standby")? {
-            return Ok(Checked {
-                is_standby: true,
-                ..Checked::default()
-            });
+            return Ok(Checked { is_standby: true, ..Checked::default() });
         }
         if self.is_version_3 && row.try_get("is_migrated")? {
             self.owner.is_version_3.store(false, Ordering::Relaxed);
         }
-        self.owner
-            .set_stored_max_ttl(row.try_get("stored_max_ttl")?);
+        self.owner.set_stored_max_ttl(row.try_get("stored_max_ttl")?);
         let is_lossless = row.try_get("is_lossless")?;
         let promise = &self.owner.is_lossless;
         promise.send_if_modified(|known| std::mem::replace(known, is_lossless) != is_lossless);

@@ -178,11 +178,7 @@ pub enum ConnectError {
     /// [`Leases`](crate::Leases) setting.
     #[doc(hidden)]
     #[error("schema `{schema}` uses `{stored}` leases, but this process uses `{ours}`")]
-    OtherLeases {
-        schema: String,
-        stored: String,
-        ours: &'static str,
-    },
+    OtherLeases { schema: String, stored: String, ours: &'static str },
     /// A setup statement failed, or the connection was lost during setup.
     #[error("cannot {doing}")]
     Failed {
@@ -217,13 +213,10 @@ impl ConnectError {
 
     pub(crate) fn failed(doing: &'static str, error: tokio_postgres::Error) -> Self {
         match error.code() {
-            Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Self::NoRights {
-                missing: server_message(&error),
-            },
-            _ => Self::Failed {
-                doing,
-                source: Box::new(ErrorWithAdvice(error)),
-            },
+            Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                Self::NoRights { missing: server_message(&error) }
+            }
+            _ => Self::Failed { doing, source: Box::new(ErrorWithAdvice(error)) },
         }
     }
 }
@@ -239,10 +232,9 @@ fn login_advice(source: &BoxError) -> &'static str {
 
 /// Returns the server's message without the driver's prefix.
 pub(crate) fn server_message(error: &tokio_postgres::Error) -> String {
-    error.as_db_error().map_or_else(
-        || error.to_string(),
-        |server_error| server_error.message().to_owned(),
-    )
+    error
+        .as_db_error()
+        .map_or_else(|| error.to_string(), |server_error| server_error.message().to_owned())
 }
 
 #[cfg(test)]
@@ -257,42 +249,17 @@ mod tests {
         let source = || BoxError::from(anyhow::anyhow!("ROOT").context("CONTEXT"));
         let (host, key) = (|| "db:5432".to_owned(), || Key::new("k"));
         let connect = [
-            ConnectError::Unreachable {
-                host: host(),
-                source: source(),
-            },
-            ConnectError::NotNow {
-                host: host(),
-                source: source(),
-            },
-            ConnectError::Refused {
-                host: host(),
-                source: source(),
-            },
+            ConnectError::Unreachable { host: host(), source: source() },
+            ConnectError::NotNow { host: host(), source: source() },
+            ConnectError::Refused { host: host(), source: source() },
             ConnectError::CredentialProvider { source: source() },
-            ConnectError::Failed {
-                doing: "connect",
-                source: source(),
-            },
+            ConnectError::Failed { doing: "connect", source: source() },
         ];
         let fence = [
-            FenceError::Conflict {
-                key: key(),
-                source: source(),
-            },
-            FenceError::Unavailable {
-                key: key(),
-                source: source(),
-            },
-            FenceError::Rejected {
-                key: key(),
-                source: source(),
-            },
-            FenceError::Malformed {
-                key: key(),
-                found: "x".to_owned(),
-                source: source(),
-            },
+            FenceError::Conflict { key: key(), source: source() },
+            FenceError::Unavailable { key: key(), source: source() },
+            FenceError::Rejected { key: key(), source: source() },
+            FenceError::Malformed { key: key(), found: "x".to_owned(), source: source() },
         ];
         let connect = connect.into_iter().map(anyhow::Error::from);
         for error in connect.chain(fence.map(anyhow::Error::from)) {
@@ -306,10 +273,8 @@ mod tests {
 
     #[test]
     fn a_disconnect_during_setup_is_transient() {
-        let failed = |error: StoreError| ConnectError::Failed {
-            doing: "connect",
-            source: error.into(),
-        };
+        let failed =
+            |error: StoreError| ConnectError::Failed { doing: "connect", source: error.into() };
         assert!(failed(StoreError::indeterminate("the session ended")).is_transient());
         assert!(!failed(StoreError::rejected("no such table")).is_transient());
     }

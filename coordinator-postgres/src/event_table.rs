@@ -83,16 +83,9 @@ impl EventTable {
             changed_at: now,
             has_warned: false,
         };
-        let poller = Poller {
-            pool: connections.pool.clone(),
-            table,
-            column,
-            state: Mutex::new(state),
-        };
-        Self {
-            poller: Arc::new(poller),
-            runtime: connections.runtime.clone(),
-        }
+        let poller =
+            Poller { pool: connections.pool.clone(), table, column, state: Mutex::new(state) };
+        Self { poller: Arc::new(poller), runtime: connections.runtime.clone() }
     }
 
     /// Waits for an ID above `after` up to which the table's rows are final, and returns it.
@@ -107,10 +100,9 @@ impl EventTable {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn wait_for_rows(&self, after: i64) -> Result<i64, TableError> {
-        self.wait(after).await.map_err(|source| TableError {
-            table: self.poller.table.clone(),
-            source,
-        })
+        self.wait(after)
+            .await
+            .map_err(|source| TableError { table: self.poller.table.clone(), source })
     }
 
     /// Waits in a task, so that a caller that stops polling its future can't block the others.
@@ -144,11 +136,7 @@ struct State {
 
 impl State {
     fn summary(&self) -> (Option<i64>, bool, bool) {
-        (
-            self.horizon.safe(),
-            self.horizon.is_held_back(),
-            self.is_failing,
-        )
+        (self.horizon.safe(), self.horizon.is_held_back(), self.is_failing)
     }
 
     fn interval(&self) -> Duration {
@@ -207,13 +195,9 @@ impl Poller {
     }
 
     async fn observe(&self, safe: Option<i64>) -> Result<Observation, StoreError> {
-        let rows = self
-            .pool
-            .rows(POLL, &[&self.table, &self.column, &safe])
-            .await?;
-        let row = rows
-            .first()
-            .ok_or_else(|| StoreError::unavailable("the query returned no rows"))?;
+        let rows = self.pool.rows(POLL, &[&self.table, &self.column, &safe]).await?;
+        let row =
+            rows.first().ok_or_else(|| StoreError::unavailable("the query returned no rows"))?;
         Ok(Observation {
             generation: row.try_get(0)?,
             highest: row.try_get(1)?,
@@ -227,16 +211,10 @@ impl Poller {
         let blockers = horizon.blockers();
         if let Some(error) = failure {
             let error = with_causes(&error);
-            warn!(
-                table,
-                error, "cannot check the table for new rows; retrying"
-            );
+            warn!(table, error, "cannot check the table for new rows; retrying");
         } else if !blockers.is_empty() {
             let writer = self.describe(blockers).await;
-            warn!(
-                table,
-                writer, "an open transaction is holding back the table's readers"
-            );
+            warn!(table, writer, "an open transaction is holding back the table's readers");
         } else if horizon.is_held_back() {
             warn!(
                 table,
@@ -247,10 +225,7 @@ impl Poller {
     }
 
     async fn describe(&self, writers: Vec<String>) -> Option<String> {
-        let rows = self
-            .pool
-            .rows(DESCRIBE, &[&self.table, &self.column, &writers])
-            .await;
+        let rows = self.pool.rows(DESCRIBE, &[&self.table, &self.column, &writers]).await;
         rows.ok()?.first()?.try_get(0).ok()?
     }
 }

@@ -213,11 +213,7 @@ pub trait SaveIn: ShardGuard {
 impl<H: ShardGuard + ?Sized> SaveIn for H {}
 
 async fn call(tx: &mut impl PgTx, statement: FenceStatement) -> Result<Option<String>, FenceError> {
-    let params: Vec<_> = statement
-        .parameters()
-        .iter()
-        .map(|it| it as &dyn PortableParam)
-        .collect();
+    let params: Vec<_> = statement.parameters().iter().map(|it| it as &dyn PortableParam).collect();
     let row = query_one(tx, statement.sql(), &params).await;
     row.and_then(|row| row.try_get(1)).map_err(|error| {
         let (code, detail) = error.server_error().unzip();

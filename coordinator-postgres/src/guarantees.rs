@@ -52,10 +52,8 @@ fn survives_crash(guarantees: Guarantees, settings: &Settings) -> Guarantees {
         let found = "Neon stores the WAL on separate servers";
         return guarantees.given(Guarantee::SurvivesCrash, found);
     }
-    let found = format!(
-        "fsync = {}, full_page_writes = {}",
-        settings.fsync, settings.full_page_writes
-    );
+    let found =
+        format!("fsync = {}, full_page_writes = {}", settings.fsync, settings.full_page_writes);
     if settings.fsync == "on" && settings.full_page_writes == "on" {
         guarantees.given(Guarantee::SurvivesCrash, found)
     } else {

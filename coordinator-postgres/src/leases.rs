@@ -137,11 +137,8 @@ impl LeaseStore {
     async fn try_acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         check_texts(claim)?;
         self.liveness.cover(claim.instance);
-        let acquisitions = if claim.survives_restarts {
-            &self.unproven_acquisitions
-        } else {
-            &self.acquisitions
-        };
+        let acquisitions =
+            if claim.survives_restarts { &self.unproven_acquisitions } else { &self.acquisitions };
         loop {
             let id = lease_id(&claim.key);
             let mut response = acquisitions.request(self.request_for(claim)).await?;
@@ -191,11 +188,7 @@ impl LeaseStore {
         let raising = async {
             let mut retry = RowLockRetry::default();
             loop {
-                match self
-                    .call_with_grant(raise, claim, token)
-                    .await?
-                    .verdict(0)?
-                {
+                match self.call_with_grant(raise, claim, token).await?.verdict(0)? {
                     Verdict::FenceRaised => return Ok(true),
                     Verdict::Lost => return Ok(false),
                     Verdict::RowLocked => {
@@ -251,10 +244,7 @@ impl LeaseStore {
         if let Some(id) = &response.quarantine_id {
             quarantines.renewed_under(id);
         }
-        let renewed = (
-            Renewal::Renewed,
-            response.quarantine_id.as_deref().map(MemoryId::new),
-        );
+        let renewed = (Renewal::Renewed, response.quarantine_id.as_deref().map(MemoryId::new));
         let lost = (Renewal::Lost, None);
         match response.verdict {
             Verdict::Renewed => Ok(renewed),
@@ -267,10 +257,7 @@ impl LeaseStore {
             verdict @ (Verdict::Lost | Verdict::Restorable) => {
                 let is_quarantined = self.loss_detector.check(&self.connections).await;
                 let is_restored = (is_quarantined || verdict == Verdict::Restorable)
-                    && self
-                        .call_with_grant(RESTORE, claim, token)
-                        .await?
-                        .read::<bool>(0)?
+                    && self.call_with_grant(RESTORE, claim, token).await?.read::<bool>(0)?
                     && self.raise_fence(claim, token).await?;
                 Ok(if is_restored { renewed } else { lost })
             }
@@ -335,9 +322,7 @@ impl LeaseStore {
         let losses = self.liveness.session_losses();
         let response = request.await?;
         if losses > 0 && is_held(&response) {
-            self.losses_seen
-                .lock()
-                .insert((claim.instance, claim.id), losses);
+            self.losses_seen.lock().insert((claim.instance, claim.id), losses);
         }
         if self.liveness.session_losses() != losses && self.is_freed_by_closed_sessions(claim) {
             let reason = "both liveness connections closed while the request was in flight";
@@ -353,10 +338,7 @@ impl LeaseStore {
             let statement = read_only::holder(self.connections.is_standby());
             return LeaseResponse::read(&self.connections.call_row(statement, &parameters).await?);
         }
-        let row = self
-            .connections
-            .call_prepared_row(HOLDER, &parameters)
-            .await?;
+        let row = self.connections.call_prepared_row(HOLDER, &parameters).await?;
         let mut response = LeaseResponse::read(&row)?;
         clock_step::shorten(&self.connections, lease_id(key), &mut response).await;
         Ok(response)
@@ -464,10 +446,8 @@ impl LeaseRequests for LeaseStore {
         };
         let mut polled_turn = self.connections.poller().map(|poller| poller.watch(turn));
         request.ttl_micros = microseconds(check_interval * 2);
-        let mut waiter = WaiterGuard {
-            canceled_waits: &self.canceled_waits,
-            request: Some(request.clone()),
-        };
+        let mut waiter =
+            WaiterGuard { canceled_waits: &self.canceled_waits, request: Some(request.clone()) };
         loop {
             // To detect crashes, a waiter must join the watch ring, so it needs its own liveness
             // proof.
@@ -564,10 +544,7 @@ impl LeaseRequests for LeaseStore {
         } else {
             HOLDERS
         };
-        let rows = self
-            .connections
-            .call(statement, &[&prefix.as_str()])
-            .await?;
+        let rows = self.connections.call(statement, &[&prefix.as_str()]).await?;
         let mut holders = BTreeMap::new();
         for row in &rows {
             let key: &str = row.read(7)?;
@@ -610,9 +587,7 @@ fn check_texts(claim: &Claim) -> Result<(), StoreError> {
 /// batch.
 fn check_text(field: &str, text: &str) -> Result<(), StoreError> {
     if text.contains('\0') {
-        return Err(StoreError::rejected(format!(
-            "the {field} contains a NUL byte"
-        )));
+        return Err(StoreError::rejected(format!("the {field} contains a NUL byte")));
     }
     Ok(())
 }

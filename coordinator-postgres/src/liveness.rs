@@ -111,16 +111,9 @@ async fn run(connections: Arc<Connections>) {
 async fn run_until_closed(connections: &Connections) {
     let mut watching = None;
     let tasks = async {
-        tokio::join!(
-            maintain_proof(connections),
-            watch::watch(connections, &mut watching)
-        );
+        tokio::join!(maintain_proof(connections), watch::watch(connections, &mut watching));
     };
-    connections
-        .target
-        .closer
-        .until_closed(Box::pin(tasks))
-        .await;
+    connections.target.closer.until_closed(Box::pin(tasks)).await;
     if let Some(session) = watching {
         watch::stop(connections, session).await;
     }
@@ -238,10 +231,7 @@ async fn take_lock(
         _stop_watching: Arc::new(stop.drop_guard()),
     };
     connections.reports.state.lock().proof = Some(proof.clone());
-    let (control, listener) = (
-        proof.sessions[0].loss_signal(),
-        proof.sessions[1].loss_signal(),
-    );
+    let (control, listener) = (proof.sessions[0].loss_signal(), proof.sessions[1].loss_signal());
     let reports = Arc::downgrade(&connections.reports);
     let both_end = async move {
         tokio::join!(control, listener);

@@ -117,10 +117,7 @@ impl LivenessReports {
             // The server saw both sessions close, even if we haven't noticed yet.
             self.sessions_lost(proof.lock);
         }
-        self.state
-            .lock()
-            .proof
-            .take_if(|known| known.lock == proof.lock);
+        self.state.lock().proof.take_if(|known| known.lock == proof.lock);
         for session in proof.sessions.iter().filter(|session| !session.is_ended()) {
             // Releasing the old lock wakes our watcher, which then looks up the new lock.
             let freed = "select pg_catalog.pg_advisory_unlock_shared($1)";
@@ -164,18 +161,10 @@ impl LivenessReports {
         session: &Session,
         proof: Option<i64>,
     ) -> Result<(String, bool), StoreError> {
-        let (instances, version) = self
-            .next_report(proof)
-            .ok_or_else(|| session.closed_error())?;
+        let (instances, version) = self.next_report(proof).ok_or_else(|| session.closed_error())?;
         let silence = milliseconds(self.tolerated_silence);
-        let parameters: [&dyn Param; _] = [
-            &instances,
-            &self.backend,
-            &version,
-            &proof,
-            &silence,
-            &self.fast_death,
-        ];
+        let parameters: [&dyn Param; _] =
+            [&instances, &self.backend, &version, &proof, &silence, &self.fast_death];
         let rows = session.query(&self.statement, &parameters).await?;
         match rows.first() {
             Some(row) => Ok((row.read(0)?, row.read(1)?)),
@@ -194,9 +183,7 @@ impl LivenessReports {
             (None, None) => {}
         }
         state.version += 1;
-        state
-            .instances
-            .retain(|_, used| used.elapsed() < self.idle_limit);
+        state.instances.retain(|_, used| used.elapsed() < self.idle_limit);
         Some((state.instances.keys().copied().collect(), state.version))
     }
 
@@ -234,11 +221,7 @@ impl fmt::Debug for LivenessReports {
 /// detection can't cover longer TTLs, because the socket could close before the holder's trust
 /// window expires.
 const fn tolerated_silence(configured: Duration) -> Duration {
-    if cfg!(target_os = "linux") {
-        configured
-    } else {
-        Duration::from_secs(4)
-    }
+    if cfg!(target_os = "linux") { configured } else { Duration::from_secs(4) }
 }
 
 #[cfg(test)]
@@ -257,18 +240,14 @@ mod tests {
             tokio::time::advance(reports.idle_limit / 3).await;
             reports.register(used, false);
         }
-        let (instances, version) = reports
-            .next_report(None)
-            .expect("a withdrawal is always allowed");
+        let (instances, version) =
+            reports.next_report(None).expect("a withdrawal is always allowed");
         assert_eq!(instances, [Uuid::from_bytes(used.to_bytes())]);
         assert_eq!(version, 1);
         assert!(
             reports.register(idle, false),
             "an idle instance should be reported again when reused"
         );
-        assert!(
-            reports.next_report(Some(7)).is_none(),
-            "a withdrawn proof must not be reported"
-        );
+        assert!(reports.next_report(Some(7)).is_none(), "a withdrawn proof must not be reported");
     }
 }

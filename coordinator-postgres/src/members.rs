@@ -113,11 +113,7 @@ impl KnownVersions {
 
 impl Members {
     pub(crate) fn new(connections: Arc<Connections>, liveness: Arc<Liveness>) -> Self {
-        Self {
-            connections,
-            liveness,
-            instances: Mutex::default(),
-        }
+        Self { connections, liveness, instances: Mutex::default() }
     }
 
     /// Applies `changes` to the cache and returns the whole group. `None` means that the group
@@ -172,11 +168,7 @@ impl Members {
             sleep(ANNOUNCE_AFTER).await;
             if let Some(connections) = connections.upgrade().filter(|it| !it.control().is_closed())
             {
-                drop(
-                    connections
-                        .call(ANNOUNCE, &[&group, &i64::from(version)])
-                        .await,
-                );
+                drop(connections.call(ANNOUNCE, &[&group, &i64::from(version)]).await);
             }
         });
     }
@@ -215,10 +207,7 @@ impl MemberRequests for Members {
             &profile.format,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
-        let rows = self
-            .connections
-            .call_write(JOIN, &parameters, Plan::Fresh)
-            .await?;
+        let rows = self.connections.call_write(JOIN, &parameters, Plan::Fresh).await?;
         let response = MembersResponse::read(&rows)?;
         if let (Some(row), Some(changes)) = (rows.first(), &response.changes)
             && row.try_get("is_deferred").map_err(classify)?
@@ -235,17 +224,13 @@ impl MemberRequests for Members {
                 Ok(Joined::Member {
                     incarnation,
                     memory: identity,
-                    snapshot: self
-                        .apply_changes(&join.group, &since, response.changes)
-                        .await?,
+                    snapshot: self.apply_changes(&join.group, &since, response.changes).await?,
                 })
             }
             Verdict::NameTaken => {
                 // Bypass the cache. The caller needs a fresh heartbeat count to see whether the
                 // incumbent is still running.
-                let incumbent = response
-                    .changes
-                    .and_then(|changes| changes.newest(&join.id));
+                let incumbent = response.changes.and_then(|changes| changes.newest(&join.id));
                 let incumbent =
                     incumbent.ok_or_else(|| StoreError::unreadable("missing incumbent"))?;
                 Ok(Joined::Taken(Box::new(incumbent)))
@@ -290,9 +275,7 @@ impl MemberRequests for Members {
             &report.draining,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
-        let rows = self
-            .connections
-            .call_write(HEARTBEAT, &parameters, Plan::Cached);
+        let rows = self.connections.call_write(HEARTBEAT, &parameters, Plan::Cached);
         let response = MembersResponse::read(&rows.await?)?;
         let ended = match response.verdict {
             Verdict::Alive => {
@@ -305,10 +288,7 @@ impl MemberRequests for Members {
                     }
                     None => None,
                 };
-                return Ok(HeartbeatOutcome::Alive {
-                    memory: identity,
-                    news: changes,
-                });
+                return Ok(HeartbeatOutcome::Alive { memory: identity, news: changes });
             }
             Verdict::Expired => HeartbeatOutcome::Expired,
             Verdict::Evicted => HeartbeatOutcome::Evicted,
@@ -329,11 +309,7 @@ impl MemberRequests for Members {
         let row = self.connections.call_row(LEAVE, &parameters).await?;
         self.instances.lock().remove(&key);
         let has_left: bool = row.read(0)?;
-        Ok(if has_left {
-            Leave::Left
-        } else {
-            Leave::NotLive
-        })
+        Ok(if has_left { Leave::Left } else { Leave::NotLive })
     }
 
     async fn evict(

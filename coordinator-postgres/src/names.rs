@@ -16,20 +16,13 @@ pub(crate) struct Schema(String);
 
 impl Schema {
     pub(crate) fn new(name: &str) -> Result<Self, ConnectError> {
-        let chars = name
-            .bytes()
-            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
-        let has_valid_start = name
-            .bytes()
-            .next()
-            .is_some_and(|byte| !byte.is_ascii_digit());
+        let chars = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+        let has_valid_start = name.bytes().next().is_some_and(|byte| !byte.is_ascii_digit());
         let fits = (1..=MAX_SCHEMA_BYTES).contains(&name.len());
         if chars && has_valid_start && fits && !name.starts_with("pg_") {
             Ok(Self(name.to_owned()))
         } else {
-            Err(ConnectError::BadSchema {
-                schema: quoted_parameter(name),
-            })
+            Err(ConnectError::BadSchema { schema: quoted_parameter(name) })
         }
     }
 
@@ -109,10 +102,7 @@ mod tests {
     #[test]
     fn ids_and_keys_are_pinned() -> Result<(), ConnectError> {
         let schema = Schema::new("coordinator")?;
-        assert_eq!(
-            schema.advisory_key("lock", "g/election/scheduler"),
-            PINNED_KEY
-        );
+        assert_eq!(schema.advisory_key("lock", "g/election/scheduler"), PINNED_KEY);
         assert_eq!(id_of("lock", "g/election/scheduler").as_u128(), PINNED_ID);
         assert_eq!(schema.fleet_lock(), PINNED_FLEET);
         Ok(())

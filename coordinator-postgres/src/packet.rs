@@ -57,11 +57,7 @@ pub(crate) enum Charset {
 impl Charset {
     /// Returns the character set for a `server_encoding`.
     pub(crate) fn of(encoding: &str) -> Self {
-        if encoding == "UTF8" {
-            Self::Utf8
-        } else {
-            Self::Ascii
-        }
+        if encoding == "UTF8" { Self::Utf8 } else { Self::Ascii }
     }
 
     /// Returns the bytes as text, if the server can represent them.
@@ -100,10 +96,7 @@ pub(crate) fn fits(charset: Charset, frame: &Frame) -> Result<(), TooLarge> {
         Some(_) => room,
         None => room / 4 * 3,
     };
-    Err(TooLarge {
-        given: frame.payload.len(),
-        allowed,
-    })
+    Err(TooLarge { given: frame.payload.len(), allowed })
 }
 
 /// Returns the space available for this frame's blob in an empty packet.
@@ -144,13 +137,7 @@ pub(crate) struct Packer {
 
 impl Packer {
     pub(crate) fn new(charset: Charset) -> Self {
-        Self {
-            charset,
-            packets: 0,
-            open: String::new(),
-            current: None,
-            full: Vec::new(),
-        }
+        Self { charset, packets: 0, open: String::new(), current: None, full: Vec::new() }
     }
 
     /// Takes all packets, including the open one.
@@ -332,10 +319,7 @@ fn char_boundary(text: &[u8], at: usize) -> usize {
         return text.len();
     }
     let inside = |at: usize| text.get(at).is_some_and(|byte| byte & 0xC0 == 0x80);
-    (at.saturating_sub(3)..=at)
-        .rev()
-        .find(|at| !inside(*at))
-        .unwrap_or(at)
+    (at.saturating_sub(3)..=at).rev().find(|at| !inside(*at)).unwrap_or(at)
 }
 
 /// An error parsing a packet.
@@ -355,12 +339,7 @@ pub(crate) enum PacketError {
     #[error("packet field `{field}` at byte {at} is not a number")]
     NotANumber { field: &'static str, at: usize },
     #[error("packet field `{field}` is {given}; expected {from} to {to}")]
-    OutOfRange {
-        field: &'static str,
-        given: u64,
-        from: u64,
-        to: u64,
-    },
+    OutOfRange { field: &'static str, given: u64, from: u64, to: u64 },
     #[error("packet field `{field}` is not valid text or base64")]
     NotReadable { field: &'static str },
     #[error("packet has a message before its first stream header")]
@@ -409,12 +388,7 @@ impl PacketReader {
             Some(VERSION) => {}
             found => return Err(PacketError::UnknownVersion { found }),
         }
-        let mut reader = Self {
-            packet,
-            at: 2,
-            next: None,
-            is_wanted: false,
-        };
+        let mut reader = Self { packet, at: 2, next: None, is_wanted: false };
         reader.number("number", b';')?;
         Ok(reader)
     }
@@ -491,13 +465,7 @@ impl PacketReader {
         check_range("fragment", index, 1, count)?;
         let piece = self.blob("fragment", self.is_wanted)?;
         let frame = self.frame(piece, index == count)?;
-        Ok(frame.map(|frame| {
-            Item::Fragment(Fragment {
-                index,
-                count,
-                frame,
-            })
-        }))
+        Ok(frame.map(|frame| Item::Fragment(Fragment { index, count, frame })))
     }
 
     fn reference(&mut self) -> Result<Option<Item>, PacketError> {
@@ -548,9 +516,7 @@ impl PacketReader {
             return Ok(self.packet.slice(range));
         }
         let decoded = STANDARD_NO_PAD.decode(self.packet.get(range).unwrap_or_default());
-        Ok(decoded
-            .map_err(|_| PacketError::NotReadable { field })?
-            .into())
+        Ok(decoded.map_err(|_| PacketError::NotReadable { field })?.into())
     }
 
     fn take(&mut self, field: &'static str, length: usize) -> Result<Range<usize>, PacketError> {
@@ -600,10 +566,5 @@ fn check_range(field: &'static str, given: u64, from: u64, to: u64) -> Result<()
     if (from..=to).contains(&given) {
         return Ok(());
     }
-    Err(PacketError::OutOfRange {
-        field,
-        given,
-        from,
-        to,
-    })
+    Err(PacketError::OutOfRange { field, given, from, to })
 }

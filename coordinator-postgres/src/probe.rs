@@ -73,13 +73,7 @@ impl Probe {
     ) -> Precompiled<'static, Result<Self, ConnectError>> {
         Precompiled::new(async move {
             let (session, options_refused) = dial_control(&target, &config).await?;
-            Ok(Self {
-                config,
-                schema,
-                target,
-                session,
-                options_refused,
-            })
+            Ok(Self { config, schema, target, session, options_refused })
         })
     }
 
@@ -135,10 +129,8 @@ impl Probe {
     /// Returns each row of a query as a JSON object. `{schema}` stands for the schema, and
     /// `{fleet_lock}` for the advisory lock that its processes share.
     pub async fn query(&self, query: &str) -> Result<Vec<String>, ConnectError> {
-        let query = self
-            .schema
-            .sql(query)
-            .replace("{fleet_lock}", &self.schema.fleet_lock().to_string());
+        let query =
+            self.schema.sql(query).replace("{fleet_lock}", &self.schema.fleet_lock().to_string());
         let query = format!("select pg_catalog.to_json(answer)::text from ({query}) as answer");
         let rows = self.session.client().query_typed(&query, &[]).await;
         let rows = rows.map_err(|error| ConnectError::failed("run a diagnostic query", error))?;

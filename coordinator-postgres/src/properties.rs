@@ -78,10 +78,7 @@ fn errors_do_not_quote_a_password_that_resembles_a_query() {
         "postgres://me:a@b?leases=secret@h",
     ] {
         let error = parse_url(url).unwrap_err().to_string();
-        assert!(
-            error.contains("%40") && !error.contains("secret"),
-            "{error}"
-        );
+        assert!(error.contains("%40") && !error.contains("secret"), "{error}");
     }
 }
 

@@ -77,9 +77,7 @@ pub(crate) fn typed<'a, P: Param + ?Sized>(
 #[cfg(feature = "sqlx")]
 pub(crate) fn for_sqlx(statement: &str, params: &[&dyn PortableParam]) -> SqlxQuery {
     let query = sqlx::query(sqlx::AssertSqlSafe(statement));
-    params
-        .iter()
-        .fold(query, |query, param| param.bind_to(query))
+    params.iter().fold(query, |query, param| param.bind_to(query))
 }
 
 /// Decodes rows returned by our own sessions.
@@ -170,9 +168,7 @@ impl QueryError {
 /// outcome is reported as `Unavailable`.
 impl From<QueryError> for StoreError {
     fn from(error: QueryError) -> Self {
-        let state = error
-            .server_error()
-            .map(|(code, _)| SqlState::from_code(code));
+        let state = error.server_error().map(|(code, _)| SqlState::from_code(code));
         let source: BoxError = match error {
             QueryError::TokioPostgres(error) => ErrorWithAdvice(error).into(),
             #[cfg(feature = "sqlx")]

@@ -48,11 +48,7 @@ macro_rules! held_or_free {
 
 /// Replaces the query for one lease's holder.
 pub(crate) const fn holder(is_standby: bool) -> &'static str {
-    if is_standby {
-        held_or_free!("")
-    } else {
-        held_or_free!(advisory_leases!())
-    }
+    if is_standby { held_or_free!("") } else { held_or_free!(advisory_leases!()) }
 }
 
 /// Replaces the query for the holders of all keys with a prefix.

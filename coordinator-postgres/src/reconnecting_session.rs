@@ -69,12 +69,7 @@ impl ReconnectingSession {
                 }
             }
         };
-        Self {
-            name,
-            state,
-            is_closed,
-            _task: AbortOnDropHandle::new(tokio::spawn(task)),
-        }
+        Self { name, state, is_closed, _task: AbortOnDropHandle::new(tokio::spawn(task)) }
     }
 
     /// Stops or resumes reconnecting. A closed session ends once its requests have completed.

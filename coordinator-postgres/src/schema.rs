@@ -113,10 +113,7 @@ fn known_new(schema: &Schema, config: &PostgresConfig, pooled: bool) -> String {
     } else if pooled || config.quarantine_new_schema || config.leases == Leases::Row {
         "false".to_owned()
     } else {
-        format!(
-            "pg_catalog.pg_try_advisory_xact_lock({})",
-            schema.fleet_lock()
-        )
+        format!("pg_catalog.pg_try_advisory_xact_lock({})", schema.fleet_lock())
     }
 }
 
@@ -155,18 +152,12 @@ pub(crate) async fn prepare(
         if recorded == Some(0)
             && let Err(error) = client.batch_execute(&refill_history(schema)).await
         {
-            debug!(
-                error = server_message(&error),
-                "cannot rebuild the migration history"
-            );
+            debug!(error = server_message(&error), "cannot rebuild the migration history");
         }
         return Ok(found);
     }
-    let not_migrated = || ConnectError::NotMigrated {
-        schema: schema.as_str().to_owned(),
-        found,
-        needed: VERSION,
-    };
+    let not_migrated =
+        || ConnectError::NotMigrated { schema: schema.as_str().to_owned(), found, needed: VERSION };
     if !config.migrate {
         return Err(not_migrated());
     }
@@ -204,11 +195,7 @@ async fn try_to_migrate(
     pooled: bool,
 ) -> Result<(), ConnectError> {
     let migrated = migrate(client, schema, config, pooled).await;
-    let end = if migrated.is_ok() {
-        "commit"
-    } else {
-        "rollback"
-    };
+    let end = if migrated.is_ok() { "commit" } else { "rollback" };
     let ended = client.batch_execute(end).await;
     migrated?;
     ended.map_err(|error| ConnectError::failed("commit the migration", error))
@@ -245,11 +232,7 @@ async fn migrate(
         applied.map_err(|error| migration_error(schema, error))?;
         let recorded = client.batch_execute(&record_version(schema, step.0)).await;
         recorded.map_err(|error| migration_error(schema, error))?;
-        info!(
-            schema = schema.as_str(),
-            version = step.0,
-            "schema migrated"
-        );
+        info!(schema = schema.as_str(), version = step.0, "schema migrated");
     }
     Ok(())
 }
@@ -271,10 +254,7 @@ async fn reject_partial_restore(
          probably because an older dump was restored over it; run `drop schema {name} cascade`, \
          then restore the dump again"
     );
-    Err(ConnectError::Failed {
-        doing: "migrate the schema",
-        source: reason.into(),
-    })
+    Err(ConnectError::Failed { doing: "migrate the schema", source: reason.into() })
 }
 
 /// Returns the schema version, or 0 if the schema doesn't exist.

@@ -77,9 +77,7 @@ pub(crate) fn handshake<'f>(
         check_version(row.get(1), row.get(2))?;
         let is_standby = row.get(3);
         if is_standby && !target.accepts_standby {
-            return Err(ConnectError::ReadOnly {
-                host: target.hosts_for_display(),
-            });
+            return Err(ConnectError::ReadOnly { host: target.hosts_for_display() });
         }
         Ok(ServerInfo {
             pid: row.get(0),
@@ -94,9 +92,7 @@ pub(crate) fn check_version(number: i32, shown: &str) -> Result<(), ConnectError
     if number >= MIN_VERSION {
         return Ok(());
     }
-    Err(ConnectError::TooOld {
-        found: shown.to_owned(),
-    })
+    Err(ConnectError::TooOld { found: shown.to_owned() })
 }
 
 fn address(row: &Row, column: usize) -> Option<SocketAddr> {
@@ -148,15 +144,8 @@ pub(crate) async fn read_identity(
         return peek_at_identity(session, schema, config, data_check).await;
     }
     data_check.in_new_session(session).await.map_err(failed)?;
-    let statement = schema.sql(if data_check.has_watches() {
-        IDENTITY
-    } else {
-        IDENTITY_V4
-    });
-    let rows = session
-        .client()
-        .query_typed(&session.tag(&statement), &[])
-        .await;
+    let statement = schema.sql(if data_check.has_watches() { IDENTITY } else { IDENTITY_V4 });
+    let rows = session.client().query_typed(&session.tag(&statement), &[]).await;
     let rows = rows.map_err(failed)?;
     let Some(row) = rows.first() else {
         return Err(ConnectError::Failed {
@@ -242,9 +231,6 @@ mod tests {
     fn version_13_is_too_old() {
         assert!(check_version(140_000, "14.0").is_ok());
         let error = check_version(130_014, "13.14").expect_err("too old");
-        assert_eq!(
-            error.to_string(),
-            "Postgres 13.14 is too old: version 14 or later is required"
-        );
+        assert_eq!(error.to_string(), "Postgres 13.14 is too old: version 14 or later is required");
     }
 }

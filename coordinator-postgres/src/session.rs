@@ -74,8 +74,7 @@ pub(crate) struct SessionEnded {
 
 impl SessionEnded {
     fn is_lost(&self) -> bool {
-        self.counts_until
-            .is_none_or(|until| until <= Instant::now())
+        self.counts_until.is_none_or(|until| until <= Instant::now())
     }
 }
 
@@ -210,8 +209,7 @@ impl Session {
         parameters: &[&dyn Param],
     ) -> Result<Vec<Row>, StoreError> {
         let (statement, parameters) = (self.tag(statement), typed(parameters));
-        self.confirm(self.client.query_typed(&statement, &parameters))
-            .await
+        self.confirm(self.client.query_typed(&statement, &parameters)).await
     }
 
     /// Like [`query`](Self::query), but skips parsing and planning after the first call, unless a
@@ -379,10 +377,10 @@ impl Session {
     }
 
     fn end_reason(&self) -> SessionEnded {
-        self.ended.borrow().clone().unwrap_or(SessionEnded {
-            reason: "connection closed".into(),
-            counts_until: None,
-        })
+        self.ended
+            .borrow()
+            .clone()
+            .unwrap_or(SessionEnded { reason: "connection closed".into(), counts_until: None })
     }
 }
 
@@ -424,16 +422,10 @@ fn record_end(
 ) {
     end_sender.send_if_modified(|ended| {
         if let Some(ended) = ended {
-            return ended
-                .counts_until
-                .take_if(|_| counts_until.is_none())
-                .is_some();
+            return ended.counts_until.take_if(|_| counts_until.is_none()).is_some();
         }
         let reason = reason.into();
-        *ended = Some(SessionEnded {
-            reason,
-            counts_until,
-        });
+        *ended = Some(SessionEnded { reason, counts_until });
         true
     });
 }

@@ -77,12 +77,7 @@ impl fmt::Display for ErrorWithAdvice {
         let Some(server_error) = self.0.as_db_error() else {
             return self.0.fmt(f);
         };
-        write!(
-            f,
-            "{} ({})",
-            server_error.message(),
-            server_error.code().code()
-        )?;
+        write!(f, "{} ({})", server_error.message(), server_error.code().code())?;
         // PgBouncer uses the same SQLSTATE for all of its errors.
         if server_error.message() == "query_wait_timeout" {
             return write!(f, "; the pooler's pool is exhausted, so {OWN_POOL_ADVICE}");

@@ -16,9 +16,7 @@ impl StoreInfo for Connections {
 
     fn guarantees(&self) -> Guarantees {
         let settings = self.facts().settings;
-        let guarantees = settings
-            .as_ref()
-            .map_or_else(Guarantees::unknown, guarantees::of);
+        let guarantees = settings.as_ref().map_or_else(Guarantees::unknown, guarantees::of);
         sees_dead_holders(guarantees, self)
     }
 

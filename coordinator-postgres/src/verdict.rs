@@ -102,10 +102,7 @@ impl Verdict {
     /// Returns whether the request extended a trust window or moved shards. Such a request always
     /// waits for the disk and for any synchronous standby (I8).
     pub(crate) const fn is_durable_write(self) -> bool {
-        matches!(
-            self,
-            Self::Granted | Self::Renewed | Self::Joined | Self::Alive | Self::Stored
-        )
+        matches!(self, Self::Granted | Self::Renewed | Self::Joined | Self::Alive | Self::Stored)
     }
 }
 

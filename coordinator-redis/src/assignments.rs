@@ -39,10 +39,7 @@ impl Requests {
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
         let tag = self.tag(group);
-        let keys = [
-            assignment_key(&tag, keyspace.as_str()),
-            tag.key("named", ""),
-        ];
+        let keys = [assignment_key(&tag, keyspace.as_str()), tag.key("named", "")];
         let connections = &self.connections;
         connections.uses_assignments.store(true, Ordering::Relaxed);
         connections.run(script, &tag, &keys, args).await
@@ -55,9 +52,7 @@ impl AssignmentRequests for Requests {
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, StoreError> {
-        let reply = self
-            .run_on_assignment(&LOAD, group, keyspace, Vec::new())
-            .await?;
+        let reply = self.run_on_assignment(&LOAD, group, keyspace, Vec::new()).await?;
         stored(reply.list()?)
     }
 
@@ -67,16 +62,11 @@ impl AssignmentRequests for Requests {
         keyspace: &Keyspace,
         token: FencingToken,
     ) -> Result<PlannerFence, StoreError> {
-        let args = vec![
-            token.to_string().into(),
-            keyspace.as_str().to_owned().into(),
-        ];
+        let args = vec![token.to_string().into(), keyspace.as_str().to_owned().into()];
         let reply = self.run_on_assignment(&LEAD, group, keyspace, args).await?;
         match Verdict::parse(&reply)? {
             (Verdict::Leading, parts) => Ok(PlannerFence::Led(stored(parts)?)),
-            (Verdict::Fenced, parts) => Ok(PlannerFence::Fenced {
-                by: part(parts, 0)?.token()?,
-            }),
+            (Verdict::Fenced, parts) => Ok(PlannerFence::Fenced { by: part(parts, 0)?.token()? }),
             (other, _) => Err(other.unexpected()),
         }
     }
@@ -99,12 +89,10 @@ impl AssignmentRequests for Requests {
         let reply = self.connections.run(&SWAP, &tag, &keys, args).await?;
         match Verdict::parse(&reply)? {
             (Verdict::Stored, parts) => Ok(Swapped::Stored(Epoch::new(part(parts, 0)?.number()?))),
-            (Verdict::Conflict, parts) => Ok(Swapped::Conflict {
-                found: part(parts, 0)?.maybe_number()?.map(Epoch::new),
-            }),
-            (Verdict::Fenced, parts) => Ok(Swapped::Fenced {
-                by: part(parts, 0)?.token()?,
-            }),
+            (Verdict::Conflict, parts) => {
+                Ok(Swapped::Conflict { found: part(parts, 0)?.maybe_number()?.map(Epoch::new) })
+            }
+            (Verdict::Fenced, parts) => Ok(Swapped::Fenced { by: part(parts, 0)?.token()? }),
             (Verdict::NotEnded, parts) => {
                 // The store may have lost these members' tombstones, so invalidate the cached group
                 // (G7).
@@ -126,9 +114,7 @@ impl AssignmentRequests for Requests {
     ) -> Result<(), StoreError> {
         let topic = NotificationTopic::assignment(&self.tag(group), keyspace);
         let mut waiter = self.connections.notifier.listen(topic).await?;
-        let reply = self
-            .run_on_assignment(&EPOCH, group, keyspace, Vec::new())
-            .await?;
+        let reply = self.run_on_assignment(&EPOCH, group, keyspace, Vec::new()).await?;
         if reply.maybe_number()?.map(Epoch::new) == known {
             waiter.notified().await;
         }
@@ -167,9 +153,7 @@ fn not_ended(positions: &Value, swap: &Swap) -> Result<Vec<MemberLife>, StoreErr
     let mut not_ended = Vec::new();
     for position in positions.list()? {
         let position = usize::try_from(position.number()?).unwrap_or_default();
-        let member = position
-            .checked_sub(1)
-            .and_then(|index| swap.ended.get(index));
+        let member = position.checked_sub(1).and_then(|index| swap.ended.get(index));
         not_ended.extend(member.cloned());
     }
     Ok(not_ended)

@@ -131,10 +131,7 @@ impl RedisBackend {
             );
             Box::pin(futures_util::FutureExt::map(tasks, drop))
         }));
-        Self {
-            connections,
-            sharing: Sharing::default(),
-        }
+        Self { connections, sharing: Sharing::default() }
     }
 
     /// Returns the ID of this store and namespace. It is the same whichever address you connect to.

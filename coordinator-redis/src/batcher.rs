@@ -64,11 +64,7 @@ impl Batcher {
             next_id: 0,
             pace: Pace::new(Instant::now()),
         });
-        Self {
-            connections,
-            script,
-            state,
-        }
+        Self { connections, script, state }
     }
 
     /// Returns the deadline for a request that is due now, on a lease with the given TTL.

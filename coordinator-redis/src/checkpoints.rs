@@ -53,17 +53,13 @@ impl CheckpointRequests for Requests {
         token: FencingToken,
     ) -> Result<Load, StoreError> {
         let args = vec![shard.to_string().into(), token.to_string().into()];
-        let reply = self
-            .run_on_checkpoints(&LOAD, group, keyspace, args)
-            .await?;
+        let reply = self.run_on_checkpoints(&LOAD, group, keyspace, args).await?;
         match Verdict::parse(&reply)? {
             (Verdict::Loaded, parts) => {
                 let position = parts.first().map(Value::text).transpose()?;
                 Ok(Load::Loaded(position.map(Position::new)))
             }
-            (Verdict::Fenced, parts) => Ok(Load::Fenced {
-                by: part(parts, 0)?.token()?,
-            }),
+            (Verdict::Fenced, parts) => Ok(Load::Fenced { by: part(parts, 0)?.token()? }),
             (other, _) => Err(other.unexpected()),
         }
     }
@@ -76,15 +72,13 @@ impl CheckpointRequests for Requests {
             checkpoint.position.as_str().to_owned().into(),
         ];
         let (group, keyspace) = (&checkpoint.group, &checkpoint.keyspace);
-        let reply = self
-            .run_on_checkpoints(&SAVE, group, keyspace, args)
-            .await?;
+        let reply = self.run_on_checkpoints(&SAVE, group, keyspace, args).await?;
         match Verdict::parse(&reply)? {
             (Verdict::Saved, _) => Ok(Save::Saved),
             (Verdict::Superseded, _) => Ok(Save::Superseded),
-            (Verdict::Fenced, parts) => Ok(Save::Fenced {
-                by: parts.first().map(Value::token).transpose()?,
-            }),
+            (Verdict::Fenced, parts) => {
+                Ok(Save::Fenced { by: parts.first().map(Value::token).transpose()? })
+            }
             (other, _) => Err(other.unexpected()),
         }
     }
@@ -129,9 +123,7 @@ impl CheckpointRequests for Requests {
     ) -> Result<Option<bool>, StoreError> {
         let mut args = vec![shard.to_string().into(), new.fence.to_string().into()];
         args.extend(new.position.iter().map(|it| Bytes::from(it.to_string())));
-        let reply = self
-            .run_on_checkpoints(&REPLACE, group, keyspace, args)
-            .await?;
+        let reply = self.run_on_checkpoints(&REPLACE, group, keyspace, args).await?;
         Ok(Some(reply.number()? == 1))
     }
 
@@ -147,9 +139,7 @@ impl CheckpointRequests for Requests {
             return Ok(None);
         }
         let args = vec![shard.to_string().into(), up_to.to_string().into()];
-        let reply = self
-            .run_on_checkpoints(&DELETE, group, keyspace, args)
-            .await?;
+        let reply = self.run_on_checkpoints(&DELETE, group, keyspace, args).await?;
         Ok(Some(reply.number()? == 1))
     }
 

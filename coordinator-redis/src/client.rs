@@ -62,10 +62,7 @@ pub(crate) fn factory(
 ) -> Result<Arc<dyn ClientFactory>, ConnectError> {
     #[cfg(not(feature = "_tls"))]
     if endpoint.tls.is_some() {
-        return Err(ConnectError::MissingFeature {
-            wanted: "rediss://",
-            feature: "rustls",
-        });
+        return Err(ConnectError::MissingFeature { wanted: "rediss://", feature: "rustls" });
     }
     match config.client {
         ClientKind::Redis => Ok(Arc::new(redis::RedisClientFactory::new(endpoint, config))),
@@ -80,10 +77,9 @@ pub(crate) fn factory(
         #[cfg(feature = "client-fred")]
         ClientKind::Fred => Ok(Arc::new(FredClientFactory::new(endpoint, config))),
         #[cfg(not(feature = "client-fred"))]
-        ClientKind::Fred => Err(ConnectError::MissingFeature {
-            wanted: "client=fred",
-            feature: "client-fred",
-        }),
+        ClientKind::Fred => {
+            Err(ConnectError::MissingFeature { wanted: "client=fred", feature: "client-fred" })
+        }
     }
 }
 
@@ -136,11 +132,7 @@ pub(crate) async fn connect(
     let listen_bytes = config.listen_bytes;
     match (&endpoint.topology, endpoint.hosts.as_slice()) {
         (Topology::Server, [only]) => {
-            let kind = if config.accepts_replica {
-                ServerKind::Node
-            } else {
-                ServerKind::Primary
-            };
+            let kind = if config.accepts_replica { ServerKind::Node } else { ServerKind::Primary };
             let client = factory.client(only, kind)?;
             client.ensure_connected().await?;
             Ok(client)

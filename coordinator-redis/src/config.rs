@@ -401,19 +401,10 @@ mod tests {
     fn url_parameters_are_applied_and_validated() {
         let url = "redis://h:1/2?namespace=%61&max_ttl_seconds=7&trust_empty_store=true";
         let config = RedisConfig::from_url(url).unwrap();
-        assert_eq!(
-            (config.url.as_str(), config.namespace.as_str()),
-            ("redis://h:1/2", "a")
-        );
-        assert_eq!(
-            (config.max_ttl.as_secs(), config.trust_empty_store),
-            (7, true)
-        );
+        assert_eq!((config.url.as_str(), config.namespace.as_str()), ("redis://h:1/2", "a"));
+        assert_eq!((config.max_ttl.as_secs(), config.trust_empty_store), (7, true));
         let fred = RedisConfig::from_url("redis://h?client=fred").unwrap();
-        assert_eq!(
-            (config.client, fred.client),
-            (ClientKind::Redis, ClientKind::Fred)
-        );
+        assert_eq!((config.client, fred.client), (ClientKind::Redis, ClientKind::Fred));
         assert!(RedisConfig::from_url("redis://h?client=other").is_err());
         assert!(RedisConfig::from_url("redis://h?nonsense=1").is_err());
         assert!(RedisConfig::from_url("redis://h?trust_empty_store=perhaps").is_err());
@@ -424,10 +415,7 @@ mod tests {
     #[test]
     fn retention_needs_a_unit_and_cleanup_can_be_turned_off() {
         let config = RedisConfig::from_url("redis://h?retention=72h&cleanup=false").unwrap();
-        assert_eq!(
-            (config.retention, config.cleanup),
-            (Duration::from_hours(72), false)
-        );
+        assert_eq!((config.retention, config.cleanup), (Duration::from_hours(72), false));
         let error = RedisConfig::from_url("redis://h?retention=72").unwrap_err();
         assert!(error.to_string().contains("`72h`"), "{error}");
     }

@@ -259,11 +259,7 @@ impl Connections {
     /// Outside a cluster, the whole namespace shares one key. See [`crate::identity`] for why a
     /// cluster needs one per tag.
     fn identity(&self, tag: &Tag) -> Bytes {
-        if self.has_identity_per_tag() {
-            tag.identity()
-        } else {
-            self.names.own_tag().identity()
-        }
+        if self.has_identity_per_tag() { tag.identity() } else { self.names.own_tag().identity() }
     }
 
     pub(crate) fn has_identity_per_tag(&self) -> bool {
@@ -436,25 +432,13 @@ mod tests {
     #[test]
     fn zero_limits_are_rejected() {
         for (parameters, part) in [
-            (
-                "durable=true&retention_seconds=0",
-                "invalid retention `0ns`: must be at least 1ms",
-            ),
-            (
-                "durable=true&log_entries=0",
-                "invalid log_entries `0`: must be at least 1",
-            ),
-            (
-                "max_ttl_seconds=0",
-                "invalid max_ttl `0ns`: must be between 1s and",
-            ),
+            ("durable=true&retention_seconds=0", "invalid retention `0ns`: must be at least 1ms"),
+            ("durable=true&log_entries=0", "invalid log_entries `0`: must be at least 1"),
+            ("max_ttl_seconds=0", "invalid max_ttl `0ns`: must be between 1s and"),
         ] {
             let config = RedisConfig::from_url(&format!("redis://h?{parameters}")).unwrap();
             let error = check(&config).unwrap_err();
-            assert!(
-                matches!(error, ConnectError::BadSetting { .. }),
-                "{error:?}"
-            );
+            assert!(matches!(error, ConnectError::BadSetting { .. }), "{error:?}");
             assert!(error.to_string().contains(part), "{error}");
         }
         let everything =

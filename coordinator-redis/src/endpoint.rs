@@ -107,9 +107,7 @@ pub(crate) struct Login {
 
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Login")
-            .field("user", &self.user)
-            .finish_non_exhaustive()
+        f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
     }
 }
 
@@ -208,10 +206,7 @@ impl Login {
     /// skip authentication and run as the default user.
     fn of(user: Option<String>, password: Option<String>) -> Self {
         let none = user.as_ref().map(|_| String::new());
-        Self {
-            user,
-            password: password.or(none),
-        }
+        Self { user, password: password.or(none) }
     }
 }
 
@@ -253,11 +248,7 @@ fn take_tls(
     } else if modes.iter().any(|it| *it > mode) {
         ignore("a second `tls_verify` is ignored", "keep only one")?;
     }
-    let files = [
-        first(query, "ca")?,
-        first(query, "cert")?,
-        first(query, "key")?,
-    ];
+    let files = [first(query, "ca")?, first(query, "cert")?, first(query, "key")?];
     let settings = TlsSettings::from_files(mode, files, is_strict);
     let settings = settings.ok_or("`cert` and `key` must be set together")?;
     Err(UrlError::from(match uses_tls {
@@ -289,10 +280,8 @@ pub(crate) fn check_delimiters(url: &str) -> Result<(), ConnectError> {
     // Text that cannot be decoded is rejected later.
     let hosts = percent_decoded(hosts).unwrap_or_default();
     if is_connection_string || !hosts.chars().all(is_allowed_in_hosts) {
-        return Err(bad(
-            "invalid character in hostname; rewrite an Azure-style \
-             `HOST:6380,password=PASSWORD,ssl=True` as `rediss://:PASSWORD@HOST:6380`",
-        ));
+        return Err(bad("invalid character in hostname; rewrite an Azure-style \
+             `HOST:6380,password=PASSWORD,ssl=True` as `rediss://:PASSWORD@HOST:6380`"));
     }
     Ok(())
 }

@@ -249,20 +249,12 @@ impl ConnectError {
     /// Builds the error returned when a standalone server was expected but the host is a cluster
     /// node.
     pub(crate) fn cluster_node(host: String) -> Self {
-        Self::OtherKind {
-            host,
-            found: "a cluster node",
-            wanted: "redis-cluster://",
-        }
+        Self::OtherKind { host, found: "a cluster node", wanted: "redis-cluster://" }
     }
 
     /// Builds the error returned when a data server was expected but the host is a Sentinel.
     pub(crate) fn sentinel(host: &str) -> Self {
-        Self::OtherKind {
-            host: host.to_owned(),
-            found: "a Sentinel",
-            wanted: "redis-sentinel://",
-        }
+        Self::OtherKind { host: host.to_owned(), found: "a Sentinel", wanted: "redis-sentinel://" }
     }
 
     /// Returns `true` if retrying may succeed.
@@ -320,10 +312,7 @@ pub(crate) fn unreachable_cluster(seeds: &str, errors: Vec<ConnectError>) -> Con
         ConnectError::Unreachable { host, source } => format!("{host}: {}", with_causes(&**source)),
         other => with_causes(other),
     };
-    combine(errors, describe, |source| ConnectError::Unreachable {
-        host: seeds.to_owned(),
-        source,
-    })
+    combine(errors, describe, |source| ConnectError::Unreachable { host: seeds.to_owned(), source })
 }
 
 fn combine(
@@ -335,10 +324,7 @@ fn combine(
         return errors.swap_remove(0);
     }
     let texts: Vec<String> = errors.iter().map(describe).collect();
-    if errors
-        .iter()
-        .any(|error| LoginRefused::find(error).is_some())
-    {
+    if errors.iter().any(|error| LoginRefused::find(error).is_some()) {
         return all(LoginRefused::new(texts.join("; ")).into());
     }
     all(texts.join("; ").into())
@@ -366,15 +352,10 @@ mod tests {
             host: host.to_owned(),
             source: "timed out".into(),
         };
-        for (seeds, causes) in [
-            ("a:1", "timed out"),
-            ("a:1,b:2", "a:1: timed out; b:2: timed out"),
-        ] {
+        for (seeds, causes) in [("a:1", "timed out"), ("a:1,b:2", "a:1: timed out; b:2: timed out")]
+        {
             let error = unreachable_cluster(seeds, seeds.split(',').map(unreachable).collect());
-            assert_eq!(
-                with_causes(&error),
-                format!("{}: {causes}", unreachable(seeds))
-            );
+            assert_eq!(with_causes(&error), format!("{}: {causes}", unreachable(seeds)));
         }
     }
 
@@ -383,11 +364,7 @@ mod tests {
         let variants: [fn(String, BoxError) -> ConnectError; 10] = [
             |host, source| ConnectError::Unreachable { host, source },
             |host, source| ConnectError::BrokenOff { host, source },
-            |host, source| ConnectError::Tls {
-                host,
-                source,
-                advice: "",
-            },
+            |host, source| ConnectError::Tls { host, source, advice: "" },
             |host, source| ConnectError::Refused { host, source },
             |host, source| ConnectError::NoCredentials { host, source },
             |host, source| ConnectError::SentinelRefused { host, source },

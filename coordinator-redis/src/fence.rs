@@ -203,8 +203,7 @@ impl FencedWrites<'_> {
             self.without_fields = Some(name);
         }
         self.keys.push(Bytes::copy_from_slice(key));
-        self.commands
-            .push([name.into(), kind.into(), netstrings(rest)]);
+        self.commands.push([name.into(), kind.into(), netstrings(rest)]);
         self
     }
 
@@ -238,9 +237,7 @@ impl FencedWrites<'_> {
                 )));
             }
             if let Some(name) = self.without_fields {
-                return Err(StoreError::rejected(format!(
-                    "{name} needs at least one field"
-                )));
+                return Err(StoreError::rejected(format!("{name} needs at least one field")));
             }
             if let Some(position) = &self.position {
                 check_position(position).map_err(StoreError::rejected)?;
@@ -274,9 +271,7 @@ impl FencedWrites<'_> {
 }
 
 fn flat<F: AsRef<[u8]>, V: AsRef<[u8]>>(fields: &[(F, V)]) -> impl Iterator<Item = &[u8]> {
-    fields
-        .iter()
-        .flat_map(|(field, value)| [field.as_ref(), value.as_ref()])
+    fields.iter().flat_map(|(field, value)| [field.as_ref(), value.as_ref()])
 }
 
 /// Extracts the keyspace and shard number from a `group/shard/keyspace/number` key.
@@ -290,11 +285,9 @@ fn read(lease: &Lease, reply: &Value) -> Result<Result<Vec<String>, FenceError>,
     let key = lease.key.clone();
     let refusal = match Verdict::parse(reply)? {
         (Verdict::Written, parts) => return ids(parts).map(Ok),
-        (Verdict::StaleToken, parts) => FenceError::Refused {
-            key,
-            token: lease.token,
-            higher: part(parts, 0)?.token()?,
-        },
+        (Verdict::StaleToken, parts) => {
+            FenceError::Refused { key, token: lease.token, higher: part(parts, 0)?.token()? }
+        }
         (Verdict::NoRecord, _) => FenceError::NoRow { key },
         (Verdict::WrongType, parts) => FenceError::WrongType {
             written: String::from_utf8_lossy(part(parts, 0)?.bytes()?).into_owned(),

@@ -108,9 +108,7 @@ impl Settings {
 
     fn version(&self) -> (u32, u32, u32) {
         let found = self.get("redis_version").unwrap_or_default();
-        let mut parts = found
-            .split('.')
-            .map(|part| part.parse().unwrap_or_default());
+        let mut parts = found.split('.').map(|part| part.parse().unwrap_or_default());
         let mut next = || parts.next().unwrap_or_default();
         (next(), next(), next())
     }
@@ -175,9 +173,7 @@ pub(crate) fn probe<'f>(
 pub(crate) fn read(client: &StoreClient) -> Precompiled<'_, Result<Settings, ConnectError>> {
     Precompiled::new(async move {
         let each = read_each(client).await?.into_iter();
-        Ok(each.fold(Settings::default(), |all, (_, settings)| {
-            all.merge(settings)
-        }))
+        Ok(each.fold(Settings::default(), |all, (_, settings)| all.merge(settings)))
     })
 }
 
@@ -221,13 +217,10 @@ impl Settings {
         let lag = self.replica_lag().max(self.cluster_lag());
         self.0.insert(LAG.to_owned(), lag.as_millis().to_string());
         if let Some(window) = self.own_write_window() {
-            self.0
-                .insert(WRITE_WINDOW.to_owned(), window.as_millis().to_string());
+            self.0.insert(WRITE_WINDOW.to_owned(), window.as_millis().to_string());
         }
         for name in ["appendonly", "appendfsync"] {
-            self.0
-                .entry(name.to_owned())
-                .or_insert("unknown".to_owned());
+            self.0.entry(name.to_owned()).or_insert("unknown".to_owned());
         }
         self
     }
@@ -287,10 +280,7 @@ pub(crate) fn refusal(
 ) -> Option<ConnectError> {
     let is_refused = |policy: &&str| config.accept_eviction.as_deref() != Some(policy);
     let policy = settings.evicting_policies().find(is_refused)?;
-    Some(ConnectError::Evicts {
-        host: host.to_owned(),
-        policy: policy.to_owned(),
-    })
+    Some(ConnectError::Evicts { host: host.to_owned(), policy: policy.to_owned() })
 }
 
 /// Returns the guarantees provided by a server with these settings.
@@ -307,11 +297,7 @@ pub(crate) fn of(settings: &Settings) -> Guarantees {
 
 /// Logs the guarantees that were gained or lost.
 pub(crate) fn log_changes(before: &Guarantees, now: &Guarantees) {
-    let all = [
-        Guarantee::NeverEvicts,
-        Guarantee::SurvivesCrash,
-        Guarantee::SurvivesFailover,
-    ];
+    let all = [Guarantee::NeverEvicts, Guarantee::SurvivesCrash, Guarantee::SurvivesFailover];
     for guarantee in all {
         let Some(finding) = now.report(guarantee) else {
             continue;
@@ -356,11 +342,7 @@ fn report(guarantees: Guarantees, wanted: Guarantee, settings: &Settings) -> Gua
     };
     let shown: Vec<String> = names.iter().map(|name| settings.describe(name)).collect();
     let shown = shown.join(", ");
-    if given {
-        guarantees.given(wanted, shown)
-    } else {
-        guarantees.missing(wanted, shown, remedy)
-    }
+    if given { guarantees.given(wanted, shown) } else { guarantees.missing(wanted, shown, remedy) }
 }
 
 #[cfg(test)]
@@ -381,24 +363,15 @@ mod tests {
         let good = "redis_version:7.0.1\r\nrole:master\r\nmaxmemory_policy:noeviction\r\n";
         assert!(check(&settings(good), "h", &config).is_ok());
         let old = settings("redis_version:6.0.9\r\nrole:master\r\nmaxmemory_policy:noeviction");
-        assert!(matches!(
-            check(&old, "h", &config),
-            Err(ConnectError::TooOld { .. })
-        ));
+        assert!(matches!(check(&old, "h", &config), Err(ConnectError::TooOld { .. })));
         for sentinel in ["redis_mode:sentinel", "server_mode:sentinel"] {
             let error = check(&settings(sentinel), "h", &config).unwrap_err();
             assert!(error.to_string().contains("`redis-sentinel://`"), "{error}");
         }
         let replica = settings("redis_version:7.0.1\r\nrole:slave\r\nmaxmemory_policy:noeviction");
-        assert!(matches!(
-            check(&replica, "h", &config),
-            Err(ConnectError::Replica { .. })
-        ));
+        assert!(matches!(check(&replica, "h", &config), Err(ConnectError::Replica { .. })));
         let evicts = settings("redis_version:7.0.1\r\nrole:master\r\nmaxmemory_policy:allkeys-lru");
-        assert!(matches!(
-            check(&evicts, "h", &config),
-            Err(ConnectError::Evicts { .. })
-        ));
+        assert!(matches!(check(&evicts, "h", &config), Err(ConnectError::Evicts { .. })));
         let accepted = config.clone().accept_eviction("allkeys-lru");
         assert!(check(&evicts, "h", &accepted).is_ok());
         let spares =

@@ -222,11 +222,7 @@ impl IdentityCheck {
         match &reply {
             Ok(reply) => {
                 let is_binding = self.role == Role::Worker || status != MaxTtlStatus::Starting;
-                let status = if is_binding {
-                    status
-                } else {
-                    MaxTtlStatus::Provisional
-                };
+                let status = if is_binding { status } else { MaxTtlStatus::Provisional };
                 state.adopt_max_ttl(reply.max_ttl, status);
                 // A dry run may report an identity that was never stored.
                 if self.role != Role::Reader {

@@ -33,10 +33,7 @@ pub(crate) async fn run(
     events: Arc<IdentityEvents>,
     mut reconnects: watch::Receiver<u64>,
 ) {
-    let mut monitor = Monitor {
-        reconnected_at: None,
-        polled_for_raise_at: Instant::now(),
-    };
+    let mut monitor = Monitor { reconnected_at: None, polled_for_raise_at: Instant::now() };
     while let Some(connections) = weak.upgrade() {
         let (due, is_polling) = monitor.due(&connections);
         let checks = due.into_iter().map(|key| check(&connections, key));

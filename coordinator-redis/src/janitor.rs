@@ -57,10 +57,7 @@ pub(crate) async fn sweep_leases(connections: Weak<Connections>, interval: Durat
 
 /// Runs periodic cleanup until the backend is dropped.
 pub(crate) async fn run(connections: Weak<Connections>, interval: Duration) {
-    if connections
-        .upgrade()
-        .is_none_or(|it| it.config.is_read_only)
-    {
+    if connections.upgrade().is_none_or(|it| it.config.is_read_only) {
         return;
     }
     let interval = interval.clamp(MIN_INTERVAL, MAX_INTERVAL);
@@ -83,9 +80,8 @@ async fn clean_due_tags(connections: &Connections, interval: Duration) -> Result
     let (own, index) = (connections.names.own_tag(), connections.names.tags_key());
     loop {
         let args = vec![interval.as_millis().to_string().into()];
-        let due = connections
-            .run(&CLAIM_DUE_TAGS, &own, std::slice::from_ref(&index), args)
-            .await?;
+        let due =
+            connections.run(&CLAIM_DUE_TAGS, &own, std::slice::from_ref(&index), args).await?;
         let due = due.list()?;
         if due.is_empty() {
             return Ok(());
@@ -102,9 +98,7 @@ async fn clean_due_tags(connections: &Connections, interval: Duration) -> Result
 /// Cleans one tag and returns whether it is now empty.
 async fn clean(connections: &Connections, tag: &Tag) -> Result<bool, StoreError> {
     let keys = member_keys(tag);
-    let reply = connections
-        .run(&MEMBER_SWEEP, tag, &keys, vec![tag.channel()])
-        .await?;
+    let reply = connections.run(&MEMBER_SWEEP, tag, &keys, vec![tag.channel()]).await?;
     let (verdict, parts) = Verdict::parse(&reply)?;
     if verdict == Verdict::Idle {
         for keyspace in part(parts, 0)?.list()? {
@@ -116,9 +110,7 @@ async fn clean(connections: &Connections, tag: &Tag) -> Result<bool, StoreError>
     // Never delete the namespace's identity, which holds the store name.
     let is_own = connections.has_identity_per_tag() && *tag != connections.names.own_tag();
     let args = vec![if is_own { "1" } else { "0" }.into()];
-    let reply = connections
-        .run(&TAG_SWEEP, tag, &must_be_gone, args)
-        .await?;
+    let reply = connections.run(&TAG_SWEEP, tag, &must_be_gone, args).await?;
     Ok(Verdict::parse(&reply)?.0 == Verdict::Deleted)
 }
 
@@ -127,10 +119,7 @@ async fn clean_keyspace(
     tag: &Tag,
     keyspace: &str,
 ) -> Result<(), StoreError> {
-    let own = [
-        assignment_key(tag, keyspace),
-        checkpoints_key(tag, keyspace),
-    ];
+    let own = [assignment_key(tag, keyspace), checkpoints_key(tag, keyspace)];
     let keys: Vec<Bytes> = member_keys(tag).into_iter().chain(own).collect();
     let args = vec![keyspace.to_owned().into()];
     connections.run(&ASSIGNMENT_SWEEP, tag, &keys, args).await?;

@@ -198,17 +198,8 @@ impl LeaseRequests for Requests {
         let keys = vec![lease_key(&tag, &claim.key), index_key(&tag)];
         let mut args = grant_args(claim, &tag);
         args.push(token.to_string().into());
-        args.push(
-            if claim.trusted {
-                "trusted"
-            } else {
-                "untrusted"
-            }
-            .into(),
-        );
-        let reply = self
-            .send_renewal(claim, Request { tag, keys, args })
-            .await?;
+        args.push(if claim.trusted { "trusted" } else { "untrusted" }.into());
+        let reply = self.send_renewal(claim, Request { tag, keys, args }).await?;
         match Verdict::parse(&reply)? {
             (Verdict::Renewed, parts) => {
                 let identity = parts.first().map(Value::text).transpose()?;
@@ -259,10 +250,7 @@ impl LeaseRequests for Requests {
         let Some((tag, leases)) = self.keys_of(keys) else {
             return Ok(None);
         };
-        let reply = self
-            .connections
-            .run(&HOLDERS, &tag, &leases, vec![])
-            .await?;
+        let reply = self.connections.run(&HOLDERS, &tag, &leases, vec![]).await?;
         let mut holders = vec![None; keys.len()];
         for held in reply.list()? {
             let text = held.text()?;
@@ -309,11 +297,7 @@ impl LeaseRequests for Requests {
     /// Waits until a different token is announced, or notifications may have been missed. A grant
     /// that can supersede ours is announced to the whole group (D6).
     async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), StoreError> {
-        let mut waiter = self
-            .connections
-            .notifier
-            .listen(self.lease_topic(&claim.key))
-            .await?;
+        let mut waiter = self.connections.notifier.listen(self.lease_topic(&claim.key)).await?;
         while waiter.notified().await == Some(token.get()) {}
         Ok(())
     }
@@ -323,9 +307,7 @@ impl LeaseRequests for Requests {
     }
 
     async fn change_store(&self, change: StoreChange) -> Result<Option<()>, StoreError> {
-        store_status::change(&self.connections, change)
-            .await
-            .map(Some)
+        store_status::change(&self.connections, change).await.map(Some)
     }
 
     fn capabilities(&self) -> LockCapabilities {

@@ -34,9 +34,7 @@ pub(crate) fn member_keys(tag: &Tag) -> Vec<Bytes> {
 /// Returns the keys a heartbeat needs, all of which exist while the group has members. That matters
 /// because a cluster rejects scripts with missing keys while their slot is migrating.
 fn live_keys(tag: &Tag) -> [Bytes; 7] {
-    let kinds = [
-        "group", "lives", "expiry", "names", "profiles", "reports", "changes",
-    ];
+    let kinds = ["group", "lives", "expiry", "names", "profiles", "reports", "changes"];
     kinds.map(|kind| tag.key(kind, ""))
 }
 
@@ -82,11 +80,7 @@ impl Requests {
         id: &MemberId,
         incarnation: Incarnation,
     ) -> Vec<Bytes> {
-        vec![
-            self.tag(group).channel(),
-            text(id.as_str()),
-            incarnation.to_string().into(),
-        ]
+        vec![self.tag(group).channel(), text(id.as_str()), incarnation.to_string().into()]
     }
 
     async fn versions(&self, group: &Group) -> Result<Versions, StoreError> {
@@ -118,9 +112,7 @@ impl MemberRequests for Requests {
             (Verdict::Joined, parts) => Ok(Joined::Member {
                 memory: MemoryId::from(part(parts, 0)?.text()?),
                 incarnation: Incarnation::new(part(parts, 1)?.number()?),
-                snapshot: self
-                    .apply_update(&join.group, since, part(parts, 2)?)
-                    .await?,
+                snapshot: self.apply_update(&join.group, since, part(parts, 2)?).await?,
             }),
             (Verdict::IdTaken, parts) => {
                 // Bypass the cache because the caller needs the current heartbeat count to tell

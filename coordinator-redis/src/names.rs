@@ -25,9 +25,7 @@ impl Names {
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
         if letters && (1..=MAX_NAMESPACE_BYTES).contains(&namespace.len()) {
-            return Ok(Self {
-                namespace: namespace.into(),
-            });
+            return Ok(Self { namespace: namespace.into() });
         }
         let wanted =
             format!("must be 1 to {MAX_NAMESPACE_BYTES} ASCII letters, digits, `-`, `_` or `.`");
@@ -147,9 +145,7 @@ impl Tag {
 pub(crate) fn lease_channel(group_channel: &[u8], key: &[u8]) -> Bytes {
     let mut parts = key.splitn(3, |byte| *byte == b'/');
     let kind = parts.nth(1).filter(|_| parts.next().is_some());
-    [group_channel, b":leases:", kind.unwrap_or_default()]
-        .concat()
-        .into()
+    [group_channel, b":leases:", kind.unwrap_or_default()].concat().into()
 }
 
 /// Returns the channel whose subscribers use [`lease_channel`]. Nothing is published on it.
@@ -180,14 +176,8 @@ mod tests {
             .iter()
             .map(|group| names.tag(group).to_string())
             .collect();
-        assert_eq!(
-            tags,
-            ["{ns:a}", "{ns:a%7D}", "{ns:a%257D}", "{ns:a:b}", "{ns:}"]
-        );
-        assert_eq!(
-            names.tag("a").key("lock", "a/lock/x"),
-            "{ns:a}:lock:a/lock/x"
-        );
+        assert_eq!(tags, ["{ns:a}", "{ns:a%7D}", "{ns:a%257D}", "{ns:a:b}", "{ns:}"]);
+        assert_eq!(names.tag("a").key("lock", "a/lock/x"), "{ns:a}:lock:a/lock/x");
     }
 
     #[test]

@@ -20,9 +20,7 @@ pub(crate) fn parse_netstrings(mut text: &[u8]) -> Option<Vec<&[u8]>> {
     while !text.is_empty() {
         let colon = text.iter().position(|byte| *byte == b':')?;
         let length = std::str::from_utf8(text.get(..colon)?).ok()?;
-        let (field, rest) = text
-            .get(colon + 1..)?
-            .split_at_checked(length.parse().ok()?)?;
+        let (field, rest) = text.get(colon + 1..)?.split_at_checked(length.parse().ok()?)?;
         list.push(field);
         text = rest;
     }

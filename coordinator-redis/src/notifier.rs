@@ -49,10 +49,7 @@ impl NotificationTopic {
 
     /// Wakes a queued waiter, and carries [`TURN`] if it is that waiter's turn.
     pub(crate) fn ticket(own_channel: Bytes, ticket: &str) -> Self {
-        Self {
-            channel: own_channel,
-            subject: subject(b'w', ticket.as_bytes()),
-        }
+        Self { channel: own_channel, subject: subject(b'w', ticket.as_bytes()) }
     }
 
     fn watching_channel(&self) -> Option<Bytes> {
@@ -60,17 +57,11 @@ impl NotificationTopic {
     }
 
     fn lease_channel(&self) -> Option<Bytes> {
-        Some(lease_channel(
-            &self.channel,
-            self.subject.strip_prefix(b"l")?,
-        ))
+        Some(lease_channel(&self.channel, self.subject.strip_prefix(b"l")?))
     }
 
     fn of_group(tag: &Tag, kind: u8, name: &str) -> Self {
-        Self {
-            channel: tag.channel(),
-            subject: subject(kind, name.as_bytes()),
-        }
+        Self { channel: tag.channel(), subject: subject(kind, name.as_bytes()) }
     }
 }
 
@@ -170,19 +161,12 @@ impl Notifier {
         topic: NotificationTopic,
         lease_channel: Option<Bytes>,
     ) -> Result<NotificationWaiter, StoreError> {
-        let (main, others) = (
-            topic.channel.clone(),
-            [topic.watching_channel(), lease_channel],
-        );
+        let (main, others) = (topic.channel.clone(), [topic.watching_channel(), lease_channel]);
         let (waiter, main, others) = {
             let mut state = self.state.lock();
             let waiter = state.waiters.add(topic);
             let mut subscribe = |channel| self.subscribe(&mut state, channel);
-            (
-                waiter,
-                subscribe(main),
-                others.map(|channel| channel.map(&mut subscribe)),
-            )
+            (waiter, subscribe(main), others.map(|channel| channel.map(&mut subscribe)))
         };
         main.await?;
         for confirmation in others.into_iter().flatten() {
@@ -219,11 +203,7 @@ impl NotifierState {
             return Vec::new();
         }
         let channels = self.waiters.topics().flat_map(|topic| {
-            [
-                Some(topic.channel.clone()),
-                topic.watching_channel(),
-                topic.lease_channel(),
-            ]
+            [Some(topic.channel.clone()), topic.watching_channel(), topic.lease_channel()]
         });
         let used: BTreeSet<Bytes> = channels.flatten().chain([own_channel.clone()]).collect();
         let is_unused = |channel: &Bytes, _: &mut Confirmation| !used.contains(channel);
@@ -295,20 +275,13 @@ mod tests {
     fn idle_channels_are_unsubscribed_at_the_limit() {
         let mut state = NotifierState::default();
         let own_channel = Bytes::from_static(b"own");
-        let used = NotificationTopic {
-            channel: Bytes::from_static(b"1"),
-            subject: Bytes::new(),
-        };
+        let used = NotificationTopic { channel: Bytes::from_static(b"1"), subject: Bytes::new() };
         let waiter = state.waiters.add(used);
         let confirmed = async { Ok(()) }.boxed().shared();
-        state
-            .channels
-            .insert(own_channel.clone(), confirmed.clone());
+        state.channels.insert(own_channel.clone(), confirmed.clone());
         for number in 0..MANY_CHANNELS - 1 {
             assert_eq!(state.take_unused(&own_channel), Vec::<Bytes>::new());
-            state
-                .channels
-                .insert(number.to_string().into(), confirmed.clone());
+            state.channels.insert(number.to_string().into(), confirmed.clone());
         }
         assert_eq!(state.take_unused(&own_channel).len(), MANY_CHANNELS - 2);
         assert_eq!(state.channels.len(), 2);

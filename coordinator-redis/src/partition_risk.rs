@@ -20,9 +20,7 @@ pub struct PartitionRisk {
 impl PartitionRisk {
     /// Returns the risk to leases with this TTL, if the settings show one.
     pub(crate) fn of(settings: &Settings, ttl: Duration) -> Option<Self> {
-        let window = settings
-            .write_window()
-            .filter(|window| ttl <= longest_unsafe_ttl(*window))?;
+        let window = settings.write_window().filter(|window| ttl <= longest_unsafe_ttl(*window))?;
         let window = (window < UNLIMITED).then_some(window);
         let lease = match window.map(longest_unsafe_ttl) {
             Some(ttl) => format!("a lease whose TTL is {ttl:?} or less"),

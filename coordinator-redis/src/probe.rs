@@ -50,12 +50,7 @@ impl Probe {
             let user = endpoint.login.user.unwrap_or_default();
             let client = StoreClient::new(client, names.acl_command(&user).into());
             let settings = guarantees::read(&client).await?;
-            Ok(Self {
-                config,
-                names,
-                client,
-                settings,
-            })
+            Ok(Self { config, names, client, settings })
         })
     }
 
@@ -85,18 +80,12 @@ impl Probe {
         let (tag, own_channel) = (self.names.own_tag(), self.names.own_channel(rand::random()));
         let mode = pubsub_mode::preferred(&self.client, &self.config, &self.settings);
         let mode = mode.map(PubSubMode::name).unwrap_or_default().into();
-        let mut info = self
-            .open(
-                &tag,
-                vec![mode, "1".into(), tag.channel(), own_channel.clone()],
-            )
-            .await?;
+        let mut info =
+            self.open(&tag, vec![mode, "1".into(), tag.channel(), own_channel.clone()]).await?;
         pubsub_mode::check(info.pubsub_mode, &self.settings, &self.config)?;
         connections::listen(&self.client, &self.names, &own_channel).await?;
         if self.settings.is_cluster() {
-            info = self
-                .open(&self.names.tag(group.as_str()), vec![Bytes::new(); 2])
-                .await?;
+            info = self.open(&self.names.tag(group.as_str()), vec![Bytes::new(); 2]).await?;
         }
         Ok(info.quarantine)
     }
@@ -127,15 +116,10 @@ impl Probe {
     pub async fn members(&self, group: &Group) -> Result<Snapshot, ConnectError> {
         let tag = self.names.tag(group.as_str());
         let keys = [vec![tag.identity()], member_keys(&tag)].concat();
-        let result = self
-            .client
-            .eval(&SNAPSHOT, keys, known_args(None).into())
-            .await;
+        let result = self.client.eval(&SNAPSHOT, keys, known_args(None).into()).await;
         let update = result.and_then(|result| encoding::parse_update(&result.value));
         let update = update.map_err(|error| self.unusable(error))?;
-        Ok(KnownMembers::default()
-            .learn(group, None, update)
-            .unwrap_or_default())
+        Ok(KnownMembers::default().learn(group, None, update).unwrap_or_default())
     }
 
     /// Runs a command on every primary, and returns each one's address and reply strings.

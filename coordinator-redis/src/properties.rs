@@ -25,9 +25,6 @@ fn errors_do_not_quote_a_password_that_resembles_a_query() {
         "rediss://:a@b?tls_verify=secret@h",
     ] {
         let error = parse_url(url).unwrap_err().to_string();
-        assert!(
-            error.contains("%40") && !error.contains("secret"),
-            "{error}"
-        );
+        assert!(error.contains("%40") && !error.contains("secret"), "{error}");
     }
 }

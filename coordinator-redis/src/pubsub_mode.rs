@@ -53,10 +53,9 @@ pub(crate) fn check(
 ) -> Result<(), ConnectError> {
     let namespace = config.namespace.clone();
     match (decided, settings.without_spublish()) {
-        (PubSubMode::Sharded, Some(host)) => Err(ConnectError::NoShardedChannels {
-            namespace,
-            host: host.to_owned(),
-        }),
+        (PubSubMode::Sharded, Some(host)) => {
+            Err(ConnectError::NoShardedChannels { namespace, host: host.to_owned() })
+        }
         (PubSubMode::Sharded, None) if !config.sharded => {
             Err(ConnectError::ShardedChannels { namespace })
         }

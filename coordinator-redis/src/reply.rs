@@ -155,9 +155,7 @@ pub(crate) fn split_head(result: &Value) -> Result<(&str, &[Value]), StoreError>
 
 /// Returns the value at `index`, or an error if the reply is too short.
 pub(crate) fn part(parts: &[Value], index: usize) -> Result<&Value, StoreError> {
-    parts
-        .get(index)
-        .ok_or_else(|| StoreError::unreadable("truncated reply"))
+    parts.get(index).ok_or_else(|| StoreError::unreadable("truncated reply"))
 }
 
 /// Formats an instance as 32 hex digits.

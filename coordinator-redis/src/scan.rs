@@ -21,9 +21,7 @@ pub(crate) async fn scan(
 ) -> Result<Vec<Value>, StoreError> {
     let (keys, mut cursor, mut rows) = ([key], Bytes::from("0"), Vec::new());
     loop {
-        let reply = connections
-            .run(script, tag, &keys, [&[cursor], args].concat())
-            .await?;
+        let reply = connections.run(script, tag, &keys, [&[cursor], args].concat()).await?;
         let (next, page) = split_head(&reply)?;
         rows.extend_from_slice(part(page, 0)?.list()?);
         if next == "0" {
@@ -47,12 +45,7 @@ pub(crate) async fn scan_keys(
         loop {
             let scan = words(&["SCAN", &cursor, "MATCH", pattern, "COUNT", "5000"]);
             let reply = node.command(scan).await?;
-            keys.extend(
-                part(reply.list()?, 1)?
-                    .texts()?
-                    .into_iter()
-                    .map(str::to_owned),
-            );
+            keys.extend(part(reply.list()?, 1)?.texts()?.into_iter().map(str::to_owned));
             part(reply.list()?, 0)?.text()?.clone_into(&mut cursor);
             if cursor == "0" {
                 break;

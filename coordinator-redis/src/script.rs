@@ -36,11 +36,7 @@ macro_rules! lua {
 /// Defines a [`Script`] from a [`Kind`] variant and a file name.
 macro_rules! script {
     ($kind:ident, $name:literal) => {
-        $crate::script::Script::new(
-            $name,
-            $crate::script::lua!($name),
-            $crate::script::Kind::$kind,
-        )
+        $crate::script::Script::new($name, $crate::script::lua!($name), $crate::script::Kind::$kind)
     };
 }
 pub(crate) use {lua, script};
@@ -142,12 +138,8 @@ impl Script {
 
     /// Returns this script without its writes, or `None` if writing is its purpose.
     pub(crate) fn dry_run(&'static self, command: EvalCommand) -> Option<&'static Self> {
-        let dry_run = || {
-            Box::new(Self {
-                command,
-                ..Self::new(self.name, self.body, Kind::DryRun)
-            })
-        };
+        let dry_run =
+            || Box::new(Self { command, ..Self::new(self.name, self.body, Kind::DryRun) });
         (self.is_read || self.kind == Kind::DryRun)
             .then(|| &**self.dry_runs[command as usize].get_or_init(dry_run))
     }

@@ -50,11 +50,7 @@ pub(crate) async fn query(
     let keys = vec![tag.identity(), tag.key("rights", "")];
     let preferred = Bytes::from(preferred.map(PubSubMode::name).unwrap_or_default());
     // A tool with default settings must not choose the mode for the fleet.
-    let decides = if config.cleanup || !config.sharded {
-        "1"
-    } else {
-        "0"
-    };
+    let decides = if config.cleanup || !config.sharded { "1" } else { "0" };
     let args = [&[preferred, decides.into()], channels].concat();
     parse(&identity.eval(client, &SERVER_INFO, keys, args).await?.value)
 }

@@ -70,9 +70,7 @@ pub(crate) async fn read(connections: &Connections) -> Result<StoreStatus, Store
     list.insert(1, connections.names.tags_key());
     let listed = client.command(list).await?;
     let tags: Vec<_> = listed.texts()?.into_iter().map(Tag::parse).collect();
-    let previews = tags
-        .iter()
-        .map(|tag| preview(client, identity, tag, identity.max_ttl_status()));
+    let previews = tags.iter().map(|tag| preview(client, identity, tag, identity.max_ttl_status()));
     for (group, is_pending) in try_join_all(previews).await? {
         let left = |status: &StoreStatus| status.quarantine.as_ref().map(|it| it.ends_within);
         status.lossless |= group.lossless;
@@ -117,9 +115,7 @@ fn arguments(change: StoreChange, configured: Duration) -> Result<Vec<Bytes>, St
         StoreChange::Lossless(is_on) => words(&["lossless", if is_on { "1" } else { "0" }]),
         StoreChange::Restored => words(&["restored", ""]),
         _ => {
-            return Err(StoreError::rejected(
-                "the Redis backend doesn't support this change",
-            ));
+            return Err(StoreError::rejected("the Redis backend doesn't support this change"));
         }
     })
 }
@@ -141,8 +137,5 @@ async fn apply(connections: &Connections, tag: &Tag, args: Vec<Bytes>) -> Result
 /// enough for this, because it is on a different node and may have been lost or restored.
 async fn tags_with_identity(connections: &Connections) -> Result<BTreeSet<Tag>, StoreError> {
     let keys = scan_keys(connections, &connections.names.identity_pattern()).await?;
-    Ok(keys
-        .iter()
-        .filter_map(|key| Tag::of_identity(key))
-        .collect())
+    Ok(keys.iter().filter_map(|key| Tag::of_identity(key)).collect())
 }

@@ -36,20 +36,12 @@ impl ClusterBus for Database {
             let now = signed(it.message_clock.seconds())?;
             for frame in frames {
                 let topic = frame.topic.name();
-                let row = (
-                    signed(it.next_revision(topic))?,
-                    now,
-                    topic,
-                    &*frame.to_bytes(),
-                );
-                it.prepare("INSERT INTO message VALUES (?, ?, ?, ?)")?
-                    .execute(row)?;
+                let row = (signed(it.next_revision(topic))?, now, topic, &*frame.to_bytes());
+                it.prepare("INSERT INTO message VALUES (?, ?, ?, ?)")?.execute(row)?;
             }
             Ok(())
         });
-        published
-            .await
-            .map_err(|error| error.into_bus_error("publish to", &first.topic))
+        published.await.map_err(|error| error.into_bus_error("publish to", &first.topic))
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
@@ -57,11 +49,7 @@ impl ClusterBus for Database {
         for topic in topics {
             check_topic("subscribe to", topic)?;
         }
-        let waiter = self.waiter(if let [only] = topics {
-            only.name()
-        } else {
-            ANY_TOPIC
-        });
+        let waiter = self.waiter(if let [only] = topics { only.name() } else { ANY_TOPIC });
         let first = topics.first().cloned().unwrap_or(Topic::new("*"));
         let after = self.run(|it| Ok(it.revision)).await;
         let after = after.map_err(|error| error.into_bus_error("subscribe to", &first))?;
@@ -76,10 +64,7 @@ impl ClusterBus for Database {
                 _ = follow(database, topics, after, waiter, &sender) => {}
             }
         }));
-        Ok(Box::new(SqliteFeed {
-            batches,
-            ready: VecDeque::new(),
-        }))
+        Ok(Box::new(SqliteFeed { batches, ready: VecDeque::new() }))
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -100,11 +85,7 @@ async fn follow(
         let topics = topics.clone();
         let read = database.run(move |it| read(it, &topics, after)).await;
         if std::mem::replace(&mut is_connected, read.is_ok()) != is_connected {
-            let event = if is_connected {
-                FeedEvent::Connected
-            } else {
-                FeedEvent::Disconnected
-            };
+            let event = if is_connected { FeedEvent::Connected } else { FeedEvent::Disconnected };
             feed.send(vec![event]).await.ok()?;
         }
         let Ok((events, last, is_caught_up)) = read else {
@@ -115,9 +96,7 @@ async fn follow(
         feed.send(events).await.ok()?;
         if is_caught_up {
             // Poll occasionally in case the pipe was deleted.
-            tokio::time::timeout(RETRY_AFTER * 25, waiter.notified())
-                .await
-                .ok();
+            tokio::time::timeout(RETRY_AFTER * 25, waiter.notified()).await.ok();
         }
     }
 }

@@ -19,10 +19,7 @@ pub(crate) fn now() -> (SystemTime, Option<Uptime>) {
         let (elapsed, wall) = (read(), SystemTime::now());
         // Retry if the thread was preempted between the two readings.
         if read().saturating_sub(elapsed) <= MAX_GAP || attempts == ATTEMPTS {
-            return (
-                without_jitter(wall, elapsed),
-                Some(Uptime { boot, elapsed }),
-            );
+            return (without_jitter(wall, elapsed), Some(Uptime { boot, elapsed }));
         }
         attempts += 1;
     }

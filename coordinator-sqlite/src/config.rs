@@ -89,9 +89,7 @@ impl SqliteConfig {
         };
         let has_authority = rest.starts_with("//");
         let rest = rest.strip_prefix("//").unwrap_or(rest);
-        let has_inner_login = rest
-            .split_once("://")
-            .is_some_and(|(_, it)| has_password(it));
+        let has_inner_login = rest.split_once("://").is_some_and(|(_, it)| has_password(it));
         if has_inner_login || has_authority && has_password(rest) {
             return Err(BadUrl(
                 "a SQLite URL has no user or password; use a file path, such as `sqlite:fleet.db`",
@@ -104,9 +102,8 @@ impl SqliteConfig {
                  store, use `memory:`",
             ));
         }
-        let path = percent_decoded(path).ok_or(BadUrl(
-            "invalid percent-encoding in the SQLite path; escape `%` as `%25`",
-        ))?;
+        let path = percent_decoded(path)
+            .ok_or(BadUrl("invalid percent-encoding in the SQLite path; escape `%` as `%25`"))?;
         let path = match path.strip_prefix('/') {
             Some(relative) if has_authority && is_dotted(relative) => dotted_path(&path, relative)?,
             Some(absolute) if cfg!(windows) && starts_with_drive(absolute) => absolute,
@@ -175,14 +172,8 @@ impl SqliteConfig {
 
     fn open(self) -> Precompiled<'static, Result<(Backend, Closer), ConnectError>> {
         Precompiled::new(async move {
-            let Self {
-                path,
-                max_ttl,
-                is_inspector,
-                is_read_only,
-                fast_takeover,
-                fast_death,
-            } = self;
+            let Self { path, max_ttl, is_inspector, is_read_only, fast_takeover, fast_death } =
+                self;
             let path = real_path(&path, is_read_only)
                 .map_err(|source| ConnectError::BadPath { path, source })?;
             let records = RecordBackend::new(format!("sqlite:{}", path.display()))
@@ -194,10 +185,8 @@ impl SqliteConfig {
             let is_trusted = database.run(|it| Ok(it.is_new())).await?;
             let records = inspect_records(records.trust_empty_store(is_trusted), is_inspector);
             let records = read_only_records(records, is_read_only);
-            let (backend, closer) = (
-                records.connect(database.clone()).await?,
-                database.closer.clone(),
-            );
+            let (backend, closer) =
+                (records.connect(database.clone()).await?, database.closer.clone());
             Ok((backend.with_bus(database), closer))
         })
     }

@@ -87,15 +87,7 @@ impl Database {
         };
         let thread = thread::Builder::new().name("coordinator-sqlite".into());
         thread.spawn(move || worker.serve(&queue))?;
-        Ok(Self {
-            path,
-            requests,
-            waiters,
-            liveness,
-            fast_takeover,
-            is_read_only,
-            closer,
-        })
+        Ok(Self { path, requests, waiters, liveness, fast_takeover, is_read_only, closer })
     }
 
     /// Returns a waiter for future changes to a record or topic.
@@ -173,10 +165,7 @@ impl Worker {
                 break;
             }
             let folder = (!self.is_read_only).then(|| {
-                folder.map_or_else(
-                    || RunFolder::open(&self.path, self.max_ttl, &self.waiters),
-                    Ok,
-                )
+                folder.map_or_else(|| RunFolder::open(&self.path, self.max_ttl, &self.waiters), Ok)
             });
             let batch = iter::once(first).chain(queue.try_iter().take(MAX_BATCH).flatten());
             let (statements, callers): (Vec<_>, Vec<_>) = batch.unzip();
@@ -264,10 +253,7 @@ impl Worker {
         if !it.changed.is_empty() {
             folder.notifier.notify(&it.changed)?;
         }
-        let (mark, may_shrink) = (
-            (it.generation, it.revision),
-            is_cleaned || it.has_freed_space,
-        );
+        let (mark, may_shrink) = ((it.generation, it.revision), is_cleaned || it.has_freed_space);
         it.commit()?;
         folder.set_mark(mark)?;
         folder.has_displaced_users = false;
@@ -371,9 +357,7 @@ impl Worker {
     }
 
     fn classify(&self, error: &BoxError) -> StoreError {
-        let code = error
-            .downcast_ref()
-            .and_then(rusqlite::Error::sqlite_error_code);
+        let code = error.downcast_ref().and_then(rusqlite::Error::sqlite_error_code);
         let unwritable = matches!(code, Some(ErrorCode::CannotOpen | ErrorCode::ReadOnly))
             .then(|| find_unwritable(&self.path));
         let cause = unwritable.flatten().map(|it| it.to_string());
@@ -395,10 +379,7 @@ impl Worker {
             // After startup, make the error retryable so that callers keep retrying until the file
             // is repaired.
             StoreError::indeterminate(text)
-        } else if matches!(
-            code,
-            Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt)
-        ) {
+        } else if matches!(code, Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt)) {
             StoreError::rejected(format!(
                 "{text}; check the path, or restore the file from a backup"
             ))

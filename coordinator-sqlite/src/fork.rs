@@ -18,9 +18,7 @@ pub struct ForkGuard {
 /// this guard across the `fork`, then drop it in both processes. The child must not use or drop the
 /// backends that it inherits.
 pub fn pause_for_fork() -> ForkGuard {
-    ForkGuard {
-        _gate: GATE.write().unwrap_or_else(PoisonError::into_inner),
-    }
+    ForkGuard { _gate: GATE.write().unwrap_or_else(PoisonError::into_inner) }
 }
 
 /// Delays forks while a background thread uses process-wide state.

@@ -67,18 +67,13 @@ mod tests {
             assert!(search.get_status(StatementStatus::VmStep) < 100);
             names
         };
-        run(
-            "CREATE TABLE record (name TEXT PRIMARY KEY, revision, value);
+        run("CREATE TABLE record (name TEXT PRIMARY KEY, revision, value);
             WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n LIMIT 1000)
                 INSERT INTO record SELECT i, 1, x'' FROM n;
-            INSERT INTO record VALUES ('a', 1, HELD)",
-        );
+            INSERT INTO record VALUES ('a', 1, HELD)");
         run("PRAGMA max_page_count = 1");
         create(&connection).expect("a full database should open");
-        assert_eq!(
-            connection.query_row(EXISTS, (), |row| row.get(0)),
-            Ok(false)
-        );
+        assert_eq!(connection.query_row(EXISTS, (), |row| row.get(0)), Ok(false));
         run("PRAGMA max_page_count = 1000");
         create(&connection).unwrap();
         assert_eq!(held(), "a");

@@ -108,10 +108,8 @@ impl Liveness {
         let (file, key) = (self.open(proof)?, name.clone());
         let thread = thread::Builder::new().name("coordinator-watch".into());
         let wait = move || {
-            while file
-                .lock_shared()
-                .is_err_and(|it| it.kind() == std::io::ErrorKind::Interrupted)
-            {}
+            while file.lock_shared().is_err_and(|it| it.kind() == std::io::ErrorKind::Interrupted) {
+            }
             let _no_forks = delay_forks();
             WATCHED.lock().remove(&key);
         };

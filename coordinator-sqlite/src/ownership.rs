@@ -88,11 +88,7 @@ pub(crate) fn explain(action: &str, path: &Path, error: &io::Error) -> io::Error
 /// Determines which file isn't writable, because SQLite's errors don't include the path.
 pub(crate) fn find_unwritable(database: &Path) -> Option<io::Error> {
     let journal = sibling(database, "-journal");
-    let journal_or_folder = if journal.exists() {
-        &journal
-    } else {
-        database.parent()?
-    };
+    let journal_or_folder = if journal.exists() { &journal } else { database.parent()? };
     [database, journal_or_folder].into_iter().find_map(|path| {
         let error = platform::check_writable(path).err()?;
         Some(explain("write to", path, &error))

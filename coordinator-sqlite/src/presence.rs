@@ -42,10 +42,7 @@ impl Presence {
             let slot = xxh3_64(name.as_encoded_bytes()) % SLOTS * SLOT;
             Some((File::open(directory).ok()?, slot))
         };
-        Self {
-            directories: database.ancestors().skip(1).filter_map(open).collect(),
-            position,
-        }
+        Self { directories: database.ancestors().skip(1).filter_map(open).collect(), position }
     }
 
     /// Returns whether any process is still using a previous run folder at this path.
@@ -75,10 +72,7 @@ pub(crate) fn highest_revision(users: &File, at_least: u64) -> u64 {
 }
 
 /// Open file description locks. Unlike POSIX locks, they also conflict within one process.
-#[cfg(all(
-    target_os = "linux",
-    any(target_arch = "x86_64", target_arch = "aarch64")
-))]
+#[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
 mod range_lock {
     use std::fs::File;
 
@@ -111,10 +105,7 @@ mod range_lock {
 }
 
 /// On other platforms, detecting a replaced file relies on the run folder alone.
-#[cfg(not(all(
-    target_os = "linux",
-    any(target_arch = "x86_64", target_arch = "aarch64")
-)))]
+#[cfg(not(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64"))))]
 mod range_lock {
     use std::fs::File;
 

@@ -42,15 +42,10 @@ impl RecordStore for Database {
             }
             let mut select = it.prepare("SELECT revision, value FROM record WHERE name = ?")?;
             select
-                .query_row([name], |row| {
-                    Ok((unsigned(row, 0)?, row.get::<_, Vec<u8>>(1)?))
-                })
+                .query_row([name], |row| Ok((unsigned(row, 0)?, row.get::<_, Vec<u8>>(1)?)))
                 .optional()
         });
-        Ok(row.await?.map(|(revision, value)| Record {
-            revision,
-            value: value.into(),
-        }))
+        Ok(row.await?.map(|(revision, value)| Record { revision, value: value.into() }))
     }
 
     async fn swap(
@@ -113,17 +108,13 @@ impl RecordStore for Database {
         let parameters = (format!("{prefix}*"), text.as_bytes().to_vec());
         let wants_held = text == HELD_LEASE_TEXT;
         let found = self.run(move |it| {
-            let has_table = it
-                .prepare(held_leases::EXISTS)?
-                .query_row((), |row| row.get(0))?;
+            let has_table = it.prepare(held_leases::EXISTS)?.query_row((), |row| row.get(0))?;
             let sql = if wants_held && has_table {
                 held_leases::SEARCH
             } else {
                 "SELECT name, revision, value FROM record WHERE name GLOB ? AND instr(value, ?)"
             };
-            it.prepare(sql)?
-                .query_map(parameters, named_record)?
-                .collect()
+            it.prepare(sql)?.query_map(parameters, named_record)?.collect()
         });
         Ok(Some(found.await?))
     }
@@ -158,11 +149,7 @@ impl RecordStore for Database {
         let guarantees = Guarantees::unknown()
             .given(Guarantee::SurvivesCrash, "each write is flushed to disk")
             .given(Guarantee::NeverEvicts, "leases are never evicted")
-            .missing(
-                Guarantee::SurvivesFailover,
-                "the database file is not replicated",
-                remedy,
-            );
+            .missing(Guarantee::SurvivesFailover, "the database file is not replicated", remedy);
         let (guarantee, waits) = (
             Guarantee::SeesDeadHolders,
             "crashed holders are only detected when their leases expire",
@@ -170,10 +157,7 @@ impl RecordStore for Database {
         if !self.liveness.is_supported() {
             guarantees.missing(guarantee, waits, remedy)
         } else if self.fast_takeover {
-            guarantees.given(
-                guarantee,
-                "the kernel releases a crashed holder's file lock",
-            )
+            guarantees.given(guarantee, "the kernel releases a crashed holder's file lock")
         } else {
             guarantees.missing(guarantee, waits, "use `takeover=evidence`")
         }
@@ -201,9 +185,7 @@ impl RecordCleanup for Database {
             let now = clock::wall_micros();
             let (from, to) = (signed(now.saturating_sub(age))?, signed(now + age)?);
             let parameters = (from, to, pattern, limit, offset);
-            it.prepare(sql)?
-                .query_map(parameters, named_record)?
-                .collect()
+            it.prepare(sql)?.query_map(parameters, named_record)?.collect()
         });
         Ok(page.await?)
     }

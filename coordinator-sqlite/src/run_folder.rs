@@ -20,11 +20,7 @@ use crate::schema::{FOREIGN, is_foreign};
 /// The generation and the revision of the last commit.
 pub(crate) type Mark = (u64, u64);
 
-const LOCK_COPY: Option<&str> = if cfg!(windows) {
-    Some("last_user")
-} else {
-    None
-};
+const LOCK_COPY: Option<&str> = if cfg!(windows) { Some("last_user") } else { None };
 
 pub(crate) struct RunFolder {
     /// Locked during each transaction, so other processes block in the kernel instead of polling in

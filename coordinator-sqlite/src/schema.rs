@@ -143,9 +143,10 @@ fn is_complete(connection: &Connection, was_ours: bool) -> Result<bool, BoxError
         Contents::Incomplete => Ok(false),
         Contents::NoTables if was_ours => Ok(false),
         Contents::NoTables | Contents::Foreign => Err(FOREIGN.into()),
-        Contents::Newer => Err(
-            "the database was written by a newer version of Coordinator; upgrade to use it".into(),
-        ),
+        Contents::Newer => {
+            Err("the database was written by a newer version of Coordinator; upgrade to use it"
+                .into())
+        }
     }
 }
 
@@ -176,9 +177,7 @@ fn use_rollback_journal(connection: &Connection) -> rusqlite::Result<()> {
 
 /// Returns whether the file was in WAL mode when this connection last read it.
 pub(crate) fn is_wal(connection: &Connection) -> rusqlite::Result<bool> {
-    connection.query_row("PRAGMA journal_mode", (), |row| {
-        Ok(row.get_ref(0)?.as_str()? == "wal")
-    })
+    connection.query_row("PRAGMA journal_mode", (), |row| Ok(row.get_ref(0)?.as_str()? == "wal"))
 }
 
 #[cfg(test)]
@@ -189,12 +188,9 @@ mod tests {
     fn commits_are_small_and_flush_the_drive_cache() {
         let folder = tempfile::tempdir().unwrap();
         let connection = open(&folder.path().join("db"), false).unwrap();
-        for (pragma, expected) in [
-            ("page_size", 1024),
-            ("synchronous", 2),
-            ("fullfsync", 1),
-            ("checkpoint_fullfsync", 1),
-        ] {
+        for (pragma, expected) in
+            [("page_size", 1024), ("synchronous", 2), ("fullfsync", 1), ("checkpoint_fullfsync", 1)]
+        {
             let value = connection.pragma_query_value(None, pragma, |row| row.get(0));
             assert_eq!(value, Ok(expected), "{pragma}");
         }

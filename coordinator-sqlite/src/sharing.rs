@@ -31,7 +31,5 @@ pub(crate) fn detect(connection: &Connection) -> rusqlite::Result<Option<SharedF
         return Ok(None);
     }
     let mut select = connection.prepare_cached(FOREIGN_TABLE)?;
-    select
-        .query_row((), |row| row.get(0).map(SharedFile))
-        .optional()
+    select.query_row((), |row| row.get(0).map(SharedFile)).optional()
 }

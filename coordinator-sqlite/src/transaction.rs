@@ -39,9 +39,8 @@ impl<'a> Transaction<'a> {
         message_clock: MessageClock,
     ) -> rusqlite::Result<Self> {
         let sql = connection.transaction()?;
-        let (generation, revision, began_unused, deleted) = sql
-            .prepare_cached("SELECT * FROM state")?
-            .query_row((), |row| {
+        let (generation, revision, began_unused, deleted) =
+            sql.prepare_cached("SELECT * FROM state")?.query_row((), |row| {
                 let number = |column| unsigned(row, column);
                 Ok((number(0)?, number(1)?, row.get(2)?, number(3)?))
             })?;
@@ -115,11 +114,7 @@ impl<'a> Transaction<'a> {
     pub(crate) fn commit(self) -> rusqlite::Result<()> {
         if self.revision != self.stored_revision {
             let sql = "UPDATE state SET generation = ?, revision = ?, began_unused = ?";
-            let state = (
-                signed(self.generation)?,
-                signed(self.revision)?,
-                self.began_unused,
-            );
+            let state = (signed(self.generation)?, signed(self.revision)?, self.began_unused);
             self.prepare(sql)?.execute(state)?;
         }
         self.sql.commit()

@@ -31,9 +31,7 @@ impl Scratch {
     /// # Errors
     /// Fails if the URL is missing or invalid.
     pub fn from_args() -> anyhow::Result<Self> {
-        let named = env::args()
-            .nth(1)
-            .or_else(|| env::var("COORDINATOR_URL").ok());
+        let named = env::args().nth(1).or_else(|| env::var("COORDINATOR_URL").ok());
         let Some(url) = named else {
             bail!(
                 "missing Postgres URL; pass postgres://user:password@host/database as an \
@@ -63,11 +61,7 @@ impl Scratch {
         let options: PgConnectOptions = config.url.parse().context("invalid Postgres URL")?;
         let options = options.options([("search_path", &schema)]);
         let pool = PgPoolOptions::new().max_connections(CONNECTIONS);
-        Ok(Self {
-            url: url.to_owned(),
-            schema,
-            pool: pool.connect_lazy_with(options),
-        })
+        Ok(Self { url: url.to_owned(), schema, pool: pool.connect_lazy_with(options) })
     }
 
     /// Returns the backend configuration for this schema.

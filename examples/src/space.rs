@@ -28,9 +28,7 @@ impl Space {
     /// # Errors
     /// Fails if the URL is missing or invalid.
     pub fn from_args() -> anyhow::Result<Self> {
-        let named = env::args()
-            .nth(1)
-            .or_else(|| env::var("COORDINATOR_URL").ok());
+        let named = env::args().nth(1).or_else(|| env::var("COORDINATOR_URL").ok());
         let Some(url) = named else {
             bail!(
                 "missing Redis URL; pass redis://user:password@host:port as an argument or \
@@ -55,11 +53,7 @@ impl Space {
     pub fn named(url: &str, name: impl Into<String>) -> anyhow::Result<Self> {
         let config = RedisConfig::from_url(url)?;
         let client = redis::Client::open(config.url).context("invalid Redis URL")?;
-        Ok(Self {
-            url: url.to_owned(),
-            name: name.into(),
-            client,
-        })
+        Ok(Self { url: url.to_owned(), name: name.into(), client })
     }
 
     /// Returns the backend configuration. It enables `trust_empty_store`, which is safe because a
@@ -97,16 +91,11 @@ impl Space {
         let mut cursor = 0_u64;
         loop {
             let mut scan = redis::cmd("SCAN");
-            scan.arg(cursor)
-                .arg("MATCH")
-                .arg(format!("*{}*", self.name));
+            scan.arg(cursor).arg("MATCH").arg(format!("*{}*", self.name));
             scan.arg("COUNT").arg(STEP);
             let (next, keys): (u64, Vec<String>) = scan.query_async(&mut connection).await?;
             for key in keys {
-                let () = redis::cmd("UNLINK")
-                    .arg(key)
-                    .query_async(&mut connection)
-                    .await?;
+                let () = redis::cmd("UNLINK").arg(key).query_async(&mut connection).await?;
             }
             cursor = next;
             if cursor == 0 {

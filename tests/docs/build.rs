@@ -24,10 +24,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             let test =
                 format!("super::check(module_path!(), main, {source:?}, {mark:?}, {setup:?})");
             writeln!(code, "mod {name}_{number} {{\n{source}")?;
-            writeln!(
-                code,
-                "#[test] fn runs() -> crate::documents::TestResult {{ {test} }}}}"
-            )?;
+            writeln!(code, "#[test] fn runs() -> crate::documents::TestResult {{ {test} }}}}")?;
             count += 1;
         }
     }
@@ -44,10 +41,7 @@ fn marked_programs(page: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     page.split("<!-- CI: ").skip(1).filter_map(|marked| {
         let (mark, rest) = marked.split_once(" -->")?;
         let (_, code) = rest.split("\n## ").next()?.split_once("```rust,no_run\n")?;
-        let setup = rest
-            .trim_start()
-            .strip_prefix("```sql")
-            .and_then(|it| it.split("```").next());
+        let setup = rest.trim_start().strip_prefix("```sql").and_then(|it| it.split("```").next());
         Some((mark, setup.unwrap_or_default(), code.split_once("```")?.0))
     })
 }

@@ -74,9 +74,7 @@ fn library(message: &str) -> Option<(String, Vec<u64>, PathBuf)> {
     let id = string(message, "package_id")?;
     let version = id.rsplit(['@', '#']).next()?.split('.');
     let (_, files) = message.split_once(r#""filenames":["#)?;
-    let file = files
-        .split('"')
-        .find(|it| Path::new(it).extension() == Some("rlib".as_ref()))?;
+    let file = files.split('"').find(|it| Path::new(it).extension() == Some("rlib".as_ref()))?;
     Some((
         string(&message[message.find(r#""target":"#)?..], "name")?,
         version.map_while(|it| it.parse().ok()).collect(),
@@ -145,10 +143,8 @@ mod tests {
     #[test]
     fn ignores_libraries_and_other_kinds() {
         assert_eq!(artifact("bench", MESSAGE), None);
-        let library = MESSAGE.replace(
-            r#""executable":"/w/target/debug/examples/leader""#,
-            r#""executable":null"#,
-        );
+        let library = MESSAGE
+            .replace(r#""executable":"/w/target/debug/examples/leader""#, r#""executable":null"#);
         assert_eq!(artifact("example", &library), None);
     }
 
@@ -172,9 +168,6 @@ mod tests {
 
     #[test]
     fn unescapes_backslashes() {
-        assert_eq!(
-            string(r#"{"path":"C:\\w\\a"}"#, "path").as_deref(),
-            Some(r"C:\w\a")
-        );
+        assert_eq!(string(r#"{"path":"C:\\w\\a"}"#, "path").as_deref(), Some(r"C:\w\a"));
     }
 }

@@ -15,11 +15,7 @@ const OFFLINE_CHECKS: [&str; 2] = ["licenses", "sources"];
 
 pub(crate) fn run(checks: &[String]) -> Result<(), Error> {
     let checks: Vec<&str> = checks.iter().map(String::as_str).collect();
-    deny(if checks.is_empty() {
-        &OFFLINE_CHECKS
-    } else {
-        &checks
-    })
+    deny(if checks.is_empty() { &OFFLINE_CHECKS } else { &checks })
 }
 
 /// Runs the checks whose outcome depends only on the repository.
@@ -42,9 +38,6 @@ fn provide(program: &str, version: &str) -> Result<PathBuf, Error> {
     if let Some(installed) = find_program(program, &[]) {
         return Ok(installed);
     }
-    let (package, otherwise) = (
-        format!("{program}={version}"),
-        format!("put `{program}` on PATH"),
-    );
+    let (package, otherwise) = (format!("{program}={version}"), format!("put `{program}` on PATH"));
     Ok(conda::provide(program, &package, program, &otherwise)?.join(program))
 }

@@ -28,11 +28,7 @@ impl Background {
         println!("$ {} &", process::line(command));
         let child = command.spawn();
         let child = child.map_err(Error::io(format!("start `{name}`")))?;
-        Ok(Self {
-            name,
-            child,
-            output,
-        })
+        Ok(Self { name, child, output })
     }
 
     /// Waits for the program to exit and prints its output.
@@ -49,9 +45,7 @@ impl Background {
         }
         // CI systems often keep only the end of a log, so repeat the cause in the final summary.
         let (name, cause) = (self.name, failure_excerpt(&output));
-        Err(Error::Unexpected(format!(
-            "`{name}` failed ({status}):\n{cause}"
-        )))
+        Err(Error::Unexpected(format!("`{name}` failed ({status}):\n{cause}")))
     }
 }
 
@@ -59,10 +53,7 @@ impl Background {
 fn failure_excerpt(output: &str) -> String {
     let lines: Vec<_> = output.lines().collect();
     let is_failure = |line: &&str| line.starts_with("==> ") && line.contains(": ");
-    let end = lines
-        .iter()
-        .position(is_failure)
-        .map_or(lines.len(), |it| it + 1);
+    let end = lines.iter().position(is_failure).map_or(lines.len(), |it| it + 1);
     lines[end.saturating_sub(EXCERPT_LINES)..end].join("\n")
 }
 

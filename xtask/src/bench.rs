@@ -49,9 +49,7 @@ const MYSQL: &str = "mysql";
 const KUBERNETES: &str = "kubernetes";
 
 /// The suites of the store benchmark.
-const SUITES: [&str; 7] = [
-    "postgres", "redis", "sqlite", MYSQL, KUBERNETES, PEERS, FLEET,
-];
+const SUITES: [&str; 7] = ["postgres", "redis", "sqlite", MYSQL, KUBERNETES, PEERS, FLEET];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     if let [suite, rest @ ..] = arguments
@@ -85,10 +83,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     found.retain(|measurement| measurement.id.contains(filter));
     found.sort_by(|a, b| a.id.cmp(&b.id));
     let rows: Vec<_> = found.iter().map(Measurement::row).collect();
-    println!(
-        "\n{}",
-        report::table(&["benchmark", "mean", "rate", "target", "headroom"], &rows)
-    );
+    println!("\n{}", report::table(&["benchmark", "mean", "rate", "target", "headroom"], &rows));
     Ok(())
 }
 
@@ -96,10 +91,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
 /// features, so that the libraries are only optimized once.
 fn build(selection: &[&str]) -> Result<Vec<Artifact>, Error> {
     let mut build = process::cargo(["build", "--release", "--all-features"]);
-    build.args([
-        "--package=coordinator-bench",
-        "--package=coordinator-integration",
-    ]);
+    build.args(["--package=coordinator-bench", "--package=coordinator-integration"]);
     artifacts::build("bench", build.args(selection))
 }
 
@@ -137,9 +129,7 @@ fn run_store_bench(suite: &str, arguments: &[String]) -> Result<(), Error> {
         command.env("COORDINATOR_TEST_PEERS", build_peers()?);
     }
     let slows_flushes = suite == FLEET && cfg!(target_os = "linux");
-    let _library = slows_flushes
-        .then(|| slow_flush::preload(&mut command))
-        .transpose()?;
+    let _library = slows_flushes.then(|| slow_flush::preload(&mut command)).transpose()?;
     process::run(&mut command)
 }
 
@@ -176,10 +166,7 @@ fn collect(directory: &Path, found: &mut Vec<Measurement>) -> Result<(), Error> 
         let path = entry.path();
         if path.ends_with("new") {
             let read = |name: &str| fs::read_to_string(path.join(name)).unwrap_or_default();
-            found.extend(measurement(
-                &read("benchmark.json"),
-                &read("estimates.json"),
-            ));
+            found.extend(measurement(&read("benchmark.json"), &read("estimates.json")));
         } else if path.is_dir() {
             collect(&path, found)?;
         }
@@ -222,30 +209,20 @@ impl Measurement {
         let target = TARGETS.iter().find(|(part, _)| self.id.contains(part));
         let (target, factor) = match target {
             None => (String::new(), None),
-            Some((_, Target::AtMost(limit))) => (
-                format!("≤ {}", format_duration(*limit)),
-                Some(limit / self.nanoseconds),
-            ),
-            Some((_, Target::AtLeast(limit))) => (
-                format!("≥ {}", rate(*limit)),
-                Some(self.per_second() / limit),
-            ),
+            Some((_, Target::AtMost(limit))) => {
+                (format!("≤ {}", format_duration(*limit)), Some(limit / self.nanoseconds))
+            }
+            Some((_, Target::AtLeast(limit))) => {
+                (format!("≥ {}", rate(*limit)), Some(self.per_second() / limit))
+            }
         };
-        let factor = factor
-            .map(|factor| format!("{factor:.2}"))
-            .unwrap_or_default();
+        let factor = factor.map(|factor| format!("{factor:.2}")).unwrap_or_default();
         let own_rate = match self.throughput {
             Some(Throughput::Elements(_)) => rate(self.per_second()),
             Some(Throughput::Bytes(_)) => format!("{:.2} GB/s", self.per_second() / 1e9),
             None => String::new(),
         };
-        vec![
-            self.id.clone(),
-            format_duration(self.nanoseconds),
-            own_rate,
-            target,
-            factor,
-        ]
+        vec![self.id.clone(), format_duration(self.nanoseconds), own_rate, target, factor]
     }
 }
 

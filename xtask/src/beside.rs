@@ -27,24 +27,11 @@ fn test_beside(revision: &str) -> Result<(), Error> {
     // As a part of the command's package, the client shares its build.
     let client = fs::read_to_string(process::root().join("tests/integration").join(CLIENT));
     let client = client.map_err(Error::io(format!("read {CLIENT}")))?;
-    write(
-        &checkout(revision)?.join("coordinator-cli").join(CLIENT),
-        &client,
-    )?;
+    write(&checkout(revision)?.join("coordinator-cli").join(CLIENT), &client)?;
     let old = build_command(revision, "debug")?;
-    let mut wakeups = cargo([
-        "xtask",
-        "test",
-        "--test",
-        "backends",
-        "wakeups::",
-        "--",
-        "--nocapture",
-    ]);
-    process::run(wakeups.env(
-        "COORDINATOR_TEST_OLD_CLIENT",
-        old.with_file_name("lease-client"),
-    ))?;
+    let mut wakeups =
+        cargo(["xtask", "test", "--test", "backends", "wakeups::", "--", "--nocapture"]);
+    process::run(wakeups.env("COORDINATOR_TEST_OLD_CLIENT", old.with_file_name("lease-client")))?;
     let mut test = cargo(["xtask", "test", "--slow", "optional_stores"]);
     process::run(test.env("COORDINATOR_TEST_OLD_CLI", old))
 }
@@ -53,14 +40,8 @@ fn test_beside(revision: &str) -> Result<(), Error> {
 pub(crate) fn build_command(revision: &str, profile: &str) -> Result<PathBuf, Error> {
     let directory = checkout(revision)?;
     let (target, mut build) = (directory.join("target"), cargo(["build", "--locked"]));
-    build.args([
-        "--package=coordinator-cli",
-        "--all-features",
-        "--target-dir",
-    ]);
-    build
-        .arg(&target)
-        .args((profile == "release").then_some("--release"));
+    build.args(["--package=coordinator-cli", "--all-features", "--target-dir"]);
+    build.arg(&target).args((profile == "release").then_some("--release"));
     process::run(build.current_dir(&directory))?;
     Ok(target.join(profile).join("coordinator"))
 }

@@ -45,9 +45,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         [flag] if flag == "--lints" => lints_only(),
         [flag, job] if flag == BACKGROUND => background_job(job),
         [flag, parts @ ..] if flag == "--full" => full::run(parts),
-        [argument, ..] => Err(Error::Usage(format!(
-            "unexpected argument `{argument}` for `ci`"
-        ))),
+        [argument, ..] => Err(Error::Usage(format!("unexpected argument `{argument}` for `ci`"))),
     }
 }
 
@@ -86,9 +84,7 @@ fn static_checks(steps: &mut Steps) {
     steps.step("Python and Node", || languages::if_available(|| Ok(())));
     steps.step("eslint", script_lints::eslint);
     steps.step("ruff", script_lints::ruff);
-    steps.step("bindings' scripts", || {
-        languages::if_available(bindings::lint_scripts)
-    });
+    steps.step("bindings' scripts", || languages::if_available(bindings::lint_scripts));
 }
 
 /// These have their own build directories, so they can run alongside tests that invoke cargo.
@@ -100,9 +96,7 @@ fn checks_outside_the_workspace(steps: &mut Steps) {
 
 fn run_programs(steps: &mut Steps, totals: &mut test::Totals) {
     let mut built = Vec::new();
-    steps.step("list the examples", || {
-        examples::build(&[]).map(|examples| built = examples)
-    });
+    steps.step("list the examples", || examples::build(&[]).map(|examples| built = examples));
     steps.step("list the libraries", released::list_libraries);
     steps.step("demo", || process::run(&mut demo::program()));
     steps.step("quick tests", || test::run_as_command(&[], totals));

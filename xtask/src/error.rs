@@ -72,16 +72,10 @@ impl fmt::Display for Error {
         match self {
             Self::Usage(text) | Self::Unexpected(text) | Self::Server(text) => f.write_str(text),
             Self::Io { operation, source } => write!(f, "cannot {operation}: {source}"),
-            Self::Failed {
-                program,
-                code: Some(code),
-            } => {
+            Self::Failed { program, code: Some(code) } => {
                 write!(f, "`{program}` failed with exit code {code}")
             }
-            Self::Failed {
-                program,
-                code: None,
-            } => write!(f, "`{program}` was killed by a signal"),
+            Self::Failed { program, code: None } => write!(f, "`{program}` was killed by a signal"),
             Self::TimedOut { program, limit } => {
                 write!(f, "`{program}` timed out after {limit:?} and was killed")
             }

@@ -60,11 +60,7 @@ pub(crate) fn run_each(examples: &[Artifact]) -> Result<(), Error> {
         failed.len(),
         skipped.len()
     );
-    if failed.is_empty() {
-        Ok(())
-    } else {
-        Err(Error::Unexpected(failed.join("; ")))
-    }
+    if failed.is_empty() { Ok(()) } else { Err(Error::Unexpected(failed.join("; "))) }
 }
 
 fn needed_by(example: &str) -> Option<Store> {
@@ -91,27 +87,18 @@ impl Stores {
 
 fn chosen(all: Vec<Artifact>, names: &[String]) -> Result<Vec<Artifact>, Error> {
     if names.is_empty() {
-        let found: Vec<_> = all
-            .into_iter()
-            .filter(|example| example.name != DEMO)
-            .collect();
+        let found: Vec<_> = all.into_iter().filter(|example| example.name != DEMO).collect();
         if found.is_empty() {
             return Err(Error::Unexpected("no examples found".to_owned()));
         }
         return Ok(found);
     }
-    if let Some(unknown) = names
-        .iter()
-        .find(|name| all.iter().all(|one| one.name != **name))
-    {
+    if let Some(unknown) = names.iter().find(|name| all.iter().all(|one| one.name != **name)) {
         let known: Vec<_> = all.iter().map(|example| example.name.as_str()).collect();
         return Err(Error::Usage(format!(
             "unknown example `{unknown}`; available examples: {}",
             known.join(", ")
         )));
     }
-    Ok(all
-        .into_iter()
-        .filter(|example| names.contains(&example.name))
-        .collect())
+    Ok(all.into_iter().filter(|example| names.contains(&example.name)).collect())
 }

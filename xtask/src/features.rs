@@ -41,9 +41,9 @@ pub(crate) fn run(mut arguments: &[String]) -> Result<(), Error> {
     match arguments {
         [] => check_documented(&checkout),
         [flag, crates @ ..] if flag == "--each" => each::check(&checkout, crates),
-        [argument, ..] => Err(Error::Usage(format!(
-            "unexpected argument `{argument}` for `features`"
-        ))),
+        [argument, ..] => {
+            Err(Error::Usage(format!("unexpected argument `{argument}` for `features`")))
+        }
     }
 }
 
@@ -56,9 +56,7 @@ fn check_documented(checkout: &Path) -> Result<(), Error> {
         let outcome = project.and_then(|it| process::run(&mut cargo(it.path(), "check")));
         (line, outcome)
     });
-    let inside = IN_THE_WORKSPACE
-        .iter()
-        .map(|it| run_cargo(checkout, it, None));
+    let inside = IN_THE_WORKSPACE.iter().map(|it| run_cargo(checkout, it, None));
     summarize(outside.chain(inside))
 }
 
@@ -75,22 +73,15 @@ pub(crate) fn start_a_project() -> Result<(), Error> {
     project.write_main(blocks(&readme, "rust,no_run").next().unwrap_or_default())?;
     process::run(&mut cargo(project.path(), "build"))?;
     let mut program = Command::new(target_dir().join("debug").join(project::NAME));
-    program
-        .current_dir(project.path())
-        .env_remove("DATABASE_URL");
+    program.current_dir(project.path()).env_remove("DATABASE_URL");
     process::run_until_it_prints(&mut program, LEADS, LIMIT)?;
 
-    let lines = [
-        WITHOUT_A_NETWORK_STORE[1],
-        "cargo add tokio -F macros,test-util",
-        "cargo add anyhow",
-    ];
+    let lines =
+        [WITHOUT_A_NETWORK_STORE[1], "cargo add tokio -F macros,test-util", "cargo add anyhow"];
     let project = Project::new(&root, &lines)?;
     let guide = read(&root.join("docs/testing-your-code.md"))?;
     let example = blocks(&guide, "rust").next().unwrap_or_default();
-    project.write_main(&format!(
-        "{example}\n#[test]\nfn failover() {{ main().unwrap() }}"
-    ))?;
+    project.write_main(&format!("{example}\n#[test]\nfn failover() {{ main().unwrap() }}"))?;
     process::run(&mut cargo(project.path(), "test"))
 }
 
@@ -104,9 +95,7 @@ fn documented_lines(checkout: &Path) -> Result<Vec<String>, Error> {
         lines.extend(dependency_lines(&read(&checkout.join(page))?).map(str::to_owned));
     }
     if lines.is_empty() {
-        return Err(Error::Unexpected(
-            "the manual has no dependency line".into(),
-        ));
+        return Err(Error::Unexpected("the manual has no dependency line".into()));
     }
     Ok(lines)
 }
@@ -133,10 +122,7 @@ fn summarize(checks: impl Iterator<Item = (String, Result<(), Error>)>) -> Resul
         println!("{count} sets of features compile");
         return Ok(());
     }
-    Err(Error::Unexpected(format!(
-        "these don't compile:\n  {}",
-        failures.join("\n  ")
-    )))
+    Err(Error::Unexpected(format!("these don't compile:\n  {}", failures.join("\n  "))))
 }
 
 fn run_cargo(

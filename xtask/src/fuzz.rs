@@ -38,9 +38,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
 pub(crate) fn cargo_for_fuzzing(subcommand: &str) -> Command {
     let mut command = cargo([subcommand, "--locked"]);
     command.args(MANIFEST).arg("--target-dir").arg(output());
-    command
-        .env("RUSTC_WRAPPER", process::xtask())
-        .env(AS_RUSTC, "1");
+    command.env("RUSTC_WRAPPER", process::xtask()).env(AS_RUSTC, "1");
     command
 }
 
@@ -94,9 +92,7 @@ fn fuzz(target: &str, seconds: u32) -> Result<(), Error> {
     fuzzer.current_dir(&directory).args(LIMITS);
     fuzzer.arg(format!("-max_total_time={seconds}"));
     fuzzer.args(["-print_final_stats=1", "-print_funcs=0", "corpus"]);
-    fuzzer
-        .env("FUZZ_TARGET", target)
-        .env("FUZZ_SEEDS", "corpus");
+    fuzzer.env("FUZZ_TARGET", target).env("FUZZ_SEEDS", "corpus");
     println!("fuzzing {target} for {seconds} s");
     process::run_silently(&mut fuzzer).inspect_err(|_| {
         let (program, directory) = (program.display(), directory.display());
@@ -122,10 +118,7 @@ mod tests {
         let arguments = words("--seconds 5 urls");
         assert_eq!(parse(&arguments).unwrap(), (vec!["urls"], 5));
         for text in ["url", "--seconds", "--seconds 0", "--seconds 1m"] {
-            assert!(
-                matches!(parse(&words(text)), Err(Error::Usage(_))),
-                "{text}"
-            );
+            assert!(matches!(parse(&words(text)), Err(Error::Usage(_))), "{text}");
         }
     }
 

@@ -33,9 +33,9 @@ pub(crate) fn run(mut arguments: &[String]) -> Result<(), Error> {
     match arguments {
         [] => resolution::check(&outside),
         [flag, names @ ..] if flag == "--run" => run::hosts(&outside, names),
-        [argument, ..] => Err(Error::Usage(format!(
-            "unexpected argument `{argument}` for `hosts`"
-        ))),
+        [argument, ..] => {
+            Err(Error::Usage(format!("unexpected argument `{argument}` for `hosts`")))
+        }
     }
 }
 
@@ -54,11 +54,7 @@ impl Outside {
         let entries = fs::read_dir(&source).map_err(Error::io(format!("list {HOSTS}")))?;
         let projects = entries.flatten().filter(|it| it.path().is_dir());
         let names = projects.map(|it| it.file_name().to_string_lossy().into_owned());
-        let mut outside = Self {
-            folder: Folder::new(None)?,
-            checkout,
-            hosts: names.collect(),
-        };
+        let mut outside = Self { folder: Folder::new(None)?, checkout, hosts: names.collect() };
         outside.hosts.sort();
         let mut copy = Command::new("cp");
         output(copy.arg("-R").arg(source.join(".")).arg(outside.path("")))?;

@@ -2,11 +2,7 @@
 //!
 //! This crate has no external dependencies, so that `cargo xtask test` starts quickly in a fresh
 //! clone.
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "this is a command-line tool"
-)]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "this is a command-line tool")]
 
 mod artifacts;
 mod audit;
@@ -216,9 +212,7 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
         return fuzz::rustc(&arguments);
     }
     if arguments.is_empty() {
-        return Err(Error::Usage(
-            "missing command; see `cargo xtask help`".to_owned(),
-        ));
+        return Err(Error::Usage("missing command; see `cargo xtask help`".to_owned()));
     }
     let command = arguments.remove(0);
     match command.as_str() {
@@ -255,8 +249,8 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
             print!("{HELP}");
             Ok(())
         }
-        unknown => Err(Error::Usage(format!(
-            "unknown command `{unknown}`; see `cargo xtask help`"
-        ))),
+        unknown => {
+            Err(Error::Usage(format!("unknown command `{unknown}`; see `cargo xtask help`")))
+        }
     }
 }

@@ -47,9 +47,7 @@ impl Options {
                 "--tree" => options.tree_only = true,
                 name if !name.starts_with('-') => options.names.push(name.to_owned()),
                 unknown => {
-                    return Err(usage(&format!(
-                        "unexpected argument `{unknown}` for `mutants`"
-                    )));
+                    return Err(usage(&format!("unexpected argument `{unknown}` for `mutants`")));
                 }
             }
         }
@@ -98,10 +96,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         let started = Instant::now();
         let verdict = search(&program, number, &mutant, seeds);
         let took = started.elapsed().as_secs_f64();
-        let outcome = verdict.failure(&mutant).map_or_else(
-            || "caught".to_owned(),
-            |failure| format!("FAILED: {failure}"),
-        );
+        let outcome = verdict
+            .failure(&mutant)
+            .map_or_else(|| "caught".to_owned(), |failure| format!("FAILED: {failure}"));
         println!("{number:>3} {} {took:.1} s: {outcome}", mutant.name);
         verdict
     });
@@ -195,9 +192,7 @@ mod tests {
         let mut rules = BTreeMap::new();
         let mut present = None;
         for line in text.lines() {
-            if let Some((id, _)) = line
-                .strip_prefix("- **")
-                .and_then(|rest| rest.split_once(" — "))
+            if let Some((id, _)) = line.strip_prefix("- **").and_then(|rest| rest.split_once(" — "))
             {
                 present = Some(id.to_owned());
                 rules.insert(id.to_owned(), false);
@@ -228,14 +223,8 @@ mod tests {
         let exempt = |rule: &str| list::EXEMPTIONS.iter().any(|(id, _)| *id == rule);
         for (rule, forbids) in &rules {
             let (has, exempt) = (broken.contains(rule.as_str()), exempt(rule));
-            assert!(
-                !(has && exempt),
-                "{rule} has both a mutant and an exemption"
-            );
-            assert!(
-                !forbids || has || exempt,
-                "{rule} needs a mutant or an exemption"
-            );
+            assert!(!(has && exempt), "{rule} has both a mutant and an exemption");
+            assert!(!forbids || has || exempt, "{rule} needs a mutant or an exemption");
         }
     }
 
@@ -245,11 +234,8 @@ mod tests {
             let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
             Options::parse(&words)
         };
-        let expected = Options {
-            names: vec!["no-margin".to_owned()],
-            seeds: Some(20),
-            ..Options::default()
-        };
+        let expected =
+            Options { names: vec!["no-margin".to_owned()], seeds: Some(20), ..Options::default() };
         assert_eq!(options("no-margin --seeds 20").unwrap(), expected);
         assert!(options("--seeds many").is_err());
         assert!(options("--write no-margin").is_err());

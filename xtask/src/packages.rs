@@ -55,16 +55,10 @@ fn package() -> Command {
 pub(crate) fn snapshot() -> Result<PathBuf, Error> {
     // Reuse the same path because cargo keeps a cache per repository.
     let repository = process::target_dir().join("snapshot.git");
-    process::run(
-        Command::new("git")
-            .args(["init", "--quiet", "--bare"])
-            .arg(&repository),
-    )?;
+    process::run(Command::new("git").args(["init", "--quiet", "--bare"]).arg(&repository))?;
     let git = |arguments: &[&str]| {
         let mut git = Command::new("git");
-        git.current_dir(process::root())
-            .env("GIT_DIR", &repository)
-            .env("GIT_WORK_TREE", ".");
+        git.current_dir(process::root()).env("GIT_DIR", &repository).env("GIT_WORK_TREE", ".");
         git.args(["-c", "user.name=xtask", "-c", "user.email="]);
         process::run(git.args(arguments))
     };
@@ -89,10 +83,7 @@ pub(crate) fn write_readme_project(project: &Path, git: &str) -> Result<(), Erro
     let dependencies = dependencies.replace("\"…\"", git);
     // The empty table keeps the crate out of any enclosing workspace.
     let package = "[workspace]\n[package]\nname = \"readme\"\nedition = \"2024\"\n";
-    write(
-        &project.join("Cargo.toml"),
-        &format!("{package}{dependencies}"),
-    )?;
+    write(&project.join("Cargo.toml"), &format!("{package}{dependencies}"))?;
     let programs = blocks(&readme, "rust,no_run").filter(|code| code.contains("fn main"));
     for (number, code) in programs.enumerate() {
         write(&project.join(format!("src/bin/readme_{number}.rs")), code)?;
@@ -186,29 +177,18 @@ fn enable(features: BTreeSet<&str>) -> String {
 fn unpack(name: &str, outside: &Path) -> Result<String, Error> {
     let package = format!("{name}-{}", env!("CARGO_PKG_VERSION"));
     let archive = process::target_dir().join(format!("package/{package}.crate"));
-    process::run(
-        Command::new("tar")
-            .current_dir(outside)
-            .arg("-xmzf")
-            .arg(archive),
-    )?;
+    process::run(Command::new("tar").current_dir(outside).arg("-xmzf").arg(archive))?;
     let unpacked = outside.join(package);
     for file in ["README.md", "LICENSE-MIT", "LICENSE-APACHE"] {
         fs::read(unpacked.join(file))
             .map_err(Error::io(format!("find {file} in the package {name}")))?;
     }
-    Ok(format!(
-        "--config=patch.crates-io.{name}.path='{}'",
-        unpacked.display()
-    ))
+    Ok(format!("--config=patch.crates-io.{name}.path='{}'", unpacked.display()))
 }
 
 /// Gives a crate the workspace's versions of all dependencies.
 fn copy_lock_file(project: &Path) -> Result<(), Error> {
-    let copied = fs::copy(
-        process::root().join("Cargo.lock"),
-        project.join("Cargo.lock"),
-    );
+    let copied = fs::copy(process::root().join("Cargo.lock"), project.join("Cargo.lock"));
     copied.map(drop).map_err(Error::io("copy Cargo.lock"))
 }
 

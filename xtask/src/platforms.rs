@@ -20,12 +20,7 @@ type Part = (&'static str, fn(&mut Steps));
 
 const NATIVE: Part = ("native", native);
 /// The others need a Linux host.
-const PARTS: [Part; 4] = [
-    NATIVE,
-    ("macos", macos),
-    ("windows", windows),
-    ("arm64", arm64),
-];
+const PARTS: [Part; 4] = [NATIVE, ("macos", macos), ("windows", windows), ("arm64", arm64)];
 
 /// Runs the named parts, or all that this host supports.
 pub(crate) fn run(names: &[String]) -> Result<(), Error> {

@@ -56,9 +56,7 @@ pub(crate) fn run(command: &mut Command) -> Result<(), Error> {
 /// Like [`run`], but prints `shown` instead of the command line.
 pub(crate) fn run_as(shown: &str, command: &mut Command) -> Result<(), Error> {
     println!("$ {shown}");
-    let status = command
-        .status()
-        .map_err(Error::io(format!("start `{shown}`")))?;
+    let status = command.status().map_err(Error::io(format!("start `{shown}`")))?;
     if status.success() {
         return Ok(());
     }
@@ -74,11 +72,8 @@ pub(crate) fn output(command: &mut Command) -> Result<String, Error> {
 }
 
 /// The simulation and model packages. They are built together to share dependencies.
-pub(crate) const CHECKERS: [&str; 3] = [
-    "coordinator-sim",
-    "coordinator-clockless-sim",
-    "coordinator-models",
-];
+pub(crate) const CHECKERS: [&str; 3] =
+    ["coordinator-sim", "coordinator-clockless-sim", "coordinator-models"];
 
 /// Builds `packages` in release mode, and runs the program `name`, which reports its own errors.
 pub(crate) fn run_release(
@@ -138,9 +133,7 @@ pub(crate) fn read_lines(
             each(&String::from_utf8_lossy(&bytes));
         }
     }
-    child
-        .wait()
-        .map_err(Error::io(format!("wait for `{}`", line(command))))
+    child.wait().map_err(Error::io(format!("wait for `{}`", line(command))))
 }
 
 fn read_line(
@@ -201,9 +194,7 @@ pub(crate) fn run_until_it_prints(
 
 fn end(child: &mut Child, command: &Command) -> Result<(), Error> {
     let ended = child.kill().and_then(|()| child.wait());
-    ended
-        .map(drop)
-        .map_err(Error::io(format!("kill `{}`", line(command))))
+    ended.map(drop).map_err(Error::io(format!("kill `{}`", line(command))))
 }
 
 fn spawn(command: &mut Command) -> Result<Child, Error> {

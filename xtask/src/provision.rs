@@ -178,11 +178,7 @@ impl Servers {
             eprintln!("{}", running.describe());
             // Tests aren't allowed to skip a component that is available. In CI, all components are
             // required.
-            let must = if in_ci() {
-                server.parts(extras).to_vec()
-            } else {
-                running.parts()
-            };
+            let must = if in_ci() { server.parts(extras).to_vec() } else { running.parts() };
             servers.required.extend(must);
             servers.running.push(running);
         }
@@ -195,11 +191,8 @@ impl Servers {
     }
 
     fn env_vars(&self) -> Vec<(&'static str, OsString)> {
-        let mut env_vars: Vec<_> = self
-            .running
-            .iter()
-            .flat_map(|running| running.env_vars())
-            .collect();
+        let mut env_vars: Vec<_> =
+            self.running.iter().flat_map(|running| running.env_vars()).collect();
         env_vars.extend(self.kubernetes.iter().map(|it| (KUBERNETES_BIN, it.into())));
         // Don't override a value that the user has set. Tests only print their skips to stdout if
         // the variable exists, so set it even if the list is empty.
@@ -221,9 +214,7 @@ fn is_needed(packages: &[&str], arguments: &[String]) -> bool {
     if ours.contains(&"--no-run") || ours.contains(&"--help") {
         return false;
     }
-    let named: Vec<&str> = (0..ours.len())
-        .filter_map(|at| package(&ours, at))
-        .collect();
+    let named: Vec<&str> = (0..ours.len()).filter_map(|at| package(&ours, at)).collect();
     // A glob pattern may match any of the packages.
     let matches = |name: &&str| packages.contains(name) || name.contains(['*', '?', '[']);
     named.is_empty() || named.iter().any(matches)

@@ -7,9 +7,7 @@ use crate::{mutants, platforms, sim, soak};
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     if let Some(argument) = arguments.first() {
-        return Err(Error::Usage(format!(
-            "unexpected argument `{argument}` for `release-check`"
-        )));
+        return Err(Error::Usage(format!("unexpected argument `{argument}` for `release-check`")));
     }
     let mut steps = Steps::default();
     steps.step("tests", tests);
@@ -19,9 +17,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     });
     steps.step("other platforms", || platforms::run(&[]));
     steps.step("simulation", || sim::run(&["--minutes", "60"]));
-    steps.step("clockless simulation", || {
-        sim::run(&[sim::CLOCKLESS, "--seeds", "100000"])
-    });
+    steps.step("clockless simulation", || sim::run(&[sim::CLOCKLESS, "--seeds", "100000"]));
     steps.step("mutants", || mutants::run(&[]));
     steps.step("soak on Postgres", || soak::run(&["--backend", "postgres"]));
     steps.step("soak on Redis", || soak::run(&["--backend", "redis"]));

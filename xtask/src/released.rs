@@ -84,15 +84,8 @@ pub(crate) fn run(programs: &[Artifact], outside: &Path) -> Result<(), Error> {
         }
     }
     let skipped = programs.len() - passed - failed.len();
-    println!(
-        "released programs: {passed} passed, {} failed, {skipped} skipped",
-        failed.len()
-    );
-    if failed.is_empty() {
-        Ok(())
-    } else {
-        Err(Error::Unexpected(failed.join("; ")))
-    }
+    println!("released programs: {passed} passed, {} failed, {skipped} skipped", failed.len());
+    if failed.is_empty() { Ok(()) } else { Err(Error::Unexpected(failed.join("; "))) }
 }
 
 /// Writes the new executables to disk. They total over a gigabyte, and while the kernel writes them
@@ -114,9 +107,7 @@ fn concurrently(runs: impl Iterator<Item = Run>, outside: &Path) -> Vec<Result<(
     thread::scope(|scope| {
         let threads: Vec<_> = runs.map(|run| scope.spawn(|| run.check(outside))).collect();
         let results = threads.into_iter().map(thread::ScopedJoinHandle::join);
-        results
-            .map(|result| result.unwrap_or_else(|cause| panic::resume_unwind(cause)))
-            .collect()
+        results.map(|result| result.unwrap_or_else(|cause| panic::resume_unwind(cause))).collect()
     })
 }
 
@@ -135,11 +126,7 @@ impl Stores {
             Err(error) if env::var_os("CI").is_some() => return Err(error.into()),
             Err(_) => None,
         };
-        Ok(Self {
-            postgres,
-            redis: Servers::if_available(Store::Redis)?,
-            for_service,
-        })
+        Ok(Self { postgres, redis: Servers::if_available(Store::Redis)?, for_service })
     }
 
     fn url(&self, store: Store) -> Option<OsString> {
@@ -203,11 +190,7 @@ impl Run {
             }
             _ => Expected::Success,
         };
-        Some(Self {
-            name: program.name.clone(),
-            command,
-            expected,
-        })
+        Some(Self { name: program.name.clone(), command, expected })
     }
 
     /// Runs the program, and prints its output only if it fails.
@@ -233,10 +216,7 @@ impl Run {
 fn keeps_running(command: &mut Command) -> Result<(), Error> {
     match process::run_for(command, LIMIT / 20) {
         Err(Error::TimedOut { .. }) => Ok(()),
-        Ok(()) => Err(Error::Unexpected(format!(
-            "`{}` exited",
-            process::line(command)
-        ))),
+        Ok(()) => Err(Error::Unexpected(format!("`{}` exited", process::line(command)))),
         failed => failed,
     }
 }

@@ -66,11 +66,7 @@ impl Steps {
                 failed.push(name);
             }
         }
-        if failed.is_empty() {
-            Ok(())
-        } else {
-            Err(Error::Steps(failed))
-        }
+        if failed.is_empty() { Ok(()) } else { Err(Error::Steps(failed)) }
     }
 }
 
@@ -101,28 +97,16 @@ pub(crate) fn seconds(duration: Duration) -> String {
 pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
-        cells
-            .map(|cell| cell.chars().count())
-            .chain([head[column].chars().count()])
-            .max()
+        cells.map(|cell| cell.chars().count()).chain([head[column].chars().count()]).max()
     };
-    let widths: Vec<usize> = (0..head.len())
-        .map(|column| width(column).unwrap_or(0))
-        .collect();
+    let widths: Vec<usize> = (0..head.len()).map(|column| width(column).unwrap_or(0)).collect();
     let line = |cells: &[String]| {
         let cells = cells.iter().zip(&widths);
-        let cells: Vec<_> = cells
-            .map(|(cell, width)| format!("{cell:<width$}"))
-            .collect();
+        let cells: Vec<_> = cells.map(|(cell, width)| format!("{cell:<width$}")).collect();
         format!("| {} |\n", cells.join(" | "))
     };
     let mut table = line(&head.iter().map(|&cell| cell.to_owned()).collect::<Vec<_>>());
-    table.push_str(&line(
-        &widths
-            .iter()
-            .map(|&width| "-".repeat(width))
-            .collect::<Vec<_>>(),
-    ));
+    table.push_str(&line(&widths.iter().map(|&width| "-".repeat(width)).collect::<Vec<_>>()));
     for row in rows {
         table.push_str(&line(row));
     }

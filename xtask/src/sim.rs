@@ -11,10 +11,6 @@ pub(crate) const CLOCKLESS: &str = "--clockless";
 pub(crate) fn run(arguments: &[impl AsRef<OsStr>]) -> Result<(), Error> {
     let (flags, arguments): (Vec<_>, Vec<_>) =
         arguments.iter().partition(|it| it.as_ref() == CLOCKLESS);
-    let program = if flags.is_empty() {
-        "sim"
-    } else {
-        "clockless-sim"
-    };
+    let program = if flags.is_empty() { "sim" } else { "clockless-sim" };
     process::run_release(program, &process::CHECKERS, &arguments)
 }

@@ -6,9 +6,5 @@ use crate::error::Error;
 use crate::process;
 
 pub(crate) fn run(arguments: &[impl AsRef<OsStr>]) -> Result<(), Error> {
-    process::run_release(
-        "soak",
-        &["coordinator-soak", "coordinator-integration"],
-        arguments,
-    )
+    process::run_release("soak", &["coordinator-soak", "coordinator-integration"], arguments)
 }

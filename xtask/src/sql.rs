@@ -59,15 +59,9 @@ impl Plan {
         if self.files.is_empty() {
             return format!("no changes since migration {}", self.version - 1);
         }
-        let files = self
-            .files
-            .iter()
-            .map(|file| format!("\n  sql/{}", file.path));
+        let files = self.files.iter().map(|file| format!("\n  sql/{}", file.path));
         let files = files.collect::<Vec<_>>().concat();
-        format!(
-            "migration {} is up to date, and unreleased:{files}",
-            self.version
-        )
+        format!("migration {} is up to date, and unreleased:{files}", self.version)
     }
 }
 
@@ -133,10 +127,8 @@ impl Sources {
                 "sql/{name} is not a released migration or the next one; move its files to sql/{version:04}"
             ));
         }
-        let (generated, hand_written): (Vec<_>, Vec<_>) = self
-            .migration(version)?
-            .into_iter()
-            .partition(|file| file.path.ends_with(GENERATED));
+        let (generated, hand_written): (Vec<_>, Vec<_>) =
+            self.migration(version)?.into_iter().partition(|file| file.path.ends_with(GENERATED));
         let current = self.files("current")?;
         let files = migration::generate(version, &steps.concat(), &current, &hand_written)?;
         mistakes::check(&current, &hand_written)?;
@@ -145,27 +137,17 @@ impl Sources {
         }
 
         let mut stale: BTreeMap<_, _> = generated.into_iter().map(|it| (it.path, None)).collect();
-        stale.extend(
-            files
-                .iter()
-                .map(|it| (it.path.clone(), Some(it.text.clone()))),
-        );
+        stale.extend(files.iter().map(|it| (it.path.clone(), Some(it.text.clone()))));
         stale.insert(STEPS.to_owned(), Some(steps_module(&steps)));
         stale
             .retain(|path, text| text.is_none() || self.read(path).ok().map(|it| it.text) != *text);
-        Ok(Plan {
-            version,
-            files,
-            stale,
-        })
+        Ok(Plan { version, files, stale })
     }
 
     /// Reads the released migrations, and fails if any has changed.
     fn released(&self) -> Result<Vec<Vec<File>>, String> {
         let list = self.read(RELEASED)?.text;
-        let records = list
-            .lines()
-            .filter(|it| !it.is_empty() && !it.starts_with('#'));
+        let records = list.lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
         let verified = |(version, recorded): (usize, &str)| {
             let files = self.migration(version)?;
             if record(version, &files) == recorded {
@@ -183,10 +165,7 @@ impl Sources {
     fn migration(&self, version: usize) -> Result<Vec<File>, String> {
         let mut files = self.files(&format!("{version:04}"))?;
         let is_numbered = |file: &File| {
-            matches!(
-                file.path.as_bytes()[4..],
-                [b'/', b'0'..=b'9', b'0'..=b'9', b'_', ..]
-            )
+            matches!(file.path.as_bytes()[4..], [b'/', b'0'..=b'9', b'0'..=b'9', b'_', ..])
         };
         if let Some(File { path, .. }) = files.iter().find(|file| !is_numbered(file)) {
             return Err(format!(
@@ -233,14 +212,10 @@ impl Sources {
 /// Returns a migration's line in [`RELEASED`]. The checksum is FNV-1a, which is enough to detect
 /// accidents.
 fn record(version: usize, files: &[File]) -> String {
-    let parts = files
-        .iter()
-        .flat_map(|it| [&*it.path, "\0", &*it.text, "\0"]);
-    let checksum = parts
-        .flat_map(str::bytes)
-        .fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
+    let parts = files.iter().flat_map(|it| [&*it.path, "\0", &*it.text, "\0"]);
+    let checksum = parts.flat_map(str::bytes).fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
     format!("{version:04} {checksum:016x}")
 }
 

@@ -188,14 +188,6 @@ fn cores() -> usize {
 }
 
 fn has_own_output(arguments: &[String]) -> bool {
-    let own = [
-        SHOW_OUTPUT,
-        "--nocapture",
-        "--no-capture",
-        "--list",
-        "--no-run",
-    ];
-    arguments
-        .iter()
-        .any(|argument| own.contains(&argument.as_str()))
+    let own = [SHOW_OUTPUT, "--nocapture", "--no-capture", "--list", "--no-run"];
+    arguments.iter().any(|argument| own.contains(&argument.as_str()))
 }

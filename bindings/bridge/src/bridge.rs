@@ -43,15 +43,10 @@ impl Bridge {
     /// host must respond to it by calling [`Self::take_events`].
     pub fn new(wake: impl Fn() + Send + 'static) -> Result<Self, Error> {
         let failed = |error: io::Error| {
-            Error::new(
-                Kind::Unavailable,
-                format!("cannot start the node's thread: {error}"),
-            )
+            Error::new(Kind::Unavailable, format!("cannot start the node's thread: {error}"))
         };
-        let runtime = runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(failed)?;
+        let runtime =
+            runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let inner = Arc::new(Inner {
             session: Arc::new(Session::new(Events::new(Box::new(wake)), &runtime)),
             stopping: CancellationToken::new(),
@@ -62,14 +57,9 @@ impl Bridge {
         crate::sqlite_locks::install();
         fork::register(&inner.session.watchdog);
         let shared = inner.clone();
-        let thread = thread::Builder::new()
-            .name("coordinator".into())
-            .stack_size(STACK_SIZE);
+        let thread = thread::Builder::new().name("coordinator".into()).stack_size(STACK_SIZE);
         *lock(&inner.thread) = Some(thread.spawn(move || shared.run(runtime)).map_err(failed)?);
-        Ok(Self {
-            process: process::id(),
-            inner,
-        })
+        Ok(Self { process: process::id(), inner })
     }
 
     /// Checks an operation's types and cron expression without a node, so that the host can report
@@ -115,14 +105,7 @@ impl Bridge {
 
     /// Returns a lease's fencing token, after checking the lease against the clock.
     pub fn token(&self, lease: Handle) -> Result<u64, Error> {
-        Ok(self
-            .inner()?
-            .session
-            .leases
-            .get(lease)?
-            .lease()?
-            .token
-            .get())
+        Ok(self.inner()?.session.leases.get(lease)?.lease()?.token.get())
     }
 
     /// Returns the queued events, if any. This call also proves that the host is responsive, so

@@ -17,10 +17,7 @@ pub(crate) struct Callbacks {
 
 impl Callbacks {
     pub(crate) fn new(events: Arc<Events>) -> Self {
-        Self {
-            events,
-            pending: Table::default(),
-        }
+        Self { events, pending: Table::default() }
     }
 
     /// `expected` describes `T` to a user whose callback returns something else.

@@ -77,11 +77,8 @@ impl Connection {
         };
         let mut first = start();
         // A mistake in the URL or a setting is found before the first wait.
-        let started = if is_background {
-            (&mut first).now_or_never()
-        } else {
-            Some((&mut first).await)
-        };
+        let started =
+            if is_background { (&mut first).now_or_never() } else { Some((&mut first).await) };
         if let Some(node) = started {
             self.state.send_replace(State::Connected(node?));
         } else {
@@ -103,10 +100,7 @@ impl Connection {
                     Ok(node) => return drop(self.state.send_replace(State::Connected(node))),
                     Err(error) => error.message,
                 };
-                match self
-                    .state
-                    .send_replace(State::Connecting(Some(message.clone())))
-                {
+                match self.state.send_replace(State::Connecting(Some(message.clone()))) {
                     State::Connecting(Some(old)) if old == message => {}
                     _ => warn!("cannot join the group yet, and will keep trying: {message}"),
                 }
@@ -148,8 +142,7 @@ impl Connection {
     /// Like [`Self::now`], but waits for the first attempt to end.
     pub(crate) async fn soon(&self) -> Result<Node, Error> {
         let _turn = self.queue.lock().await;
-        self.until(|it| !matches!(it, State::Connecting(None)))
-            .await;
+        self.until(|it| !matches!(it, State::Connecting(None))).await;
         self.now()
     }
 

@@ -39,11 +39,7 @@ pub(crate) enum Kind {
 
 impl Error {
     pub(crate) fn new(kind: Kind, message: impl fmt::Display) -> Self {
-        Self {
-            kind,
-            message: message.to_string(),
-            cause: None,
-        }
+        Self { kind, message: message.to_string(), cause: None }
     }
 
     pub(crate) fn is_loss(&self, cause: LostCause) -> bool {
@@ -72,10 +68,7 @@ impl std::error::Error for Error {}
 
 impl From<Lost> for Error {
     fn from(lost: Lost) -> Self {
-        Self {
-            cause: Some(lost.cause.to_string()),
-            ..Self::new(Kind::LeaseLost, lost)
-        }
+        Self { cause: Some(lost.cause.to_string()), ..Self::new(Kind::LeaseLost, lost) }
     }
 }
 

@@ -29,9 +29,8 @@ impl EventTables {
         })?;
         let table = self.get(node, request.table, request.column)?;
         let bound = held.until_drain(table.wait_for_rows(after)).await?;
-        let bound = bound
-            .transpose()
-            .map_err(|error| Error::new(Kind::Invalid, with_causes(&error)))?;
+        let bound =
+            bound.transpose().map_err(|error| Error::new(Kind::Invalid, with_causes(&error)))?;
         Ok(bound.map(|id| id.to_string()))
     }
 

@@ -77,11 +77,7 @@ struct Queue {
 
 impl Events {
     pub(crate) fn new(wake: Wake) -> Self {
-        Self(Mutex::new(Queue {
-            events: Vec::new(),
-            wake: Some(wake),
-            is_signaled: false,
-        }))
+        Self(Mutex::new(Queue { events: Vec::new(), wake: Some(wake), is_signaled: false }))
     }
 
     pub(crate) fn push(&self, notice: &Notice) {

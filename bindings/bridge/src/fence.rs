@@ -38,11 +38,7 @@ pub(crate) struct Statement {
 
 impl Statement {
     fn plain(sql: &str, is_query: bool) -> Self {
-        Self {
-            sql: sql.to_owned(),
-            parameters: Vec::new(),
-            is_query,
-        }
+        Self { sql: sql.to_owned(), parameters: Vec::new(), is_query }
     }
 }
 

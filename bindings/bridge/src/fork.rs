@@ -34,11 +34,7 @@ pub fn prepare_fork() -> ForkGuard {
         watchdog.suspend_for_fork();
     }
     // Lock this last, because the threads may log before they are suspended.
-    ForkGuard {
-        log_sinks: lock(&logs::SINKS),
-        watchdogs,
-        _sqlite: sqlite,
-    }
+    ForkGuard { log_sinks: lock(&logs::SINKS), watchdogs, _sqlite: sqlite }
 }
 
 impl ForkGuard {

@@ -29,11 +29,7 @@ pub(crate) struct Freezes {
 
 impl Freezes {
     pub(crate) fn new(leases: Arc<Leases>) -> Self {
-        Self {
-            leases,
-            last_tick: SystemTime::now(),
-            thawed: None,
-        }
+        Self { leases, last_tick: SystemTime::now(), thawed: None }
     }
 
     /// Records that the process is running.

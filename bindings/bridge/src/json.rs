@@ -47,10 +47,7 @@ fn node_health(health: &Health, stuck: &[String]) -> Value {
         MembershipHealth::Joining { .. } => "joining",
         MembershipHealth::Left => "left",
     };
-    let failed = health
-        .failures
-        .iter()
-        .map(|it| json!({"name": it.name, "error": it.error}));
+    let failed = health.failures.iter().map(|it| json!({"name": it.name, "error": it.error}));
     let failing = health.failing.iter().map(|it| {
         let name = match &it.item {
             Some(item) => format!("items/{}/{item}", it.keyspace),
@@ -111,10 +108,7 @@ pub(crate) fn incoming(incoming: Incoming<Bytes>) -> (Value, Bytes) {
         Incoming::Message(message) => {
             let origin = message.origin.as_str();
             let cursor = message.cursor.as_ref().map(Cursor::as_str);
-            (
-                json!({"type": "message", "origin": origin, "cursor": cursor}),
-                message.payload,
-            )
+            (json!({"type": "message", "origin": origin, "cursor": cursor}), message.payload)
         }
         Incoming::Gap(it) => gap(&it.cause.to_string(), it.origin, it.missing),
         // Raw payloads always decode, so the frame itself is unreadable.

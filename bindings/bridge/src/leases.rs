@@ -71,12 +71,7 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub(crate) fn new(events: Arc<Events>) -> Self {
-        Self {
-            events,
-            held: Table::default(),
-            work: Table::default(),
-            defaults: Mutex::default(),
-        }
+        Self { events, held: Table::default(), work: Table::default(), defaults: Mutex::default() }
     }
 
     fn defaults(&self) -> Defaults {
@@ -86,9 +81,7 @@ impl Leases {
     pub(crate) fn configure(&self, options: &Connect) {
         let mut it = lock(&self.defaults);
         it.ttl = options.ttl.map_or(it.ttl, Duration::from);
-        it.drain_timeout = options
-            .drain_timeout
-            .map_or(it.drain_timeout, Duration::from);
+        it.drain_timeout = options.drain_timeout.map_or(it.drain_timeout, Duration::from);
         it.abandon_after = options.abandon_after.map(Duration::from);
     }
 
@@ -100,9 +93,7 @@ impl Leases {
             drain_timeout: defaults.drain_timeout,
             finish_timeout: Duration::ZERO,
             timeout: None,
-            abandon_after: stall_limit
-                .map(|_| Duration::ZERO)
-                .or(defaults.abandon_after),
+            abandon_after: stall_limit.map(|_| Duration::ZERO).or(defaults.abandon_after),
             is_handle: false,
             canceled: CancellationToken::new(),
             stopping: CancellationToken::new(),

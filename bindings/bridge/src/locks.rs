@@ -44,17 +44,11 @@ async fn wait(session: &Session, options: &Acquire) -> Result<Option<Guard>, Err
     if !options.wait || limit == Some(Duration::ZERO) {
         let guard = request(&session.connection.soon().await?, options, false).await?;
         let is_error = guard.is_none() && options.wait;
-        return if is_error {
-            Err(timed_out(session, options))
-        } else {
-            Ok(guard)
-        };
+        return if is_error { Err(timed_out(session, options)) } else { Ok(guard) };
     }
     let acquire = async {
         let node = session.connection.eventually().await?;
-        let blocked = session
-            .fenced
-            .self_blockage(&node, &options.name, lock_names(options));
+        let blocked = session.fenced.self_blockage(&node, &options.name, lock_names(options));
         tokio::select! {
             biased;
             guard = request(&node, options, true) => Ok(guard?),
@@ -92,10 +86,7 @@ fn timed_out(session: &Session, options: &Acquire) -> Error {
         Err(error) => Some(error.message),
     };
     let reason = reason.map_or(String::new(), |it| format!("; {it}"));
-    let limit = options
-        .timeout
-        .map(Duration::from)
-        .filter(|it| !it.is_zero());
+    let limit = options.timeout.map(Duration::from).filter(|it| !it.is_zero());
     let after = limit.map_or(String::new(), |limit| format!(" after {limit:?}"));
     let message = format!("timed out{after} waiting for `{}`{reason}", options.name);
     Error::new(Kind::Timeout, message)
@@ -109,11 +100,7 @@ async fn request(
     macro_rules! acquire {
         ($lock:expr) => {{
             let lock = $lock;
-            if wait {
-                Some(lock.acquire().await?)
-            } else {
-                lock.try_acquire().await?
-            }
+            if wait { Some(lock.acquire().await?) } else { lock.try_acquire().await? }
         }};
     }
     let config_of = |name: &String| configure!(LockConfig::new(name), options, ttl, stall_limit; survive_restarts);

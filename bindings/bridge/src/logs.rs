@@ -31,12 +31,7 @@ pub(crate) fn attach(events: Arc<Events>, level: Level, freezes: Freezes) {
         tracing::subscriber::set_global_default(Forwarder).ok();
     });
     let thread = thread::current().id();
-    lock(&SINKS).push(Sink {
-        thread,
-        level,
-        events,
-        freezes,
-    });
+    lock(&SINKS).push(Sink { thread, level, events, freezes });
 }
 
 pub(crate) fn detach() {
@@ -55,9 +50,7 @@ fn queue_for(level: Level) -> Option<Arc<Events>> {
 /// Logs from helper threads, such as SQLite's, go to the oldest bridge.
 fn with_sink<T>(action: impl FnOnce(&mut Sink) -> T) -> Option<T> {
     let mut sinks = lock(&SINKS);
-    let own = sinks
-        .iter()
-        .position(|it| it.thread == thread::current().id());
+    let own = sinks.iter().position(|it| it.thread == thread::current().id());
     sinks.get_mut(own.unwrap_or(0)).map(action)
 }
 

@@ -30,9 +30,5 @@ pub(crate) fn connect(options: &Connect) -> Option<Backend> {
     let store = store(&options.url)?;
     let link = format!("connection-{}", new_handle());
     let url = options.replaced_url.as_ref().unwrap_or(&options.url);
-    Some(if is_durable(url) {
-        store.connect_durable(link)
-    } else {
-        store.connect(link)
-    })
+    Some(if is_durable(url) { store.connect_durable(link) } else { store.connect(link) })
 }

@@ -11,9 +11,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, Prometheu
 
 use crate::error::{Error, Kind};
 
-const BUCKETS: [f64; 10] = [
-    0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10.0, 60.0, 600.0, 3600.0,
-];
+const BUCKETS: [f64; 10] = [0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10.0, 60.0, 600.0, 3600.0];
 /// Histograms keep every sample until they are summarized.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -50,11 +48,7 @@ impl Metrics {
             }
         });
         let (ready, stuck) = (metrics::gauge!(READY), metrics::gauge!(STUCK));
-        Ok(Self {
-            handle,
-            ready,
-            stuck,
-        })
+        Ok(Self { handle, ready, stuck })
     }
 
     pub(crate) fn render(&self, is_ready: bool, stuck: usize) -> String {
@@ -71,22 +65,10 @@ pub(crate) fn record_work(service: &str, outcome: &'static str, took: Duration) 
 fn describe(recorder: &PrometheusRecorder) {
     let own = [
         (READY, MetricKind::Gauge, "1 while the node is ready."),
-        (
-            STUCK,
-            MetricKind::Gauge,
-            "Callbacks that haven't stopped when told to.",
-        ),
-        (
-            WORK,
-            MetricKind::Histogram,
-            "How long services' callbacks ran.",
-        ),
+        (STUCK, MetricKind::Gauge, "Callbacks that haven't stopped when told to."),
+        (WORK, MetricKind::Histogram, "How long services' callbacks ran."),
     ];
-    for (name, kind, help) in METRICS
-        .iter()
-        .map(|it| (it.name, it.kind, it.help))
-        .chain(own)
-    {
+    for (name, kind, help) in METRICS.iter().map(|it| (it.name, it.kind, it.help)).chain(own) {
         let (name, help) = (name.into(), help.into());
         match kind {
             MetricKind::Counter => recorder.describe_counter(name, None, help),

@@ -33,10 +33,7 @@ pub fn check(input: &[u8]) -> Option<()> {
 fn validate(request: &str) -> Vec<String> {
     let results = [Bridge::check(request), parse::<Call>(request).map(drop)];
     let errors = results.map(|result| result.err().map(|error| check_error(&error)));
-    errors
-        .into_iter()
-        .collect::<Option<_>>()
-        .unwrap_or_default()
+    errors.into_iter().collect::<Option<_>>().unwrap_or_default()
 }
 
 /// The host can read the error, which is short and says that the request was invalid.
@@ -44,9 +41,6 @@ fn check_error(error: &Error) -> String {
     let shown = error.to_string();
     let json: Value = serde_json::from_str(&shown).unwrap_or_default();
     assert_eq!(json["kind"], "invalid", "{shown}");
-    assert!(
-        (1..=MAX_MESSAGE_BYTES).contains(&error.message.len()),
-        "{shown}"
-    );
+    assert!((1..=MAX_MESSAGE_BYTES).contains(&error.message.len()), "{shown}");
     shown
 }

@@ -420,10 +420,7 @@ pub(crate) enum Answer {
     /// Null if there was no row.
     Value(Option<String>),
     /// `code` is the SQLSTATE on Postgres, and the error number on MySQL.
-    Error {
-        code: Option<String>,
-        detail: Option<String>,
-    },
+    Error { code: Option<String>, detail: Option<String> },
 }
 
 #[derive(Deserialize)]

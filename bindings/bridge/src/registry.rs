@@ -24,9 +24,7 @@ impl Entry {
     }
 
     pub(crate) async fn stop_signal(self: Arc<Self>) {
-        (self.canceled)
-            .run_until_cancelled(self.stopping.cancelled())
-            .await;
+        (self.canceled).run_until_cancelled(self.stopping.cancelled()).await;
     }
 }
 

@@ -88,22 +88,14 @@ async fn run(
         Operation::Save { lease, position } => {
             session.leases.get(lease)?.save(position).await?.into()
         }
-        Operation::Serve(service) => Box::pin(services::serve(session, this, service))
-            .await?
-            .into(),
+        Operation::Serve(service) => {
+            Box::pin(services::serve(session, this, service)).await?.into()
+        }
         Operation::StopServices { only } => session.services.stop(only).await.into(),
         Operation::Query(query) => {
-            Box::pin(queries::run(
-                &connection.soon().await?,
-                &session.services,
-                query,
-            ))
-            .await?
+            Box::pin(queries::run(&connection.soon().await?, &session.services, query)).await?
         }
-        Operation::Publish {
-            topic: name,
-            channel,
-        } => {
+        Operation::Publish { topic: name, channel } => {
             let bus = connection.soon().await?.bus();
             bus.publish(&topic(name, channel), &payload).await?.into()
         }
@@ -136,13 +128,12 @@ pub(crate) fn call(session: &Arc<Session>, call: Call) -> Result<Value, Error> {
     Ok(match call {
         Call::Cancel { id } => cancel(session.clone(), id).into(),
         Call::Finish { lease, error } => session.leases.finish(lease, error).into(),
-        Call::Reply { id, value, error } => session
-            .callbacks
-            .reply(id, error.map_or(Ok(value), Err))
-            .into(),
-        Call::TrustLeft { lease } => held(lease)
-            .map_or(0.0, |it| it.view.trust_left().as_secs_f64())
-            .into(),
+        Call::Reply { id, value, error } => {
+            session.callbacks.reply(id, error.map_or(Ok(value), Err)).into()
+        }
+        Call::TrustLeft { lease } => {
+            held(lease).map_or(0.0, |it| it.view.trust_left().as_secs_f64()).into()
+        }
         Call::IsDraining { lease } => held(lease)?.is_draining().into(),
         Call::Progress { lease } => held(lease)?.view.progress().into(),
         Call::Owns { lease, key } => held(lease)?.owns(&key)?.into(),
@@ -156,9 +147,7 @@ pub(crate) fn call(session: &Arc<Session>, call: Call) -> Result<Value, Error> {
         },
         Call::Announce { metadata } => {
             let announced = session.connection.now()?.members().announce(metadata);
-            announced
-                .map_err(|error| Error::new(Kind::Invalid, error))?
-                .into()
+            announced.map_err(|error| Error::new(Kind::Invalid, error))?.into()
         }
         Call::Health => json::health(session.connection.state(), &session.leases.stuck()),
         Call::Metrics => render_metrics(session)?.into(),
@@ -173,18 +162,11 @@ async fn connect(session: &Session, id: Handle, options: Connect) -> Result<Valu
     } else {
         Level::INFO
     };
-    logs::attach(
-        session.events.clone(),
-        level,
-        Freezes::new(session.leases.clone()),
-    );
+    logs::attach(session.events.clone(), level, Freezes::new(session.leases.clone()));
     let default = DEFAULT_STALL_LIMIT.max(options.ttl.map_or(Duration::ZERO, |ttl| 3 * ttl.0));
     let stall_limit = options.stall_limit.map_or(default, Duration::from);
     if stall_limit.is_zero() {
-        return Err(Error::new(
-            Kind::Invalid,
-            "stall_limit must be greater than zero",
-        ));
+        return Err(Error::new(Kind::Invalid, "stall_limit must be greater than zero"));
     }
     session.watchdog.set_stall_limit(stall_limit);
     session.leases.configure(&options);
@@ -197,10 +179,7 @@ async fn connect(session: &Session, id: Handle, options: Connect) -> Result<Valu
 
 fn render_metrics(session: &Session) -> Result<String, Error> {
     let missing = || Error::new(Kind::Invalid, "set the node's `metrics` option first");
-    let is_ready = session
-        .connection
-        .now()
-        .is_ok_and(|it| it.health().is_ready());
+    let is_ready = session.connection.now().is_ok_and(|it| it.health().is_ready());
     let metrics = session.metrics.get().ok_or_else(missing)?;
     Ok(metrics.render(is_ready, session.leases.stuck().len()))
 }

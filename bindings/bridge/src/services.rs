@@ -52,11 +52,7 @@ pub(crate) async fn serve(
         () = entry.clone().stop_signal() => return Ok(()),
         node = prepare => node?,
     };
-    let runner = Runner {
-        session,
-        node,
-        entry: entry.clone(),
-    };
+    let runner = Runner { session, node, entry: entry.clone() };
     // Dropping a schedule would release its lease during a run, so it stops itself instead.
     let is_droppable = !matches!(service, Service::Schedule(_) | Service::Schedules(_));
     let drained = async {
@@ -180,14 +176,10 @@ impl Runner<'_> {
         let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
         let config = ShardConfig::new(options.name, options.count.unwrap_or(DEFAULT_SHARDS))
             .drain_timeout(terms.drain_timeout);
-        let sharding = self
-            .node
-            .sharding(configure!(config, options, grace_period, stall_limit));
+        let sharding = self.node.sharding(configure!(config, options, grace_period, stall_limit));
         let worker = self.worker(terms);
         if is_dense {
-            sharding
-                .run_dense(move |it| worker.run(Guard::Dense(it)))
-                .await
+            sharding.run_dense(move |it| worker.run(Guard::Dense(it))).await
         } else {
             sharding.run(move |it| worker.run(Guard::Shard(it))).await
         }

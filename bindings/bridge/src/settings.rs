@@ -33,10 +33,7 @@ impl From<Seconds> for Duration {
 pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
     // Going through `Value` keeps line and column numbers out of the message.
     let value: Value = serde_json::from_str(json).map_err(|_| {
-        Error::new(
-            Kind::Invalid,
-            "text must be valid Unicode, and numbers must be finite",
-        )
+        Error::new(Kind::Invalid, "text must be valid Unicode, and numbers must be finite")
     })?;
     serde_path_to_error::deserialize(value).map_err(|error| {
         let setting = error.path().iter().next_back().map(ToString::to_string);

@@ -26,21 +26,12 @@ pub(crate) struct Stream {
 impl Stream {
     pub(crate) async fn open(node: &Node, source: Source) -> Result<Self, Error> {
         let items = match source {
-            Source::Topic {
-                topic: name,
-                channel,
-                start,
-                others_only,
-                capacity,
-            } => {
-                let mut request = node
-                    .bus()
-                    .subscribe(&topic(name, channel))
-                    .start(match start {
-                        None => Start::Now,
-                        Some(StartAt::Oldest) => Start::Oldest,
-                        Some(StartAt::After(cursor)) => Start::After(Cursor::new(cursor)),
-                    });
+            Source::Topic { topic: name, channel, start, others_only, capacity } => {
+                let mut request = node.bus().subscribe(&topic(name, channel)).start(match start {
+                    None => Start::Now,
+                    Some(StartAt::Oldest) => Start::Oldest,
+                    Some(StartAt::After(cursor)) => Start::After(Cursor::new(cursor)),
+                });
                 if others_only == Some(true) {
                     request = request.others_only();
                 }
@@ -50,12 +41,7 @@ impl Stream {
                 request.await?.map(json::incoming).boxed()
             }
             Source::Members => members(node),
-            Source::Leader {
-                name,
-                initial,
-                voters,
-                ttl,
-            } => {
+            Source::Leader { name, initial, voters, ttl } => {
                 check_name("election", &name).map_err(|it| Error::new(Kind::Invalid, it))?;
                 // The store doesn't know who has won a vote, and the observer soon reports that.
                 let is_vacant = initial == Some(true)
@@ -66,10 +52,7 @@ impl Stream {
                 vacancy.chain(terms(node, config)).boxed()
             }
         };
-        Ok(Self {
-            items: Mutex::new(items.fuse()),
-            closed: CancellationToken::new(),
-        })
+        Ok(Self { items: Mutex::new(items.fuse()), closed: CancellationToken::new() })
     }
 
     /// Returns the next items, or none if the stream has ended.
@@ -90,20 +73,12 @@ impl Stream {
             let mut items = self.items.lock().await;
             items.by_ref().ready_chunks(limit).next().await
         };
-        self.closed
-            .run_until_cancelled(batch)
-            .await
-            .flatten()
-            .unwrap_or_default()
+        self.closed.run_until_cancelled(batch).await.flatten().unwrap_or_default()
     }
 }
 
 pub(crate) fn topic(name: String, channel: Option<bool>) -> Topic {
-    if channel == Some(true) {
-        Topic::channel_named(name)
-    } else {
-        Topic::named(name)
-    }
+    if channel == Some(true) { Topic::channel_named(name) } else { Topic::named(name) }
 }
 
 fn members(node: &Node) -> BoxStream<'static, Item> {
@@ -114,14 +89,10 @@ fn members(node: &Node) -> BoxStream<'static, Item> {
 }
 
 fn terms(node: &Node, config: ElectionConfig) -> BoxStream<'static, Item> {
-    Box::pin(unfold(
-        node.election(config).observe(),
-        async |mut observer| {
-            let is_open = observer.changed().await;
-            let term = observer.current();
-            let term =
-                term.map(|it| json!({"leader": it.leader.as_str(), "token": it.token.get()}));
-            is_open.then(|| ((term.into(), Bytes::new()), observer))
-        },
-    ))
+    Box::pin(unfold(node.election(config).observe(), async |mut observer| {
+        let is_open = observer.changed().await;
+        let term = observer.current();
+        let term = term.map(|it| json!({"leader": it.leader.as_str(), "token": it.token.get()}));
+        is_open.then(|| ((term.into(), Bytes::new()), observer))
+    }))
 }

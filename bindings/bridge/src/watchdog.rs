@@ -70,10 +70,7 @@ impl Watchdog {
         while state.is_forking || state.is_stalled() {
             state.is_suspended = true;
             self.changed.notify_all();
-            state = self
-                .changed
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         state.is_suspended = false;
         state.pinged_at.get_or_insert_with(Instant::now);
@@ -102,10 +99,7 @@ impl Watchdog {
         self.update(|state| state.is_forking = true);
         self.recheck.notify_one();
         let state = lock(&self.state);
-        drop(
-            self.changed
-                .wait_timeout_while(state, MAX_FORK_DELAY, |it| !it.is_suspended),
-        );
+        drop(self.changed.wait_timeout_while(state, MAX_FORK_DELAY, |it| !it.is_suspended));
     }
 
     pub(crate) fn resume_after_fork(&self) {

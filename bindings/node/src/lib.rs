@@ -1,10 +1,7 @@
 //! Exposes [`coordinator_bridge::Bridge`] to the TypeScript code in `lib/`.
 //!
 //! The addon has no global state, so each worker thread can load it independently.
-#![allow(
-    clippy::needless_pass_by_value,
-    reason = "napi passes arguments by value"
-)]
+#![allow(clippy::needless_pass_by_value, reason = "napi passes arguments by value")]
 #![allow(missing_docs, reason = "napi generates undocumented functions")]
 
 use std::any::Any;

@@ -6,10 +6,7 @@
 //! that record them. Python and other extension modules are unaffected.
 //!
 //! Apple's linker can't wrap functions, so a child on macOS keeps the descriptors.
-#![expect(
-    unsafe_code,
-    reason = "fork handlers and linker wrappers are C interfaces"
-)]
+#![expect(unsafe_code, reason = "fork handlers and linker wrappers are C interfaces")]
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

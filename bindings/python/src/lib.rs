@@ -19,12 +19,7 @@ use crate::wakeups::{Descriptor, Wakeups};
 /// Signal handlers can't run during a native wait, so it must be short.
 const MAX_DIRECT_WAIT: std::time::Duration = std::time::Duration::from_millis(5);
 
-create_exception!(
-    _native,
-    BridgeError,
-    PyException,
-    "An error whose message is JSON."
-);
+create_exception!(_native, BridgeError, PyException, "An error whose message is JSON.");
 
 #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
 fn raise(error: Error) -> PyErr {
@@ -81,11 +76,7 @@ impl Bridge {
     ) -> PyResult<()> {
         // Interning releases the GIL the first time.
         let attribute = intern!(operation.py(), "id");
-        let id = self
-            .shared
-            .bridge
-            .start(request, payload.to_vec())
-            .map_err(raise)?;
+        let id = self.shared.bridge.start(request, payload.to_vec()).map_err(raise)?;
         operation.setattr(attribute, id)?;
         pending.set_item(id, operation)
     }
@@ -123,10 +114,7 @@ impl Bridge {
         // Read first, or we could discard the wakeup for a later event.
         self.shared.wakeups.clear();
         let convert = |Event { json, payloads }| {
-            (
-                json,
-                payloads.iter().map(|it| PyBytes::new(py, it)).collect(),
-            )
+            (json, payloads.iter().map(|it| PyBytes::new(py, it)).collect())
         };
         let events = self.shared.bridge.take_events().map_err(raise)?;
         Ok(events.into_iter().map(convert).collect())

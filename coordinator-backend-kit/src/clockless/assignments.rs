@@ -75,11 +75,7 @@ impl AssignmentRequests for Assignments {
         let fence = records.update(&key, Check::Intervention, decide).await?;
         // The planner would evict any owner that the mirror doesn't have yet (G7).
         let members = members::folder(group);
-        records
-            .namespace
-            .list(&members)
-            .await
-            .map_err(StoreError::indeterminate)?;
+        records.namespace.list(&members).await.map_err(StoreError::indeterminate)?;
         Ok(fence)
     }
 
@@ -92,10 +88,7 @@ impl AssignmentRequests for Assignments {
         };
         if !swap.ended.is_empty() {
             // Don't tombstone any member for a swap that is going to fail.
-            let (name, members) = (
-                name(&swap.group, &swap.keyspace),
-                members::folder(&swap.group),
-            );
+            let (name, members) = (name(&swap.group, &swap.keyspace), members::folder(&swap.group));
             let (view, _) =
                 tokio::try_join!(records.read(&name), records.namespace.list(&members))?;
             let trial = decide(&mut view.decode(&name)?, &view)?;
@@ -134,9 +127,8 @@ impl AssignmentRequests for Assignments {
     async fn keyspaces(&self, group: &Group) -> StoreResult<Option<BTreeSet<Keyspace>>> {
         let folder = Kind::Assignment.folder(&[group.as_str()]);
         let all = self.handle.records().namespace.list(&folder).await?;
-        let names = all
-            .iter()
-            .map(|(name, it)| name.unescape().unwrap_or_else(|| it.header.key.clone()));
+        let names =
+            all.iter().map(|(name, it)| name.unescape().unwrap_or_else(|| it.header.key.clone()));
         Ok(Some(names.map(Keyspace::from).collect()))
     }
 
@@ -162,10 +154,7 @@ fn state(view: &View) -> State {
 /// Withholds a document that a delayed swap may have written after the data loss (Y4).
 fn withheld_for(view: &View) -> Option<Duration> {
     let seen = view.record.as_ref().map(|record| record.revision_seen);
-    let is_new = view
-        .identity
-        .previous_read_at
-        .is_some_and(|at| seen > Some(at));
+    let is_new = view.identity.previous_read_at.is_some_and(|at| seen > Some(at));
     let quarantine = view.context().quarantine;
     quarantine.filter(|_| is_new && view.is_inherited())
 }

@@ -163,9 +163,7 @@ impl ClocklessBackend {
             let identity =
                 IdentityTracker::open(namespace.clone(), self.max_ttl, self.is_inspector, if_empty)
                     .await?;
-            namespace
-                .refresh(listing, Ticket::default(), Scope::FirstWatch)
-                .await?;
+            namespace.refresh(listing, Ticket::default(), Scope::FirstWatch).await?;
             if let Some(left) = identity.last().quarantine(namespace.clocks.now()) {
                 tracing::warn!(
                     store = %namespace.id,
@@ -180,10 +178,8 @@ impl ClocklessBackend {
                 self.cleanup,
                 self.closer,
             );
-            let (members, assignments) = (
-                Members::new(handle.clone()),
-                Assignments::new(handle.clone()),
-            );
+            let (members, assignments) =
+                (Members::new(handle.clone()), Assignments::new(handle.clone()));
             let checkpoints = Checkpoints::new(handle.clone(), self.checkpoint_rate);
             Ok(Backend {
                 locks: Some(Arc::new(StoreAdapter::new(Leases(handle), records.clone()))),
@@ -210,10 +206,7 @@ pub fn read_only_clockless(builder: ClocklessBackend) -> ClocklessBackend {
 
 /// Skips the compare-and-swap check, for a store that passed it when it was initialized.
 pub fn without_probe(builder: ClocklessBackend) -> ClocklessBackend {
-    ClocklessBackend {
-        skips_probe: true,
-        ..builder
-    }
+    ClocklessBackend { skips_probe: true, ..builder }
 }
 
 /// Makes `closer` stop the backend's watch and cleanup.

@@ -66,10 +66,7 @@ impl Checkpoints {
             queues.entry(keyspace.clone()).or_default().clone()
         };
         let _turn = queue.lock().await;
-        let saves = position
-            .map_or(0, |it| it.as_str().len())
-            .div_ceil(BYTES_PER_SAVE)
-            .max(1);
+        let saves = position.map_or(0, |it| it.as_str().len()).div_ceil(BYTES_PER_SAVE).max(1);
         let mut paid_until = self.paid_until.lock().await;
         let now = Instant::now();
         let next = now.max(*paid_until) + Duration::from_secs(saves as u64) / rate.get();
@@ -93,10 +90,7 @@ impl Checkpoints {
     ) -> StoreResult<T> {
         let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
         let decide = |it: &mut _, _: &_| Ok(decide(it));
-        self.handle
-            .records()
-            .update(&key, Check::RevisionOnly, decide)
-            .await
+        self.handle.records().update(&key, Check::RevisionOnly, decide).await
     }
 }
 
@@ -108,14 +102,12 @@ impl CheckpointRequests for Checkpoints {
         shard: ShardId,
         token: FencingToken,
     ) -> StoreResult<Load> {
-        self.update((group, keyspace, shard), |it| it.load(token))
-            .await
+        self.update((group, keyspace, shard), |it| it.load(token)).await
     }
 
     async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
         self.throttle(&new.keyspace, Some(&new.position)).await;
-        self.update((&new.group, &new.keyspace, new.shard), |it| it.save(new))
-            .await
+        self.update((&new.group, &new.keyspace, new.shard), |it| it.save(new)).await
     }
 
     async fn list(
@@ -169,9 +161,7 @@ impl CheckpointRequests for Checkpoints {
         let records = self.handle.records();
         let name = record_name(group, keyspace, shard);
         let view = records.peek(&name).await?;
-        let is_claimed = view
-            .decode::<CheckpointRecord>(&name)?
-            .is_claimed_above(up_to);
+        let is_claimed = view.decode::<CheckpointRecord>(&name)?.is_claimed_above(up_to);
         let Some(record) = view.record.filter(|_| !is_claimed) else {
             return Ok(Some(!is_claimed));
         };
@@ -206,8 +196,7 @@ impl CheckpointRequests for Checkpoints {
         new: &StoredCheckpoint,
     ) -> StoreResult<Option<bool>> {
         self.throttle(keyspace, new.position.as_ref()).await;
-        self.update((group, keyspace, shard), |it| Some(it.replace(new)))
-            .await
+        self.update((group, keyspace, shard), |it| Some(it.replace(new))).await
     }
 }
 

@@ -22,9 +22,7 @@ impl Followers {
     }
 
     pub(super) fn is_followed(&self, topic: &str, now: Moment) -> bool {
-        self.0
-            .get(topic)
-            .is_some_and(|since| now.since(**since) >= WARM_UP)
+        self.0.get(topic).is_some_and(|since| now.since(**since) >= WARM_UP)
     }
 
     pub(super) fn prune(&mut self) {

@@ -28,13 +28,7 @@ impl Handle {
         cleans_store: bool,
         closer: Closer,
     ) -> Arc<Self> {
-        let handle = Self {
-            records,
-            executor,
-            cleans_store,
-            closer,
-            stop: Mutex::default(),
-        };
+        let handle = Self { records, executor, cleans_store, closer, stop: Mutex::default() };
         *handle.stop.lock() = Some(handle.spawn(Some(changes)));
         Arc::new(handle)
     }
@@ -54,11 +48,7 @@ impl Handle {
 
     fn spawn(&self, changes: Option<Changes>) -> oneshot::Sender<()> {
         let (records, cleans_store) = (self.records.clone(), self.cleans_store);
-        records
-            .namespace
-            .mirror
-            .lock()
-            .set_watching(changes.is_some());
+        records.namespace.mirror.lock().set_watching(changes.is_some());
         let (stop, stopped) = oneshot::channel();
         let task: Task = Box::pin(self.closer.until_closed(async move {
             tokio::select! {

@@ -129,10 +129,7 @@ impl Identity {
             held_for: self.quarantine(now).max(owed).unwrap_or_default(),
             ..self.record.header.next(now)
         };
-        let body = Body {
-            age: age.unwrap_or_default(),
-            ..self.body.clone()
-        };
+        let body = Body { age: age.unwrap_or_default(), ..self.body.clone() };
         (header, body)
     }
 
@@ -231,10 +228,8 @@ impl IdentityTracker {
             let known = self.last();
             let found = load(&self.namespace).await?;
             if self.namespace.is_read_only {
-                let found = found.unwrap_or_else(|| Identity {
-                    is_deleted: true,
-                    ..Identity::clone(&known)
-                });
+                let found = found
+                    .unwrap_or_else(|| Identity { is_deleted: true, ..Identity::clone(&known) });
                 match self.accept(found, &known) {
                     Some(identity) => return Ok(identity),
                     None => continue,
@@ -267,13 +262,8 @@ impl IdentityTracker {
     /// Records that the quarantine is over, if it is, so that new processes don't repeat it.
     pub(super) async fn end_quarantine(&self, identity: &Identity) -> StoreResult<()> {
         let now = self.namespace.clocks.now();
-        if identity
-            .record
-            .held_until()
-            .is_some_and(|end| end <= now.steady)
-        {
-            self.update(identity, identity.high_water(), identity.max_ttl())
-                .await?;
+        if identity.record.held_until().is_some_and(|end| end <= now.steady) {
+            self.update(identity, identity.high_water(), identity.max_ttl()).await?;
         }
         Ok(())
     }
@@ -285,8 +275,7 @@ impl IdentityTracker {
         let recorded = identity.age_at_write().filter(|age| *age < MAX_AGE);
         let is_over = identity.record.held_until().is_none();
         if is_over && recorded.is_some_and(|age| identity.age(now) >= Some(age * 2)) {
-            self.update(identity, identity.high_water(), identity.max_ttl())
-                .await?;
+            self.update(identity, identity.high_water(), identity.max_ttl()).await?;
         }
         Ok(())
     }
@@ -308,8 +297,7 @@ impl IdentityTracker {
 
     /// Starts a quarantine after a restore. Returns `false` if the identity record has changed.
     pub(super) async fn report_restore(&self, identity: &Identity) -> StoreResult<bool> {
-        self.replace(Some(identity), identity, QuarantineCause::Restored)
-            .await
+        self.replace(Some(identity), identity, QuarantineCause::Restored).await
     }
 
     async fn update(
@@ -416,13 +404,7 @@ async fn load(namespace: &Namespace) -> StoreResult<Option<Identity>> {
             "the store was written by a newer version of Coordinator; upgrade to use it",
         ));
     }
-    Ok(Some(Identity {
-        record,
-        body,
-        read_at,
-        previous_read_at: None,
-        is_deleted: false,
-    }))
+    Ok(Some(Identity { record, body, read_at, previous_read_at: None, is_deleted: false }))
 }
 
 async fn write(
@@ -431,12 +413,6 @@ async fn write(
     (header, body): &(Header, Body),
 ) -> StoreResult<bool> {
     let value = header.encode(&serde_json::to_vec(body).map_err(StoreError::rejected)?)?;
-    let (name, expected) = (
-        RecordName::identity(),
-        expected.map(|it| &it.record.entry.revision),
-    );
-    Ok(namespace
-        .write(&name, expected, value, None)
-        .await?
-        .is_some())
+    let (name, expected) = (RecordName::identity(), expected.map(|it| &it.record.entry.revision));
+    Ok(namespace.write(&name, expected, value, None).await?.is_some())
 }

@@ -61,14 +61,11 @@ async fn sweep(records: &Records, kept: &mut Kept, is_full: bool) -> StoreResult
     }
     records.identity.end_quarantine(&identity).await?;
     records.identity.record_age(&identity).await?;
-    let unconfirmed = all
-        .iter()
-        .filter(|it| it.1.held_until().is_some() && it.1.is_unconfirmed(now));
+    let unconfirmed =
+        all.iter().filter(|it| it.1.held_until().is_some() && it.1.is_unconfirmed(now));
     let last_unconfirmed = unconfirmed.map(|it| it.1.header.written()).max();
     kept.retain(|name, revision| {
-        namespace
-            .cached(name)
-            .is_some_and(|it| it.entry.revision == *revision)
+        namespace.cached(name).is_some_and(|it| it.entry.revision == *revision)
     });
     // A lease can be released right after its renewal, and peers expect it to last its whole TTL.
     let min_retention = records.identity.longest_ttl() + CLEANUP_DELAY + LAG_ALLOWANCE;
@@ -111,14 +108,9 @@ async fn list_omitted(namespace: &Namespace) -> StoreResult<()> {
 async fn mark_free(records: &Records, name: &RecordName, record: &Record) -> StoreResult<()> {
     let now = records.namespace.clocks.now();
     // Fleet time is past every expiry in the body, so the body can stay as it is.
-    let header = Header {
-        held_for: Duration::ZERO,
-        ..record.header.next(now)
-    };
+    let header = Header { held_for: Duration::ZERO, ..record.header.next(now) };
     let value = header.encode(record.body.as_deref().unwrap_or_default())?;
-    let swap = records
-        .namespace
-        .swap(name, Some(record), (value, None), now.steady);
+    let swap = records.namespace.swap(name, Some(record), (value, None), now.steady);
     swap.await.map(drop)
 }
 
@@ -159,20 +151,14 @@ async fn remove(
     // Requests fall back to the high-water mark if a record is missing, so raise it first.
     let (namespace, identity) = (&records.namespace, records.identity.read().await?);
     if identity.quarantine(namespace.clocks.now()).is_some()
-        || !records
-            .identity
-            .raise_high_water(&identity, highest)
-            .await?
+        || !records.identity.raise_high_water(&identity, highest).await?
     {
         return Ok(());
     }
     let mut outcome = Ok(());
     for (name, record) in removable {
         // Another process may have been faster.
-        if namespace
-            .cached(&name)
-            .is_some_and(|it| it.entry == record.entry)
-        {
+        if namespace.cached(&name).is_some_and(|it| it.entry == record.entry) {
             match namespace.delete(&name, &record.entry.revision).await {
                 Ok(true) => {}
                 Ok(false) => drop(kept.insert(name, record.entry.revision.clone())),

@@ -37,10 +37,7 @@ impl Body for LeaseRecord {
     fn describe(&self, header: &mut Header) -> Option<String> {
         let holder = self.holder(header.written());
         header.number = self.token().get();
-        header.held_for = holder
-            .as_ref()
-            .and_then(|it| it.free_in)
-            .unwrap_or_default();
+        header.held_for = holder.as_ref().and_then(|it| it.free_in).unwrap_or_default();
         holder.map(|holder| holder.owner.to_string())
     }
 }
@@ -57,10 +54,7 @@ impl LeaseRequests for Leases {
         }
         let decide = |lease: &mut _, view: &_| acquire(records, lease, claim, view);
         let key = [claim.key.as_str()];
-        match records
-            .update_unless(known, &key, Check::Grant, decide)
-            .await?
-        {
+        match records.update_unless(known, &key, Check::Grant, decide).await? {
             Acquisition::Granted(_) if lost_lease_ends_in(records).is_some() => {
                 Err(lost_in_flight())
             }
@@ -80,15 +74,8 @@ impl LeaseRequests for Leases {
             }
             lease.renew(claim, token, view.context())
         };
-        let check = if claim.trusted {
-            Check::Renewal
-        } else {
-            Check::Grant
-        };
-        self.0
-            .records()
-            .update(&[claim.key.as_str()], check, decide)
-            .await
+        let check = if claim.trusted { Check::Renewal } else { Check::Grant };
+        self.0.records().update(&[claim.key.as_str()], check, decide).await
     }
 
     async fn release(
@@ -103,10 +90,7 @@ impl LeaseRequests for Leases {
                 None => lease.release(claim, token, next, view.now.fleet),
             })
         };
-        self.0
-            .records()
-            .update(&[claim.key.as_str()], Check::RevisionOnly, decide)
-            .await
+        self.0.records().update(&[claim.key.as_str()], Check::RevisionOnly, decide).await
     }
 
     async fn holder(&self, key: &Key) -> StoreResult<Option<Holder>> {
@@ -161,11 +145,7 @@ impl LeaseRequests for Leases {
                 was_unconfirmed = holder.unconfirmed;
                 holder.free_in
             }
-            None => records
-                .view(None)
-                .context()
-                .quarantine
-                .max(lost_lease_ends_in(records)),
+            None => records.view(None).context().quarantine.max(lost_lease_ends_in(records)),
         };
         records.wait(name.as_str(), timer).await;
         Ok(())
@@ -265,10 +245,7 @@ fn acquire(
     claim: &Claim,
     view: &View,
 ) -> Result<Acquisition, Refusal> {
-    let (context, high_water) = (
-        view.context(),
-        FencingToken::new(view.identity.high_water()),
-    );
+    let (context, high_water) = (view.context(), FencingToken::new(view.identity.high_water()));
     if let Some(left) = context.quarantine.max(lost_lease_ends_in(records)) {
         if context.quarantine.is_some() && view.identity.is_unconfirmed(view.now) {
             // Make `try_` calls wait, or short-lived processes would never end the quarantine (Y8).

@@ -52,11 +52,7 @@ pub(super) struct Members {
 impl Members {
     pub(super) fn new(handle: Arc<Handle>) -> Self {
         let admission = tokio::sync::Mutex::default();
-        Self {
-            handle,
-            admission,
-            next_listing: Mutex::default(),
-        }
+        Self { handle, admission, next_listing: Mutex::default() }
     }
 
     /// Allows one listing per TTL. A watch often lags because the store is already overloaded.
@@ -81,18 +77,9 @@ impl MemberRequests for Members {
         let decide = |member: &mut _, view: &_| join(member, request, view, is_full);
         let mut joined = records.update(&key, Check::Grant, decide).await?;
         drop(admission);
-        if let Joined::Member {
-            incarnation,
-            snapshot,
-            ..
-        } = &mut joined
-        {
+        if let Joined::Member { incarnation, snapshot, .. } = &mut joined {
             let granted = snapshot.get(&request.id, *incarnation).and_then(expires_in);
-            records
-                .namespace
-                .list(&folder)
-                .await
-                .map_err(StoreError::indeterminate)?;
+            records.namespace.list(&folder).await.map_err(StoreError::indeterminate)?;
             *snapshot = cached_snapshot(records, &folder);
             let mut members = snapshot.members.iter_mut();
             let own = members.find(|it| it.id == request.id && it.incarnation == *incarnation);
@@ -128,9 +115,7 @@ impl MemberRequests for Members {
             let now = records.namespace.clocks.steady();
             if !is_late && !records.namespace.is_mirror_current() && self.may_list(beat, now) {
                 // The heartbeat has succeeded, so a slow or failed listing mustn't cost its TTL.
-                tokio::time::timeout(beat.ttl / 10, records.namespace.list(&folder))
-                    .await
-                    .ok();
+                tokio::time::timeout(beat.ttl / 10, records.namespace.list(&folder)).await.ok();
             }
             let versions = records.namespace.mirror.lock().versions(&folder);
             let is_stale = versions.members != beat.known.members
@@ -150,10 +135,7 @@ impl MemberRequests for Members {
             Ok(member.leave(id, incarnation, view.now.fleet))
         };
         let key = [group.as_str(), id.as_str()];
-        self.handle
-            .records()
-            .update(&key, Check::RevisionOnly, decide)
-            .await
+        self.handle.records().update(&key, Check::RevisionOnly, decide).await
     }
 
     async fn evict(
@@ -166,10 +148,7 @@ impl MemberRequests for Members {
             Ok(member.evict(id, incarnation, view.context()))
         };
         let key = [group.as_str(), id.as_str()];
-        self.handle
-            .records()
-            .update(&key, Check::Intervention, decide)
-            .await
+        self.handle.records().update(&key, Check::Intervention, decide).await
     }
 
     async fn snapshot(&self, group: &Group) -> StoreResult<Snapshot> {
@@ -184,9 +163,7 @@ impl MemberRequests for Members {
         let (records, folder) = (self.handle.records(), folder(group));
         let _following = records.follow(folder.clone());
         let versions = || records.namespace.mirror.lock().versions(&folder);
-        records
-            .wait(&folder, || (versions() == known).then_some(Duration::MAX))
-            .await;
+        records.wait(&folder, || (versions() == known).then_some(Duration::MAX)).await;
         Ok(())
     }
 }
@@ -225,9 +202,7 @@ fn expires_in(member: &Member) -> Option<Duration> {
 fn count_live(records: &Records, folder: &str) -> usize {
     let all = records.namespace.mirror.lock().records(folder);
     let now = records.namespace.clocks.steady();
-    all.iter()
-        .filter(|it| it.1.held_until() > Some(now))
-        .count()
+    all.iter().filter(|it| it.1.held_until() > Some(now)).count()
 }
 
 fn cached_snapshot(records: &Records, folder: &str) -> Snapshot {

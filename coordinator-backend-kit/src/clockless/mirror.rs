@@ -101,9 +101,7 @@ impl Mirror {
 
     pub(super) fn set_watching(&mut self, is_watching: bool) {
         (self.is_watching, self.undelivered) = (is_watching, None);
-        self.slots
-            .values_mut()
-            .for_each(|it| it.is_delivered = true);
+        self.slots.values_mut().for_each(|it| it.is_delivered = true);
     }
 
     /// Returns how far the watch is known to be behind.
@@ -117,10 +115,7 @@ impl Mirror {
 
     /// Returns whether a record's absence would reveal a loss that hasn't been noticed yet.
     pub(super) fn would_miss(&self, name: &RecordName, now: Moment) -> bool {
-        let slot = self
-            .slots
-            .get(name)
-            .filter(|it| !self.losses.contains_key(&it.identity));
+        let slot = self.slots.get(name).filter(|it| !self.losses.contains_key(&it.identity));
         let known = slot.and_then(|it| it.record.as_deref());
         known.is_some_and(|it| was_lost(name, it, None, now))
     }
@@ -176,8 +171,7 @@ impl Mirror {
     pub(super) fn on_event(&mut self, name: &RecordName, new: Option<Record>, now: Moment) -> bool {
         let is_before =
             |other: &Record| new.as_ref().and_then(|it| it.compare(other)) == Some(Ordering::Less);
-        self.undelivered
-            .take_if(|it| it.0 == *name && !is_before(&it.1));
+        self.undelivered.take_if(|it| it.0 == *name && !is_before(&it.1));
         match self.get(name) {
             Some(known) if is_before(&known) => {
                 self.slots.get(name).is_some_and(|it| !it.is_delivered)
@@ -259,8 +253,5 @@ fn was_lost(name: &RecordName, known: &Record, found: Option<&Record>, now: Mome
         return found.header.sequence <= known.header.sequence
             && found.entry.value != known.entry.value;
     }
-    name.is_permanent()
-        || known
-            .held_until()
-            .is_some_and(|until| now < until + CLEANUP_DELAY)
+    name.is_permanent() || known.held_until().is_some_and(|until| now < until + CLEANUP_DELAY)
 }

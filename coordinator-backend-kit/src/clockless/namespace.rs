@@ -128,9 +128,8 @@ impl Namespace {
                 ambiguous.push(name);
             }
         }
-        let (raced, unlisted): (Vec<_>, _) = unlisted
-            .into_iter()
-            .partition(|it| mirror.has_changed(it, ticket));
+        let (raced, unlisted): (Vec<_>, _) =
+            unlisted.into_iter().partition(|it| mirror.has_changed(it, ticket));
         ([ambiguous, raced].concat(), unlisted)
     }
 
@@ -150,9 +149,7 @@ impl Namespace {
         let now = self.clocks.steady();
         let mut record = Record::new(Entry::new(revision, value), now);
         record.value_seen = decided;
-        self.mirror
-            .lock()
-            .on_response(name, Some(record), ticket, self.clocks.now());
+        self.mirror.lock().on_response(name, Some(record), ticket, self.clocks.now());
         Ok(true)
     }
 

@@ -44,14 +44,8 @@ impl Probe<'_> {
         let first = self.must_write(None).await?;
         forbid(self.write(None).await?.is_some(), "created a record twice")?;
         let second = self.must_write(Some(&first)).await?;
-        forbid(
-            self.write(Some(&first)).await?.is_some(),
-            "accepted a write with an old revision",
-        )?;
-        forbid(
-            self.delete(&first).await?,
-            "accepted a deletion with an old revision",
-        )?;
+        forbid(self.write(Some(&first)).await?.is_some(), "accepted a write with an old revision")?;
+        forbid(self.delete(&first).await?, "accepted a deletion with an old revision")?;
         if !self.delete(&second).await? {
             return Err(interrupted());
         }
@@ -61,19 +55,13 @@ impl Probe<'_> {
             "accepted an update of a deleted record",
         )?;
         let third = self.must_write(None).await?;
-        forbid(
-            third == first || third == second,
-            "reused a revision after a deletion",
-        )
+        forbid(third == first || third == second, "reused a revision after a deletion")
     }
 
     async fn write(&mut self, expected: Option<&Revision>) -> StoreResult<Option<Revision>> {
         self.header = self.header.next(self.namespace.clocks.now());
         let value = self.header.encode(&[])?;
-        let written = self
-            .namespace
-            .write(&self.name, expected, value, None)
-            .await?;
+        let written = self.namespace.write(&self.name, expected, value, None).await?;
         self.current = written.clone().or(self.current.take());
         Ok(written)
     }

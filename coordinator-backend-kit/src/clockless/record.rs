@@ -45,11 +45,7 @@ pub(super) struct Header {
 impl Header {
     /// Starts the header of a new record.
     pub(super) fn new(key: &str, lineage: u64) -> Self {
-        Self {
-            key: key.to_owned(),
-            lineage,
-            ..Self::default()
-        }
+        Self { key: key.to_owned(), lineage, ..Self::default() }
     }
 
     /// Returns the header for the next write.
@@ -105,9 +101,8 @@ impl Record {
 
     /// Returns the body as it was written, or `None` if it is damaged.
     pub(super) fn decode<B: Codec + Any + Send + Sync>(&self) -> Option<&B> {
-        let decoded = self
-            .decoded
-            .get_or_init(|| Some(Arc::new(B::from_bytes(self.body.as_ref()?).ok()?)));
+        let decoded =
+            self.decoded.get_or_init(|| Some(Arc::new(B::from_bytes(self.body.as_ref()?).ok()?)));
         decoded.as_ref()?.downcast_ref()
     }
 

@@ -28,11 +28,7 @@ pub struct Entry {
 impl Entry {
     /// Creates an entry with no foreign holder.
     pub fn new(revision: Revision, value: Bytes) -> Self {
-        Self {
-            revision,
-            value,
-            foreign_holder: None,
-        }
+        Self { revision, value, foreign_holder: None }
     }
 }
 

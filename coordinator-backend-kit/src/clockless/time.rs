@@ -42,12 +42,7 @@ impl Clocks {
             last: Mutex::default(),
         };
         let (steady, wall) = clocks.read();
-        *clocks.last.lock() = Now {
-            steady,
-            fleet: wall,
-            wall,
-            resumed: None,
-        };
+        *clocks.last.lock() = Now { steady, fleet: wall, wall, resumed: None };
         clocks
     }
 
@@ -70,12 +65,7 @@ impl Clocks {
         let fleet = (last.fleet + elapsed).max(wall).max(seen);
         let has_jumped = wall.since(last.wall) > elapsed + MIN_SUSPEND;
         let resumed = has_jumped.then_some(steady).or(last.resumed);
-        *last = Now {
-            steady,
-            fleet,
-            wall,
-            resumed,
-        };
+        *last = Now { steady, fleet, wall, resumed };
         *last
     }
 

@@ -75,15 +75,11 @@ impl View {
 
     /// Returns whether the record was written under another identity, and so may be a restored copy.
     pub(super) fn is_inherited(&self) -> bool {
-        self.record
-            .as_ref()
-            .is_some_and(|it| it.header.identity != self.identity.id())
+        self.record.as_ref().is_some_and(|it| it.header.identity != self.identity.id())
     }
 
     pub(super) fn is_unconfirmed(&self) -> bool {
-        self.record
-            .as_ref()
-            .is_some_and(|it| it.is_unconfirmed(self.now))
+        self.record.as_ref().is_some_and(|it| it.is_unconfirmed(self.now))
     }
 
     /// Decodes the body as if it had been written when this process first saw it (Y1).
@@ -120,21 +116,12 @@ pub(super) struct Records {
 
 impl Records {
     pub(super) fn new(namespace: Arc<Namespace>, identity: IdentityTracker) -> Self {
-        Self {
-            namespace,
-            identity,
-            followers: Mutex::default(),
-            turns: Mutex::default(),
-        }
+        Self { namespace, identity, followers: Mutex::default(), turns: Mutex::default() }
     }
 
     /// Pairs a record with the last known identity.
     pub(super) fn view(&self, record: Option<Arc<Record>>) -> View {
-        View {
-            record,
-            identity: self.identity.last(),
-            now: self.namespace.clocks.now(),
-        }
+        View { record, identity: self.identity.last(), now: self.namespace.clocks.now() }
     }
 
     pub(super) fn cached(&self, name: &RecordName) -> View {
@@ -158,11 +145,7 @@ impl Records {
             let identity = self.identity.read().await?;
             if identity.id() == known {
                 let now = self.namespace.clocks.now();
-                return Ok(View {
-                    record,
-                    identity,
-                    now,
-                });
+                return Ok(View { record, identity, now });
             }
         }
     }
@@ -214,9 +197,7 @@ impl Records {
             if let Some(response) = known() {
                 return Ok(response);
             }
-            let shortcut = self
-                .shortcut(&name, check)
-                .filter(|_| attempt <= last_shortcut);
+            let shortcut = self.shortcut(&name, check).filter(|_| attempt <= last_shortcut);
             let is_shortcut = shortcut.is_some();
             let view = match shortcut {
                 Some(view) => view,
@@ -236,11 +217,7 @@ impl Records {
             let mut header = self.next_header(key, &view, check);
             let write = self.encode(&mut header, after)?;
             let expected = view.record.as_deref();
-            if self
-                .namespace
-                .swap(&name, expected, write, view.now.steady)
-                .await?
-            {
+            if self.namespace.swap(&name, expected, write, view.now.steady).await? {
                 if !is_shortcut && check != Check::RevisionOnly {
                     self.confirm(&[Written { name, view, header }]).await?;
                 }
@@ -254,11 +231,7 @@ impl Records {
             }
             // A conflict means another writer made progress. Add jitter so that no writer starves.
             if attempt > 0 {
-                sleep(
-                    self.namespace
-                        .jitter(Duration::from_millis(2 << attempt.min(6))),
-                )
-                .await;
+                sleep(self.namespace.jitter(Duration::from_millis(2 << attempt.min(6)))).await;
             }
         }
         Err(StoreError::unavailable(format!(
@@ -300,11 +273,7 @@ impl Records {
             None => self.namespace.load(&name).await?,
             known => known,
         };
-        let view = View {
-            record,
-            identity,
-            now: self.namespace.clocks.now(),
-        };
+        let view = View { record, identity, now: self.namespace.clocks.now() };
         let mut body: B = view.decode(&name)?;
         if !decide(&mut body, &view) {
             return Ok(None);
@@ -318,9 +287,7 @@ impl Records {
 
     /// Starts waiting for a topic, which lets the mirror serve later reads of it.
     pub(super) fn follow(&self, topic: String) -> Following {
-        self.followers
-            .lock()
-            .follow(topic, self.namespace.clocks.steady())
+        self.followers.lock().follow(topic, self.namespace.clocks.steady())
     }
 
     /// Returns whether the mirror may serve a read. If the result is stale, the caller's wait ends
@@ -343,10 +310,7 @@ impl Records {
     }
 
     pub(super) fn prune(&self) {
-        self.namespace
-            .mirror
-            .lock()
-            .prune(self.namespace.clocks.steady());
+        self.namespace.mirror.lock().prune(self.namespace.clocks.steady());
         self.followers.lock().prune();
         self.turns.lock().retain(|_, it| Arc::strong_count(it) > 1);
     }
@@ -372,10 +336,7 @@ impl Records {
             Some(record) => record.header.next(view.now),
             None => Header::new("", self.namespace.random_id()).next(view.now),
         };
-        key.last()
-            .copied()
-            .unwrap_or_default()
-            .clone_into(&mut header.key);
+        key.last().copied().unwrap_or_default().clone_into(&mut header.key);
         if check != Check::Intervention {
             header.identity = view.identity.id();
         }
@@ -408,31 +369,21 @@ impl Records {
     async fn confirm(&self, swaps: &[Written]) -> StoreResult<()> {
         // The swaps succeeded, so report `Indeterminate`, not `Unavailable`.
         for Written { name, header, .. } in swaps {
-            if self
-                .namespace
-                .cached(name)
-                .is_none_or(|it| it.header != *header)
-            {
+            if self.namespace.cached(name).is_none_or(|it| it.header != *header) {
                 // Another state arrived during the swap. A load reveals whether it is newer or was
                 // lost.
                 let reload = self.namespace.load(name).await;
                 reload.map_err(StoreError::indeterminate)?;
             }
         }
-        let identity = self
-            .identity
-            .read()
-            .await
-            .map_err(StoreError::indeterminate)?;
+        let identity = self.identity.read().await.map_err(StoreError::indeterminate)?;
         for Written { view, header, .. } in swaps {
             if identity.id() != view.identity.id() {
                 return Err(lost_in_flight());
             }
             let overtaken = view.identity.high_water() + 1..=identity.high_water();
             if view.record.is_none() && overtaken.contains(&header.number) {
-                return Err(StoreError::indeterminate(
-                    "the request was delayed past a cleanup",
-                ));
+                return Err(StoreError::indeterminate("the request was delayed past a cleanup"));
             }
         }
         // This process may exit before its janitor runs. If the write fails, the next one repeats it.

@@ -22,10 +22,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// Opens the first watch. Its listing is complete unless the store has an identity (Y9).
 pub(super) async fn open(namespace: &Namespace) -> StoreResult<(Listing, Changes)> {
     let has_identity = |it: &(Listing, _)| it.0.iter().any(|it| it.0 == RecordName::identity());
-    if let Some(opened) = read(namespace.store.first_watch())
-        .await?
-        .filter(has_identity)
-    {
+    if let Some(opened) = read(namespace.store.first_watch()).await?.filter(has_identity) {
         namespace.mirror.lock().partial_since = Some(namespace.clocks.steady());
         return Ok(opened);
     }
@@ -96,9 +93,7 @@ async fn watch(records: &Records, opened: Option<Changes>) -> StoreResult<()> {
             }
         }
     }
-    Err(StoreError::unavailable(
-        "the watch stopped delivering changes",
-    ))
+    Err(StoreError::unavailable("the watch stopped delivering changes"))
 }
 
 /// Loads a record that seems to have expired while the watch was silent. A process that only reads

@@ -131,10 +131,7 @@ impl RecordBackend {
                 fast_takeover: self.fast_takeover,
                 fast_death: self.fast_death,
             };
-            Ok(Backend::from_store(StoreAdapter::new(
-                Tables::new(&namespace, liveness),
-                namespace,
-            )))
+            Ok(Backend::from_store(StoreAdapter::new(Tables::new(&namespace, liveness), namespace)))
         })
     }
 }

@@ -55,11 +55,7 @@ impl Identity {
     }
 
     pub(super) fn decode(value: &Value) -> Result<Self, StoreError> {
-        let number = |field| {
-            value[field]
-                .as_u64()
-                .ok_or_else(|| damaged(IDENTITY_RECORD))
-        };
+        let number = |field| value[field].as_u64().ok_or_else(|| damaged(IDENTITY_RECORD));
         if number("format")? != FORMAT {
             return Err(StoreError::rejected(
                 "the store was written by a newer version of Coordinator; upgrade to use it",
@@ -158,11 +154,7 @@ impl Identity {
     }
 
     pub(super) fn context(self, now: Timestamp) -> RequestContext {
-        RequestContext {
-            now: now.wall,
-            max_ttl: self.max_ttl,
-            quarantine: self.quarantine(now),
-        }
+        RequestContext { now: now.wall, max_ttl: self.max_ttl, quarantine: self.quarantine(now) }
     }
 }
 

@@ -113,10 +113,7 @@ async fn sweep_page(
         if !namespace.raise_high_water(identity, highest).await? {
             return Ok(None);
         }
-        cleanup
-            .remove(removable)
-            .await
-            .map_err(StoreError::from_write)?;
+        cleanup.remove(removable).await.map_err(StoreError::from_write)?;
     }
     Ok((found >= page_size).then_some(kept))
 }

@@ -52,11 +52,7 @@ impl Namespace {
             id,
             configured_max_ttl: max_ttl,
             is_read_only: false,
-            min_quarantine: if is_inspector {
-                Duration::ZERO
-            } else {
-                max_ttl
-            },
+            min_quarantine: if is_inspector { Duration::ZERO } else { max_ttl },
             seen_max_ttl: Mutex::default(),
             known: Mutex::default(),
             readings: AtomicU64::new(0),
@@ -123,9 +119,7 @@ impl Namespace {
                 if identity.began != known && identity.quarantine_length >= max_ttl {
                     identity.set_max_ttl(&mut value, max_ttl);
                 } else {
-                    value = self
-                        .successor(identity, QuarantineCause::WritesLost)
-                        .await?;
+                    value = self.successor(identity, QuarantineCause::WritesLost).await?;
                 }
                 self.swap_identity(Some(record.revision), &value).await?;
                 continue;
@@ -223,8 +217,7 @@ impl Namespace {
         expected: Option<u64>,
         value: &Value,
     ) -> Result<bool, StoreError> {
-        self.swap(IDENTITY_RECORD, expected, value.to_string().into())
-            .await
+        self.swap(IDENTITY_RECORD, expected, value.to_string().into()).await
     }
 
     /// Limits the quarantine to its length from now, after the store's clock was set back (R3).
@@ -303,21 +296,13 @@ impl Namespace {
     }
 
     pub(super) async fn now(&self) -> Result<Timestamp, StoreError> {
-        let (wall, uptime) = self
-            .store
-            .now_and_uptime()
-            .await
-            .map_err(StoreError::from_read)?;
+        let (wall, uptime) = self.store.now_and_uptime().await.map_err(StoreError::from_read)?;
         let wall = Moment::since_origin(since_epoch(wall)?);
         Ok(Timestamp { wall, uptime })
     }
 
     async fn calendar_millis(&self) -> Result<Option<u64>, StoreError> {
-        let time = self
-            .store
-            .calendar_time()
-            .await
-            .map_err(StoreError::from_read)?;
+        let time = self.store.calendar_time().await.map_err(StoreError::from_read)?;
         let time = time.map(since_epoch).transpose()?;
         Ok(time.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)))
     }
@@ -347,11 +332,7 @@ pub(super) async fn with_timeout<T>(
     request: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
     let late = |_| {
-        StoreError::indeterminate(format!(
-            "the store did not respond within {REQUEST_TIMEOUT:?}"
-        ))
+        StoreError::indeterminate(format!("the store did not respond within {REQUEST_TIMEOUT:?}"))
     };
-    lenient_timeout(REQUEST_TIMEOUT, request)
-        .await
-        .map_err(late)?
+    lenient_timeout(REQUEST_TIMEOUT, request).await.map_err(late)?
 }

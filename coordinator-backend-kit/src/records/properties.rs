@@ -13,10 +13,7 @@ use super::timestamp::Timestamp;
 
 const NOW: Timestamp = Timestamp {
     wall: Moment::since_origin(Duration::from_secs(1)),
-    uptime: Some(Uptime {
-        boot: 1,
-        elapsed: Duration::from_secs(1),
-    }),
+    uptime: Some(Uptime { boot: 1, elapsed: Duration::from_secs(1) }),
 };
 
 pub(crate) fn envelope(input: &[u8]) -> Option<()> {

@@ -80,9 +80,7 @@ impl Codec for GroupChange {
     }
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, BadRecord> {
-        serde_json::from_slice(bytes)
-            .map(Self)
-            .map_err(|_| BadRecord)
+        serde_json::from_slice(bytes).map(Self).map_err(|_| BadRecord)
     }
 }
 
@@ -110,9 +108,7 @@ impl Tables {
         self.janitor.keep_running();
         let (key, claim) = ([claim.key.as_str()], claim.clone());
         let liveness = self.liveness.clone();
-        self.leases
-            .apply(&key, move |lease, at| decide(lease, &claim, at, &liveness))
-            .await
+        self.leases.apply(&key, move |lease, at| decide(lease, &claim, at, &liveness)).await
     }
 
     /// Runs a request that may start a lease. Only a few run at once, so that a flood of them never
@@ -129,11 +125,7 @@ impl Tables {
             let tried = self.on_lease(claim, |lease, claim, at, liveness| {
                 let mut lease = lease.clone();
                 let response = acquire(&mut lease, claim, at, liveness);
-                (
-                    response,
-                    liveness.holder_proof(&lease, at.context.now),
-                    at.revision,
-                )
+                (response, liveness.holder_proof(&lease, at.context.now), at.revision)
             });
             let (response, proof, revision) = self.admitted(tried).await?;
             let (free_in, proof) = match response {
@@ -184,11 +176,7 @@ impl Tables {
             // watchers.
             let step = Cell::new(1);
             // If this fails, members see the change on their next heartbeat.
-            drop(
-                self.changes
-                    .apply(&key, move |change, _| change.0 += step.take())
-                    .await,
-            );
+            drop(self.changes.apply(&key, move |change, _| change.0 += step.take()).await);
         }
         Ok(response)
     }
@@ -196,9 +184,7 @@ impl Tables {
 
 async fn pace(number: impl Into<u64>, context: RequestContext) {
     let (clock, pacing) = (context.now.as_duration(), Pacing::MaySkipQuarantine);
-    pacing
-        .pace_number(number.into(), clock, context.max_ttl)
-        .await;
+    pacing.pace_number(number.into(), clock, context.max_ttl).await;
 }
 
 /// Acquires the lease if it is free or its holder is dead. A dead holder's grant stays in place
@@ -279,13 +265,7 @@ impl LeaseRequests for Tables {
     ) -> StoreResult<Release> {
         let next = next.cloned();
         self.on_lease(claim, move |lease, claim, at, _| {
-            lease.release_under(
-                &at.identity.id(),
-                claim,
-                token,
-                next.as_ref(),
-                at.context.now,
-            )
+            lease.release_under(&at.identity.id(), claim, token, next.as_ref(), at.context.now)
         })
         .await
     }
@@ -293,9 +273,7 @@ impl LeaseRequests for Tables {
     async fn holder(&self, key: &Key) -> StoreResult<Option<Holder>> {
         let liveness = self.liveness.clone();
         self.leases
-            .apply(&[key.as_str()], move |lease, at| {
-                liveness.live_holder(lease, at.context.now)
-            })
+            .apply(&[key.as_str()], move |lease, at| liveness.live_holder(lease, at.context.now))
             .await
     }
 
@@ -332,9 +310,7 @@ impl LeaseRequests for Tables {
     }
 
     async fn store_status(&self) -> StoreResult<Option<StoreStatus>> {
-        with_timeout(settings::status(&self.namespace))
-            .await
-            .map(Some)
+        with_timeout(settings::status(&self.namespace)).await.map(Some)
     }
 
     async fn change_store(&self, change: StoreChange) -> StoreResult<Option<()>> {
@@ -397,10 +373,8 @@ impl MemberRequests for Tables {
         incarnation: Incarnation,
     ) -> StoreResult<Leave> {
         let id = id.clone();
-        self.on_group(group, move |members, at| {
-            members.leave(&id, incarnation, at.context.now)
-        })
-        .await
+        self.on_group(group, move |members, at| members.leave(&id, incarnation, at.context.now))
+            .await
     }
 
     async fn evict(
@@ -410,15 +384,11 @@ impl MemberRequests for Tables {
         incarnation: Incarnation,
     ) -> StoreResult<Eviction> {
         let id = id.clone();
-        self.on_group(group, move |members, at| {
-            members.evict(&id, incarnation, at.context)
-        })
-        .await
+        self.on_group(group, move |members, at| members.evict(&id, incarnation, at.context)).await
     }
 
     async fn snapshot(&self, group: &Group) -> StoreResult<Snapshot> {
-        self.read_group(group, |members, at| members.snapshot(at.context.now))
-            .await
+        self.read_group(group, |members, at| members.snapshot(at.context.now)).await
     }
 
     async fn changed(&self, group: &Group, known: Versions) -> StoreResult<()> {
@@ -427,10 +397,7 @@ impl MemberRequests for Tables {
             let revision = self.changes.apply(&key, |_, at| at.revision).await?;
             let liveness = self.liveness.clone();
             let read = self.read_group(group, move |members, at| {
-                (
-                    members.snapshot(at.context.now),
-                    liveness.next_in_ring(members, at.context),
-                )
+                (members.snapshot(at.context.now), liveness.next_in_ring(members, at.context))
             });
             let (snapshot, proof) = read.await?;
             if snapshot.versions != known {
@@ -465,9 +432,7 @@ impl AssignmentRequests for Tables {
         token: FencingToken,
     ) -> StoreResult<PlannerFence> {
         let key = [group.as_str(), keyspace.as_str()];
-        self.assignments
-            .apply(&key, move |it, _| it.lead(token))
-            .await
+        self.assignments.apply(&key, move |it, _| it.lead(token)).await
     }
 
     /// Updates the group record and then the assignment record. Tombstones are permanent, so
@@ -508,9 +473,7 @@ impl AssignmentRequests for Tables {
     ) -> StoreResult<()> {
         let key = [group.as_str(), keyspace.as_str()];
         loop {
-            let read = self
-                .assignments
-                .apply(&key, |it, at| (it.load(), at.revision));
+            let read = self.assignments.apply(&key, |it, at| (it.load(), at.revision));
             let (stored, revision) = read.await?;
             if stored.map(|stored| stored.epoch) != known {
                 return Ok(());
@@ -521,9 +484,7 @@ impl AssignmentRequests for Tables {
 
     async fn keyspaces(&self, group: &Group) -> StoreResult<Option<BTreeSet<Keyspace>>> {
         let parent = [group.as_str()];
-        let names = self
-            .assignments
-            .list(&parent, "", |name, _, _| Some(name.into()));
+        let names = self.assignments.list(&parent, "", |name, _, _| Some(name.into()));
         names.await.map(Some)
     }
 }
@@ -537,17 +498,13 @@ impl CheckpointRequests for Tables {
         token: FencingToken,
     ) -> StoreResult<Load> {
         let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
-        self.checkpoints
-            .apply(&key, move |it, _| it.load(token))
-            .await
+        self.checkpoints.apply(&key, move |it, _| it.load(token)).await
     }
 
     async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
         let (shard, request) = (new.shard.to_string(), new.clone());
         let key = [new.group.as_str(), new.keyspace.as_str(), &shard];
-        self.checkpoints
-            .apply(&key, move |it, _| it.save(&request))
-            .await
+        self.checkpoints.apply(&key, move |it, _| it.save(&request)).await
     }
 
     async fn list(
@@ -556,9 +513,8 @@ impl CheckpointRequests for Tables {
         keyspace: &Keyspace,
     ) -> StoreResult<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
         let parent = [group.as_str(), keyspace.as_str()];
-        let stored = self.checkpoints.list(&parent, "", |shard, it, _| {
-            shard.parse().ok().zip(it.stored())
-        });
+        let stored =
+            self.checkpoints.list(&parent, "", |shard, it, _| shard.parse().ok().zip(it.stored()));
         stored.await.map(Some)
     }
 
@@ -579,9 +535,7 @@ impl CheckpointRequests for Tables {
     ) -> StoreResult<Option<bool>> {
         let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
         let new = new.clone();
-        self.checkpoints
-            .apply(&key, move |it, _| Some(it.replace(&new)))
-            .await
+        self.checkpoints.apply(&key, move |it, _| Some(it.replace(&new))).await
     }
 
     async fn delete(

@@ -77,9 +77,7 @@ pub(super) fn encode<R: Kind>(
     // The key is stored in the record because the record's name may contain only a hash of it.
     let mut header = json!({ "key": key, "memory": identity.began });
     now.write_to(&mut header);
-    [header.to_string().as_bytes(), b"\n", &record.to_bytes()]
-        .concat()
-        .into()
+    [header.to_string().as_bytes(), b"\n", &record.to_bytes()].concat().into()
 }
 
 /// Returns one segment of a record's key.

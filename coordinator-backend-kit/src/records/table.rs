@@ -65,10 +65,7 @@ struct Request<R> {
 
 impl<R: Kind> Table<R> {
     pub(super) fn new(namespace: &Arc<Namespace>) -> Arc<Self> {
-        Arc::new(Self {
-            namespace: namespace.clone(),
-            queues: PerRuntime::default(),
-        })
+        Arc::new(Self { namespace: namespace.clone(), queues: PerRuntime::default() })
     }
 
     fn name(key: &[&str]) -> String {
@@ -107,9 +104,7 @@ impl<R: Kind> Table<R> {
             let removed = cleanup.remove(vec![(name.clone(), revision)]);
             with_timeout(async { removed.await.map_err(StoreError::from_write) }).await?;
         }
-        Ok(Some(
-            with_timeout(self.namespace.load(&name)).await?.is_none(),
-        ))
+        Ok(Some(with_timeout(self.namespace.load(&name)).await?.is_none()))
     }
 
     /// Reads the records directly under `parent` whose last key segment starts with `prefix`. That
@@ -124,11 +119,7 @@ impl<R: Kind> Table<R> {
         let mut start = Self::name(&[parent, &[""]].concat());
         start.extend(safe_name(prefix).chars().take(KEPT_BYTES));
         let (found, identity, now) = with_timeout(async {
-            tokio::try_join!(
-                self.find(&start),
-                namespace.identity(false),
-                namespace.now()
-            )
+            tokio::try_join!(self.find(&start), namespace.identity(false), namespace.now())
         })
         .await?;
         let mut picked = Vec::new();
@@ -139,9 +130,7 @@ impl<R: Kind> Table<R> {
             if let Some(stored) = stored {
                 let (key, record) =
                     decode(&stored.value, identity, now).ok_or_else(|| damaged(&name))?;
-                let part = key[parent.len()]
-                    .as_str()
-                    .filter(|part| part.starts_with(prefix));
+                let part = key[parent.len()].as_str().filter(|part| part.starts_with(prefix));
                 picked.extend(part.and_then(|part| pick(part, record, now.wall)));
             }
         }
@@ -170,10 +159,7 @@ impl<R: Kind> Table<R> {
     async fn find(&self, prefix: &str) -> Result<Vec<(String, Option<Record>)>, StoreError> {
         let store = &self.namespace.store;
         if let Some(text) = R::LISTED_TEXT
-            && let Some(found) = store
-                .search(prefix, text)
-                .await
-                .map_err(StoreError::from_read)?
+            && let Some(found) = store.search(prefix, text).await.map_err(StoreError::from_read)?
         {
             return Ok(found.into_iter().map(|it| (it.0, Some(it.1))).collect());
         }
@@ -191,9 +177,7 @@ impl<R: Kind> Table<R> {
         let name = Self::name(key);
         let changed = self.namespace.store.watch(&name, known);
         // Always time out because a watch can fail silently when its connection drops.
-        let limit = limit
-            .unwrap_or(self.namespace.configured_max_ttl)
-            .min(MAX_TTL);
+        let limit = limit.unwrap_or(self.namespace.configured_max_ttl).min(MAX_TTL);
         let changed = tokio::time::timeout(limit, changed).await;
         changed.unwrap_or(Ok(())).map_err(StoreError::from_read)
     }
@@ -329,15 +313,10 @@ impl<R: Kind> Writer<R> {
             let (identity, now) = namespace.identity_and_time().await?;
             if identity.began == known {
                 let revision = stored.as_ref().map(|stored| stored.revision);
-                let record = stored.map_or(Some(R::default()), |it| {
-                    self.decode(&it.value, identity, now)
-                });
-                let attempt = Attempt {
-                    context: identity.context(now),
-                    identity,
-                    revision,
-                    timestamp: now,
-                };
+                let record =
+                    stored.map_or(Some(R::default()), |it| self.decode(&it.value, identity, now));
+                let attempt =
+                    Attempt { context: identity.context(now), identity, revision, timestamp: now };
                 return Ok((record.ok_or_else(|| damaged(&self.name))?, attempt));
             }
         }
@@ -353,9 +332,7 @@ impl<R: Kind> Writer<R> {
     async fn confirm(&self, identity: Identity) -> Result<Identity, StoreError> {
         match self.table.namespace.identity_and_time().await {
             Ok((found, _)) if found.began == identity.began => Ok(found),
-            Ok(_) => Err(StoreError::indeterminate(
-                "the store lost data during the request",
-            )),
+            Ok(_) => Err(StoreError::indeterminate("the store lost data during the request")),
             // The swap succeeded, so report `Indeterminate`, not `Unavailable`.
             Err(error) => Err(StoreError::indeterminate(error)),
         }

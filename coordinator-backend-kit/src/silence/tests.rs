@@ -64,10 +64,7 @@ async fn only_costly_attempts_slow_down_and_only_until_the_outage_ends() {
     assert!(starts(&costly, 20_000).await.ends_with(&[19_500, 21_000]));
     for redial in [cheap, costly] {
         assert_eq!(starts(&redial, 900).await, [0, 500, 750, 1_000]);
-        assert_eq!(
-            starts(&redial.at_least(ms(800)), 900).await,
-            [0, 800, 1_600]
-        );
+        assert_eq!(starts(&redial.at_least(ms(800)), 900).await, [0, 800, 1_600]);
     }
 }
 
@@ -83,9 +80,7 @@ async fn a_slow_server_completes_the_first_attempt_and_sees_few_others_at_a_time
                 drop(connection);
             }
         };
-        Redial::default()
-            .run(attempt, || may_repeat, |()| true)
-            .await;
+        Redial::default().run(attempt, || may_repeat, |()| true).await;
         assert_eq!((began.elapsed(), most), (ms(9_000), expected));
     }
 }

@@ -58,11 +58,7 @@ struct Hashing {
 
 impl Hashing {
     const fn new(hash: &'static Algorithm) -> Self {
-        Self {
-            hash,
-            hkdf: HkdfUsingHmac(hash),
-            prf: PrfUsingHmac(hash),
-        }
+        Self { hash, hkdf: HkdfUsingHmac(hash), prf: PrfUsingHmac(hash) }
     }
 
     const fn common(&self, suite: Suite, aead: &Aead) -> CipherSuiteCommon {
@@ -117,11 +113,8 @@ static TLS12_SUITES: [Tls12CipherSuite; 6] = [
     WITH_SHA256.tls12(Suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256, RSA, &CHACHA20_POLY1305),
 ];
 
-const ECDSA: &[Scheme] = &[
-    Scheme::ED25519,
-    Scheme::ECDSA_NISTP384_SHA384,
-    Scheme::ECDSA_NISTP256_SHA256,
-];
+const ECDSA: &[Scheme] =
+    &[Scheme::ED25519, Scheme::ECDSA_NISTP384_SHA384, Scheme::ECDSA_NISTP256_SHA256];
 
 const RSA: &[Scheme] = &[
     Scheme::RSA_PSS_SHA512,

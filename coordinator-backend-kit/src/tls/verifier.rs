@@ -115,23 +115,17 @@ impl ServerCertVerifier for Verifier {
         let Some(fields) = version_1(certificate) else {
             return verify_tls12_signature(message, certificate, signature, &self.algorithms);
         };
-        let (key_algorithm, key) = fields
-            .public_key_parts()
-            .ok_or(CertificateError::BadEncoding)?;
+        let (key_algorithm, key) =
+            fields.public_key_parts().ok_or(CertificateError::BadEncoding)?;
         // In TLS 1.2, a signature scheme doesn't specify the curve, so it maps to several
         // algorithms.
-        let schemes = self
-            .algorithms
-            .mapping
-            .iter()
-            .filter(|(scheme, _)| *scheme == signature.scheme);
+        let schemes =
+            self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
         let is_valid = schemes
             .flat_map(|(_, algorithms)| algorithms.iter())
             .filter(|algorithm| *algorithm.public_key_alg_id() == *key_algorithm)
             .any(|algorithm| {
-                algorithm
-                    .verify_signature(key, message, signature.signature())
-                    .is_ok()
+                algorithm.verify_signature(key, message, signature.signature()).is_ok()
             });
         let valid = is_valid.then(HandshakeSignatureValid::assertion);
         valid.ok_or(CertificateError::BadSignature.into())

@@ -13,10 +13,7 @@ const LONG_TTL: Duration = Duration::from_mins(15);
 
 async fn connect(map: &Map, delay: Duration) -> Backend {
     map.data.lock().can_delete = true;
-    let store = Map {
-        delay,
-        ..map.clone()
-    };
+    let store = Map { delay, ..map.clone() };
     let settings = RecordBackend::new("n").trust_empty_store(true);
     settings.max_ttl(LONG_TTL).connect(store).await.unwrap()
 }

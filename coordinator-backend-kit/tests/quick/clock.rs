@@ -40,11 +40,7 @@ async fn remaining(backend: &Backend) -> [Option<u128>; 2] {
 
 async fn quarantine(backend: &Backend) -> Option<u128> {
     let locks = backend.locks.as_ref().unwrap();
-    match locks
-        .acquire(&claim("q", 1, TTL))
-        .await
-        .map_err(|it| it.kind())
-    {
+    match locks.acquire(&claim("q", 1, TTL)).await.map_err(|it| it.kind()) {
         Ok(Acquisition::Granted(_)) => None,
         Err(ErrorKind::Quarantined { ends_within }) => {
             Some(ends_within.as_millis().div_ceil(1_000))
@@ -89,11 +85,9 @@ async fn clock_steps_do_not_affect_expiry_with_a_monotonic_clock() {
 /// I2, R3.
 #[tokio::test(start_paused = true)]
 async fn a_step_extends_a_quarantine_by_at_most_max_ttl() {
-    for (boot, set_back, left) in [
-        (None, HOUR * 3, 30),
-        (Some(1), HOUR * 3, 26),
-        (Some(1), Duration::ZERO, 26),
-    ] {
+    for (boot, set_back, left) in
+        [(None, HOUR * 3, 30), (Some(1), HOUR * 3, 26), (Some(1), Duration::ZERO, 26)]
+    {
         let (map, backend) = store(boot).await;
         map.forget("n").await;
         assert_eq!(quarantine(&backend).await, Some(30));

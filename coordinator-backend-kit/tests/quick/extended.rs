@@ -15,19 +15,12 @@ use crate::{Map, SECOND};
 /// notification with a heartbeat.
 #[tokio::test(start_paused = true)]
 async fn the_heartbeats_of_a_large_group_do_not_starve_each_other() {
-    let map = Map {
-        queue: Some(Arc::default()),
-        ..Map::default()
-    };
+    let map = Map { queue: Some(Arc::default()), ..Map::default() };
     let (began, ttl, mut members) = (Instant::now(), SECOND * 10, Vec::new());
     for number in 0..50 {
         let store = map.connect("n", Duration::ZERO).await.members.unwrap();
-        let join = Join::new(
-            "g".into(),
-            number.to_string().into(),
-            Instance::from_random(number),
-            ttl,
-        );
+        let join =
+            Join::new("g".into(), number.to_string().into(), Instance::from_random(number), ttl);
         let Ok(Joined::Member { incarnation, .. }) = store.join(&join).await else {
             panic!("the join should succeed");
         };
@@ -36,23 +29,13 @@ async fn the_heartbeats_of_a_large_group_do_not_starve_each_other() {
             for count in (1..).take_while(|_| began.elapsed() < ttl * 2) {
                 let mut beat = Heartbeat::new("g".into(), join.id.clone(), incarnation, count, ttl);
                 let seen = Epoch::new(began.elapsed().as_secs() / 5);
-                beat.report.insert(
-                    "k".into(),
-                    KeyspaceReport {
-                        seen,
-                        draining: [].into(),
-                    },
-                );
+                beat.report.insert("k".into(), KeyspaceReport { seen, draining: [].into() });
                 let sent = Instant::now();
-                let is_alive = matches!(
-                    store.heartbeat(&beat).await,
-                    Ok(HeartbeatOutcome::Alive { .. })
-                );
+                let is_alive =
+                    matches!(store.heartbeat(&beat).await, Ok(HeartbeatOutcome::Alive { .. }));
                 latencies.push(if is_alive { sent.elapsed() } else { ttl });
                 let known = store.snapshot(&join.group).await.unwrap().versions;
-                tokio::time::timeout(ttl / 3, store.changed(&join.group, known))
-                    .await
-                    .ok();
+                tokio::time::timeout(ttl / 3, store.changed(&join.group, known)).await.ok();
             }
             latencies
         });

@@ -170,8 +170,7 @@ impl RecordCleanup for Map {
         let (namespace, data) = (format!("{}/", self.namespace), self.data.lock());
         let records = data.records.iter().filter_map(|(name, record)| {
             let name = name.strip_prefix(&namespace)?;
-            name.starts_with(prefix)
-                .then(|| (name.into(), record.clone()))
+            name.starts_with(prefix).then(|| (name.into(), record.clone()))
         });
         Ok(records.skip(offset).take(limit).collect())
     }
@@ -221,8 +220,7 @@ impl Faults for Map {
         for record in data.records.values_mut() {
             record.revision = Record::random_revision();
         }
-        data.records
-            .remove(&format!("{namespace}/{IDENTITY_RECORD}"));
+        data.records.remove(&format!("{namespace}/{IDENTITY_RECORD}"));
         Fault::Done
     }
 }
@@ -233,12 +231,7 @@ fn fixture() -> Fixture<Backend> {
     Fixture::from(async move |namespace: &str| map.connect(namespace, Duration::ZERO).await)
         .faults(faults)
         .virtual_time()
-        .expect_skips([
-            Skip::NoRestart,
-            Skip::NoCut,
-            Skip::NotFair,
-            Skip::NoSecondProcess,
-        ])
+        .expect_skips([Skip::NoRestart, Skip::NoCut, Skip::NotFair, Skip::NoSecondProcess])
 }
 
 coordinator_conformance::lock_backend!(locks, fixture().locks());
@@ -254,28 +247,16 @@ async fn a_swap_that_races_with_data_loss_does_not_grant_the_lease() {
     let slow = map.connect("n", SECOND * 2).await.locks.unwrap();
     let [first, late] = [1, 2].map(|number| {
         let instance = Instance::from_random(number);
-        Claim::new(
-            "k".into(),
-            "m".into(),
-            instance,
-            ClaimId::new(1),
-            SECOND * 10,
-        )
+        Claim::new("k".into(), "m".into(), instance, ClaimId::new(1), SECOND * 10)
     });
     let (response, _) = tokio::join!(slow.acquire(&late), async {
         sleep(SECOND).await;
-        assert!(matches!(
-            fast.acquire(&first).await,
-            Ok(Acquisition::Granted(_))
-        ));
+        assert!(matches!(fast.acquire(&first).await, Ok(Acquisition::Granted(_))));
         map.forget("n").await
     });
     assert_eq!(response.unwrap_err().kind(), ErrorKind::Indeterminate);
     let again = slow.acquire(&late).await.unwrap_err();
-    assert!(
-        matches!(again.kind(), ErrorKind::Quarantined { .. }),
-        "{again}"
-    );
+    assert!(matches!(again.kind(), ErrorKind::Quarantined { .. }), "{again}");
 }
 
 /// S2, G1: the heartbeat passes its expiry check, but its swap lands after the planner's.
@@ -307,18 +288,10 @@ async fn a_restored_store_is_not_trusted_as_an_empty_one() {
     map.mark("n").await;
     map.roll_back("n").await;
     let locks = map.connect("n", Duration::ZERO).await.locks.unwrap();
-    let claim = Claim::new(
-        "k".into(),
-        "m".into(),
-        Instance::from_random(1),
-        ClaimId::new(1),
-        SECOND,
-    );
+    let claim =
+        Claim::new("k".into(), "m".into(), Instance::from_random(1), ClaimId::new(1), SECOND);
     let error = locks.acquire(&claim).await.unwrap_err();
-    assert!(
-        matches!(error.kind(), ErrorKind::Quarantined { .. }),
-        "{error}"
-    );
+    assert!(matches!(error.kind(), ErrorKind::Quarantined { .. }), "{error}");
 }
 
 /// T6.
@@ -330,10 +303,7 @@ async fn a_hung_call_does_not_block_other_keys_or_retries() {
         async |key: &str, limit| tokio::time::timeout(limit, locks.holder(&key.into())).await;
     map.data.lock().clock_hangs_once = true;
     let (hung, other) = tokio::join!(read("a", SECOND), read("b", SECOND / 2));
-    assert!(
-        hung.is_err() && matches!(other, Ok(Ok(None))),
-        "{hung:?} {other:?}"
-    );
+    assert!(hung.is_err() && matches!(other, Ok(Ok(None))), "{hung:?} {other:?}");
     assert!(matches!(read("a", SECOND).await, Ok(Ok(None))));
 }
 
@@ -345,9 +315,7 @@ async fn a_request_abandoned_on_an_idle_runtime_does_not_block_others() {
     let (worker_locks, (finish, finished)) = (locks.clone(), std::sync::mpsc::channel::<()>());
     let (abandon, abandoned) = std::sync::mpsc::channel();
     let worker = std::thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let key = "k".into();
             tokio::select! {

@@ -68,12 +68,7 @@ async fn rapidly_issued_epochs_rise_after_data_loss() {
 async fn rapidly_issued_incarnations_rise_after_data_loss() {
     assert_rises(async |backend, owner| {
         let members = backend.members.as_ref().unwrap();
-        let join = Join::new(
-            "g".into(),
-            "m".into(),
-            Instance::from_random(owner),
-            MAX_TTL,
-        );
+        let join = Join::new("g".into(), "m".into(), Instance::from_random(owner), MAX_TTL);
         let Ok(Joined::Member { incarnation, .. }) = members.join(&join).await else {
             panic!("the join should succeed");
         };

@@ -15,10 +15,7 @@ use crate::{Map, SECOND, claim, granted};
 type Locks = Arc<dyn LockBackend>;
 
 async fn connect(map: &Map, max_ttl: u32) -> Result<Locks, StoreError> {
-    let store = Map {
-        namespace: "n".into(),
-        ..map.clone()
-    };
+    let store = Map { namespace: "n".into(), ..map.clone() };
     let settings = RecordBackend::new("n").max_ttl(SECOND * max_ttl);
     Ok(settings.connect(store).await?.locks.unwrap())
 }
@@ -55,10 +52,7 @@ async fn max_ttl_is_raised_in_the_processes_and_then_in_the_store() {
     }
 
     operator.change_store(raise(100)).await.unwrap();
-    assert_eq!(
-        status(&other).await,
-        (100, Some((QuarantineCause::Empty, 100)))
-    );
+    assert_eq!(status(&other).await, (100, Some((QuarantineCause::Empty, 100))));
     sleep(SECOND * 100).await;
     other.acquire(&long).await.unwrap();
     let error = connect(&map, 30).await.err().unwrap();
@@ -102,10 +96,7 @@ async fn reporting_a_restore_starts_a_quarantine_under_a_new_identity() {
     let mut identities = Vec::new();
     for _ in 0..2 {
         locks.change_store(StoreChange::Restored).await.unwrap();
-        assert_eq!(
-            status(&locks).await,
-            (30, Some((QuarantineCause::Restored, 30)))
-        );
+        assert_eq!(status(&locks).await, (30, Some((QuarantineCause::Restored, 30))));
         let (renewal, identity) = locks.renew_with_identity(&held, token).await.unwrap();
         assert_eq!(renewal, Renewal::Renewed);
         identities.push(identity.unwrap());

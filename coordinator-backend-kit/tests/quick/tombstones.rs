@@ -20,12 +20,7 @@ impl Service {
     async fn new(has_static_name: bool) -> Self {
         let map = Map::default();
         let members = map.connect("n", Duration::ZERO).await.members.unwrap();
-        Self {
-            map,
-            members,
-            has_static_name,
-            starts: 0,
-        }
+        Self { map, members, has_static_name, starts: 0 }
     }
 
     async fn start(&mut self, name: &str) -> Incarnation {
@@ -45,10 +40,7 @@ impl Service {
             let name = format!("host-{:05}", self.starts);
             let incarnation = self.start(&name).await;
             if leaves {
-                self.members
-                    .leave(&"g".into(), &name.into(), incarnation)
-                    .await
-                    .unwrap();
+                self.members.leave(&"g".into(), &name.into(), incarnation).await.unwrap();
             }
             sleep(SECOND * 2).await;
         }

@@ -28,12 +28,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_mins(1);
 pub(super) async fn run(supervisor: Supervisor, mut rollouts: watch::Receiver<Arc<Rollout>>) {
     let problem = crontab_problem(supervisor.node(), "rollout");
     let mut members = supervisor.node().members();
-    let mut bookkeeper = Bookkeeper {
-        supervisor,
-        transition: None,
-        wait: Wait::Reload,
-        must_prune: false,
-    };
+    let mut bookkeeper =
+        Bookkeeper { supervisor, transition: None, wait: Wait::Reload, must_prune: false };
     let (mut delay, mut reported) = (None, None);
     loop {
         tokio::select! {
@@ -45,10 +41,7 @@ pub(super) async fn run(supervisor: Supervisor, mut rollouts: watch::Receiver<Ar
         let current = match bookkeeper.step(&rollout).await {
             Ok(()) => {
                 delay = None;
-                bookkeeper
-                    .transition
-                    .as_ref()
-                    .and_then(Transition::displacement)
+                bookkeeper.transition.as_ref().and_then(Transition::displacement)
             }
             Err(error) => {
                 let error = format!("cannot record the crontab's jobs: {error:#}");
@@ -58,11 +51,7 @@ pub(super) async fn run(supervisor: Supervisor, mut rollouts: watch::Receiver<Ar
                     continue;
                 }
                 let is_waiting = rollout.block(&error);
-                *delay = if is_waiting {
-                    RETRY_DELAY
-                } else {
-                    MAX_RETRY_DELAY.min(*delay)
-                };
+                *delay = if is_waiting { RETRY_DELAY } else { MAX_RETRY_DELAY.min(*delay) };
                 if reported.is_none() {
                     warn!("{error}; retrying until it succeeds");
                 }

@@ -40,10 +40,7 @@ fn print_aligned(rows: &[[String; 4]]) -> io::Result<()> {
         widths.max().unwrap_or(0).min(MAX_PADDING)
     });
     rows.iter().try_for_each(|[name, line, time, next]| {
-        writeln!(
-            io::stdout(),
-            "{name:names$}  {line:lines$}  {time:times$}  {next}"
-        )
+        writeln!(io::stdout(), "{name:names$}  {line:lines$}  {time:times$}  {next}")
     })
 }
 
@@ -58,10 +55,5 @@ fn row(job: &Job, now: Timestamp) -> anyhow::Result<[String; 4]> {
         format!("{} {label}", zone.to_datetime(next).strftime("%F %T"))
     });
     let lines: Vec<_> = job.lines.iter().map(usize::to_string).collect();
-    Ok([
-        job.name.clone(),
-        lines.join(","),
-        job.expression(),
-        next.unwrap_or_default(),
-    ])
+    Ok([job.name.clone(), lines.join(","), job.expression(), next.unwrap_or_default()])
 }

@@ -9,9 +9,7 @@ const BUILTINS: &str = ". alias bg bind break builtin caller case cd chdir comma
     read readarray readonly return select set shift shopt source suspend test time times trap true \
     type typeset ulimit umask unalias unset until wait while";
 /// Commands that usually just prepare for the next one, as in `cd /app && ./backup`.
-const PREAMBLES: &[&str] = &[
-    ".", "[", "cd", "export", "set", "sleep", "source", "test", "umask",
-];
+const PREAMBLES: &[&str] = &[".", "[", "cd", "export", "set", "sleep", "source", "test", "umask"];
 /// Programs whose first argument is another program or a script, unless it is an option.
 const LAUNCHERS: &[&str] = &[
     "bash", "chronic", "env", "exec", "nice", "node", "nohup", "perl", "php", "python", "python3",
@@ -47,10 +45,7 @@ impl Command {
             unescaped.push('\n');
         }
         let (script, input) = unescaped.split_once('\n').unwrap_or_default();
-        Self {
-            script: script.into(),
-            input: input.into(),
-        }
+        Self { script: script.into(), input: input.into() }
     }
 
     /// Returns the name of a job that doesn't specify one.
@@ -133,15 +128,10 @@ impl Command {
             }
             false
         };
-        let words = self
-            .script
-            .split(is_separator)
-            .filter(|word| !word.is_empty());
+        let words = self.script.split(is_separator).filter(|word| !word.is_empty());
         // Inside a substitution, `#` doesn't necessarily end the command.
         let has_substitution = ["$(", "${", "`"].iter().any(|it| self.script.contains(it));
-        words
-            .take_while(|word| has_substitution || !word.starts_with('#'))
-            .collect()
+        words.take_while(|word| has_substitution || !word.starts_with('#')).collect()
     }
 }
 
@@ -158,8 +148,7 @@ fn file_name(word: &str) -> Option<&str> {
 }
 
 fn is_literal(word: &str) -> bool {
-    word.chars()
-        .all(|it| it.is_alphanumeric() || "/._-+".contains(it))
+    word.chars().all(|it| it.is_alphanumeric() || "/._-+".contains(it))
 }
 
 #[cfg(test)]

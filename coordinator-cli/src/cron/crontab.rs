@@ -42,10 +42,7 @@ pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<(V
         [] if crontab.jobs.is_empty() => report(&format!("{file}: warning: the file has no jobs")),
         [] => {}
         [line] => bail!("`{file}` has 1 error, on line {line}"),
-        [line, ..] => bail!(
-            "`{file}` has {} errors, starting on line {line}",
-            errors.len()
-        ),
+        [line, ..] => bail!("`{file}` has {} errors, starting on line {line}", errors.len()),
     }
     Ok((crontab.jobs, text))
 }

@@ -30,12 +30,8 @@ fn version_of(member: &Member) -> Option<&String> {
 /// others may not have rejoined after an outage either.
 pub(super) async fn snapshot(supervisor: &Supervisor) -> Result<Option<Snapshot>> {
     let (node, store) = (supervisor.node(), supervisor.backend().members.as_ref());
-    let read = store
-        .context("the store has no members")?
-        .snapshot(node.group());
-    let snapshot = timeout(supervisor.ttl(), read)
-        .await
-        .context("timed out")??;
+    let read = store.context("the store has no members")?.snapshot(node.group());
+    let snapshot = timeout(supervisor.ttl(), read).await.context("timed out")??;
     let is_member = snapshot.live().any(|it| it.instance == instance(node));
     Ok(is_member.then_some(snapshot))
 }
@@ -202,11 +198,7 @@ impl Departure {
             self.check_at = Instant::now() + ttl;
             return Progress::Ending;
         }
-        if is_active {
-            Progress::Ending
-        } else {
-            Progress::Gone(report.cloned().map(Box::new))
-        }
+        if is_active { Progress::Ending } else { Progress::Gone(report.cloned().map(Box::new)) }
     }
 
     /// Returns another member that may have the job, preferring one that certainly does.

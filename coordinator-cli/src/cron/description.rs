@@ -7,23 +7,14 @@ use std::path::Path;
 use super::command::Command;
 
 /// Programs whose first argument is always an option or the name of a task.
-const TASK_RUNNERS: &[&str] = &[
-    "artisan",
-    "bin/console",
-    "django-admin",
-    "flask",
-    "manage.py",
-    "rails",
-    "rake",
-];
+const TASK_RUNNERS: &[&str] =
+    &["artisan", "bin/console", "django-admin", "flask", "manage.py", "rails", "rake"];
 
 /// Returns the task that a command runs, such as `send_invoices` for `./manage.py send_invoices`.
 pub(super) fn task_of(command: &Command) -> Option<String> {
     let (words, program) = (command.words(), command.wrapped_label());
     let at = words.iter().enumerate().find_map(|(at, word)| {
-        let runner = TASK_RUNNERS
-            .iter()
-            .find(|it| Path::new(word).ends_with(it))?;
+        let runner = TASK_RUNNERS.iter().find(|it| Path::new(word).ends_with(it))?;
         let previous = words[..at].last().copied().unwrap_or_default();
         let is_program = program.as_deref() == Some(file_name(runner)) || is_interpreter(previous);
         // In `cd /srv/rails && rails …`, the first match is only a directory.
@@ -31,9 +22,7 @@ pub(super) fn task_of(command: &Command) -> Option<String> {
     })?;
     let task = words.get(at + 1)?.split([';', '|', '&', '>', '[']).next()?;
     let is_name = task.starts_with(|it: char| it.is_ascii_lowercase())
-        && task
-            .chars()
-            .all(|it| it.is_ascii_alphanumeric() || "_:-".contains(it));
+        && task.chars().all(|it| it.is_ascii_alphanumeric() || "_:-".contains(it));
     is_name.then(|| task.to_owned())
 }
 
@@ -68,11 +57,7 @@ mod tests {
             ("./login rails secret", ""),
             ("./backup.sh secret", ""),
         ] {
-            assert_eq!(
-                task_of(&Command::parse(text)).unwrap_or_default(),
-                task,
-                "{text}"
-            );
+            assert_eq!(task_of(&Command::parse(text)).unwrap_or_default(), task, "{text}");
         }
     }
 }

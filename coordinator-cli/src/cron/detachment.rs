@@ -82,13 +82,7 @@ mod tests {
         ] {
             assert_eq!(attached(script), format!("{kept}{ending}"));
         }
-        for script in [
-            "a & b; kill $!",
-            "a &>log; b",
-            "a '&>' '&'",
-            r"a \&",
-            "a 2>&1",
-        ] {
+        for script in ["a & b; kill $!", "a &>log; b", "a '&>' '&'", r"a \&", "a 2>&1"] {
             assert_eq!(attached(script), script);
             assert!(!ignores_a_status(script), "{script}");
         }

@@ -17,10 +17,7 @@ pub(super) async fn report(supervisor: &Supervisor, progress: &Progress, time: T
     };
     let (name, last) = (
         &report.state.name,
-        report
-            .runs
-            .iter()
-            .rfind(|it| Some(it.outcome) == report.last_outcome),
+        report.runs.iter().rfind(|it| Some(it.outcome) == report.last_outcome),
     );
     let Some(mut run) = report.retry_at.and(last).cloned() else {
         return;
@@ -31,10 +28,7 @@ pub(super) async fn report(supervisor: &Supervisor, progress: &Progress, time: T
     {
         return;
     }
-    warn!(
-        "schedule `{name}` will not retry the run due at {}, because {REASON}",
-        run.due
-    );
+    warn!("schedule `{name}` will not retry the run due at {}, because {REASON}", run.due);
     run.detail = (run.detail).map(|detail| format!("{detail}; not retried because {REASON}"));
     supervisor.report_given_up(name, &run);
 }

@@ -56,12 +56,8 @@ impl Job {
         let variables = self.variables.all().into_iter();
         let variables = variables.chain([("SHELL".into(), self.shell())]);
         Invocation {
-            argv: [&*self.shell(), "-c", &self.script()]
-                .map(OsString::from)
-                .into(),
-            env: variables
-                .map(|(name, value)| (name.into(), value.into()))
-                .collect(),
+            argv: [&*self.shell(), "-c", &self.script()].map(OsString::from).into(),
+            env: variables.map(|(name, value)| (name.into(), value.into())).collect(),
             item: None,
             is_service: false,
             on_survivors: None,

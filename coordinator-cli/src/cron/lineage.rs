@@ -67,11 +67,7 @@ pub(super) struct Predecessor {
 
 impl Predecessor {
     fn new(name: &str, is_certain: bool) -> Self {
-        Self {
-            name: name.to_owned(),
-            versions: BTreeSet::new(),
-            is_certain,
-        }
+        Self { name: name.to_owned(), versions: BTreeSet::new(), is_certain }
     }
 }
 
@@ -117,11 +113,7 @@ impl Version {
 
     /// Returns the origin to assume for a job that only releases before 0.1.3 have run.
     pub(super) fn unrecorded_origin(&self, times: String) -> Origin {
-        Origin {
-            path: self.path.clone(),
-            times,
-            ..Origin::default()
-        }
+        Origin { path: self.path.clone(), times, ..Origin::default() }
     }
 
     /// Returns the active jobs that other versions of this crontab have, but this one doesn't.
@@ -157,11 +149,7 @@ impl Version {
             let evidence = self.evidence(origin, &related, in_use);
             Former::stored(name, origin, evidence, paused.contains(name))
         });
-        let unmatched: Vec<_> = new
-            .iter()
-            .copied()
-            .filter(|it| renamed(it).is_none())
-            .collect();
+        let unmatched: Vec<_> = new.iter().copied().filter(|it| renamed(it).is_none()).collect();
         let matches = pair(&unmatched, &formers.collect::<Vec<_>>());
         let claims = origins.iter();
         let claims = claims.filter_map(|(name, it)| Some((&it.successor.as_ref()?.0, name)));
@@ -243,10 +231,7 @@ impl Version {
     /// Returns the versions that share a job with this one, or that this member has loaded.
     fn related_versions<'a>(&'a self, origins: &'a Origins) -> BTreeSet<&'a String> {
         let shared = self.jobs.keys().filter_map(|name| origins.get(name));
-        shared
-            .flat_map(|it| &it.versions)
-            .chain(&self.earlier)
-            .collect()
+        shared.flat_map(|it| &it.versions).chain(&self.earlier).collect()
     }
 
     fn others<'a>(&self, origins: &'a Origins) -> impl Iterator<Item = (&'a str, &'a Origin)> {

@@ -134,21 +134,15 @@ impl Index {
     fn new(new: &[Former<'_>], old: &[Former<'_>]) -> Self {
         let mut new_lines: Vec<_> = new.iter().map(|it| it.line).collect();
         new_lines.sort_unstable();
-        let mut ordered: Vec<_> = (0..old.len())
-            .filter(|at| old[*at].evidence > Evidence::None)
-            .collect();
+        let mut ordered: Vec<_> =
+            (0..old.len()).filter(|at| old[*at].evidence > Evidence::None).collect();
         ordered.sort_by_key(|at| old[*at].line);
         let paused = ordered.iter().copied().filter(|at| old[*at].is_paused);
         let mut by_command = BTreeMap::<_, Vec<_>>::new();
         for (at, job) in old.iter().enumerate() {
             by_command.entry(job.command.clone()).or_default().push(at);
         }
-        Self {
-            new_lines,
-            paused: paused.take(NEIGHBORS).collect(),
-            ordered,
-            by_command,
-        }
+        Self { new_lines, paused: paused.take(NEIGHBORS).collect(), ordered, by_command }
     }
 
     fn candidates(&self, job: &Former<'_>) -> impl Iterator<Item = usize> {
@@ -156,11 +150,7 @@ impl Index {
         let center = rank * self.ordered.len() / self.new_lines.len();
         let nearby = self.ordered.iter().skip(center.saturating_sub(NEIGHBORS));
         let same = self.by_command.get(&job.command).into_iter().flatten();
-        nearby
-            .take(2 * NEIGHBORS)
-            .chain(same)
-            .chain(&self.paused)
-            .copied()
+        nearby.take(2 * NEIGHBORS).chain(same).chain(&self.paused).copied()
     }
 }
 
@@ -184,12 +174,7 @@ pub(super) fn pair<'a>(new: &[&Job], old: &[Former<'a>]) -> BTreeMap<String, Mat
                     && it.likeness(job, is_only_change) == Some(likeness)
             });
             candidates.max_by_key(|(at, it)| {
-                (
-                    it.shared_words(job),
-                    it.is_paused,
-                    !taken[*at],
-                    Reverse(it.line),
-                )
+                (it.shared_words(job), it.is_paused, !taken[*at], Reverse(it.line))
             })
         };
         left.sort_by_cached_key(|job| {

@@ -40,31 +40,21 @@ pub(super) async fn prune(
     unused.retain(|name, _| !version.jobs.contains_key(name) && !leaving.contains(name.as_str()));
 
     let mut names = excess_retired(&unused);
-    let abandoned = unused
-        .iter()
-        .filter(|(_, it)| it.retired.is_none() && it.command.is_none());
+    let abandoned = unused.iter().filter(|(_, it)| it.retired.is_none() && it.command.is_none());
     let mut abandoned: Vec<_> = abandoned.map(|(name, _)| name.clone()).collect();
     if let excess @ 1.. = abandoned.len().saturating_sub(KEPT_ABANDONED) {
         let reports = store.reports(abandoned.clone()).await?;
-        abandoned.retain(|name| {
-            reports
-                .get(name)
-                .is_none_or(|it| it.status == ScheduleStatus::Overdue)
-        });
+        abandoned
+            .retain(|name| reports.get(name).is_none_or(|it| it.status == ScheduleStatus::Overdue));
         abandoned.sort_by_key(|name| reports.get(name).map(|it| it.state.next));
         names.extend(abandoned.into_iter().take(excess));
     }
-    let batch: Origins = names
-        .iter()
-        .take(BATCH)
-        .filter_map(|name| unused.remove_entry(name))
-        .collect();
+    let batch: Origins =
+        names.iter().take(BATCH).filter_map(|name| unused.remove_entry(name)).collect();
     if batch.is_empty() {
         return Ok(0);
     }
-    let count = store
-        .purge(batch.clone(), |rest| relink(rest, &batch))
-        .await?;
+    let count = store.purge(batch.clone(), |rest| relink(rest, &batch)).await?;
     if count > 0 {
         info!("deleted the history of {count} of the oldest jobs that no member has");
     }
@@ -101,10 +91,7 @@ fn relink(origins: &mut Origins, deleted: &Origins) {
     for origin in origins.values_mut() {
         // The limit guards against a cycle.
         for _ in 0..deleted.len() {
-            let next = origin
-                .successor
-                .as_ref()
-                .and_then(|(name, _)| deleted.get(name));
+            let next = origin.successor.as_ref().and_then(|(name, _)| deleted.get(name));
             let Some(next) = next.filter(|it| it.successor.is_some()) else {
                 break;
             };

@@ -32,11 +32,7 @@ pub(super) enum Admission {
 impl Rollout {
     pub(super) fn new(version: Arc<Version>, is_outdated: bool) -> Self {
         let pending = |name: &String| (name.clone(), watch::Sender::new(Admission::Pending));
-        Self {
-            admissions: version.jobs.keys().map(pending).collect(),
-            version,
-            is_outdated,
-        }
+        Self { admissions: version.jobs.keys().map(pending).collect(), version, is_outdated }
     }
 
     /// Waits until `job` may start. Returns the last due time that belongs to its predecessor, if it

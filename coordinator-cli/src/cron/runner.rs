@@ -32,12 +32,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     let node = supervisor.node();
     let plural = if jobs.len() == 1 { "" } else { "s" };
-    info!(
-        "{} loaded {} job{plural} from `{}`",
-        node.id(),
-        jobs.len(),
-        options.file.display()
-    );
+    info!("{} loaded {} job{plural} from `{}`", node.id(), jobs.len(), options.file.display());
     let mut runner = Runner {
         supervisor,
         options,
@@ -47,10 +42,7 @@ pub(super) async fn run(
         workers: JoinSet::new(),
     };
     let mut bookkeeping = JoinSet::new();
-    bookkeeping.spawn(bookkeeper::run(
-        supervisor.clone(),
-        runner.rollout.subscribe(),
-    ));
+    bookkeeping.spawn(bookkeeper::run(supervisor.clone(), runner.rollout.subscribe()));
     if is_blank {
         // A truncated file must not retire any jobs.
         announce(supervisor, NO_JOBS);
@@ -194,7 +186,6 @@ impl Runner<'_> {
         };
         let name = name.to_owned();
         self.stops.insert(name.clone(), sender);
-        self.workers
-            .spawn(async move { (name, worker.run().await) });
+        self.workers.spawn(async move { (name, worker.run().await) });
     }
 }

@@ -89,10 +89,7 @@ impl Survey {
         if let Some(origin) = origins.get_mut(name).filter(|it| it.retired.is_some()) {
             origin.is_fallback = self.is_outdated
                 && self.status(name) == Status::Replaced
-                && self
-                    .origins
-                    .get(predecessor)
-                    .is_none_or(|it| !it.is_fallback);
+                && self.origins.get(predecessor).is_none_or(|it| !it.is_fallback);
         }
     }
 

@@ -65,9 +65,7 @@ impl Transition {
             successions.insert(name.clone(), succession);
         }
         let versions = |name: &str| survey.origins[name].versions.iter().cloned().collect();
-        let deleted = deleted
-            .into_iter()
-            .map(|name| Departure::new(name.into(), versions(name)));
+        let deleted = deleted.into_iter().map(|name| Departure::new(name.into(), versions(name)));
         let transition = Self {
             supervisor: supervisor.clone(),
             deleted: deleted.collect(),
@@ -88,11 +86,7 @@ impl Transition {
         loop {
             let renamed = self.successions.values_mut().map(|it| &mut it.departure);
             departure::check(&self.supervisor, renamed.chain(&mut self.deleted).collect()).await?;
-            if self
-                .successions
-                .values()
-                .any(|it| it.departure.is_forgotten())
-            {
+            if self.successions.values().any(|it| it.departure.is_forgotten()) {
                 return Ok(Wait::Survey);
             }
             let (mut claiming, mut starting) = (Vec::new(), Vec::new());
@@ -115,46 +109,32 @@ impl Transition {
             self.claim(&claiming).await?;
         }
         self.retire().await?;
-        Ok(
-            if self
-                .departures()
-                .any(|it| matches!(it.progress, Progress::Ending))
-            {
-                Wait::Poll
-            } else if self.departures().next().is_some() {
-                Wait::Members
-            } else {
-                Wait::Reload
-            },
-        )
+        Ok(if self.departures().any(|it| matches!(it.progress, Progress::Ending)) {
+            Wait::Poll
+        } else if self.departures().next().is_some() {
+            Wait::Members
+        } else {
+            Wait::Reload
+        })
     }
 
     /// Returns the old jobs that are still leaving.
     pub(super) fn departures(&self) -> impl Iterator<Item = &Departure> {
-        self.successions
-            .values()
-            .map(|it| &it.departure)
-            .chain(&self.deleted)
+        self.successions.values().map(|it| &it.departure).chain(&self.deleted)
     }
 
     /// Describes a job in this file that another member's job keeps from running again.
     pub(super) fn displacement(&self) -> Option<String> {
-        self.successions
-            .iter()
-            .find_map(|(name, it)| it.displacement(name))
+        self.successions.iter().find_map(|(name, it)| it.displacement(name))
     }
 
     fn admit_independent(&self) {
         for job in self.survey.independent() {
             // If the file has both a job and its successor, their link must be removed first.
             if self.is_registered || self.survey.status(&job.name) != Status::Replaced {
-                let starts_after = self
-                    .survey
-                    .origins
-                    .get(&job.name)
-                    .and_then(|it| it.starts_after);
-                self.rollout
-                    .decide(&job.name, Admission::Granted { starts_after });
+                let starts_after =
+                    self.survey.origins.get(&job.name).and_then(|it| it.starts_after);
+                self.rollout.decide(&job.name, Admission::Granted { starts_after });
             }
         }
     }
@@ -172,17 +152,12 @@ impl Transition {
 
     async fn claim(&mut self, names: &[String]) -> Result<()> {
         let predecessor = |name: &String| &self.successions[name].predecessor;
-        let returning = || {
-            names
-                .iter()
-                .filter(|name| self.survey.retired(name).is_some())
-        };
+        let returning = || names.iter().filter(|name| self.survey.retired(name).is_some());
         if returning().next().is_some() {
             // Store this first, so that a member that sees the claim knows that it can take the job back.
             let mark = self.store.edit(|origins| {
                 for name in returning() {
-                    self.survey
-                        .mark_fallback(name, &predecessor(name).name, origins);
+                    self.survey.mark_fallback(name, &predecessor(name).name, origins);
                 }
             });
             mark.await?;
@@ -230,8 +205,7 @@ impl Transition {
                 );
             }
             self.successions.remove(name);
-            self.rollout
-                .decide(name, Admission::Granted { starts_after });
+            self.rollout.decide(name, Admission::Granted { starts_after });
         }
         Ok(())
     }
@@ -264,10 +238,7 @@ impl Transition {
     }
 
     async fn retire(&mut self) -> Result<()> {
-        let gone = self
-            .deleted
-            .iter()
-            .filter(|it| matches!(it.progress, Progress::Gone(_)));
+        let gone = self.deleted.iter().filter(|it| matches!(it.progress, Progress::Gone(_)));
         let gone: Vec<_> = gone.map(|it| &it.name).collect();
         if !gone.is_empty() {
             let now = self.store.now().await?;

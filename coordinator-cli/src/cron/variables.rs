@@ -43,9 +43,7 @@ impl Variables {
     }
 
     fn lock(&self) -> MutexGuard<'_, Assignments> {
-        self.assignments
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.assignments.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -64,8 +64,7 @@ impl Worker {
             let has_lasted =
                 failing_since.get_or_insert_with(Instant::now).elapsed() >= self.supervisor.ttl();
             if has_lasted && !std::mem::replace(&mut has_alerted, true) {
-                self.supervisor
-                    .report_failed_start(name, &self.job.settings, &error);
+                self.supervisor.report_failed_start(name, &self.job.settings, &error);
             }
             if error != logged {
                 warn!("cannot schedule job `{name}`: {error}; retrying every {delay:?}");
@@ -109,9 +108,7 @@ impl Worker {
             let program = self.job.command.program().unwrap_or_default();
             return Err(format!("`{program}` is missing or not executable").into());
         }
-        self.supervisor
-            .run_scheduled(&self.job.invocation(), &run)
-            .await
+        self.supervisor.run_scheduled(&self.job.invocation(), &run).await
     }
 }
 

@@ -19,9 +19,7 @@ pub(super) fn not_initialized(report: &mut Report) {
 
 pub(super) async fn examine(report: &mut Report, backend: Backend, group: &Group) -> Result<()> {
     let locks = backend.locks.context("the store does not support leases")?;
-    let members = backend
-        .members
-        .context("the store does not support members")?;
+    let members = backend.members.context("the store does not support members")?;
     // Connecting fails if the URL has a lower value.
     common::max_ttl(report, locks.ttl_limit(), locks.ttl_limit());
     if let Some(status) = store_status::read(&*locks).await? {

@@ -13,20 +13,14 @@ const MAINTENANCE: [&str; 14] = [
     "ALTER", "ANALYZE", "BACKUP", "CLUSTER", "CREATE", "DROP", "FLUSH", "LOCK", "OPTIMIZE",
     "REINDEX", "RENAME", "REPAIR", "TRUNCATE", "VACUUM",
 ];
-const OTHERS: [&str; 8] = [
-    "CALL", "COMMIT", "COPY", "DELETE", "DO", "INSERT", "SELECT", "UPDATE",
-];
+const OTHERS: [&str; 8] = ["CALL", "COMMIT", "COPY", "DELETE", "DO", "INSERT", "SELECT", "UPDATE"];
 
 /// Returns a statement's first keyword, which is all that a report may show of another session's
 /// SQL. The rest could contain a password.
 pub(super) fn keyword(sql: &str) -> Option<&'static str> {
-    let word = without_leading_comments(sql)
-        .split(|letter: char| !letter.is_ascii_alphabetic())
-        .next()?;
-    MAINTENANCE
-        .into_iter()
-        .chain(OTHERS)
-        .find(|keyword| keyword.eq_ignore_ascii_case(word))
+    let word =
+        without_leading_comments(sql).split(|letter: char| !letter.is_ascii_alphabetic()).next()?;
+    MAINTENANCE.into_iter().chain(OTHERS).find(|keyword| keyword.eq_ignore_ascii_case(word))
 }
 
 #[cfg(feature = "mysql")]
@@ -54,10 +48,7 @@ mod tests {
     fn only_a_known_keyword_is_taken_from_a_statement() {
         for (sql, expected) in [
             ("vacuum(full) t", Some("VACUUM")),
-            (
-                " /* tool */ -- step 1\nAlter user u password 'x'",
-                Some("ALTER"),
-            ),
+            (" /* tool */ -- step 1\nAlter user u password 'x'", Some("ALTER")),
             ("hunter2", None),
             ("/* select", None),
             ("é", None),

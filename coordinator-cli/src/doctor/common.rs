@@ -40,10 +40,7 @@ pub(super) async fn timing(
     round_trip(report, &mut trips);
     let (offset, direction) = offset;
     if offset < MAX_OFFSET {
-        report.ok(
-            "clock",
-            format!("within {:.0?} of the local clock", offset + trips[0]),
-        );
+        report.ok("clock", format!("within {:.0?} of the local clock", offset + trips[0]));
     } else {
         report
             .warning("clock", format!("{offset:.1?} {direction} the local clock"))
@@ -90,19 +87,12 @@ pub(super) fn guarantees(report: &mut Report, guarantees: &Guarantees) {
                 "Leases can be evicted under memory pressure, and then granted twice.",
             ),
             Guarantee::SurvivesFailover => (Level::Note, "A failover can lose recent writes."),
-            Guarantee::SeesDeadHolders => (
-                Level::Note,
-                "Taking over from a crashed process takes up to one TTL.",
-            ),
-            _ => (
-                Level::Note,
-                "Processes that require this guarantee can't start.",
-            ),
+            Guarantee::SeesDeadHolders => {
+                (Level::Note, "Taking over from a crashed process takes up to one TTL.")
+            }
+            _ => (Level::Note, "Processes that require this guarantee can't start."),
         };
-        report
-            .add(level, &check, &result.found)
-            .means(means)
-            .fix(&result.remedy);
+        report.add(level, &check, &result.found).means(means).fix(&result.remedy);
     }
 }
 
@@ -132,10 +122,7 @@ pub(super) fn max_ttl(report: &mut Report, stored: Duration, ours: Duration) {
     report
         .problem("settings", found)
         .means("Processes can't start with this URL.")
-        .fix(format!(
-            "set `max_ttl_seconds={}` in the URL",
-            stored.as_secs_f64()
-        ));
+        .fix(format!("set `max_ttl_seconds={}` in the URL", stored.as_secs_f64()));
 }
 
 pub(super) fn trusts_empty_store(report: &mut Report) {
@@ -244,10 +231,8 @@ pub(super) fn members(report: &mut Report, group: &Group, members: impl Iterator
     let (mut by_settings, mut formats) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
     for member in members {
         let ttl = Duration::from_micros(member.ttl_micros);
-        let mut settings = format!(
-            "TTL {ttl:?}, weight {}, format {}",
-            member.weight, member.format
-        );
+        let mut settings =
+            format!("TTL {ttl:?}, weight {}, format {}", member.weight, member.format);
         settings.extend(member.version.map(|version| format!(", version {version}")));
         by_settings.entry(settings).or_default().push(member.name);
         // Python and Node members of the same version advertise a format that is higher by two.
@@ -258,10 +243,7 @@ pub(super) fn members(report: &mut Report, group: &Group, members: impl Iterator
         report.ok("members", format!("none in group `{group}` (see --group)"));
     }
     for (settings, names) in by_settings {
-        report.ok(
-            "members",
-            format!("{} with {settings}: {}", names.len(), list(&names)),
-        );
+        report.ok("members", format!("{} with {settings}: {}", names.len(), list(&names)));
     }
     if formats.len() > 1 {
         report
@@ -287,9 +269,7 @@ mod tests {
         let (now, hour) = (SystemTime::now(), Duration::from_hours(1));
         for (clock, words) in [(now + hour, "s ahead of"), (now - hour, "s behind")] {
             let mut report = Report::new("");
-            timing(&mut report, async || Ok(vec![clock, SystemTime::now()]))
-                .await
-                .unwrap();
+            timing(&mut report, async || Ok(vec![clock, SystemTime::now()])).await.unwrap();
             assert_eq!(report.level, Level::Warning);
             assert!(serde_json::to_string(&report).unwrap().contains(words));
         }

@@ -46,10 +46,7 @@ pub(super) fn one_primary(report: &mut Report, hosts: Vec<(String, anyhow::Resul
                 .fix("stop all but one primary or make them standbys, or remove them from the URL");
         }
         [primary] if all_reachable => {
-            report.ok(
-                "hosts",
-                format!("{primary} is the only primary among {count} hosts"),
-            );
+            report.ok("hosts", format!("{primary} is the only primary among {count} hosts"));
         }
         _ => {}
     }

@@ -9,9 +9,7 @@ use super::report::Report;
 use super::{backend, common};
 
 pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
-    let writable = KubernetesConfig::from_url(url)?
-        .migrate(false)
-        .cleanup(false);
+    let writable = KubernetesConfig::from_url(url)?.migrate(false).cleanup(false);
     let config = read_only(writable.clone());
     if config.trusts_empty_store() {
         common::trusts_empty_store(report);
@@ -28,9 +26,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         }
         Err(error @ ConnectError::Forbidden(_)) => {
             report.reached = true;
-            report
-                .problem("rights", error.to_string())
-                .means(common::NO_START);
+            report.problem("rights", error.to_string()).means(common::NO_START);
             return Ok(());
         }
         store => store?,
@@ -51,10 +47,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         Err(error) => {
             let is_denied = matches!(error, ConnectError::Forbidden(_));
             report
-                .problem(
-                    if is_denied { "rights" } else { "writes" },
-                    error.to_string(),
-                )
+                .problem(if is_denied { "rights" } else { "writes" }, error.to_string())
                 .means(common::NO_START);
         }
     }

@@ -44,9 +44,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             primary(report, &diagnosis);
             report.ok("schema", format!("version {}", store.schema_version()));
             if let Err(error) = store.check_writes().await {
-                report
-                    .problem("rights", with_causes(&error))
-                    .means(NO_START);
+                report.problem("rights", with_causes(&error)).means(NO_START);
             } else {
                 report.ok("writes", "accepted");
             }
@@ -70,9 +68,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         Err(ConnectError::NotInitialized { .. }) => backend::not_initialized(report),
         Err(error @ ConnectError::ReadOnly { .. }) => {
             report.reached = true;
-            report
-                .problem("primary", with_causes(&error))
-                .means(NO_START);
+            report.problem("primary", with_causes(&error)).means(NO_START);
         }
         Err(error) => return Err(error.into()),
     }
@@ -86,47 +82,30 @@ fn version(report: &mut Report, probe: &Probe) {
     };
     report
         .problem("version", format!("{version}: {product} is not supported"))
-        .means(format!(
-            "Two processes could hold the same lease, because {reason}."
-        ))
+        .means(format!("Two processes could hold the same lease, because {reason}."))
         .fix("use `coordinator move` to switch to another store, such as MySQL, Postgres or Redis");
 }
 
 /// Reports signs that processes write through more than one server (I11).
 fn primary(report: &mut Report, diagnosis: &Diagnosis) {
     const FIX: &str = "connect every process to the same server, and use the others for failover";
-    let role = diagnosis.cluster.map_or("yes".to_owned(), |cluster| {
-        format!("a node of a multi-primary {cluster} cluster")
-    });
+    let role = diagnosis
+        .cluster
+        .map_or("yes".to_owned(), |cluster| format!("a node of a multi-primary {cluster} cluster"));
     if diagnosis.is_used_elsewhere {
         // Otherwise, this may be a new primary that no process has reached yet.
         let is_certain = diagnosis.cluster.is_some() || diagnosis.contested.is_some();
-        let level = if is_certain {
-            Level::Problem
-        } else {
-            Level::Warning
-        };
+        let level = if is_certain { Level::Problem } else { Level::Warning };
         report
-            .add(
-                level,
-                "primary",
-                format!("{role}, but the fleet uses another server"),
-            )
+            .add(level, "primary", format!("{role}, but the fleet uses another server"))
             .means(
                 "Unless the fleet is failing over to this server, a process with this URL takes \
                  the store over and starts a quarantine.",
             )
             .fix(FIX);
     } else if let Some(ago) = diagnosis.contested {
-        let level = if ago < RECENT {
-            Level::Warning
-        } else {
-            Level::Note
-        };
-        let found = format!(
-            "{role}, but a process used another server {}s ago",
-            ago.as_secs()
-        );
+        let level = if ago < RECENT { Level::Warning } else { Level::Note };
+        let found = format!("{role}, but a process used another server {}s ago", ago.as_secs());
         report
             .add(level, "primary", found)
             .means("That started a quarantine. Processes on other servers are now refused.")

@@ -50,10 +50,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         NetworkPath::Translated if pgpool.is_some() => NetworkPath::Pooled,
         path => path,
     };
-    common::guarantees(
-        report,
-        &sees_dead_holders(probe, config, liveness_path, waits_for_ttl),
-    );
+    common::guarantees(report, &sees_dead_holders(probe, config, liveness_path, waits_for_ttl));
     common::timing(report, async || {
         let query = "select (extract(epoch from clock_timestamp()) * 1e6)::bigint as value";
         let Column { value } = row(probe, query).await?;
@@ -78,11 +75,7 @@ async fn roles(config: &PostgresConfig) -> Result<Vec<(String, Result<Role>)>> {
     let probes = Probe::connect_each(config.clone().connect_timeout(timeout)).await?;
     let role = async |probe: Result<Probe, ConnectError>| {
         let Host { is_standby, run } = row(&probe?, include_str!("postgres/role.sql")).await?;
-        Ok(if is_standby {
-            Role::Standby
-        } else {
-            Role::Primary { run }
-        })
+        Ok(if is_standby { Role::Standby } else { Role::Primary { run } })
     };
     let mut roles = Vec::new();
     for (host, probe) in probes {
@@ -92,10 +85,8 @@ async fn roles(config: &PostgresConfig) -> Result<Vec<(String, Result<Role>)>> {
 }
 
 async fn standbys(report: &mut Report, probe: &Probe) -> Result<()> {
-    let Standbys {
-        required,
-        connected,
-    } = row(probe, include_str!("postgres/standbys.sql")).await?;
+    let Standbys { required, connected } =
+        row(probe, include_str!("postgres/standbys.sql")).await?;
     if connected < required {
         report
             .problem("writes", format!("{connected} of {required} required synchronous standbys are connected"))
@@ -111,15 +102,9 @@ async fn handshake(
     probe: &Probe,
     server: &Server,
 ) -> Result<Option<NetworkPath>> {
-    let (version, path) = (
-        format!("Postgres {}", server.version),
-        probe.handshake().await,
-    );
+    let (version, path) = (format!("Postgres {}", server.version), probe.handshake().await);
     if let Err(ConnectError::TooOld { .. }) = path {
-        report
-            .problem("version", version)
-            .means(NO_START)
-            .fix("upgrade to Postgres 14 or later");
+        report.problem("version", version).means(NO_START).fix("upgrade to Postgres 14 or later");
         return Ok(None);
     }
     report.ok("version", version);
@@ -137,10 +122,7 @@ fn pooler(report: &mut Report, path: NetworkPath, server: &Server) {
         return report.ok("pooler", "none");
     }
     report
-        .warning(
-            "pooler",
-            "the URL points to a connection pooler, such as PgBouncer",
-        )
+        .warning("pooler", "the URL points to a connection pooler, such as PgBouncer")
         .means(
             "The bus is unavailable unless every process sets `spill=always`, and waiters \
              take up to a second to notice a released lease. If your application exhausts a \
@@ -151,18 +133,10 @@ fn pooler(report: &mut Report, path: NetworkPath, server: &Server) {
              a separate pool; your application can keep using the pooler",
         );
     // These defaults only matter behind a pooler, because direct sessions override them.
-    let set = |setting| {
-        format!(
-            "`alter role {} set default_transaction_{setting}`",
-            server.role
-        )
-    };
+    let set = |setting| format!("`alter role {} set default_transaction_{setting}`", server.role);
     if server.isolation != "read committed" {
         report
-            .warning(
-                "settings",
-                format!("the default isolation level is {}", server.isolation),
-            )
+            .warning("settings", format!("the default isolation level is {}", server.isolation))
             .means("Concurrent updates to the same rows will fail.")
             .fix(set("isolation = 'read committed'"));
     }
@@ -210,9 +184,7 @@ async fn schema(
     } else if config.migrate {
         report
             .note("schema", found)
-            .means(format!(
-                "The next process to start will migrate it as role {role}."
-            ))
+            .means(format!("The next process to start will migrate it as role {role}."))
             .fix("to migrate now, run `coordinator migrate`");
     } else {
         report
@@ -240,30 +212,20 @@ async fn identity(report: &mut Report, probe: &Probe, config: &PostgresConfig) -
     let mut found: Vec<Identity> = rows(probe, include_str!("postgres/identity.sql")).await?;
     let Some(identity) = found.pop() else {
         report
-            .note(
-                "quarantine",
-                "the tables are empty, possibly after a schema-only restore",
-            )
+            .note("quarantine", "the tables are empty, possibly after a schema-only restore")
             .means(
                 "The next process will initialize them, and no leases will be granted for max_ttl.",
             );
         return Ok(false);
     };
-    common::max_ttl(
-        report,
-        Duration::from_millis(identity.max_ttl),
-        config.max_ttl,
-    );
+    common::max_ttl(report, Duration::from_millis(identity.max_ttl), config.max_ttl);
     quarantine::examine(report, probe, &identity).await?;
     if config.spill == Spill::Always
         && let Column { value: true } =
             row(probe, "select {schema}.log_is_ahead() as value").await?
     {
         report
-            .problem(
-                "schema",
-                "the stored messages were restored from another server",
-            )
+            .problem("schema", "the stored messages were restored from another server")
             .means("Processes that use the durable bus can't start.")
             .fix(format!(
                 "stop all processes, and run `select \"{}\".log_repair()`",
@@ -289,10 +251,9 @@ fn sees_dead_holders(
             "the URL sets takeover=wait-out or leases=row",
             "remove the parameter, unless sessions may be terminated on the server side",
         ),
-        NetworkPath::Pooled => (
-            "the pooler hides client disconnects",
-            "connect directly to the server",
-        ),
+        NetworkPath::Pooled => {
+            ("the pooler hides client disconnects", "connect directly to the server")
+        }
         NetworkPath::Translated => (
             "the connection goes through a proxy or NAT, or the URL sets direct=false",
             "connect directly to the server, or set `direct=true` if no proxy or NAT device \
@@ -329,48 +290,31 @@ fn notifications(report: &mut Report, usage: f64) {
 async fn sessions(report: &mut Report, probe: &Probe, path: NetworkPath) -> Result<()> {
     let long = texts(probe, include_str!("postgres/long_transactions.sql")).await?;
     if long.is_empty() {
-        report.ok(
-            "transactions",
-            "none older than 5 minutes are visible to this role",
-        );
+        report.ok("transactions", "none older than 5 minutes are visible to this role");
     } else {
         report
-            .warning(
-                "transactions",
-                format!("open for over 5 minutes: {}", list(&long)),
-            )
+            .warning("transactions", format!("open for over 5 minutes: {}", list(&long)))
             .means("Long-running transactions slow down renewals and can delay durable messages.")
             .fix("commit or roll them back, or run `select pg_terminate_backend(PID)`");
     }
     // Skip these checks behind a pooler, which has its own connection limits and hides its clients
     // from the server.
     if path != NetworkPath::Pooled {
-        let Limit {
-            name,
-            used,
-            allowed,
-        } = row(probe, include_str!("postgres/connections.sql")).await?;
+        let Limit { name, used, allowed } =
+            row(probe, include_str!("postgres/connections.sql")).await?;
         common::connections(report, used, allowed, CONNECTIONS_PER_PROCESS, &name);
-        common::processes(
-            report,
-            &texts(probe, include_str!("postgres/processes.sql")).await?,
-        );
+        common::processes(report, &texts(probe, include_str!("postgres/processes.sql")).await?);
     }
     Ok(())
 }
 
 async fn rows<T: DeserializeOwned>(probe: &Probe, query: &str) -> Result<Vec<T>> {
     let rows = probe.query(query).await?;
-    rows.iter()
-        .map(|row| Ok(serde_json::from_str(row)?))
-        .collect()
+    rows.iter().map(|row| Ok(serde_json::from_str(row)?)).collect()
 }
 
 async fn row<T: DeserializeOwned>(probe: &Probe, query: &str) -> Result<T> {
-    rows(probe, query)
-        .await?
-        .pop()
-        .context("the query returned no rows")
+    rows(probe, query).await?.pop().context("the query returned no rows")
 }
 
 async fn texts(probe: &Probe, query: &str) -> Result<Vec<String>> {
@@ -435,11 +379,7 @@ mod tests {
     /// This is a unit test because filling a real queue takes 8 GB.
     #[test]
     fn a_filling_queue_is_a_warning_before_it_is_a_problem() {
-        for (usage, level) in [
-            (0.01, Level::Ok),
-            (0.5, Level::Warning),
-            (0.9, Level::Problem),
-        ] {
+        for (usage, level) in [(0.01, Level::Ok), (0.5, Level::Warning), (0.9, Level::Problem)] {
             let mut report = Report::new("");
             notifications(&mut report, usage);
             assert_eq!(report.level, level);

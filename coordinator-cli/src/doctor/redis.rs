@@ -55,10 +55,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     // Applications don't need the `PUBSUB` permission, so ignore errors.
     if let Ok(listeners) = listeners {
         let count: usize = listeners.iter().map(|(_, channels)| channels.len()).sum();
-        report.ok(
-            "processes",
-            format!("{count} connected to namespace `{}`", config.namespace),
-        );
+        report.ok("processes", format!("{count} connected to namespace `{}`", config.namespace));
     }
     if is_usable {
         common::members(report, group, Member::live_in(&probe.members(group).await?));
@@ -90,14 +87,9 @@ async fn role(config: &RedisConfig, url: String) -> Result<Role> {
         probe => probe?,
     };
     let responses = probe.query(&["INFO", "server"]).await?;
-    let mut lines = responses
-        .iter()
-        .flat_map(|(_, texts)| texts)
-        .flat_map(|text| text.lines());
+    let mut lines = responses.iter().flat_map(|(_, texts)| texts).flat_map(|text| text.lines());
     let run = lines.find_map(|line| line.strip_prefix("run_id:"));
-    let run = run
-        .context("the server did not report a run_id")?
-        .to_owned();
+    let run = run.context("the server did not report a run_id")?.to_owned();
     Ok(Role::Primary { run })
 }
 
@@ -110,10 +102,7 @@ async fn server(report: &mut Report, probe: &Probe) -> Result<()> {
     };
     let version = match probe.setting("valkey_version") {
         Some(version) => format!("Valkey {version}"),
-        None => format!(
-            "Redis {}",
-            probe.setting("redis_version").unwrap_or_default()
-        ),
+        None => format!("Redis {}", probe.setting("redis_version").unwrap_or_default()),
     };
     report.ok("version", version);
     primary(report, probe);
@@ -155,10 +144,7 @@ fn primary(report: &mut Report, probe: &Probe) {
     };
     report
         .warning(check, found)
-        .means(format!(
-            "If a network partition causes a failover, {}.",
-            risk.consequence
-        ))
+        .means(format!("If a network partition causes a failover, {}.", risk.consequence))
         .fix(risk.remedy);
 }
 
@@ -195,10 +181,7 @@ async fn handshake(
 ) -> Result<bool> {
     match probe.handshake(group).await {
         Ok(_) => {
-            report.ok(
-                "rights",
-                format!("the user has access to namespace `{}`", config.namespace),
-            );
+            report.ok("rights", format!("the user has access to namespace `{}`", config.namespace));
             let status = probe.store_status(group).await?;
             common::max_ttl(report, status.max_ttl, config.max_ttl);
             common::store_status(report, &status, &probe.guarantees());
@@ -244,18 +227,12 @@ async fn clocks(probe: &Probe) -> Result<Vec<SystemTime>> {
 
 /// Checks memory and connection headroom from a server's `INFO` output.
 fn capacity(report: &mut Report, host: &str, info: &str) {
-    let text = |name| {
-        info.lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-    };
+    let text = |name| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let number = |name| text(name)?.parse::<u64>().ok();
     if let (Some(used), Some(limit)) = (number("used_memory"), number("maxmemory")) {
         let found = format!("{} of {} MiB in use at {host}", used >> 20, limit >> 20);
         if limit == 0 {
-            report.ok(
-                "memory",
-                format!("{} MiB in use at {host}, no limit", used >> 20),
-            );
+            report.ok("memory", format!("{} MiB in use at {host}, no limit", used >> 20));
         } else if used < limit / 10 * 9 {
             report.ok("memory", found);
         } else {

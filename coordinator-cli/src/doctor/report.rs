@@ -52,12 +52,7 @@ impl Finding {
 
 impl Report {
     pub(super) fn new(store: &str) -> Self {
-        Self {
-            store: printable(store),
-            reached: false,
-            level: Level::Ok,
-            findings: Vec::new(),
-        }
+        Self { store: printable(store), reached: false, level: Level::Ok, findings: Vec::new() }
     }
 
     pub(super) fn set_store(&mut self, store: &str) {
@@ -102,20 +97,14 @@ impl Report {
     pub(super) fn to_text(&self) -> String {
         let is_terminal = stdout().is_terminal();
         let has_colors = is_terminal && env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
-        let size = is_terminal
-            .then(crossterm::terminal::size)
-            .and_then(Result::ok);
+        let size = is_terminal.then(crossterm::terminal::size).and_then(Result::ok);
         let width = size.map_or(usize::MAX, |(columns, _)| columns.max(60).into()) - INDENT;
         let mut lines = vec![self.store.clone(), String::new()];
         for finding in &self.findings {
             let fix = finding.fix.as_ref().map(|fix| format!("Fix: {fix}"));
             let parts = [Some(&finding.found), finding.means.as_ref(), fix.as_ref()];
             let mut margin = format!("{} {:19}", finding.level.label(has_colors), finding.check);
-            for line in parts
-                .into_iter()
-                .flatten()
-                .flat_map(|part| wrap(&printable(part), width))
-            {
+            for line in parts.into_iter().flatten().flat_map(|part| wrap(&printable(part), width)) {
                 lines.push(margin + &line);
                 margin = " ".repeat(INDENT);
             }
@@ -135,11 +124,7 @@ impl Level {
             Self::Warning => ("warning", Color::DarkYellow),
             Self::Problem => ("problem", Color::Red),
         };
-        if has_colors {
-            word.with(color).to_string()
-        } else {
-            word.to_owned()
-        }
+        if has_colors { word.with(color).to_string() } else { word.to_owned() }
     }
 }
 

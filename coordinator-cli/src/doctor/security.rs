@@ -10,9 +10,7 @@ pub(super) fn examine(report: &mut Report, url: &str) {
     if matches!(StoreKind::of(url), Ok(StoreKind::Sqlite)) {
         report.ok("tls", "not needed for a local file");
     } else if report.reached {
-        let (mode, roots) = observed
-            .weakest
-            .unwrap_or((TlsMode::Disable, String::new()));
+        let (mode, roots) = observed.weakest.unwrap_or((TlsMode::Disable, String::new()));
         protection(report, mode, &roots);
     }
     for (problem, fix) in observed.warnings {

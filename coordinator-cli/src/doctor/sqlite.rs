@@ -18,10 +18,7 @@ use super::report::Report;
 
 pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
     let config = SqliteConfig::from_url(url)?;
-    let file = config
-        .path()
-        .canonicalize()
-        .or_else(|_| std::path::absolute(config.path()))?;
+    let file = config.path().canonicalize().or_else(|_| std::path::absolute(config.path()))?;
     let run = with_suffix(&file, "-run");
     let (path, folder) = (file.display(), file.parent().unwrap_or(Path::new("/")));
     ensure!(
@@ -34,10 +31,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         "`{path}` is not a file; use a URL such as sqlite:fleet.db"
     );
     report.reached = true;
-    report.ok(
-        "version",
-        format!("SQLite {} (single machine only)", sqlite_version()),
-    );
+    report.ok("version", format!("SQLite {} (single machine only)", sqlite_version()));
     #[cfg(unix)]
     {
         permissions(report, &file, &run, folder);
@@ -61,15 +55,10 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     // Such a file can be read, but no process would start.
     #[cfg(unix)]
     if !run.join("lock").exists()
-        && file
-            .metadata()
-            .is_ok_and(|it| std::os::unix::fs::MetadataExt::nlink(&it) > 1)
+        && file.metadata().is_ok_and(|it| std::os::unix::fs::MetadataExt::nlink(&it) > 1)
     {
         report
-            .problem(
-                "file",
-                format!("`{path}` is a hard link, and has no `-run` directory"),
-            )
+            .problem("file", format!("`{path}` is a hard link, and has no `-run` directory"))
             .means(NO_START)
             .fix("use the same path or a symlink in every process, or remove the other links");
         return Ok(());
@@ -91,10 +80,7 @@ async fn open(report: &mut Report, config: SqliteConfig, file: &Path, group: &Gr
     let (path, started) = (file.display(), Instant::now());
     match read_only(config).connect().await {
         Ok(backend) => {
-            report.ok(
-                "file",
-                format!("`{path}`, read in {:.0?}", started.elapsed()),
-            );
+            report.ok("file", format!("`{path}`, read in {:.0?}", started.elapsed()));
             fleet(report, backend, group).await
         }
         Err(error) => {
@@ -106,13 +92,7 @@ async fn open(report: &mut Report, config: SqliteConfig, file: &Path, group: &Gr
 
 /// Returns the PID of a pipe's reader. Opening the pipe fails if that process has exited.
 fn reader_of(pipe: &Path) -> Option<u32> {
-    let process = pipe
-        .file_name()?
-        .to_str()?
-        .split_once('-')?
-        .0
-        .parse()
-        .ok()?;
+    let process = pipe.file_name()?.to_str()?.split_once('-')?.0.parse().ok()?;
     let mut options = File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, nix::libc::O_NONBLOCK);
@@ -142,11 +122,7 @@ async fn fleet(report: &mut Report, backend: Backend, group: &Group) -> Result<(
         common::quarantine(report, rest);
     }
     if let Some(members) = backend.members {
-        common::members(
-            report,
-            group,
-            Member::live_in(&members.snapshot(group).await?),
-        );
+        common::members(report, group, Member::live_in(&members.snapshot(group).await?));
     }
     Ok(())
 }
@@ -174,8 +150,7 @@ fn permissions(report: &mut Report, file: &Path, run: &Path, folder: &Path) {
     // Root can write to anything, so also check that the file's owner has write access.
     let owner = file.metadata().map_or(0, |found| found.uid());
     let root_only = paths_where(&|path| {
-        path.metadata()
-            .is_ok_and(|it| it.uid() == 0 && it.mode() & 0o022 == 0)
+        path.metadata().is_ok_and(|it| it.uid() == 0 && it.mode() & 0o022 == 0)
     });
     if denied.is_empty() && owner != 0 && !root_only.is_empty() {
         let names = common::list(&root_only);
@@ -195,10 +170,7 @@ fn permissions(report: &mut Report, file: &Path, run: &Path, folder: &Path) {
         return report.ok("rights", "the database and its sidecar files are writable");
     }
     report
-        .problem(
-            "rights",
-            format!("this user can't write to {}", common::list(&denied)),
-        )
+        .problem("rights", format!("this user can't write to {}", common::list(&denied)))
         .means("Processes that run as this user can't start.")
         .fix("run all processes as the user that owns the directory and its files");
 }

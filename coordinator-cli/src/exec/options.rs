@@ -83,13 +83,7 @@ pub(crate) struct Options {
     ///
     /// Takes five cron fields, six with leading seconds, a shortcut such as @daily, or an interval
     /// such as 90m. Runs never overlap, and the schedule continues after a failure.
-    #[arg(
-        long,
-        value_name = "SCHEDULE",
-        group = "mode",
-        help_heading = "Mode",
-        requires = "name"
-    )]
+    #[arg(long, value_name = "SCHEDULE", group = "mode", help_heading = "Mode", requires = "name")]
     pub(super) every: Option<String>,
     /// Split --count shards across the members
     #[arg(
@@ -190,12 +184,7 @@ pub(crate) struct Options {
     ///
     /// After a signal, it has --drain-timeout to read $COORDINATOR_FILE, stop the work that it
     /// lost, and write the file's revision to $COORDINATOR_ACK.
-    #[arg(
-        long,
-        value_name = "ACTION",
-        default_value = "restart",
-        ignore_case = true
-    )]
+    #[arg(long, value_name = "ACTION", default_value = "restart", ignore_case = true)]
     #[arg(conflicts_with_all = modes_except(&["shards", "dense"]))]
     #[arg(help_heading = SHARDS, hide_short_help = true)]
     pub(super) on_change: OnChange,
@@ -226,9 +215,7 @@ impl Options {
 }
 
 fn modes_except(allowed: &[&str]) -> impl Iterator<Item = &'static str> {
-    let modes = ["elect", "items", "shards", "dense", "every"]
-        .iter()
-        .chain(LOCK_MODES);
+    let modes = ["elect", "items", "shards", "dense", "every"].iter().chain(LOCK_MODES);
     modes.copied().filter(|mode| !allowed.contains(mode))
 }
 

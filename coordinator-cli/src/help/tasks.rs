@@ -12,11 +12,7 @@ struct Task {
 }
 
 const TASKS: &[Task] = &[
-    Task {
-        heading: "Commands for running programs",
-        common: &["exec", "cron"],
-        others: &[],
-    },
+    Task { heading: "Commands for running programs", common: &["exec", "cron"], others: &[] },
     Task {
         heading: "Commands for inspecting a fleet",
         common: &["status", "watch", "serve"],
@@ -90,10 +86,7 @@ fn list(program: &Command, body: impl Fn(&Task) -> String) -> String {
     }
     let style = program.get_styles().get_header();
     let section = |heading: &str, text: String| format!("{style}{heading}:{style:#}\n{text}");
-    let mut sections: Vec<_> = TASKS
-        .iter()
-        .map(|task| section(task.heading, body(task)))
-        .collect();
+    let mut sections: Vec<_> = TASKS.iter().map(|task| section(task.heading, body(task))).collect();
     let grouped: Vec<_> = TASKS.iter().flat_map(Task::names).collect();
     let names = program.get_subcommands().map(Command::get_name);
     let rest: Vec<_> = names.filter(|name| !grouped.contains(name)).collect();
@@ -104,12 +97,9 @@ fn list(program: &Command, body: impl Fn(&Task) -> String) -> String {
 }
 
 fn describe(program: &Command, names: &[&str]) -> String {
-    let commands = names
-        .iter()
-        .filter_map(|name| program.find_subcommand(name));
-    let commands = commands
-        .enumerate()
-        .map(|(index, command)| command.clone().display_order(index));
+    let commands = names.iter().filter_map(|name| program.find_subcommand(name));
+    let commands =
+        commands.enumerate().map(|(index, command)| command.clone().display_order(index));
     let mut table = Command::new("commands")
         .subcommands(commands)
         .disable_help_subcommand(!names.contains(&"help"))

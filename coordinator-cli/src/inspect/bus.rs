@@ -77,10 +77,7 @@ impl Command {
 /// Reads stdin, failing as soon as it exceeds the bus's payload limit.
 async fn read_payload(operator: &Operator) -> Result<Bytes> {
     let bus = fleet::bus(operator)?;
-    let limit = bus
-        .capabilities()
-        .payload_limit
-        .unwrap_or(MAX_PAYLOAD_BYTES);
+    let limit = bus.capabilities().payload_limit.unwrap_or(MAX_PAYLOAD_BYTES);
     if std::io::stdin().is_terminal() {
         note("type the message, then press Ctrl-D");
     }
@@ -102,24 +99,13 @@ impl Tail {
             "--oldest requires a durable bus; add `spill=always` to a Postgres URL or \
              `durable=true` to a Redis URL"
         );
-        let start = if self.oldest {
-            Start::Oldest
-        } else {
-            Start::Now
-        };
+        let start = if self.oldest { Start::Oldest } else { Start::Now };
         let topic = Topic::named(&self.topic);
         let mut messages = operator.bus().subscribe(&topic).start(start).await?;
-        note(&format!(
-            "listening to topic `{topic}` in group `{}`",
-            operator.group()
-        ));
+        note(&format!("listening to topic `{topic}` in group `{}`", operator.group()));
         let mut count = 0;
         while Some(count) != self.limit {
-            match messages
-                .next()
-                .await
-                .context("the subscription was closed")?
-            {
+            match messages.next().await.context("the subscription was closed")? {
                 Incoming::Message(message) => {
                     self.print(&message)?;
                     count += 1;

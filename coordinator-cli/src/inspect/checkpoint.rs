@@ -113,11 +113,7 @@ struct Checkpoint {
 
 impl Checkpoint {
     fn new(work: WorkId, stored: StoredCheckpoint) -> Self {
-        Self {
-            work,
-            token: stored.fence.get(),
-            position: stored.position.map(|it| it.to_string()),
-        }
+        Self { work, token: stored.fence.get(), position: stored.position.map(|it| it.to_string()) }
     }
 }
 
@@ -141,14 +137,10 @@ async fn read(operator: &Operator, keyspace: &Keyspace) -> Result<Vec<Checkpoint
         // Include shards beyond the current count, which a keyspace that shrank leaves behind.
         let store = part(operator.backend().checkpoints.as_ref())?;
         let stored = store.list(operator.group(), &name.into()).await?;
-        stored
-            .into_iter()
-            .map(|(shard, it)| (shard.into(), it))
-            .collect()
+        stored.into_iter().map(|(shard, it)| (shard.into(), it)).collect()
     };
-    let checkpoints = stored
-        .into_iter()
-        .map(|(work, it)| Checkpoint::new(WorkId::new(name, &work), it));
+    let checkpoints =
+        stored.into_iter().map(|(work, it)| Checkpoint::new(WorkId::new(name, &work), it));
     Ok(checkpoints.collect())
 }
 
@@ -158,17 +150,9 @@ async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Re
     for keyspace in &keyspaces {
         all.extend(read(operator, keyspace).await?);
     }
-    let what = if keyspaces.iter().any(|it| it.item_set) {
-        "WORK"
-    } else {
-        "SHARD"
-    };
+    let what = if keyspaces.iter().any(|it| it.item_set) { "WORK" } else { "SHARD" };
     let rows = all.iter().map(|it| {
-        [
-            it.work.to_string(),
-            it.token.to_string(),
-            fit(it.position.as_deref().unwrap_or("-"), 48),
-        ]
+        [it.work.to_string(), it.token.to_string(), fit(it.position.as_deref().unwrap_or("-"), 48)]
     });
     let if_empty = match keyspace {
         Some(name) => format!("keyspace `{name}` has no checkpoints"),
@@ -179,10 +163,8 @@ async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Re
 
 async fn show(operator: &Operator, name: &WorkName, output: Output) -> Result<()> {
     let located = name.locate(operator).await?;
-    let stored = operator
-        .placement()
-        .checkpoint(&*located.keyspace.name, located.work.clone())
-        .await?;
+    let stored =
+        operator.placement().checkpoint(&*located.keyspace.name, located.work.clone()).await?;
     if stored.is_none() {
         located.current()?;
     }

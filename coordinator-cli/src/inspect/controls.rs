@@ -63,9 +63,7 @@ impl Report {
     }
 
     pub(super) fn warning(&self) -> Option<String> {
-        self.controls_error
-            .clone()
-            .or_else(|| ignored_warning(&self.controls_ignored_by))
+        self.controls_error.clone().or_else(|| ignored_warning(&self.controls_ignored_by))
     }
 }
 
@@ -136,17 +134,9 @@ fn mark(fleet: &mut Fleet, controls: &Controls) {
 
 fn list(fleet: &Fleet, controls: &Controls) -> Vec<Control> {
     let frozen = controls.frozen.iter().map(|name| Some(name.to_string()));
-    let frozen = controls
-        .all_frozen
-        .then_some(None)
-        .into_iter()
-        .chain(frozen);
-    let freezes = frozen.map(|name| Control {
-        kind: Kind::Freeze,
-        name,
-        target: None,
-        unmet: None,
-    });
+    let frozen = controls.all_frozen.then_some(None).into_iter().chain(frozen);
+    let freezes =
+        frozen.map(|name| Control { kind: Kind::Freeze, name, target: None, unmet: None });
     let cordons = controls.cordons.iter().map(|id| Control {
         kind: Kind::Cordon,
         name: Some(id.to_string()),
@@ -177,30 +167,20 @@ fn unmet_pin(fleet: &Fleet, keyspace: &str, work: &Work, target: &PinTarget) -> 
     } else if targets.any(|it| Some(it.id.as_str()) == shard.owner.as_deref()) {
         None
     } else {
-        pin_obstacle(fleet, keyspace, target).or_else(|| {
-            shard
-                .owner
-                .as_ref()
-                .map(|owner| format!("still on {owner}"))
-        })
+        pin_obstacle(fleet, keyspace, target)
+            .or_else(|| shard.owner.as_ref().map(|owner| format!("still on {owner}")))
     }
 }
 
 /// Explains why work in `keyspace` can't move to `target`.
 pub(super) fn pin_obstacle(fleet: &Fleet, keyspace: &str, target: &PinTarget) -> Option<String> {
-    let targets: Vec<_> = fleet
-        .serving(keyspace)
-        .filter(|it| target.matches(it))
-        .collect();
+    let targets: Vec<_> = fleet.serving(keyspace).filter(|it| target.matches(it)).collect();
     if targets.is_empty() {
         Some(format!("no matching member serves `{keyspace}`"))
     } else if targets.iter().all(|it| fleet.is_cordoned(it.id.as_str())) {
         Some("the target is cordoned".to_owned())
     } else {
-        fleet
-            .keyspace(keyspace)?
-            .frozen
-            .then(|| format!("`{keyspace}` is frozen"))
+        fleet.keyspace(keyspace)?.frozen.then(|| format!("`{keyspace}` is frozen"))
     }
 }
 
@@ -213,9 +193,7 @@ pub(super) fn cordon_obstacles(fleet: &Fleet, member: &str) -> Vec<String> {
             it.id.as_str() != member && it.profile.weight > 0 && !fleet.is_cordoned(it.id.as_str())
         });
         if keyspace.frozen {
-            Some(format!(
-                "{member} keeps its work in `{name}` until you unfreeze it"
-            ))
+            Some(format!("{member} keeps its work in `{name}` until you unfreeze it"))
         } else {
             (!has_successor).then(|| {
                 format!(

@@ -71,10 +71,7 @@ impl Failure {
 
 /// Returns the recent failures, worst first, and marks the failing shards in `fleet`.
 pub(super) async fn read(operator: &Operator, fleet: &mut Fleet) -> Result<Vec<Failure>> {
-    let has_crontab = fleet
-        .members
-        .iter()
-        .any(|it| it.metadata.contains_key(CRONTAB_KEY));
+    let has_crontab = fleet.members.iter().any(|it| it.metadata.contains_key(CRONTAB_KEY));
     if fleet.keyspaces.is_empty() && !has_crontab {
         return Ok(Vec::new());
     }
@@ -84,12 +81,7 @@ pub(super) async fn read(operator: &Operator, fleet: &mut Fleet) -> Result<Vec<F
     // A member that keeps restarting reports the same failure each time.
     let mut seen = BTreeSet::new();
     failures.retain(|it| {
-        seen.insert((
-            it.kind,
-            it.member.clone(),
-            it.keyspace.clone(),
-            it.error.clone(),
-        ))
+        seen.insert((it.kind, it.member.clone(), it.keyspace.clone(), it.error.clone()))
     });
     Ok(failures)
 }
@@ -121,10 +113,7 @@ fn invalid_rows(report: &FailureReport) -> Option<Failure> {
 }
 
 fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
-    let is_live = fleet
-        .snapshot
-        .live()
-        .any(|it| it.instance == report.instance);
+    let is_live = fleet.snapshot.live().any(|it| it.instance == report.instance);
     if let Some(failure) = invalid_rows(&report) {
         return Vec::from_iter(is_live.then_some(failure));
     }
@@ -151,15 +140,10 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
     let (failing, moved): (Vec<_>, Vec<_>) = report.work.into_iter().partition(|(work, _)| {
         let slot = keyspace.find_mut(work);
         let slot = slot.filter(|it| is_live && it.owner.as_ref() == Some(&member));
-        slot.map(|it| it.error = Some(report.error.clone()))
-            .is_some()
+        slot.map(|it| it.error = Some(report.error.clone())).is_some()
     });
     // Assume that the unnamed work is still there, as far as the member owns enough of it.
-    let owned = if is_live {
-        keyspace.owned_by(&member)
-    } else {
-        0
-    };
+    let owned = if is_live { keyspace.owned_by(&member) } else { 0 };
     let unnamed_failing = unnamed.min(owned - failing.len().min(owned));
     let parts = [
         (Kind::Failing, failing.len() + unnamed_failing, failing),
@@ -182,8 +166,5 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
 /// Returns how many of a keyspace's shards or items are failing.
 pub(super) fn count(failures: &[Failure], keyspace: &str) -> usize {
     let failing = failures.iter().filter(|it| it.kind == Kind::Failing);
-    failing
-        .filter(|it| it.keyspace == keyspace)
-        .map(|it| it.count)
-        .sum()
+    failing.filter(|it| it.keyspace == keyspace).map(|it| it.count).sum()
 }

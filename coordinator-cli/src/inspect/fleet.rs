@@ -136,14 +136,10 @@ impl Keyspace {
     /// Treats shards of departed members as unowned, since the document still lists those members
     /// until the planner's next update.
     fn new(name: String, document: &Document, members: &Snapshot) -> Self {
-        let live: BTreeMap<_, _> = members
-            .live()
-            .map(|it| ((it.id.clone(), it.incarnation), it))
-            .collect();
+        let live: BTreeMap<_, _> =
+            members.live().map(|it| ((it.id.clone(), it.incarnation), it)).collect();
         let shards = document.numbered().map(|(shard, slot)| {
-            let owner = document
-                .owner(shard)
-                .filter(|entry| live.contains_key(entry));
+            let owner = document.owner(shard).filter(|entry| live.contains_key(entry));
             let (state, next) = match *slot {
                 Slot::Free { reserved } => (State::Unowned, reserved),
                 _ if owner.is_none() => (State::Unowned, None),
@@ -155,9 +151,7 @@ impl Keyspace {
                 state,
                 owner: owner.map(|entry| entry.0.to_string()),
                 unconfirmed: owner.is_some_and(|entry| live[entry].unconfirmed),
-                next: next
-                    .and_then(|at| document.member(at))
-                    .map(|entry| entry.0.to_string()),
+                next: next.and_then(|at| document.member(at)).map(|entry| entry.0.to_string()),
                 token: owner.and(slot.token()).map(u64::from),
                 item: document.item(shard).map(str::to_owned),
                 pin: None,
@@ -196,18 +190,14 @@ impl Keyspace {
     fn position(&self, work: &Work) -> Option<usize> {
         match work {
             Work::Shard(shard) => (!self.item_set).then_some(shard.get().into()),
-            Work::Item(item) => self
-                .shards
-                .binary_search_by_key(&Some(item), |it| it.item.as_ref())
-                .ok(),
+            Work::Item(item) => {
+                self.shards.binary_search_by_key(&Some(item), |it| it.item.as_ref()).ok()
+            }
         }
     }
 
     pub(super) fn owned_by(&self, member: &str) -> usize {
-        self.shards
-            .iter()
-            .filter(|it| it.owner.as_deref() == Some(member))
-            .count()
+        self.shards.iter().filter(|it| it.owner.as_deref() == Some(member)).count()
     }
 
     pub(super) fn count(&self, state: State) -> usize {
@@ -235,9 +225,7 @@ pub(super) fn time_of(number: u64) -> Timestamp {
 
 pub(super) async fn leaders(operator: &Operator) -> Result<Vec<Lease>> {
     let scope = Key::scoped(operator.group(), "election", "");
-    let holders = part(operator.backend().locks.as_ref())?
-        .holders(&scope)
-        .await?;
+    let holders = part(operator.backend().locks.as_ref())?.holders(&scope).await?;
     let leases = holders
         .iter()
         .map(|(key, holder)| Lease::new(&key.as_str()[scope.as_str().len()..], holder));
@@ -285,9 +273,7 @@ impl Fleet {
         let members = snapshot.live().map(|member| {
             let entry = (member.id.clone(), member.incarnation);
             let owned = |item_sets| {
-                let documents = documents
-                    .iter()
-                    .filter(|(_, it)| it.is_item_set() == item_sets);
+                let documents = documents.iter().filter(|(_, it)| it.is_item_set() == item_sets);
                 documents.map(|(_, it)| it.shards_of(&entry).count()).sum()
             };
             Member {
@@ -302,14 +288,9 @@ impl Fleet {
                 metadata: member.profile.metadata.clone(),
             }
         });
-        let keyspaces = documents
-            .iter()
-            .map(|(name, it)| Keyspace::new(name.to_string(), it, &snapshot));
-        Ok(Self {
-            members: members.collect(),
-            keyspaces: keyspaces.collect(),
-            snapshot,
-        })
+        let keyspaces =
+            documents.iter().map(|(name, it)| Keyspace::new(name.to_string(), it, &snapshot));
+        Ok(Self { members: members.collect(), keyspaces: keyspaces.collect(), snapshot })
     }
 
     pub(super) fn keyspace(&self, name: &str) -> Option<&Keyspace> {
@@ -317,9 +298,7 @@ impl Fleet {
     }
 
     pub(super) fn is_cordoned(&self, member: &str) -> bool {
-        self.members
-            .iter()
-            .any(|it| it.cordoned && it.name == member)
+        self.members.iter().any(|it| it.cordoned && it.name == member)
     }
 
     /// Returns the live members that serve a keyspace.
@@ -328,9 +307,7 @@ impl Fleet {
         keyspace: &str,
     ) -> impl Iterator<Item = &coordinator_core::Member> {
         let keyspace = coordinator_core::Keyspace::from(keyspace);
-        self.snapshot
-            .live()
-            .filter(move |it| it.profile.keyspaces.contains(&keyspace))
+        self.snapshot.live().filter(move |it| it.profile.keyspaces.contains(&keyspace))
     }
 
     /// Returns all keyspaces, or only the named one. Fails if the name is unknown.
@@ -339,12 +316,7 @@ impl Fleet {
         let Some(name) = name else { return Ok(all) };
         match all.iter().position(|it| it.name == name) {
             Some(at) => Ok(vec![all.swap_remove(at)]),
-            None => Err(unknown(
-                operator,
-                "keyspace",
-                name,
-                all.iter().map(|it| &*it.name),
-            )),
+            None => Err(unknown(operator, "keyspace", name, all.iter().map(|it| &*it.name))),
         }
     }
 }
@@ -358,10 +330,7 @@ pub(super) async fn keyspace(operator: &Operator, name: &str) -> Result<Keyspace
 }
 
 pub(super) fn none(operator: &Operator, what: &str) -> String {
-    format!(
-        "group `{}` has no {what} (check --group and --backend)",
-        operator.group()
-    )
+    format!("group `{}` has no {what} (check --group and --backend)", operator.group())
 }
 
 /// Explains a missing leader. Only the voters know who leads an election that has no lease.
@@ -390,8 +359,5 @@ pub(super) fn unknown(
     if let Some(last) = known.get_mut(10) {
         "…".clone_into(last);
     }
-    anyhow!(
-        "there is no {what} `{name}`; choose from: {}",
-        known.join(", ")
-    )
+    anyhow!("there is no {what} `{name}`; choose from: {}", known.join(", "))
 }

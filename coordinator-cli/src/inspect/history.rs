@@ -101,19 +101,8 @@ pub(super) struct Summary {
 pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<Summary>> {
     let mut summaries = Vec::<Summary>::new();
     for change in changes(operator).await?.into_iter().rev() {
-        let Change {
-            at,
-            kind,
-            name,
-            shards,
-            from,
-            to,
-            cause,
-            ..
-        } = change;
-        let same = summaries
-            .iter_mut()
-            .rfind(|it| (&it.name, &it.cause) == (&name, &cause));
+        let Change { at, kind, name, shards, from, to, cause, .. } = change;
+        let same = summaries.iter_mut().rfind(|it| (&it.name, &it.cause) == (&name, &cause));
         if let Some(same) = same
             && !shards.is_empty()
             && same.at.duration_since(at) <= SAME_CHANGE
@@ -141,14 +130,7 @@ fn table(output: Output, changes: &[Change], keyspaces: &[Keyspace], if_empty: &
     let rows = changes.iter().map(|change| {
         let time = date_time(change.at);
         let [from, to] = [&change.from, &change.to].map(|it| it.clone().unwrap_or_default());
-        [
-            time,
-            change.subject(keyspaces),
-            from,
-            to,
-            change.cause.clone(),
-            change.item_names(),
-        ]
+        [time, change.subject(keyspaces), from, to, change.cause.clone(), change.item_names()]
     });
     output.optional(&["ITEMS"]).table(
         &changes,
@@ -225,9 +207,7 @@ impl Why {
         if let (Some(owner), Some(token)) = (&shard.owner, shard.token) {
             let since = date_time(time_of(token));
             let cause = cause.unwrap_or("no cause was recorded");
-            print(&format!(
-                "{name} was assigned to {owner} at {since}: {cause}"
-            ))?;
+            print(&format!("{name} was assigned to {owner} at {since}: {cause}"))?;
         } else {
             print(&format!("{name} has no live owner"))?;
         }
@@ -276,10 +256,6 @@ fn parse_work(text: &str) -> Result<WorkName, String> {
 fn schedule_history(name: &str) -> String {
     // Other text may need quoting, or contain a password.
     let is_plain = |it: char| it.is_alphanumeric() || "-_./".contains(it);
-    let name = if name.chars().all(is_plain) {
-        name
-    } else {
-        "NAME"
-    };
+    let name = if name.chars().all(is_plain) { name } else { "NAME" };
     format!("`coordinator schedule history {name}`")
 }

@@ -61,11 +61,7 @@ impl Items {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let fleet = controls::marked_fleet(operator).await?;
         let member = match &self.member {
-            Some(name) => Some(
-                fleet::live_member(operator, &fleet.snapshot, name)?
-                    .id
-                    .clone(),
-            ),
+            Some(name) => Some(fleet::live_member(operator, &fleet.snapshot, name)?.id.clone()),
             None => None,
         };
         let sets = fleet.select(operator, self.set.as_deref())?;
@@ -77,26 +73,15 @@ impl Items {
         }
         let mut items: Vec<_> = sets
             .iter()
-            .flat_map(|set| {
-                set.shards
-                    .iter()
-                    .filter_map(|slot| Row::new(&set.name, slot))
-            })
+            .flat_map(|set| set.shards.iter().filter_map(|slot| Row::new(&set.name, slot)))
             .collect();
         let if_empty = match &self.set {
             _ if !items.is_empty() => "no matching items".to_owned(),
             Some(name) => format!("item set `{name}` is empty"),
             None => none(operator, "items"),
         };
-        items.retain(|it| {
-            it.item
-                .starts_with(self.prefix.as_deref().unwrap_or_default())
-        });
-        items.retain(|it| {
-            member
-                .as_ref()
-                .is_none_or(|id| it.owner == Some(id.as_str()))
-        });
+        items.retain(|it| it.item.starts_with(self.prefix.as_deref().unwrap_or_default()));
+        items.retain(|it| member.as_ref().is_none_or(|id| it.owner == Some(id.as_str())));
         if self.set.is_some() {
             list(self.output, &items, &if_empty)
         } else {
@@ -117,18 +102,13 @@ fn list(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
         ]
     });
     let header = ["ITEM", "OWNER", "STATE", "AGE", "PIN", "ERROR"];
-    output
-        .optional(&["PIN", "ERROR"])
-        .table(&items, header, rows, if_empty)
+    output.optional(&["PIN", "ERROR"]).table(&items, header, rows, if_empty)
 }
 
 fn summarize(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for it in items {
-        groups
-            .entry((it.keyspace, it.owner, &it.description))
-            .or_default()
-            .push(it.item);
+        groups.entry((it.keyspace, it.owner, &it.description)).or_default().push(it.item);
     }
     let rows = groups.into_iter().map(|((set, owner, state), names)| {
         [
@@ -139,10 +119,5 @@ fn summarize(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
             abridged(names, 42),
         ]
     });
-    output.table(
-        &items,
-        ["SET", "OWNER", "STATE", "COUNT", "ITEMS"],
-        rows,
-        if_empty,
-    )
+    output.table(&items, ["SET", "OWNER", "STATE", "COUNT", "ITEMS"], rows, if_empty)
 }

@@ -11,14 +11,10 @@ use super::{controls, locks};
 
 pub(super) async fn leaders(operator: &Operator, output: Output) -> Result<()> {
     let leaders = fleet::leaders(operator).await?;
-    let (header, rows) = (
-        ["ELECTION", "LEADER", "AGE", "TOKEN", "STATUS"],
-        leaders.iter().map(row),
-    );
+    let (header, rows) =
+        (["ELECTION", "LEADER", "AGE", "TOKEN", "STATUS"], leaders.iter().map(row));
     let if_empty = format!("{}; {VOTES_UNLISTED}", none(operator, "leaders"));
-    output
-        .optional(&["STATUS"])
-        .table(&leaders, header, rows, &if_empty)
+    output.optional(&["STATUS"]).table(&leaders, header, rows, &if_empty)
 }
 
 fn row(lease: &Lease) -> [String; 5] {
@@ -35,31 +31,21 @@ pub(super) async fn members(operator: &Operator, output: Output) -> Result<()> {
     let members = controls::marked_fleet(operator).await?.members;
     let has_items = members.iter().any(|it| it.items > 0);
     let rows = members.iter().map(|member| {
-        let status = [
-            member.cordoned.then_some("cordoned"),
-            member.unconfirmed.then_some(UNCONFIRMED),
-        ];
+        let status =
+            [member.cordoned.then_some("cordoned"), member.unconfirmed.then_some(UNCONFIRMED)];
         [
             member.name.clone(),
             age(member.since),
             member.shards.to_string(),
-            if has_items {
-                member.items.to_string()
-            } else {
-                String::new()
-            },
+            if has_items { member.items.to_string() } else { String::new() },
             member.weight.to_string(),
             member.zone.clone().unwrap_or_default(),
             status.into_iter().flatten().collect::<Vec<_>>().join(", "),
             pairs(&member.metadata),
         ]
     });
-    let header = [
-        "MEMBER", "AGE", "SHARDS", "ITEMS", "WEIGHT", "ZONE", "STATUS", "METADATA",
-    ];
-    output
-        .optional(&["ITEMS", "STATUS"])
-        .table(&members, header, rows, &none(operator, "members"))
+    let header = ["MEMBER", "AGE", "SHARDS", "ITEMS", "WEIGHT", "ZONE", "STATUS", "METADATA"];
+    output.optional(&["ITEMS", "STATUS"]).table(&members, header, rows, &none(operator, "members"))
 }
 
 #[derive(clap::Args)]
@@ -80,20 +66,11 @@ impl Locks {
         let rows = locks::by_lock(&locks).flat_map(|holders| {
             holders.iter().map(|lock| {
                 let [name, member, age, token, status] = row(&lock.lease);
-                [
-                    name,
-                    member,
-                    age,
-                    token,
-                    lock.describe_kind(holders.len()),
-                    status,
-                ]
+                [name, member, age, token, lock.describe_kind(holders.len()), status]
             })
         });
         let header = ["LOCK", "HOLDER", "AGE", "TOKEN", "KIND", "STATUS"];
-        self.output
-            .optional(&["KIND", "STATUS"])
-            .table(&locks, header, rows, &if_empty)
+        self.output.optional(&["KIND", "STATUS"]).table(&locks, header, rows, &if_empty)
     }
 }
 
@@ -111,10 +88,7 @@ impl Shards {
         let all = fleet.select(operator, self.keyspace.as_deref())?;
         let (sets, keyspaces): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.item_set);
         if let Some(name) = &self.keyspace {
-            ensure!(
-                sets.is_empty(),
-                "`{name}` is an item set; use `coordinator items {name}`"
-            );
+            ensure!(sets.is_empty(), "`{name}` is an item set; use `coordinator items {name}`");
         }
         let if_empty = if sets.is_empty() {
             none(operator, "shards")
@@ -134,24 +108,18 @@ impl Shards {
                 rows.entry(key).or_default().push(shard.number);
             }
         }
-        let rows = rows
-            .into_iter()
-            .map(|((name, owner, state, pin, error), shards)| {
-                [
-                    name.clone(),
-                    owner.clone().unwrap_or_default(),
-                    state,
-                    pin.clone().unwrap_or_default(),
-                    shards.len().to_string(),
-                    ranges(&shards),
-                    error.clone().unwrap_or_default(),
-                ]
-            });
-        let header = [
-            "KEYSPACE", "OWNER", "STATE", "PIN", "COUNT", "SHARDS", "ERROR",
-        ];
-        self.output
-            .optional(&["PIN", "ERROR"])
-            .table(&keyspaces, header, rows, &if_empty)
+        let rows = rows.into_iter().map(|((name, owner, state, pin, error), shards)| {
+            [
+                name.clone(),
+                owner.clone().unwrap_or_default(),
+                state,
+                pin.clone().unwrap_or_default(),
+                shards.len().to_string(),
+                ranges(&shards),
+                error.clone().unwrap_or_default(),
+            ]
+        });
+        let header = ["KEYSPACE", "OWNER", "STATE", "PIN", "COUNT", "SHARDS", "ERROR"];
+        self.output.optional(&["PIN", "ERROR"]).table(&keyspaces, header, rows, &if_empty)
     }
 }

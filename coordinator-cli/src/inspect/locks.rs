@@ -39,16 +39,8 @@ impl Lock {
             LockLeaseKind::Permit { slot, limit } => (Kind::Permit, Some(slot), Some(limit)),
             LockLeaseKind::Internal => return None,
         };
-        let lease = Lease {
-            member: member.to_string(),
-            ..Lease::new(&name, holder)
-        };
-        Some(Self {
-            lease,
-            kind,
-            slot,
-            limit,
-        })
+        let lease = Lease { member: member.to_string(), ..Lease::new(&name, holder) };
+        Some(Self { lease, kind, slot, limit })
     }
 
     /// Returns the text of the `KIND` column, which is empty for a plain lock.
@@ -57,10 +49,9 @@ impl Lock {
             Kind::Lock => String::new(),
             Kind::Write => "write".to_owned(),
             Kind::Read => "read".to_owned(),
-            Kind::Permit => format!(
-                "permit ({holders} of {} in use)",
-                self.limit.unwrap_or_default()
-            ),
+            Kind::Permit => {
+                format!("permit ({holders} of {} in use)", self.limit.unwrap_or_default())
+            }
         }
     }
 }
@@ -71,15 +62,9 @@ pub(super) async fn read(operator: &Operator, prefix: &str) -> Result<Vec<Lock>>
     start.check()?;
     // A store may scan the whole group for any prefix, so list all kinds in one request.
     let group = &start.as_str()[..start.as_str().len() - "lock/".len() - prefix.len()];
-    let holders = part(operator.backend().locks.as_ref())?
-        .holders(&group.into())
-        .await?;
-    let locks = holders
-        .iter()
-        .filter_map(|(key, holder)| Lock::parse(key, holder));
-    let mut locks: Vec<_> = locks
-        .filter(|it| it.lease.name.starts_with(prefix))
-        .collect();
+    let holders = part(operator.backend().locks.as_ref())?.holders(&group.into()).await?;
+    let locks = holders.iter().filter_map(|(key, holder)| Lock::parse(key, holder));
+    let mut locks: Vec<_> = locks.filter(|it| it.lease.name.starts_with(prefix)).collect();
     locks.sort_by(|a, b| (&a.lease.name, a.kind, a.slot).cmp(&(&b.lease.name, b.kind, b.slot)));
     Ok(locks)
 }

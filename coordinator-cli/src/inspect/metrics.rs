@@ -18,71 +18,42 @@ pub(super) struct Metrics<'a>(pub(super) &'a Overview);
 
 type Labels<'a> = Vec<(&'a str, &'a str)>;
 /// A gauge's name and help text, and a function that returns a schedule's value, if it has one.
-type ScheduleGauge = (
-    &'static str,
-    &'static str,
-    fn(&ScheduleSummary) -> Option<f64>,
-);
+type ScheduleGauge = (&'static str, &'static str, fn(&ScheduleSummary) -> Option<f64>);
 
 const SCHEDULE_GAUGES: [ScheduleGauge; 8] = [
     ("schedule_paused", "1 if the schedule is paused.", |it| {
         Some(it.is(ScheduleStatus::Paused).into())
     }),
-    (
-        "schedule_overdue",
-        "1 if a due run has not started in time.",
-        |it| Some(it.is(ScheduleStatus::Overdue).into()),
-    ),
+    ("schedule_overdue", "1 if a due run has not started in time.", |it| {
+        Some(it.is(ScheduleStatus::Overdue).into())
+    }),
     ("schedule_running", "1 while a run is in progress.", |it| {
         Some(it.running_since.is_some().into())
     }),
-    (
-        "schedule_running_since_seconds",
-        "Unix time when the current run started.",
-        |it| it.running_since.map(unix_time),
-    ),
-    (
-        "schedule_next_due_seconds",
-        "Unix time when the next run is due.",
-        |it| it.next.map(unix_time),
-    ),
-    (
-        "schedule_last_success_seconds",
-        "Unix time of the last successful run.",
-        |it| it.last_success.map(unix_time),
-    ),
-    (
-        "schedule_last_skipped_seconds",
-        "Unix time when the last skipped run was due.",
-        |it| it.last_skipped().map(unix_time),
-    ),
-    (
-        "schedule_last_duration_seconds",
-        "Duration of the last finished run.",
-        |it| it.last_finished.as_ref()?.duration,
-    ),
+    ("schedule_running_since_seconds", "Unix time when the current run started.", |it| {
+        it.running_since.map(unix_time)
+    }),
+    ("schedule_next_due_seconds", "Unix time when the next run is due.", |it| {
+        it.next.map(unix_time)
+    }),
+    ("schedule_last_success_seconds", "Unix time of the last successful run.", |it| {
+        it.last_success.map(unix_time)
+    }),
+    ("schedule_last_skipped_seconds", "Unix time when the last skipped run was due.", |it| {
+        it.last_skipped().map(unix_time)
+    }),
+    ("schedule_last_duration_seconds", "Duration of the last finished run.", |it| {
+        it.last_finished.as_ref()?.duration
+    }),
 ];
 
 impl Display for Metrics<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Overview {
-            error,
-            login_refused,
-            members,
-            leaders,
-            locks,
-            keyspaces,
-            ..
-        } = self.0;
+        let Overview { error, login_refused, members, leaders, locks, keyspaces, .. } = self.0;
         let up = [(vec![], u8::from(error.is_none()))];
         self.gauge(f, "up", "1 if the last read from the store succeeded.", up)?;
         let refused = [(vec![], u8::from(*login_refused))];
-        self.gauge(
-            f,
-            "login_refused",
-            "1 if authentication with the store failed.",
-            refused,
-        )?;
+        self.gauge(f, "login_refused", "1 if authentication with the store failed.", refused)?;
         if error.is_some() {
             // Omit stale values, which would make the fleet look healthy.
             return Ok(());
@@ -91,21 +62,15 @@ impl Display for Metrics<'_> {
         self.gauge(f, "members", "Live members.", [(vec![], members.len())])?;
         let (semaphores, locks): (Vec<_>, Vec<_>) =
             locks::by_lock(locks).partition(|it| it[0].kind == locks::Kind::Permit);
-        let permits = semaphores
-            .iter()
-            .map(|it| (vec![("semaphore", &*it[0].lease.name)], it.len()));
+        let permits =
+            semaphores.iter().map(|it| (vec![("semaphore", &*it[0].lease.name)], it.len()));
         self.gauge(f, "permits", "Held permits.", permits)?;
         self.gauge(f, "locks", "Held locks.", [(vec![], locks.len())])?;
         let terms = leaders.iter().map(|it| {
             let labels = vec![("election", &*it.name), ("member", &*it.member)];
             (labels, it.since.as_second())
         });
-        self.gauge(
-            f,
-            "leader_since_seconds",
-            "Unix time when the current term began.",
-            terms,
-        )?;
+        self.gauge(f, "leader_since_seconds", "Unix time when the current term began.", terms)?;
         let shards = keyspaces.iter().flat_map(|it| {
             State::ALL.map(|state| {
                 let labels = vec![("keyspace", &*it.name), ("state", state.word())];
@@ -113,15 +78,8 @@ impl Display for Metrics<'_> {
             })
         });
         self.gauge(f, "shards", "Shards or items by state.", shards)?;
-        let owned = members
-            .iter()
-            .map(|it| (vec![("member", &*it.name)], it.shards + it.items));
-        self.gauge(
-            f,
-            "member_shards",
-            "Shards and items owned by the member.",
-            owned,
-        )?;
+        let owned = members.iter().map(|it| (vec![("member", &*it.name)], it.shards + it.items));
+        self.gauge(f, "member_shards", "Shards and items owned by the member.", owned)?;
         self.failures(f)?;
         let report = &self.0.controls;
         if report.controls_error.is_none() {
@@ -155,12 +113,11 @@ impl Metrics<'_> {
 
     fn failures(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let all = &self.0.failures;
-        let counts = self.0.keyspaces.iter().map(|it| {
-            (
-                vec![("keyspace", &*it.name)],
-                failures::count(all, &it.name),
-            )
-        });
+        let counts = self
+            .0
+            .keyspaces
+            .iter()
+            .map(|it| (vec![("keyspace", &*it.name)], failures::count(all, &it.name)));
         let help = "Shards or items whose work is failing on its owner.";
         self.gauge(f, "shards_failing", help, counts)?;
         let crontabs = all.iter().filter(|it| it.kind == Kind::Crontab).count();
@@ -195,18 +152,9 @@ impl Metrics<'_> {
     }
 
     fn schedules(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let current = self
-            .0
-            .schedules
-            .as_ref()
-            .filter(|_| self.0.schedules_error.is_none());
+        let current = self.0.schedules.as_ref().filter(|_| self.0.schedules_error.is_none());
         let up = [(vec![], u8::from(current.is_some()))];
-        self.gauge(
-            f,
-            "schedules_up",
-            "1 if the last read of the schedules succeeded.",
-            up,
-        )?;
+        self.gauge(f, "schedules_up", "1 if the last read of the schedules succeeded.", up)?;
         let Some(schedules) = current else {
             return Ok(());
         };
@@ -217,9 +165,8 @@ impl Metrics<'_> {
         let help = "1 for a job that has left its crontab or schedule set.";
         self.gauge(f, "schedule_retired", help, retired)?;
         for (name, help, value) in SCHEDULE_GAUGES {
-            let samples = schedules
-                .iter()
-                .filter_map(|it| Some((vec![("schedule", &*it.name)], value(it)?)));
+            let samples =
+                schedules.iter().filter_map(|it| Some((vec![("schedule", &*it.name)], value(it)?)));
             self.gauge(f, name, help, samples)?;
         }
         let outcomes = schedules.iter().filter_map(|it| {
@@ -259,7 +206,5 @@ fn unix_time(time: Timestamp) -> f64 {
 }
 
 fn escape(text: &str) -> String {
-    text.replace('\\', r"\\")
-        .replace('"', "\\\"")
-        .replace('\n', r"\n")
+    text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
 }

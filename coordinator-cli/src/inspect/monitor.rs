@@ -65,10 +65,7 @@ pub(super) struct Overview {
 
 impl Overview {
     fn empty(operator: &Operator) -> Self {
-        Self {
-            group: operator.group().to_string(),
-            ..Self::default()
-        }
+        Self { group: operator.group().to_string(), ..Self::default() }
     }
 
     /// An error doesn't fail the whole view, because a role that can read the group may lack the
@@ -160,10 +157,8 @@ async fn refresh_fleet(
             async { Ok(read_store_status(operator).await) },
         )
     });
-    let ((fleet, controls, failures), leaders, locks, mut changes, status) = parts
-        .await
-        .ok()
-        .context("timed out reading from the store")??;
+    let ((fleet, controls, failures), leaders, locks, mut changes, status) =
+        parts.await.ok().context("timed out reading from the store")??;
     for change in &mut changes {
         change.item_set =
             !change.shards.is_empty() && history::is_item_set(&fleet.keyspaces, &change.name);
@@ -212,16 +207,12 @@ async fn poll_schedules(operator: &Operator, state: &watch::Sender<Overview>) ->
 
 async fn read_schedules(operator: &Operator) -> Result<Vec<ScheduleSummary>> {
     let reports = timeout(SCHEDULES_TIMEOUT, operator.schedules()).await.ok();
-    Ok(summarize(
-        reports.context("timed out reading schedules from the store")??,
-    ))
+    Ok(summarize(reports.context("timed out reading schedules from the store")??))
 }
 
 fn schedules_interval(count: usize, took: Duration) -> Duration {
     let by_count = INTERVAL_PER_SCHEDULE * count.try_into().unwrap_or(u32::MAX);
-    by_count
-        .max(took * 10)
-        .clamp(INTERVAL, MAX_SCHEDULES_INTERVAL)
+    by_count.max(took * 10).clamp(INTERVAL, MAX_SCHEDULES_INTERVAL)
 }
 
 #[cfg(test)]

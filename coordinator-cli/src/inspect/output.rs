@@ -53,13 +53,7 @@ impl Output {
         let columns: Vec<_> = (0..N).filter(is_shown).collect();
         let mut table = vec![header.map(String::from)];
         table.extend(rows.into_iter().map(|row| {
-            row.map(|cell| {
-                if cell.is_empty() {
-                    "-".to_owned()
-                } else {
-                    readable(&cell)
-                }
-            })
+            row.map(|cell| if cell.is_empty() { "-".to_owned() } else { readable(&cell) })
         }));
         if table.len() == 1 {
             note(if_empty);
@@ -88,11 +82,7 @@ pub(super) fn print_json(value: &impl Serialize) -> Result<()> {
 /// Prints user data and a newline, escaping the data only if stdout is a terminal.
 pub(super) fn print_data(data: &[u8]) -> Result<()> {
     if stdout().is_terminal() {
-        return Ok(writeln!(
-            stdout(),
-            "{}",
-            escaped(&String::from_utf8_lossy(data))
-        )?);
+        return Ok(writeln!(stdout(), "{}", escaped(&String::from_utf8_lossy(data)))?);
     }
     Ok(stdout().write_all(&[data, b"\n"].concat())?)
 }
@@ -122,12 +112,10 @@ pub(super) fn has_colors() -> bool {
 pub(super) fn readable(text: &str) -> String {
     let is_random = |id: &str| id.parse::<Instance>().is_ok();
     let parts =
-        text.split("member-")
-            .enumerate()
-            .map(|(at, part)| match part.split_at_checked(36) {
-                Some((id, rest)) if at > 0 && is_random(id) => [&id[..8], rest].concat(),
-                _ => part.to_owned(),
-            });
+        text.split("member-").enumerate().map(|(at, part)| match part.split_at_checked(36) {
+            Some((id, rest)) if at > 0 && is_random(id) => [&id[..8], rest].concat(),
+            _ => part.to_owned(),
+        });
     escaped(&parts.collect::<Vec<_>>().join("member-"))
 }
 
@@ -149,16 +137,12 @@ pub(super) fn fit(text: &str, columns: usize) -> String {
 
 /// Formats a local date and time, labeled with the zone.
 pub(super) fn date_time(time: Timestamp) -> String {
-    time.to_zoned_datetime(TimeZone::system())
-        .strftime("%F %T %Z")
-        .to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%F %T %Z").to_string()
 }
 
 /// Formats a local time of day, labeled with the zone.
 pub(super) fn time_of_day(time: Timestamp) -> String {
-    time.to_zoned_datetime(TimeZone::system())
-        .strftime("%T %Z")
-        .to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%T %Z").to_string()
 }
 
 pub(super) fn elapsed(duration: Duration) -> String {
@@ -208,9 +192,7 @@ pub(super) fn listed(names: &[impl AsRef<str>]) -> String {
 /// Joins as many whole names as fit in about this width. Only the first name is ever truncated.
 pub(super) fn abridged(names: impl IntoIterator<Item = impl AsRef<str>>, columns: usize) -> String {
     let mut names = names.into_iter().map(|name| readable(name.as_ref()));
-    let mut text = fit(&names.next().unwrap_or_default(), columns)
-        .trim_end()
-        .to_owned();
+    let mut text = fit(&names.next().unwrap_or_default(), columns).trim_end().to_owned();
     for name in names {
         text += ", ";
         if width(&text) + width(&name) > columns {

@@ -26,18 +26,13 @@ pub(crate) struct OwnerOf {
 impl OwnerOf {
     pub(super) fn usage_error(&self) -> Option<String> {
         let error = self.work.parse::<WorkName>().err()?;
-        self.key
-            .is_none()
-            .then(|| format!("{error}, or a keyspace with --key"))
+        self.key.is_none().then(|| format!("{error}, or a keyspace with --key"))
     }
 
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let (keyspace, owner) = if let Some(key) = &self.key {
-            let fleet::Keyspace {
-                name: keyspace,
-                item_set,
-                ..
-            } = fleet::keyspace(operator, &self.work).await?;
+            let fleet::Keyspace { name: keyspace, item_set, .. } =
+                fleet::keyspace(operator, &self.work).await?;
             ensure!(
                 !item_set,
                 "--key only applies to shards; use `coordinator owner {keyspace}/ITEM`"
@@ -51,9 +46,7 @@ impl OwnerOf {
             let name: WorkName = self.work.parse().map_err(|error: &str| anyhow!(error))?;
             let located = name.locate(operator).await?;
             located.current()?;
-            let owner = operator
-                .owner_of(&*located.keyspace.name, located.work.clone())
-                .await?;
+            let owner = operator.owner_of(&*located.keyspace.name, located.work.clone()).await?;
             let owner = owner.with_context(|| format!("{} has no live owner", located.id()))?;
             (located.keyspace.name, owner)
         };
@@ -77,8 +70,7 @@ impl LeaderOf {
             let leaders = fleet::leaders(operator).await?;
             return Err(fleet::no_leader(operator, &self.election, &leaders));
         };
-        self.format
-            .print(["ELECTION", "LEADER"], self.election, None, &leader)
+        self.format.print(["ELECTION", "LEADER"], self.election, None, &leader)
     }
 }
 
@@ -114,10 +106,7 @@ impl Format {
         let Owner { id, metadata, .. } = owner;
         if let Some(key) = &self.metadata {
             let value = metadata.get(key).with_context(|| {
-                format!(
-                    "{id} has no metadata key `{}`; see `coordinator members`",
-                    excerpt(key)
-                )
+                format!("{id} has no metadata key `{}`; see `coordinator members`", excerpt(key))
             })?;
             if owner.unconfirmed {
                 note(&format!("{id} is unconfirmed and may no longer be running"));

@@ -114,15 +114,10 @@ impl Command {
             Self::Unfreeze { keyspace, apply } => {
                 unfreeze(operator, keyspace.as_deref(), apply).await
             }
-            Self::Controls {
-                clear: false,
-                apply,
-            } => list(operator, apply.output).await,
+            Self::Controls { clear: false, apply } => list(operator, apply.output).await,
             Self::Controls { clear: true, apply } => {
                 let unchanged = none(operator, "controls");
-                apply
-                    .run(operator, Change::Clear, "removed all controls", &unchanged)
-                    .await
+                apply.run(operator, Change::Clear, "removed all controls", &unchanged).await
             }
         }
     }
@@ -146,13 +141,8 @@ impl Cordon {
     async fn run(self, operator: &Operator) -> Result<()> {
         let fleet = controllable_fleet(operator).await?;
         let id = member_id(operator, &fleet, &self.member, self.force)?;
-        let (done, unchanged) = (
-            format!("cordoned {id}"),
-            format!("{id} is already cordoned"),
-        );
-        self.apply
-            .run(operator, Change::Cordon(id.clone()), &done, &unchanged)
-            .await?;
+        let (done, unchanged) = (format!("cordoned {id}"), format!("{id} is already cordoned"));
+        self.apply.run(operator, Change::Cordon(id.clone()), &done, &unchanged).await?;
         for obstacle in cordon_obstacles(&fleet, id.as_str()) {
             note(&obstacle);
         }
@@ -185,22 +175,13 @@ async fn wait_until_empty(operator: &Operator, id: &MemberId, limit: Duration) -
 async fn uncordon(operator: &Operator, name: &str, apply: Apply) -> Result<()> {
     // A cordon can outlive its member.
     let mut known = operator.placement().controls().await?.cordons;
-    known.extend(
-        fleet::snapshot(operator)
-            .await?
-            .live()
-            .map(|it| it.id.clone()),
-    );
+    known.extend(fleet::snapshot(operator).await?.live().map(|it| it.id.clone()));
     let exact = known.iter().find(|id| id.as_str() == name);
-    let id = exact
-        .or_else(|| known.iter().find(|id| readable(id.as_str()) == name))
-        .ok_or_else(|| {
-            fleet::unknown(operator, "member", name, known.iter().map(MemberId::as_str))
-        })?;
+    let id = exact.or_else(|| known.iter().find(|id| readable(id.as_str()) == name)).ok_or_else(
+        || fleet::unknown(operator, "member", name, known.iter().map(MemberId::as_str)),
+    )?;
     let (done, unchanged) = (format!("uncordoned {id}"), format!("{id} is not cordoned"));
-    apply
-        .run(operator, Change::Uncordon(id.clone()), &done, &unchanged)
-        .await
+    apply.run(operator, Change::Uncordon(id.clone()), &done, &unchanged).await
 }
 
 #[derive(clap::Args)]
@@ -223,10 +204,7 @@ pub(crate) struct Pin {
 fn label(text: &str) -> Result<PinTarget, &'static str> {
     let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
     let (key, value) = pair.ok_or("expected KEY=VALUE, such as zone=eu-west-1a")?;
-    Ok(PinTarget::Label {
-        key: key.into(),
-        value: value.into(),
-    })
+    Ok(PinTarget::Label { key: key.into(), value: value.into() })
 }
 
 impl Pin {
@@ -239,15 +217,10 @@ impl Pin {
         let target = self.target(operator, &fleet)?;
         let (id, to) = (located.id(), target_name(&target));
         let obstacle = pin_obstacle(&fleet, &located.keyspace.name, &target);
-        let change = Change::Pin {
-            keyspace: located.keyspace.name.into(),
-            work: located.work,
-            target,
-        };
-        let (done, unchanged) = (
-            format!("pinned {id} to {to}"),
-            format!("{id} is already pinned to {to}"),
-        );
+        let change =
+            Change::Pin { keyspace: located.keyspace.name.into(), work: located.work, target };
+        let (done, unchanged) =
+            (format!("pinned {id} to {to}"), format!("{id} is already pinned to {to}"));
         self.apply.run(operator, change, &done, &unchanged).await?;
         if let Some(obstacle) = obstacle {
             note(&format!("the pin can't move {id} while {obstacle}"));
@@ -291,50 +264,23 @@ async fn unpin(operator: &Operator, name: &WorkName, apply: Apply) -> Result<()>
     };
     let id = WorkId::new(keyspace.as_str(), &work);
     let (done, unchanged) = (format!("unpinned {id}"), format!("{id} is not pinned"));
-    apply
-        .run(
-            operator,
-            Change::Unpin { keyspace, work },
-            &done,
-            &unchanged,
-        )
-        .await
+    apply.run(operator, Change::Unpin { keyspace, work }, &done, &unchanged).await
 }
 
 async fn freeze(operator: &Operator, keyspace: Option<&str>, apply: Apply) -> Result<()> {
-    controllable_fleet(operator)
-        .await?
-        .select(operator, keyspace)?;
+    controllable_fleet(operator).await?.select(operator, keyspace)?;
     let (done, unchanged) = match keyspace {
-        Some(name) => (
-            format!("froze `{name}`"),
-            format!("`{name}` is already frozen"),
-        ),
-        None => (
-            "froze all keyspaces".into(),
-            "all keyspaces are already frozen".into(),
-        ),
+        Some(name) => (format!("froze `{name}`"), format!("`{name}` is already frozen")),
+        None => ("froze all keyspaces".into(), "all keyspaces are already frozen".into()),
     };
-    apply
-        .run(
-            operator,
-            Change::Freeze(keyspace.map(Into::into)),
-            &done,
-            &unchanged,
-        )
-        .await
+    apply.run(operator, Change::Freeze(keyspace.map(Into::into)), &done, &unchanged).await
 }
 
 async fn unfreeze(operator: &Operator, keyspace: Option<&str>, apply: Apply) -> Result<()> {
     let Some(name) = keyspace else {
         let unchanged = none(operator, "freezes");
         return apply
-            .run(
-                operator,
-                Change::Unfreeze(None),
-                "unfroze all keyspaces",
-                &unchanged,
-            )
+            .run(operator, Change::Unfreeze(None), "unfroze all keyspaces", &unchanged)
             .await;
     };
     let controls = operator.placement().controls().await?;
@@ -345,18 +291,8 @@ async fn unfreeze(operator: &Operator, keyspace: Option<&str>, apply: Apply) -> 
     if !controls.is_frozen(&name.into()) {
         fleet::keyspace(operator, name).await?;
     }
-    let (done, unchanged) = (
-        format!("unfroze `{name}`"),
-        format!("`{name}` is not frozen"),
-    );
-    apply
-        .run(
-            operator,
-            Change::Unfreeze(Some(name.into())),
-            &done,
-            &unchanged,
-        )
-        .await
+    let (done, unchanged) = (format!("unfroze `{name}`"), format!("`{name}` is not frozen"));
+    apply.run(operator, Change::Unfreeze(Some(name.into())), &done, &unchanged).await
 }
 
 async fn list(operator: &Operator, output: Output) -> Result<()> {
@@ -384,10 +320,7 @@ async fn list(operator: &Operator, output: Output) -> Result<()> {
 /// store would otherwise appear to succeed.
 async fn controllable_fleet(operator: &Operator) -> Result<Fleet> {
     let (fleet, _) = controls::read(operator).await?;
-    ensure!(
-        !fleet.keyspaces.is_empty(),
-        none(operator, "shards or items")
-    );
+    ensure!(!fleet.keyspaces.is_empty(), none(operator, "shards or items"));
     Ok(fleet)
 }
 

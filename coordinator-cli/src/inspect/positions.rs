@@ -39,8 +39,7 @@ pub(crate) struct Reset {
 }
 
 fn work_name(text: &str) -> Result<WorkName, String> {
-    text.parse()
-        .map_err(|error| format!("{error}; to reset a whole keyspace, use --all"))
+    text.parse().map_err(|error| format!("{error}; to reset a whole keyspace, use --all"))
 }
 
 impl Reset {
@@ -49,24 +48,14 @@ impl Reset {
             return self.seed(operator).await;
         }
         if let Some(name) = &self.work {
-            let located = name
-                .locate(operator)
-                .await
-                .inspect_err(|_| self.suggest_seeding())?;
+            let located = name.locate(operator).await.inspect_err(|_| self.suggest_seeding())?;
             return self.reset_one(operator, &located).await;
         }
-        let name = self
-            .all
-            .as_deref()
-            .context("expected a shard, an item or --all")?;
-        let keyspace = fleet::keyspace(operator, name)
-            .await
-            .inspect_err(|_| self.suggest_seeding())?;
+        let name = self.all.as_deref().context("expected a shard, an item or --all")?;
+        let keyspace =
+            fleet::keyspace(operator, name).await.inspect_err(|_| self.suggest_seeding())?;
         let previous = self.reset(operator, &keyspace, None).await?;
-        let done = format!(
-            "reset {} of `{name}`",
-            counted(previous.len(), keyspace.noun())
-        );
+        let done = format!("reset {} of `{name}`", counted(previous.len(), keyspace.noun()));
         report(self.output, &done, name, &previous)
     }
 
@@ -103,13 +92,8 @@ impl Reset {
         let Located { keyspace, work } = located;
         // A removed item keeps its checkpoint. Any other unknown name is probably a typo.
         if let Err(unknown) = located.current() {
-            let stored = operator
-                .placement()
-                .checkpoint(&*keyspace.name, work.clone())
-                .await?;
-            stored
-                .ok_or(unknown)
-                .inspect_err(|_| self.suggest_seeding())?;
+            let stored = operator.placement().checkpoint(&*keyspace.name, work.clone()).await?;
+            stored.ok_or(unknown).inspect_err(|_| self.suggest_seeding())?;
         }
         let previous = match work {
             Work::Shard(shard) if !self.live => {
@@ -159,19 +143,10 @@ impl Reset {
         // Check for an owner after computing the fence, so a later owner is never fenced off. That
         // owner either claims the shard first, causing the reset to fail, or loads the new position.
         ensure_unowned(operator, name, Some(&work)).await?;
-        let new = StoredCheckpoint {
-            fence,
-            position: self.to.clone(),
-        };
+        let new = StoredCheckpoint { fence, position: self.to.clone() };
         let store = part(operator.backend().checkpoints.as_ref())?;
-        let is_replaced = store
-            .replace(operator.group(), &name.into(), shard, &new)
-            .await?;
-        ensure!(
-            is_replaced,
-            "cannot reset {} because it is in use",
-            WorkId::new(name, &work)
-        );
+        let is_replaced = store.replace(operator.group(), &name.into(), shard, &new).await?;
+        ensure!(is_replaced, "cannot reset {} because it is in use", WorkId::new(name, &work));
         Ok([(work, old.and_then(|it| it.position))].into())
     }
 }
@@ -197,10 +172,7 @@ async fn overwrite(
     if !matches!(result, Ok(_) | Err(PlacementError::InUse { .. })) {
         for (work, stored) in before {
             if let Some(position) = stored.position {
-                note(&format!(
-                    "{} was at {position}",
-                    WorkId::new(keyspace, &work)
-                ));
+                note(&format!("{} was at {position}", WorkId::new(keyspace, &work)));
             }
         }
     }
@@ -212,9 +184,7 @@ async fn ensure_unowned(operator: &Operator, name: &str, work: Option<&Work>) ->
     let log_wait = Once::new();
     loop {
         let shards = fleet::keyspace(operator, name).await?.shards;
-        let selected = shards
-            .iter()
-            .filter(|it| work.is_none_or(|work| *work == it.work()));
+        let selected = shards.iter().filter(|it| work.is_none_or(|work| *work == it.work()));
         let owned = selected.filter_map(|it| Some((it, it.owner.as_ref()?)));
         let Some((shard, owner)) = owned.min_by_key(|(it, _)| it.unconfirmed) else {
             return Ok(());
@@ -230,9 +200,7 @@ async fn ensure_unowned(operator: &Operator, name: &str, work: Option<&Work>) ->
 }
 
 fn note_wait(owner: &str) {
-    note(&format!(
-        "waiting up to one TTL to see whether {owner} is still running"
-    ));
+    note(&format!("waiting up to one TTL to see whether {owner} is still running"));
 }
 
 #[derive(clap::Args)]
@@ -250,18 +218,15 @@ impl Delete {
         for name in &self.items {
             let located = name.locate(operator).await?;
             let (work, Work::Item(item)) = (located.id(), &located.work) else {
-                bail!(
-                    "{} is a shard; use `coordinator checkpoint reset` instead",
-                    located.id()
-                );
+                bail!("{} is a shard; use `coordinator checkpoint reset` instead", located.id());
             };
             let placement = operator.placement();
             let previous = placement.delete_checkpoint(&*located.keyspace.name, item);
             match previous.await?.map(|it| it.to_string()) {
                 previous if self.output.json => print_json(&Entry { work, previous }),
-                Some(old) => print(&format!(
-                    "deleted the checkpoint of {work}; previous position: {old}"
-                )),
+                Some(old) => {
+                    print(&format!("deleted the checkpoint of {work}; previous position: {old}"))
+                }
                 None => print(&format!("{work} has no saved position")),
             }?;
         }
@@ -299,10 +264,7 @@ struct Start {
 impl Resize {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let Keyspace { name, shards, .. } = fleet::keyspace(operator, &self.keyspace).await?;
-        if let Some(owner) = shards
-            .into_iter()
-            .find_map(|it| it.owner.filter(|_| it.unconfirmed))
-        {
+        if let Some(owner) = shards.into_iter().find_map(|it| it.owner.filter(|_| it.unconfirmed)) {
             note_wait(&owner);
         }
         let start = match self.start.from {
@@ -339,13 +301,6 @@ fn report(output: Output, done: &str, keyspace: &str, previous: &Positions) -> R
     if !output.json {
         print(done)?;
     }
-    let rows = entries
-        .iter()
-        .filter_map(|it| Some([it.work.to_string(), it.previous.clone()?]));
-    output.table(
-        &entries,
-        ["WORK", "PREVIOUS POSITION"],
-        rows,
-        "there were no previous positions",
-    )
+    let rows = entries.iter().filter_map(|it| Some([it.work.to_string(), it.previous.clone()?]));
+    output.table(&entries, ["WORK", "PREVIOUS POSITION"], rows, "there were no previous positions")
 }

@@ -33,12 +33,8 @@ struct Wait {
 
 /// Like [`crate::values::duration`], but accepts any number of hours.
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    let duration = text
-        .parse::<jiff::SignedDuration>()
-        .or_else(|_| format!("{text}s").parse());
-    duration
-        .and_then(Duration::try_from)
-        .or_else(|_| crate::values::duration(text))
+    let duration = text.parse::<jiff::SignedDuration>().or_else(|_| format!("{text}s").parse());
+    duration.and_then(Duration::try_from).or_else(|_| crate::values::duration(text))
 }
 
 impl Wait {
@@ -75,11 +71,7 @@ impl<'a> Term<'a> {
     async fn find(operator: &'a Operator, election: &str) -> Result<Self> {
         let key = Key::scoped(operator.group(), "election", election);
         if let Some(holder) = holder(operator, &key).await? {
-            return Ok(Self {
-                operator,
-                key,
-                holder,
-            });
+            return Ok(Self { operator, key, holder });
         }
         let leaders = fleet::leaders(operator).await?;
         Err(fleet::no_leader(operator, election, &leaders))
@@ -117,8 +109,7 @@ fn require_bus(operator: &Operator, alternative: &str) -> Result<()> {
         return Ok(());
     }
     let bus = fleet::bus(operator);
-    bus.map(drop)
-        .map_err(|error| anyhow!("{error}; {alternative}"))
+    bus.map(drop).map_err(|error| anyhow!("{error}; {alternative}"))
 }
 
 async fn holder(operator: &Operator, key: &Key) -> Result<Option<Holder>> {
@@ -179,9 +170,7 @@ impl Transfer {
         require_bus(operator, STOP_THE_LEADER)?;
         let asked = Cell::new(false);
         let request = async || {
-            let sent = operator
-                .ask_to_hand_over(term.key.clone(), to.clone())
-                .await;
+            let sent = operator.ask_to_hand_over(term.key.clone(), to.clone()).await;
             match (sent, asked.replace(true)) {
                 (Err(BusError::Rejected { source, .. }), asked) if source.is::<TransferError>() => {
                     ensure!(asked, "{source}; {from} is still the leader");
@@ -233,10 +222,9 @@ impl Drain {
         );
         let record = record().await?;
         match record.state {
-            MemberState::Ended {
-                reason: EndReason::Left,
-                ..
-            } if !crate::killed::is_marked(&record.profile) => {
+            MemberState::Ended { reason: EndReason::Left, .. }
+                if !crate::killed::is_marked(&record.profile) =>
+            {
                 print(&format!("{id} drained and left the group"))
             }
             _ => {

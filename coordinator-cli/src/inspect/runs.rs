@@ -82,16 +82,9 @@ pub(super) fn request_failed(action: &str, name: &str, error: ScheduleError) -> 
     let ScheduleError::Store(source) = &error else {
         return error.into();
     };
-    let is_unavailable = matches!(
-        source.downcast_ref(),
-        Some(CheckpointError::Unavailable { .. })
-    );
+    let is_unavailable = matches!(source.downcast_ref(), Some(CheckpointError::Unavailable { .. }));
     let error = Error::new(error).context(format!("cannot {action} schedule `{name}`"));
-    if is_unavailable {
-        error.context(Failure::NoStore)
-    } else {
-        error
-    }
+    if is_unavailable { error.context(Failure::NoStore) } else { error }
 }
 
 /// Returns the recent runs, preceded by the last failure if that is older.

@@ -152,9 +152,7 @@ async fn cancel(operator: &Operator, name: &str) -> Result<()> {
             let outcome =
                 run.map(|it| format!(" ({})", runs::describe(it.outcome, it.detail.as_deref())));
             let (due, outcome) = (date_time(due), outcome.unwrap_or_default());
-            return print(&format!(
-                "the run of `{name}` due at {due} has ended{outcome}"
-            ));
+            return print(&format!("the run of `{name}` due at {due} has ended{outcome}"));
         }
         ensure!(
             Instant::now() < deadline,
@@ -196,9 +194,7 @@ async fn remove(operator: &Operator, Removal { mut names, retired }: Removal) ->
     if retired {
         let reports = operator.schedules().await?.into_iter();
         names.extend(
-            reports
-                .filter(|it| it.status == ScheduleStatus::Retired)
-                .map(|it| it.state.name),
+            reports.filter(|it| it.status == ScheduleStatus::Retired).map(|it| it.state.name),
         );
     }
     if names.is_empty() {
@@ -210,9 +206,8 @@ async fn remove(operator: &Operator, Removal { mut names, retired }: Removal) ->
         let result = operator.schedule(name).remove().await;
         result.map_err(|error| runs::request_failed("remove", name, error))?;
         // The members of a spread schedule can't be detected between runs.
-        printed = printed.and(print(&format!(
-            "removed `{name}`; it will reappear if a member still runs it"
-        )));
+        printed = printed
+            .and(print(&format!("removed `{name}`; it will reappear if a member still runs it")));
     }
     printed
 }

@@ -90,10 +90,7 @@ impl ScheduleSummary {
     }
 
     pub(super) fn last_skipped(&self) -> Option<Timestamp> {
-        let run = self
-            .runs
-            .iter()
-            .rfind(|run| run.outcome.0 == RunOutcome::Skipped)?;
+        let run = self.runs.iter().rfind(|run| run.outcome.0 == RunOutcome::Skipped)?;
         Some(run.through.unwrap_or(run.due))
     }
 

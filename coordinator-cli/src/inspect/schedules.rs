@@ -144,10 +144,7 @@ fn row(report: &ScheduleReport) -> [String; 9] {
         began.unwrap_or_default(),
         outcome.unwrap_or_default(),
         report.description.clone().unwrap_or_default(),
-        report
-            .crontab_line
-            .map(|line| line.to_string())
-            .unwrap_or_default(),
+        report.crontab_line.map(|line| line.to_string()).unwrap_or_default(),
     ]
 }
 

@@ -90,12 +90,7 @@ impl Screen<'_> {
     /// Returns the sections above the keyspaces.
     fn leading_sections(&self) -> Vec<Section<'_>> {
         let mut sections = vec![Section::Leases, Section::Members];
-        let Overview {
-            controls,
-            schedules,
-            schedules_error,
-            ..
-        } = self.overview;
+        let Overview { controls, schedules, schedules_error, .. } = self.overview;
         if !self.overview.failures.is_empty() {
             sections.push(Section::Failures);
         }
@@ -126,9 +121,7 @@ impl Screen<'_> {
         if hidden > 0 {
             let hidden = counted(hidden, "more keyspace");
             lines.push(
-                format!(" {hidden}; use `coordinator watch KEYSPACE` to select one")
-                    .dim()
-                    .into(),
+                format!(" {hidden}; use `coordinator watch KEYSPACE` to select one").dim().into(),
             );
         }
         lines
@@ -203,10 +196,7 @@ impl Screen<'_> {
             let padding = " ".repeat(cell.saturating_sub(item.width() + 1));
             [vec![" ".into()], item.spans.clone(), vec![padding.into()]].concat()
         };
-        items
-            .chunks(per_row)
-            .map(|row| row.iter().flat_map(padded).collect())
-            .collect()
+        items.chunks(per_row).map(|row| row.iter().flat_map(padded).collect()).collect()
     }
 
     /// Returns the width of a grid's cells, and how many fit in a row.
@@ -244,36 +234,28 @@ impl Screen<'_> {
         let count = keyspace.shards.len();
         let per_row =
             |width: usize| 1_usize << (self.columns.saturating_sub(GUTTER) / width).max(1).ilog2();
-        let cell_width = [6, 4, 3, 2]
-            .into_iter()
-            .find(|width| count <= per_row(*width) * rows)
-            .unwrap_or(1);
+        let cell_width =
+            [6, 4, 3, 2].into_iter().find(|width| count <= per_row(*width) * rows).unwrap_or(1);
         let per_cell = count.div_ceil(per_row(1) * rows).next_power_of_two();
         let legend = format!(", {per_cell} per cell, + just moved");
         let title = self.keyspace_title(keyspace, if per_cell > 1 { &legend } else { "" });
-        let lines = keyspace
-            .shards
-            .chunks(per_row(cell_width) * per_cell)
-            .map(|row| {
-                let worst = row.chunks(per_cell).filter_map(|cell| {
-                    cell.iter()
-                        .max_by_key(|it| (it.state, it.error.is_some(), it.token))
-                });
-                let mut line = Line::from(format!("{:5} ", row[0].number).dim());
-                for shard in worst {
-                    let gap = usize::from(cell_width > 3);
-                    line.push_span(match (per_cell, shard.state) {
-                        _ if shard.error.is_some() => self.cell(shard, cell_width - gap),
-                        (2.., State::Owned) if is_fresh(shard) => "+".bold(),
-                        (2.., State::Owned) => {
-                            Span::styled("▪", self.if_colored(Style::new().green()))
-                        }
-                        _ => self.cell(shard, cell_width - gap),
-                    });
-                    line.push_span(" ".repeat(gap));
-                }
-                line
+        let lines = keyspace.shards.chunks(per_row(cell_width) * per_cell).map(|row| {
+            let worst = row.chunks(per_cell).filter_map(|cell| {
+                cell.iter().max_by_key(|it| (it.state, it.error.is_some(), it.token))
             });
+            let mut line = Line::from(format!("{:5} ", row[0].number).dim());
+            for shard in worst {
+                let gap = usize::from(cell_width > 3);
+                line.push_span(match (per_cell, shard.state) {
+                    _ if shard.error.is_some() => self.cell(shard, cell_width - gap),
+                    (2.., State::Owned) if is_fresh(shard) => "+".bold(),
+                    (2.., State::Owned) => Span::styled("▪", self.if_colored(Style::new().green())),
+                    _ => self.cell(shard, cell_width - gap),
+                });
+                line.push_span(" ".repeat(gap));
+            }
+            line
+        });
         (title, lines.collect())
     }
 
@@ -310,9 +292,7 @@ impl Screen<'_> {
         });
         let lines = cells.iter().map(|(change, [subject, holders])| {
             let time = format!(" {} ", time_of_day(change.at));
-            let rest = self
-                .columns
-                .saturating_sub(width(&time) + widths[0] + widths[1] + 4);
+            let rest = self.columns.saturating_sub(width(&time) + widths[0] + widths[1] + 4);
             Line::from(vec![
                 time.dim(),
                 format!("{}  {}  ", fit(subject, widths[0]), fit(holders, widths[1])).into(),
@@ -327,18 +307,11 @@ impl Screen<'_> {
             return format!("{:^width$}", '·').into();
         };
         let letter = char::from(LETTERS[mark % LETTERS.len()]);
-        Span::styled(
-            format!("{letter:^width$}"),
-            self.on(COLORS[mark % COLORS.len()]),
-        )
+        Span::styled(format!("{letter:^width$}"), self.on(COLORS[mark % COLORS.len()]))
     }
 
     fn style_of(&self, state: State) -> Style {
-        if state == State::Moving {
-            self.warning_style()
-        } else {
-            self.error_style()
-        }
+        if state == State::Moving { self.warning_style() } else { self.error_style() }
     }
 
     fn warning_style(&self) -> Style {
@@ -350,11 +323,7 @@ impl Screen<'_> {
     }
 
     fn on(&self, (background, text): (u8, u8)) -> Style {
-        self.if_colored(
-            Style::new()
-                .fg(Color::Indexed(text))
-                .bg(Color::Indexed(background)),
-        )
+        self.if_colored(Style::new().fg(Color::Indexed(text)).bg(Color::Indexed(background)))
     }
 
     fn if_colored(&self, style: Style) -> Style {
@@ -384,7 +353,5 @@ fn short(name: &str) -> String {
 }
 
 fn is_fresh(shard: &Shard) -> bool {
-    shard
-        .token
-        .is_some_and(|token| Timestamp::now().duration_since(time_of(token)) < FRESH)
+    shard.token.is_some_and(|token| Timestamp::now().duration_since(time_of(token)) < FRESH)
 }

@@ -39,12 +39,9 @@ impl NewWork {
     ) -> Result<(Keyspace, Vec<Work>)> {
         let name = one.map_or("", WorkName::as_str);
         let Some(count) = self.new_shards else {
-            let (set, item) = name
-                .split_once('/')
-                .context("expected SET/ITEM, such as tenants/acme")?;
-            check_item_set(&set.into())
-                .and(check_item(item))
-                .map_err(anyhow::Error::msg)?;
+            let (set, item) =
+                name.split_once('/').context("expected SET/ITEM, such as tenants/acme")?;
+            check_item_set(&set.into()).and(check_item(item)).map_err(anyhow::Error::msg)?;
             return Ok((set.into(), vec![item.into()]));
         };
         if let Some(keyspace) = all {
@@ -81,9 +78,7 @@ pub(super) async fn seed(
     let (mut stored, mut previous) = (store.list(group, &name).await?, BTreeMap::new());
     // Look for an assignment after reading the fences. A later owner then either claims a
     // checkpoint first, which makes the write fail, or loads the new position.
-    let assignment = part(backend.assignments.as_ref())?
-        .load(group, keyspace)
-        .await?;
+    let assignment = part(backend.assignments.as_ref())?.load(group, keyspace).await?;
     for work in selected {
         let (_, shard) = location(&work);
         let old = stored.remove(&shard).unwrap_or_default();

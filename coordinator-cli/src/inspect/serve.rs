@@ -36,32 +36,17 @@ pub(crate) struct Arguments {
 impl Arguments {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let listener = http::bind(self.listen).with_context(|| {
-            format!(
-                "cannot listen on {} (use --listen to change the address)",
-                self.listen
-            )
+            format!("cannot listen on {} (use --listen to change the address)", self.listen)
         })?;
         let (state, updates) = monitor::start(operator).await?;
         let file = |kind, text: &'static str| get(move || async move { reply(kind, text.into()) });
         let mut routes = Router::new()
             .route("/", file("text/html", include_str!("page/page.html")))
             .route("/page.css", file("text/css", include_str!("page/page.css")))
-            .route(
-                "/page.js",
-                file("text/javascript", include_str!("page/page.js")),
-            )
-            .route(
-                "/dom.js",
-                file("text/javascript", include_str!("page/dom.js")),
-            )
-            .route(
-                "/schedules.js",
-                file("text/javascript", include_str!("page/schedules.js")),
-            )
-            .route(
-                "/items.js",
-                file("text/javascript", include_str!("page/items.js")),
-            )
+            .route("/page.js", file("text/javascript", include_str!("page/page.js")))
+            .route("/dom.js", file("text/javascript", include_str!("page/dom.js")))
+            .route("/schedules.js", file("text/javascript", include_str!("page/schedules.js")))
+            .route("/items.js", file("text/javascript", include_str!("page/items.js")))
             .route("/healthz", file("text/plain", "ok\n"))
             .route("/readyz", get(ready))
             .route("/metrics", get(metrics))
@@ -96,10 +81,7 @@ async fn ready(State(state): Latest) -> Response {
 }
 
 async fn metrics(State(state): Latest) -> Response {
-    reply(
-        "text/plain; version=0.0.4",
-        Metrics(&state.borrow()).to_string(),
-    )
+    reply("text/plain; version=0.0.4", Metrics(&state.borrow()).to_string())
 }
 
 async fn overview(State(state): Latest) -> Result<Response, StatusCode> {
@@ -108,10 +90,7 @@ async fn overview(State(state): Latest) -> Result<Response, StatusCode> {
 
 async fn runs(State(state): Latest, Path(file): Path<String>) -> Result<Response, StatusCode> {
     let state = state.borrow();
-    let schedules = state
-        .schedules
-        .as_ref()
-        .ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+    let schedules = state.schedules.as_ref().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
     let name = file.strip_suffix(".json");
     let schedule = schedules.iter().find(|it| Some(&*it.name) == name);
     json(&*schedule.ok_or(StatusCode::NOT_FOUND)?.runs)
@@ -126,10 +105,7 @@ fn reply(kind: &str, body: String) -> Response {
     let kind = format!("{kind}; charset=utf-8");
     let headers = [
         (header::CONTENT_TYPE, kind.as_str()),
-        (
-            header::CONTENT_SECURITY_POLICY,
-            "default-src 'self'; img-src data:",
-        ),
+        (header::CONTENT_SECURITY_POLICY, "default-src 'self'; img-src data:"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::CACHE_CONTROL, "no-store"),
     ];

@@ -81,11 +81,7 @@ pub(crate) enum Command {
 #[derive(clap::Args)]
 pub(crate) struct Move {
     /// The new store's URL, with the parameters that your processes will use
-    #[arg(
-        value_name = "TARGET_URL",
-        env = "COORDINATOR_TARGET_URL",
-        hide_env_values = true
-    )]
+    #[arg(value_name = "TARGET_URL", env = "COORDINATOR_TARGET_URL", hide_env_values = true)]
     url: String,
     /// Only set up the new store, check that the group fits and show the downtime; the fleet can
     /// keep running
@@ -137,11 +133,7 @@ impl Move {
             "the source and the target are the same store; set --backend or COORDINATOR_URL to the \
              old store"
         );
-        let writes = if self.dry_run {
-            Writes::Never
-        } else {
-            Writes::Allowed
-        };
+        let writes = if self.dry_run { Writes::Never } else { Writes::Allowed };
         let source = connect(store, Access::Administer, writes).await?;
         let target = connect(&store.with_url(&self.url), Access::Own, Writes::Allowed).await;
         let target = target.map_err(blame_target_url)?;
@@ -160,12 +152,7 @@ impl Move {
         let outcome = state.move_to(&target, &self.url).await;
         drop(bar);
         let outcome = outcome.map_err(|error| explain("move the group", error))?;
-        report(
-            self.output,
-            &outcome,
-            "moved",
-            &format!("moved group `{group}` to {url}"),
-        )?;
+        report(self.output, &outcome, "moved", &format!("moved group `{group}` to {url}"))?;
         note(
             "start the fleet with the new URL; once every group has moved, revoke access to the old \
              store, because versions before 0.1.4 can still use it",
@@ -218,11 +205,7 @@ async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
     warn_about_messages(store, &operator).await;
     let (state, bar) = with_progress(operator.state());
     // A progress bar would garble the records.
-    let state = if destination.is_terminal() {
-        state.on_progress(drop)
-    } else {
-        state
-    };
+    let state = if destination.is_terminal() { state.on_progress(drop) } else { state };
     let summary = state.export(destination.writer()).await;
     drop(bar);
     let summary = summary.map_err(|error| explain("export the group", error))?;
@@ -234,14 +217,11 @@ async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
     warn_about_omissions(&summary);
     let group = operator.group();
     match contents(&summary) {
-        Some(contents) if summary.is_backup => note(&format!(
-            "exported a backup of running group `{group}`: {contents}"
-        )),
+        Some(contents) if summary.is_backup => {
+            note(&format!("exported a backup of running group `{group}`: {contents}"))
+        }
         Some(contents) => note(&format!("exported group `{group}`: {contents}")),
-        None => warn(&format!(
-            "warning: {}",
-            none(&operator, "keyspaces or schedules")
-        )),
+        None => warn(&format!("warning: {}", none(&operator, "keyspaces or schedules"))),
     }
     Ok(())
 }
@@ -273,10 +253,7 @@ async fn protect_backup(operator: &Operator, summary: &Summary, previous: &Path)
 async fn unmark(store: &Target, force: bool) -> Result<()> {
     let operator = connect(store, Access::Administer, Writes::Allowed).await?;
     let (group, state) = (operator.group(), operator.state().force(force));
-    let was_marked = state
-        .unmark()
-        .await
-        .map_err(|error| explain("remove the mark", error))?;
+    let was_marked = state.unmark().await.map_err(|error| explain("remove the mark", error))?;
     print(&if was_marked {
         format!("removed the mark; processes can work in group `{group}` on this store again")
     } else {
@@ -354,11 +331,7 @@ fn warn_about_omissions(summary: &Summary) {
 
 fn report(output: Output, outcome: &Outcome, result: &str, done: &str) -> Result<()> {
     let (result, summary, text) = match outcome {
-        Outcome::AlreadyDone => (
-            "already_done",
-            None,
-            format!("already {done}; nothing to do"),
-        ),
+        Outcome::AlreadyDone => ("already_done", None, format!("already {done}; nothing to do")),
         Outcome::Copied(summary) => {
             warn_about_omissions(summary);
             (result, Some(summary), with_contents(done, summary))
@@ -388,9 +361,7 @@ fn report_plan(output: Output, plan: &MovePlan, verdict: &str) -> Result<()> {
          keep rising"
     ))?;
     if let Some(left) = quarantine {
-        print(&format!(
-            "the move also waits for the target's quarantine, which has {left}s left"
-        ))?;
+        print(&format!("the move also waits for the target's quarantine, which has {left}s left"))?;
     }
     Ok(())
 }

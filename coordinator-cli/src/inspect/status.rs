@@ -22,11 +22,7 @@ pub(super) async fn run(operator: &Operator, output: Output) -> Result<()> {
         Some(Ok((columns @ 1.., _))) => columns.into(),
         _ => COLUMNS,
     };
-    let screen = Screen {
-        overview: &overview,
-        columns,
-        has_colors: false,
-    };
+    let screen = Screen { overview: &overview, columns, has_colors: false };
     for line in screen.summary() {
         writeln!(stdout(), "{}", line.to_string().trim_end())?;
     }

@@ -29,11 +29,7 @@ impl WorkId {
             Work::Shard(shard) => (Some(shard.get()), None),
             Work::Item(item) => (None, Some(item.clone())),
         };
-        Self {
-            keyspace: keyspace.to_owned(),
-            shard,
-            item,
-        }
+        Self { keyspace: keyspace.to_owned(), shard, item }
     }
 }
 
@@ -93,10 +89,7 @@ impl WorkName {
         });
         // Prefer work that exists, and then the longest keyspace name.
         let best = readings.max_by_key(|(located, length)| {
-            (
-                located.as_ref().is_ok_and(|it| it.current().is_ok()),
-                *length,
-            )
+            (located.as_ref().is_ok_and(|it| it.current().is_ok()), *length)
         });
         let error = match best {
             Some((Ok(located), _)) => return Ok(located),
@@ -136,10 +129,7 @@ impl Located {
                 counted(count, "shard")
             ),
         };
-        Ok(Self {
-            keyspace: keyspace.clone(),
-            work,
-        })
+        Ok(Self { keyspace: keyspace.clone(), work })
     }
 
     pub(super) fn id(&self) -> WorkId {

@@ -25,10 +25,7 @@ impl Fields {
 
     pub(super) fn into_line(mut self, level: Level, target: &str) -> String {
         self.0.extend([
-            (
-                "timestamp".into(),
-                format!("{:.6}", Timestamp::now()).into(),
-            ),
+            ("timestamp".into(), format!("{:.6}", Timestamp::now()).into()),
             ("level".into(), level.as_str().into()),
             ("target".into(), target.into()),
         ]);

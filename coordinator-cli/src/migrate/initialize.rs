@@ -26,10 +26,7 @@ pub(super) async fn mysql(url: &str) -> Result<String> {
     let store = MySqlBackend::connect(MySqlConfig::from_url(url)?.migrate(true)).await?;
     store.check_writes().await?;
     wait_for_grants(store.clone().into()).await?;
-    Ok(format!(
-        "the database is ready, at schema version {}",
-        store.schema_version()
-    ))
+    Ok(format!("the database is ready, at schema version {}", store.schema_version()))
 }
 
 /// On Kubernetes, the first grant records the end of the quarantine, so later processes skip it.

@@ -23,9 +23,7 @@ impl Lab {
 
     pub(crate) fn program(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);
-        command
-            .env_clear()
-            .env("PATH", std::env::var_os("PATH").unwrap());
+        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
         command.envs(["HOME", "TMPDIR"].map(|name| (name, self.0.path())));
         command.current_dir(&self.0).stdin(Stdio::piped());
         command
@@ -45,12 +43,7 @@ impl Lab {
     /// another test's fork would make executing the file fail with `ETXTBSY`.
     pub(crate) fn script(&self, name: &str, text: &str) {
         let mut shell = self.program("sh");
-        shell.args([
-            "-c",
-            r#"printf %s "$1" > "$0" && chmod +x "$0""#,
-            name,
-            text,
-        ]);
+        shell.args(["-c", r#"printf %s "$1" > "$0" && chmod +x "$0""#, name, text]);
         assert!(shell.status().unwrap().success());
     }
 
@@ -66,10 +59,7 @@ impl Lab {
     pub(crate) fn expect(&self, words: &str, code: i32, part: &str) -> String {
         let mut process = Process::start(self.command(words));
         let (status, text) = (process.end(), process.seen.clone());
-        assert!(
-            status.code() == Some(code) && text.contains(part),
-            "{words}: {status}\n{text}"
-        );
+        assert!(status.code() == Some(code) && text.contains(part), "{words}: {status}\n{text}");
         text
     }
 }
@@ -159,9 +149,7 @@ impl Process {
 
     #[track_caller]
     fn line(&mut self, deadline: Instant) -> Option<String> {
-        let line = self
-            .lines
-            .recv_timeout(deadline.saturating_duration_since(Instant::now()));
+        let line = self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now()));
         assert_ne!(line, Err(RecvTimeoutError::Timeout), "{}", self.seen);
         line.ok().inspect(|line| self.seen.extend([line, "\n"]))
     }

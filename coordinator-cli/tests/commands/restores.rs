@@ -69,10 +69,7 @@ fn a_live_fleet_is_restored_to_the_same_url_after_redis_is_wiped() {
     cron.after("ticked");
     stop([cron, worker]);
     let runs = read_log(&lab, "runs");
-    assert!(
-        runs.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1),
-        "{runs:?}"
-    );
+    assert!(runs.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1), "{runs:?}");
     assert!(runs[0].1 < runs[runs.len() - 1].1, "{runs:?}");
     let grants = read_log(&lab, "grants");
     assert!(grants.is_sorted_by(|a, b| a.1 < b.1), "{grants:?}");
@@ -99,17 +96,9 @@ fn a_second_move_after_a_rollback_needs_replace() {
         (SEED.to_owned(), 0, "seeded"),
         (format!("move {NEW_URL}"), 0, "moved group"),
         ("unmark --force".into(), 0, "removed"),
-        (
-            "checkpoint reset orders/0 --to 9 --new-shards 2".into(),
-            0,
-            "seeded",
-        ),
+        ("checkpoint reset orders/0 --to 9 --new-shards 2".into(), 0, "seeded"),
         (format!("move {NEW_URL}"), 1, "pass --replace"),
-        (
-            format!("move --replace --dry-run {NEW_URL}"),
-            0,
-            "will overwrite",
-        ),
+        (format!("move --replace --dry-run {NEW_URL}"), 0, "will overwrite"),
         (format!("move --replace {NEW_URL}"), 0, "moved group"),
     ] {
         lab.expect(&format!("{OLD} {words}"), code, part);
@@ -143,19 +132,10 @@ async fn an_export_warns_about_a_token_from_the_future() {
     };
     let checkpoints = backend.checkpoints.unwrap();
     checkpoints
-        .replace(
-            &"default".into(),
-            &"orders".into(),
-            ShardId::new(0),
-            &claimed,
-        )
+        .replace(&"default".into(), &"orders".into(), ShardId::new(0), &claimed)
         .await
         .unwrap();
-    lab.expect(
-        &format!("{OLD} export file"),
-        0,
-        "can't be imported for 719h",
-    );
+    lab.expect(&format!("{OLD} export file"), 0, "can't be imported for 719h");
 }
 
 #[test]

@@ -21,26 +21,10 @@ fn seeded_positions_survive_an_export_and_reach_their_first_owners() {
     let lab = Lab::new();
     for (words, code, part) in [
         ("checkpoint reset orders/0 --to 4", 1, "--new-shards"),
-        (
-            "checkpoint reset --all orders --to 4 --new-shards 2",
-            0,
-            "seeded 2 shards",
-        ),
-        (
-            "checkpoint reset orders/1 --to 5 --new-shards 2",
-            0,
-            "seeded 1 shard",
-        ),
-        (
-            "checkpoint reset orders/2 --to 5 --new-shards 2",
-            1,
-            "below 2",
-        ),
-        (
-            "checkpoint reset tenants/7 --to 6 --new-item",
-            0,
-            "seeded 1 item",
-        ),
+        ("checkpoint reset --all orders --to 4 --new-shards 2", 0, "seeded 2 shards"),
+        ("checkpoint reset orders/1 --to 5 --new-shards 2", 0, "seeded 1 shard"),
+        ("checkpoint reset orders/2 --to 5 --new-shards 2", 1, "below 2"),
+        ("checkpoint reset tenants/7 --to 6 --new-item", 0, "seeded 1 item"),
         ("export old.db", 1, "is not an export"),
         ("export file", 0, "3 checkpoints"),
         ("export file", 0, "3 checkpoints"),
@@ -57,21 +41,14 @@ fn seeded_positions_survive_an_export_and_reach_their_first_owners() {
     lab.expect("import file", 0, "3 checkpoints");
     lab.expect("import file", 0, "nothing to do");
     fs::write(lab.0.path().join("list"), "7").unwrap();
-    for (mode, work, wanted) in [
-        ("--shards orders --count 2", 1, "5"),
-        ("--items tenants --items-file list", 7, "6"),
-    ] {
-        let script = format!(
-            "echo position=$({} checkpoint load {work}); exec sleep 600",
-            binary()
-        );
+    for (mode, work, wanted) in
+        [("--shards orders --count 2", 1, "5"), ("--items tenants --items-file list", 7, "6")]
+    {
+        let script =
+            format!("echo position=$({} checkpoint load {work}); exec sleep 600", binary());
         assert_eq!(lab.exec(mode, &script).after("position="), wanted);
     }
-    lab.expect(
-        "checkpoint reset orders/1 --to 0 --new-shards 2",
-        1,
-        "has already run",
-    );
+    lab.expect("checkpoint reset orders/1 --to 0 --new-shards 2", 1, "has already run");
     lab.expect("checkpoint reset tenants/8 --to 9 --new-item", 0, "seeded");
     lab.expect("checkpoint show tenants/8", 0, "9\n");
 }
@@ -133,36 +110,23 @@ async fn a_position_that_postgres_cannot_store_changes_nothing() {
         return;
     };
     let url = format!("sqlite:{}/old.db?max_ttl=1s", lab.0.path().display());
-    let store = coordinator_node::connect(&url)
-        .await
-        .unwrap()
-        .checkpoints
-        .unwrap();
+    let store = coordinator_node::connect(&url).await.unwrap().checkpoints.unwrap();
     for (keyspace, text) in [("a", "fine"), ("b", "nul\0")] {
-        let new = StoredCheckpoint {
-            fence: FencingToken::new(1),
-            position: Some(Position::new(text)),
-        };
-        store
-            .replace(&"default".into(), &keyspace.into(), ShardId::new(0), &new)
-            .await
-            .unwrap();
+        let new =
+            StoredCheckpoint { fence: FencingToken::new(1), position: Some(Position::new(text)) };
+        store.replace(&"default".into(), &keyspace.into(), ShardId::new(0), &new).await.unwrap();
     }
     lab.expect(&format!("{OLD} move {}", postgres.url()), 1, "NUL byte");
-    assert_eq!(
-        psql(&postgres, "select count(*) from coordinator.checkpoint"),
-        "0"
-    );
+    assert_eq!(psql(&postgres, "select count(*) from coordinator.checkpoint"), "0");
     lab.expect(&format!("{OLD} unmark"), 0, "is not marked");
 }
 
 /// U15.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn durable_messages_are_reported_and_their_cursors_never_resume_silently() {
-    let (Some(postgres), Some(redis)) = (
-        start_postgres(&[]),
-        found("redis-bin", RedisProgram::find()),
-    ) else {
+    let (Some(postgres), Some(redis)) =
+        (start_postgres(&[]), found("redis-bin", RedisProgram::find()))
+    else {
         return;
     };
     let (lab, redis) = (Lab::new(), Redis::start(&redis, &[]).unwrap());
@@ -170,38 +134,19 @@ async fn durable_messages_are_reported_and_their_cursors_never_resume_silently()
     let (mut buses, mut cursors) = (Vec::new(), Vec::new());
     for name in ["one", "two"] {
         for (url, durable) in [
-            (
-                format!("{}?trust_empty_store=true&schema={name}", postgres.url()),
-                "spill=always",
-            ),
-            (
-                format!("{}?trust_empty_store=true&namespace={name}", redis.url()),
-                "durable=true",
-            ),
+            (format!("{}?trust_empty_store=true&schema={name}", postgres.url()), "spill=always"),
+            (format!("{}?trust_empty_store=true&namespace={name}", redis.url()), "durable=true"),
         ] {
-            let bus = coordinator_node::connect(&format!("{url}&{durable}"))
-                .await
-                .unwrap()
-                .bus
-                .unwrap();
-            lab.expect(
-                &format!("--backend {url}&{durable} bus publish prices 42"),
-                0,
-                "",
-            );
+            let bus =
+                coordinator_node::connect(&format!("{url}&{durable}")).await.unwrap().bus.unwrap();
+            lab.expect(&format!("--backend {url}&{durable} bus publish prices 42"), 0, "");
             // The command's own URL doesn't have to be durable.
             let check = format!("--backend {url} move sqlite:new.db --dry-run --force");
             lab.expect(&check, 0, "topics: prices");
-            assert!(
-                !lab.expect(&format!("{check} --group d*"), 0, "")
-                    .contains("durable")
-            );
+            assert!(!lab.expect(&format!("{check} --group d*"), 0, "").contains("durable"));
             let mut feed = bus.subscribe(&topics, Start::Oldest).await.unwrap();
             match timeout(MAX_WAIT, feed.next()).await.unwrap() {
-                Some(FeedEvent::Frame {
-                    cursor: Some(cursor),
-                    ..
-                }) => cursors.push(cursor),
+                Some(FeedEvent::Frame { cursor: Some(cursor), .. }) => cursors.push(cursor),
                 other => panic!("{other:?}"),
             }
             buses.push(bus);

@@ -86,10 +86,7 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
 async fn check(fleet: &Fleet, file: &str) -> Vec<String> {
     let output = fleet.run("cron --check crontab").await;
     let table = String::from_utf8(output.stdout).unwrap();
-    let names = table
-        .lines()
-        .skip(1)
-        .filter_map(|row| row.split(' ').next());
+    let names = table.lines().skip(1).filter_map(|row| row.split(' ').next());
     names
         .map(|name| format!("{file} defines {name}"))
         .chain([fact(&format!("cron --check {file}"), output.status)])

@@ -109,10 +109,7 @@ async fn ignored_by_stub(fleet: &Fleet, prefix: &str, names: &str) -> Facts {
 
 /// Tries all parameters in one URL, because there are many. If that fails, it tries each one.
 async fn ignored(names: &str, accepts: impl AsyncFn(&str) -> bool) -> Facts {
-    let parameters: Vec<_> = names
-        .split_whitespace()
-        .map(|it| format!("{it}=1"))
-        .collect();
+    let parameters: Vec<_> = names.split_whitespace().map(|it| format!("{it}=1")).collect();
     let accepts_all = accepts(&parameters.join("&")).await;
     let mut facts = Facts::new();
     for parameter in parameters {

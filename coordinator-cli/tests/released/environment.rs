@@ -93,11 +93,7 @@ async fn inputs(fleet: &Fleet) -> Facts {
         with_timeout("exec", command.output()).await.unwrap().stderr
     };
     run(Some(("COORDINATOR_URL", "sqlite:named.db"))).await;
-    run(Some((
-        "XDG_STATE_HOME",
-        home.join("state").to_str().unwrap(),
-    )))
-    .await;
+    run(Some(("XDG_STATE_HOME", home.join("state").to_str().unwrap()))).await;
     let quiet = String::from_utf8(run(None).await).unwrap();
     let verbose = String::from_utf8(run(Some(("COORDINATOR_LOG", "debug"))).await).unwrap();
     let file = |path| home.join(path).is_file();
@@ -117,14 +113,8 @@ async fn inputs(fleet: &Fleet) -> Facts {
             !quiet.contains("coordinator.db") && verbose.contains("coordinator.db"),
             "COORDINATOR_LOG sets the log level",
         ),
-        (
-            locks("--group shop").await.contains("grouped"),
-            "COORDINATOR_GROUP names the group",
-        ),
-        (
-            !locks("--group other").await.contains("grouped"),
-            "--group overrides COORDINATOR_GROUP",
-        ),
+        (locks("--group shop").await.contains("grouped"), "COORDINATOR_GROUP names the group"),
+        (!locks("--group other").await.contains("grouped"), "--group overrides COORDINATOR_GROUP"),
         (
             !locks("--backend sqlite:named.db").await.contains("grouped"),
             "--backend overrides COORDINATOR_URL",
@@ -162,9 +152,7 @@ async fn service() -> Facts {
         let received = with_timeout("NOTIFY_SOCKET", socket.recv_buf(&mut message));
         received.await.unwrap();
         let message = String::from_utf8(message).unwrap();
-        facts.insert(format!(
-            "with WATCHDOG_USEC, NOTIFY_SOCKET receives {message}"
-        ));
+        facts.insert(format!("with WATCHDOG_USEC, NOTIFY_SOCKET receives {message}"));
     }
     facts
 }

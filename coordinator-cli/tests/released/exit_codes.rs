@@ -154,9 +154,7 @@ async fn commands(fleet: &Fleet) -> Facts {
     let _holder = fleet.started("--lock deploy").await;
     let _permit = fleet.started("--semaphore gpu --limit 1").await;
     let _reader = fleet.started("--read-lock index").await;
-    let mut worker = fleet
-        .started("--shards orders --count 2 --member worker")
-        .await;
+    let mut worker = fleet.started("--shards orders --count 2 --member worker").await;
     fleet.until("members --json", &["\"b\""]).await;
 
     let mut facts = Facts::new();
@@ -164,10 +162,7 @@ async fn commands(fleet: &Fleet) -> Facts {
     for &line in COMMANDS {
         add(line, fleet.run(line).await.status);
     }
-    add(
-        "exec, drained",
-        with_timeout("drain", worker.wait()).await.unwrap(),
-    );
+    add("exec, drained", with_timeout("drain", worker.wait()).await.unwrap());
     add("exec, after SIGTERM", terminated(fleet).await);
     facts
 }
@@ -178,9 +173,7 @@ pub(crate) async fn with_a_warning(fleet: &Fleet) -> Option<Facts> {
     let server = Redis::start(&found("redis-bin", RedisProgram::find())?, &[]).unwrap();
     let mut facts = Facts::new();
     for line in ["doctor", "doctor --strict"] {
-        let output = fleet
-            .run(&format!("{line} --backend {}", server.url()))
-            .await;
+        let output = fleet.run(&format!("{line} --backend {}", server.url())).await;
         facts.insert(fact(line, output.status));
     }
     Some(facts)
@@ -206,15 +199,11 @@ async fn lost(fleet: &Fleet) -> ExitStatus {
     let mut alive = pipe::OpenOptions::new().open_receiver(path).unwrap();
     // Use a separate SQLite file because a suspended process may keep the file locked.
     let mut command = fleet.command("exec --lock lost --backend sqlite:lost.db -- sh -c");
-    command
-        .arg(format!("exec 3> alive; {IDLE}"))
-        .stderr(Stdio::null());
+    command.arg(format!("exec 3> alive; {IDLE}")).stderr(Stdio::null());
     let mut exec = command.spawn().unwrap();
     lines_until(exec.stdout.as_mut(), "started").await;
     signal(&exec, Signal::SIGSTOP);
-    with_timeout("the watchdog", alive.read_to_end(&mut Vec::new()))
-        .await
-        .unwrap();
+    with_timeout("the watchdog", alive.read_to_end(&mut Vec::new())).await.unwrap();
     signal(&exec, Signal::SIGCONT);
     with_timeout("the lost lock", exec.wait()).await.unwrap()
 }

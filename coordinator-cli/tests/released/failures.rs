@@ -12,10 +12,7 @@ use crate::transcript::Transcript;
 
 pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     let mut transcript = Transcript::new(fleet);
-    let _failing = fleet.exec(
-        "--items feeds --items-command 'echo broken' --member a",
-        "exit 3",
-    );
+    let _failing = fleet.exec("--items feeds --items-command 'echo broken' --member a", "exit 3");
     let node = Node::builder(GROUP).url(fleet.url()).member("library");
     let node = node.ttl(Duration::from_secs(30)).start().await.unwrap();
     let meters = node.sharding(ShardConfig::new("meters", 1));
@@ -57,11 +54,7 @@ async fn removed_items(fleet: &Fleet, transcript: &mut Transcript<'_>) {
     let mut owner = fleet.exec(options, &script);
     lines_until(owner.stdout.as_mut(), "started").await;
     transcript
-        .run(&[
-            "checkpoint delete",
-            "checkpoint delete tenants/acme",
-            "checkpoint delete orders/0",
-        ])
+        .run(&["checkpoint delete", "checkpoint delete tenants/acme", "checkpoint delete orders/0"])
         .await;
     list("initech");
     let is_removed = async || {
@@ -73,7 +66,5 @@ async fn removed_items(fleet: &Fleet, transcript: &mut Transcript<'_>) {
     for _ in 0..2 {
         transcript.json("checkpoint delete", "tenants/acme").await;
     }
-    transcript
-        .run(&["checkpoint delete tenants/acme tenants/no-such-item"])
-        .await;
+    transcript.run(&["checkpoint delete tenants/acme tenants/no-such-item"]).await;
 }

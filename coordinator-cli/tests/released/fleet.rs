@@ -91,9 +91,7 @@ impl Fleet {
     }
 
     pub(crate) async fn run(&self, line: &str) -> Output {
-        with_timeout(line, self.command(line).output())
-            .await
-            .unwrap()
+        with_timeout(line, self.command(line).output()).await.unwrap()
     }
 
     /// Runs a command, asserts that it succeeds, and returns its stdout.

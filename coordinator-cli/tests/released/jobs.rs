@@ -12,13 +12,7 @@ use crate::fleet::{Fleet, GROUP, RARELY, lines_until, poll, signal, with_timeout
 use crate::serve::Server;
 use crate::transcript::Transcript;
 
-const ROUTES: [&str; 5] = [
-    "/healthz",
-    "/readyz",
-    "/leader",
-    "/metrics",
-    "/no-such-route",
-];
+const ROUTES: [&str; 5] = ["/healthz", "/readyz", "/leader", "/metrics", "/no-such-route"];
 
 const ALERT: &str = "env | grep ^COORDINATOR_ > alert.part; mv alert.part alert";
 
@@ -58,18 +52,12 @@ async fn crontab(fleet: &Fleet) -> Facts {
     lines_until(cron.stdout.as_mut(), "started").await;
     transcript.extend(probe(&probes, "during a run").await);
     transcript
-        .run(&[
-            "schedule cancel slow",
-            "schedule cancel bad",
-            "schedule cancel no-such-schedule",
-        ])
+        .run(&["schedule cancel slow", "schedule cancel bad", "schedule cancel no-such-schedule"])
         .await;
     transcript.json("schedule history", "slow").await;
 
     write(&kept);
-    transcript
-        .json_with("schedules", "", &[r#""status":"retired""#])
-        .await;
+    transcript.json_with("schedules", "", &[r#""status":"retired""#]).await;
     report(fleet, &mut transcript).await;
 
     write("not a job\n");
@@ -85,9 +73,7 @@ async fn probe(server: &Server, when: &str) -> impl Iterator<Item = String> {
     for route in ROUTES {
         facts.extend(server.route(route).await);
     }
-    facts
-        .into_iter()
-        .map(move |it| format!("--listen, {when}: {it}"))
+    facts.into_iter().map(move |it| format!("--listen, {when}: {it}"))
 }
 
 /// Returns the variables that the `--on-failure` command received.
@@ -160,10 +146,7 @@ async fn skipped() -> Facts {
 async fn finished() -> Facts {
     let fleet = Fleet::new();
     let options = format!("--every '{RARELY}' --name job --finish-on usr1");
-    let mut exec = fleet.exec(
-        &options,
-        "echo started; until [ -e go ]; do sleep 0.1; done",
-    );
+    let mut exec = fleet.exec(&options, "echo started; until [ -e go ]; do sleep 0.1; done");
     fleet.until("schedules --json", &[r#""job""#]).await;
     fleet.stdout("schedule run job").await;
     lines_until(exec.stdout.as_mut(), "started").await;

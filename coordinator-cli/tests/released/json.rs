@@ -31,10 +31,7 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     let _shards = shards(fleet, &mut shapes).await;
     let _leases = leases(fleet, &mut shapes).await;
     let node = Node::builder(GROUP).url(fleet.url()).member("library");
-    let node = node
-        .ttl(Duration::from_secs(30))
-        .zone("east")
-        .metadata("http", "port 80");
+    let node = node.ttl(Duration::from_secs(30)).zone("east").metadata("http", "port 80");
     let node = node.start().await.unwrap();
     shapes.add("members", &fleet.until("members --json", &["east"]).await);
     for (source, json) in overviews(fleet).await {
@@ -55,10 +52,7 @@ impl Shapes {
         if json.trim_end().lines().count() == 1 {
             self.0.insert(format!("{command}: one line"));
         }
-        self.walk(
-            &format!("{command} $"),
-            &serde_json::from_str(json).unwrap(),
-        );
+        self.walk(&format!("{command} $"), &serde_json::from_str(json).unwrap());
     }
 
     pub(crate) fn walk(&mut self, path: &str, value: &Value) {
@@ -101,14 +95,10 @@ async fn doctor(fleet: &Fleet, shapes: &mut Shapes) {
         let report: Value = serde_json::from_str(&text).unwrap();
         for finding in report["findings"].as_array().into_iter().flatten() {
             let (check, level) = (&finding["check"], &finding["level"]);
-            shapes
-                .0
-                .insert(format!("doctor $.findings[].check: {check}"));
+            shapes.0.insert(format!("doctor $.findings[].check: {check}"));
             // Whether there are warnings depends on the machine.
             if level != "warning" {
-                shapes
-                    .0
-                    .insert(format!("doctor $.findings[].level: {level}"));
+                shapes.0.insert(format!("doctor $.findings[].level: {level}"));
             }
         }
     }
@@ -116,9 +106,7 @@ async fn doctor(fleet: &Fleet, shapes: &mut Shapes) {
 
 /// Sets up one keyspace with no owner, and another in the middle of a handoff.
 async fn shards(fleet: &Fleet, shapes: &mut Shapes) -> [Child; 2] {
-    let _drained = fleet
-        .started("--shards idle --count 2 --member drained")
-        .await;
+    let _drained = fleet.started("--shards idle --count 2 --member drained").await;
     fleet.until("history idle --json", &["drained"]).await;
     fleet.stdout("drain drained").await;
     fleet.stdout("checkpoint reset idle/0 --to 1500").await;
@@ -129,10 +117,7 @@ async fn shards(fleet: &Fleet, shapes: &mut Shapes) -> [Child; 2] {
         ("checkpoint show", "idle/1"),
         ("why", "idle/0"),
     ] {
-        shapes.add(
-            command,
-            &fleet.stdout(&format!("{command} {argument} --json")).await,
-        );
+        shapes.add(command, &fleet.stdout(&format!("{command} {argument} --json")).await);
     }
 
     // This program never acknowledges a change, so it keeps the shard that it should hand over.
@@ -141,10 +126,7 @@ async fn shards(fleet: &Fleet, shapes: &mut Shapes) -> [Child; 2] {
     lines_until(first.stdout.as_mut(), "started").await;
     fleet.until("history orders --json", &["first"]).await;
     let second = fleet.exec(&format!("{options} second"), IDLE);
-    shapes.add(
-        "shards",
-        &fleet.until("shards --json", &["\"second\""]).await,
-    );
+    shapes.add("shards", &fleet.until("shards --json", &["\"second\""]).await);
     for shard in ["orders/0", "orders/1"] {
         shapes.add("why", &fleet.stdout(&format!("why {shard} --json")).await);
     }
@@ -166,10 +148,7 @@ async fn leases(fleet: &Fleet, shapes: &mut Shapes) -> [Child; 5] {
     shapes.add("leaders", &fleet.stdout("leaders --json").await);
     shapes.add("leader", &fleet.stdout("leader scheduler --json").await);
     shapes.add("locks", &fleet.stdout("locks --json").await);
-    let history = fleet.until(
-        "history --json",
-        &["\"holder\"", "\"former\"", "\"leader\""],
-    );
+    let history = fleet.until("history --json", &["\"holder\"", "\"former\"", "\"leader\""]);
     shapes.add("history", &history.await);
     [permit, reader, writer, holder, leader]
 }
@@ -182,10 +161,7 @@ pub(crate) async fn overviews(fleet: &Fleet) -> [(&'static str, String); 3] {
     [
         ("status", status),
         ("watch", lines.pop().unwrap()),
-        (
-            "serve /state.json",
-            Server::start(fleet).await.state().await,
-        ),
+        ("serve /state.json", Server::start(fleet).await.state().await),
     ]
 }
 
@@ -199,11 +175,8 @@ async fn schedules(fleet: &Fleet, shapes: &mut Shapes) {
         fleet.until("schedules --json", &[&leader]).await;
         process
     };
-    let jobs = [
-        ("good", "true", "succeeded"),
-        ("bad", "false", "failed"),
-        ("slow", IDLE, "running"),
-    ];
+    let jobs =
+        [("good", "true", "succeeded"), ("bad", "false", "failed"), ("slow", IDLE, "running")];
     let _jobs = join_all(jobs.map(async |(name, script, outcome)| {
         let process = every(name, script).await;
         fleet.stdout(&format!("schedule run {name}")).await;
@@ -218,10 +191,7 @@ async fn schedules(fleet: &Fleet, shapes: &mut Shapes) {
 }
 
 async fn bus(fleet: &Fleet, shapes: &mut Shapes) {
-    let mut tail = fleet
-        .command("bus tail prices -n 4 --json")
-        .spawn()
-        .unwrap();
+    let mut tail = fleet.command("bus tail prices -n 4 --json").spawn().unwrap();
     // The command prints the topic once it has subscribed.
     lines_until(tail.stderr.as_mut(), "prices").await;
     fleet.stdout("bus publish prices 42").await;
@@ -229,16 +199,9 @@ async fn bus(fleet: &Fleet, shapes: &mut Shapes) {
     std::fs::write(&binary, [0xff]).unwrap();
     let mut publish = fleet.command("bus publish prices");
     publish.stdin(std::fs::File::open(binary).unwrap());
-    assert!(
-        with_timeout("bus publish", publish.status())
-            .await
-            .unwrap()
-            .success()
-    );
+    assert!(with_timeout("bus publish", publish.status()).await.unwrap().success());
     publish_with_a_gap(fleet).await;
-    let output = with_timeout("bus tail", tail.wait_with_output())
-        .await
-        .unwrap();
+    let output = with_timeout("bus tail", tail.wait_with_output()).await.unwrap();
     for line in String::from_utf8(output.stdout).unwrap().lines() {
         shapes.add("bus tail", line);
     }
@@ -249,13 +212,7 @@ async fn publish_with_a_gap(fleet: &Fleet) {
     let frame = Frame::new(topic, "lossy".into(), Instance::from_random(1), "1".into());
     let frames = [frame.clone(), frame.sequence(3)];
     let backend = coordinator_node::connect(&fleet.url()).await.unwrap();
-    backend
-        .bus
-        .as_ref()
-        .unwrap()
-        .publish(&frames)
-        .await
-        .unwrap();
+    backend.bus.as_ref().unwrap().publish(&frames).await.unwrap();
 }
 
 #[test]
@@ -272,10 +229,6 @@ fn a_renamed_field_and_a_changed_type_are_detected() {
     assert!(missing(added).is_empty());
     assert_eq!(
         missing(r#"[{"name":"n","holder":"m","token":"1","since":"yesterday"}]"#),
-        [
-            "locks $[].member: string",
-            "locks $[].since: UTC time",
-            "locks $[].token: integer"
-        ]
+        ["locks $[].member: string", "locks $[].since: UTC time", "locks $[].token: integer"]
     );
 }

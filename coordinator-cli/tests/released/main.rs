@@ -213,10 +213,7 @@ async fn a_renamed_field_and_a_changed_exit_code_of_0_1_3_are_detected() {
     );
     assert_eq!(
         facts::missing("store", &store::observe(fleet).await),
-        [
-            "coordinator store max-ttl 1h: 0",
-            "store $.quarantine.seconds_left: integer"
-        ]
+        ["coordinator store max-ttl 1h: 0", "store $.quarantine.seconds_left: integer"]
     );
 }
 
@@ -258,13 +255,7 @@ async fn a_dropped_url_parameter_is_detected() {
         r#"exec "$REAL" "$1" "$2" "$(echo "$3" | sed s/max_ttl_seconds/no_such_parameter/)""#,
     );
     let missing = facts::missing("sqlite-urls", &urls::sqlite(&fleet).await);
-    assert_eq!(
-        missing,
-        [
-            "?max_ttl_seconds: recognized",
-            "?max_ttl_seconds=30: accepted"
-        ]
-    );
+    assert_eq!(missing, ["?max_ttl_seconds: recognized", "?max_ttl_seconds=30: accepted"]);
 }
 
 #[cfg(feature = "kubernetes")]

@@ -60,9 +60,7 @@ pub(crate) async fn export(fleet: &Fleet) -> Facts {
     let mut transcript = Transcript::new(fleet);
     let _shards = fleet.started("--shards orders --count 1 --member a").await;
     let _dense = fleet.started("--dense feeds --member b").await;
-    let _items = fleet
-        .started("--items tenants --items-command 'echo acme' --member c")
-        .await;
+    let _items = fleet.started("--items tenants --items-command 'echo acme' --member c").await;
     for line in [
         "checkpoint reset orders/0 --to 7 --live",
         "checkpoint reset tenants/later --to 7 --new-item",
@@ -93,9 +91,7 @@ pub(crate) async fn import_and_move(fleet: Fleet) -> Facts {
     let fleet = &fleet.with_query("?max_ttl=1s");
     let mut transcript = Transcript::new(fleet);
     fleet.stdout("migrate").await;
-    fleet
-        .stdout("checkpoint reset --all orders --to 7 --new-shards 2")
-        .await;
+    fleet.stdout("checkpoint reset --all orders --to 7 --new-shards 2").await;
     import(fleet, &mut transcript).await;
 
     transcript.json("move --dry-run", "sqlite:new.db").await;
@@ -120,9 +116,7 @@ async fn import(fleet: &Fleet, transcript: &mut Transcript<'_>) {
     fs::write(fleet.home().join("truncated.jsonl"), header).unwrap();
     // The second call finds nothing left to do.
     for _ in 0..2 {
-        transcript
-            .json("import", "shop.jsonl --backend sqlite:restored.db")
-            .await;
+        transcript.json("import", "shop.jsonl --backend sqlite:restored.db").await;
     }
     transcript.run(IMPORTS).await;
 

@@ -72,13 +72,9 @@ const SEEDS: &[&str] = &[
 pub(crate) async fn controls(fleet: &Fleet) -> Facts {
     let mut transcript = Transcript::new(fleet);
     let options = "--shards orders --count 1 --member";
-    let _a = fleet
-        .started(&format!("{options} a --zone east --metadata http=a:80"))
-        .await;
+    let _a = fleet.started(&format!("{options} a --zone east --metadata http=a:80")).await;
     let _b = fleet.exec(&format!("{options} b"), IDLE);
-    transcript
-        .json_with("cordon", "a --dry-run", &[r#""to":"b""#])
-        .await;
+    transcript.json_with("cordon", "a --dry-run", &[r#""to":"b""#]).await;
     transcript.json("pin", "orders/0 b --dry-run").await;
     transcript.json("owner", "orders/0").await;
     transcript.run(CONTROLS).await;
@@ -89,9 +85,7 @@ pub(crate) async fn controls(fleet: &Fleet) -> Facts {
     transcript.json("controls", "").await;
     transcript.json("shards", "").await;
     // History is written in the background.
-    transcript
-        .json_with("why", "orders/0", &[r#""to":"a""#])
-        .await;
+    transcript.json_with("why", "orders/0", &[r#""to":"a""#]).await;
     transcript.overview(&["controls", "keyspaces"]).await;
     transcript.json("unfreeze", "--dry-run").await;
     transcript.json("controls --clear", "--dry-run").await;
@@ -117,11 +111,7 @@ pub(crate) async fn items(fleet: &Fleet) -> Facts {
     transcript.extend(report(lines_until(first.stdout.as_mut(), "started").await));
     let _second = fleet.exec(&format!("{options} second"), IDLE);
     transcript
-        .json_with(
-            "pin",
-            "tenants/acme second --dry-run --force",
-            &[r#""to":"second""#],
-        )
+        .json_with("pin", "tenants/acme second --dry-run --force", &[r#""to":"second""#])
         .await;
     transcript.json("items", "").await;
     transcript.json("owner", "tenants/acme").await;
@@ -149,9 +139,7 @@ pub(crate) async fn items(fleet: &Fleet) -> Facts {
         .await;
     transcript.json_with("items", "", &["moving"]).await;
     // History is written in the background.
-    transcript
-        .json_with("why", "tenants/acme", &[r#""to":"first""#])
-        .await;
+    transcript.json_with("why", "tenants/acme", &[r#""to":"first""#]).await;
     transcript.overview(&["keyspaces"]).await;
     transcript.finish()
 }
@@ -177,18 +165,12 @@ pub(crate) async fn checkpoints(fleet: &Fleet) -> Facts {
             "checkpoint reset idle/0",
         ])
         .await;
-    transcript
-        .json("resize", "idle --count 2 --from-beginning")
-        .await;
-    transcript
-        .json("checkpoint reset", "--all idle --to 7")
-        .await;
+    transcript.json("resize", "idle --count 2 --from-beginning").await;
+    transcript.json("checkpoint reset", "--all idle --to 7").await;
     transcript.json("checkpoint reset", "idle/0").await;
     transcript.run(&["checkpoint reset orders/0 --live"]).await;
     transcript.run(SEEDS).await;
-    transcript
-        .json("checkpoint reset --new-item", "tenants/initech --to 7")
-        .await;
+    transcript.json("checkpoint reset --new-item", "tenants/initech --to 7").await;
     transcript.finish()
 }
 

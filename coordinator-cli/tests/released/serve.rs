@@ -43,9 +43,7 @@ fn sample(line: &str) -> Vec<String> {
     let (name, rest) = line.split_once('{').unwrap_or((line, "}"));
     let (labels, _) = rest.rsplit_once('}').unwrap();
     let labels = labels.split_terminator(',');
-    labels
-        .map(|label| format!("metric {name} has {label}"))
-        .collect()
+    labels.map(|label| format!("metric {name} has {label}")).collect()
 }
 
 pub(crate) struct Server {
@@ -62,19 +60,13 @@ impl Server {
     pub(crate) async fn start(fleet: &Fleet) -> Self {
         let mut process = fleet.command("serve --listen 0").spawn().unwrap();
         let address = Self::announced(process.stdout.as_mut()).await.address;
-        Self {
-            address,
-            _process: Some(process),
-        }
+        Self { address, _process: Some(process) }
     }
 
     /// Waits for a process that the caller owns to print its address.
     pub(crate) async fn announced(pipe: Option<impl AsyncRead + Unpin>) -> Self {
         let line = lines_until(pipe, "http://").await.pop().unwrap();
-        Self {
-            address: line.split('/').nth(2).unwrap().to_owned(),
-            _process: None,
-        }
+        Self { address: line.split('/').nth(2).unwrap().to_owned(), _process: None }
     }
 
     /// Returns the group's state, once it includes the schedules.
@@ -86,9 +78,8 @@ impl Server {
     /// Returns a route's status code and content type.
     pub(crate) async fn route(&self, route: &str) -> Facts {
         let head = self.get(route).await.head;
-        let kind = head
-            .lines()
-            .find_map(|line| line.strip_prefix("content-type: ")?.split(';').next());
+        let kind =
+            head.lines().find_map(|line| line.strip_prefix("content-type: ")?.split(';').next());
         let facts = head.split(' ').nth(1).into_iter().chain(kind);
         facts.map(|fact| format!("GET {route}: {fact}")).collect()
     }
@@ -111,13 +102,8 @@ impl Server {
         let request = format!("GET {route} HTTP/1.0\r\nHost: localhost\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut text = String::new();
-        with_timeout(route, stream.read_to_string(&mut text))
-            .await
-            .unwrap();
+        with_timeout(route, stream.read_to_string(&mut text)).await.unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
-        Response {
-            head: head.to_lowercase(),
-            body: body.to_owned(),
-        }
+        Response { head: head.to_lowercase(), body: body.to_owned() }
     }
 }

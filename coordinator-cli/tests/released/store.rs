@@ -41,12 +41,8 @@ pub(crate) async fn observe(fleet: Fleet) -> Facts {
 
     transcript.json("restored", "").await;
     transcript.json("store", "").await;
-    transcript
-        .run(&["restored", "exec --lock free --try -- true"])
-        .await;
-    transcript
-        .overview(&["quarantine", "quarantine_error"])
-        .await;
+    transcript.run(&["restored", "exec --lock free --try -- true"]).await;
+    transcript.overview(&["quarantine", "quarantine_error"]).await;
     let server = Server::start(fleet).await;
     server.state().await;
     let metrics = server.metrics().await.into_iter();

@@ -15,10 +15,7 @@ pub(crate) struct Transcript<'a> {
 
 impl<'a> Transcript<'a> {
     pub(crate) fn new(fleet: &'a Fleet) -> Self {
-        Self {
-            fleet,
-            shapes: Shapes::default(),
-        }
+        Self { fleet, shapes: Shapes::default() }
     }
 
     /// Runs commands in order, and records their exit codes.

@@ -80,19 +80,12 @@ const KUBERNETES: &str = "
     shared_lease=shop/scheduler:lease tls_strict=true tls_strict=false";
 
 pub(crate) async fn sqlite(fleet: &Fleet) -> Facts {
-    let probe = Probe {
-        fleet,
-        command: "members",
-    };
+    let probe = Probe { fleet, command: "members" };
     let absolute = format!("sqlite://{}/absolute.db", fleet.home().display());
     let mut facts = probe.parameters(&fleet.url(), SQLITE).await;
     facts.extend(probe.form("sqlite:FILE", "sqlite:relative.db").await);
     facts.extend(probe.form("sqlite://FILE", "sqlite://relative.db").await);
-    facts.extend(
-        probe
-            .form("sqlite:///./FILE", "sqlite:///./relative.db")
-            .await,
-    );
+    facts.extend(probe.form("sqlite:///./FILE", "sqlite:///./relative.db").await);
     facts.extend(probe.form("sqlite:///PATH", &absolute).await);
     for form in ["sqlite3:", "sqlite+aiosqlite:///", "sqlite+pysqlite:///"] {
         let url = format!("{form}relative.db");
@@ -107,19 +100,10 @@ pub(crate) async fn postgres(fleet: &Fleet) -> Option<Facts> {
     let template = Template::of_this_run(&binaries).unwrap();
     let template = template.unwrap_or_else(|| Template::make(binaries).unwrap());
     let server = Postgres::start(&template, &[]).unwrap();
-    let (probe, url) = (
-        Probe {
-            fleet,
-            command: "migrate",
-        },
-        server.url(),
-    );
+    let (probe, url) = (Probe { fleet, command: "migrate" }, server.url());
     let mut facts = probe.parameters(&url, POSTGRES).await;
 
-    let parts: Vec<_> = url
-        .split([':', '/', '@'])
-        .filter(|part| !part.is_empty())
-        .collect();
+    let parts: Vec<_> = url.split([':', '/', '@']).filter(|part| !part.is_empty()).collect();
     let [_, user, password, host, port, database] = parts[..] else {
         panic!("unexpected URL format: {url}");
     };
@@ -173,23 +157,13 @@ async fn postgres_logins(fleet: &Fleet, address: &str, user: &str, password: &st
 
 pub(crate) async fn redis(fleet: &Fleet) -> Option<Facts> {
     let server = Redis::start(&found("redis-bin", RedisProgram::find())?, &[]).unwrap();
-    let (probe, url) = (
-        Probe {
-            fleet,
-            command: "members",
-        },
-        server.url(),
-    );
+    let (probe, url) = (Probe { fleet, command: "members" }, server.url());
     fs::write(fleet.home().join("password"), server.password()).unwrap();
     let mut facts = probe.parameters(&url, REDIS).await;
     facts.extend(stub::forms(fleet, REDIS_FORMS).await);
     facts.extend(dialects::redis(fleet).await);
     facts.extend(probe.form("redis://", &url).await);
-    facts.extend(
-        probe
-            .form("valkey://", &url.replacen("redis", "valkey", 1))
-            .await,
-    );
+    facts.extend(probe.form("valkey://", &url.replacen("redis", "valkey", 1)).await);
     Some(facts)
 }
 
@@ -216,10 +190,7 @@ pub(crate) async fn kubernetes(fleet: &Fleet) -> Facts {
     std::os::unix::fs::symlink("../kubeconfig", folder.join("config")).unwrap();
     facts.extend(holding([
         (listed, "$KUBECONFIG: used"),
-        (
-            stub::connects(fleet, url, &[]).await,
-            "~/.kube/config: used",
-        ),
+        (stub::connects(fleet, url, &[]).await, "~/.kube/config: used"),
     ]));
     facts
 }
@@ -235,11 +206,8 @@ impl Probe<'_> {
     /// the test server. They count as recognized if they produce a different error than an unknown
     /// parameter does.
     async fn parameters(&self, url: &str, parameters: &str) -> Facts {
-        let unknown = async |value| {
-            self.connect(&format!("{url}?{UNKNOWN}={value}"))
-                .await
-                .unwrap_err()
-        };
+        let unknown =
+            async |value| self.connect(&format!("{url}?{UNKNOWN}={value}")).await.unwrap_err();
         unknown("1").await;
         let mut facts = Facts::new();
         for parameter in parameters.split_whitespace() {
@@ -255,17 +223,11 @@ impl Probe<'_> {
     }
 
     async fn form(&self, form: &str, url: &str) -> Option<String> {
-        self.connect(url)
-            .await
-            .ok()
-            .map(|()| format!("{form}: accepted"))
+        self.connect(url).await.ok().map(|()| format!("{form}: accepted"))
     }
 
     async fn connect(&self, url: &str) -> Result<(), String> {
-        let output = self
-            .fleet
-            .run(&format!("{} --backend '{url}'", self.command))
-            .await;
+        let output = self.fleet.run(&format!("{} --backend '{url}'", self.command)).await;
         if output.status.success() {
             return Ok(());
         }

@@ -91,11 +91,7 @@ fn annotations(entry: &str) -> Vec<String> {
         bracket("[possible values: ").map_or(Vec::new(), |list| list.split(", ").collect());
     // Clap prints a bulleted list instead if the values have descriptions.
     if let Some((_, list)) = entry.split_once("Possible values:") {
-        values.extend(
-            list.split(" - ")
-                .skip(1)
-                .filter_map(|item| item.split([':', ' ']).next()),
-        );
+        values.extend(list.split(" - ").skip(1).filter_map(|item| item.split([':', ' ']).next()));
     }
     facts.extend(values.iter().map(|value| format!("accepts {value}")));
     facts

@@ -33,11 +33,7 @@ impl Plans {
         Planner {
             lab: self,
             store: Arc::clone(&parts.assignments),
-            fleet: Fleet {
-                lab: self,
-                store: Arc::clone(&parts.members),
-                group: "fleet".into(),
-            },
+            fleet: Fleet { lab: self, store: Arc::clone(&parts.members), group: "fleet".into() },
             keyspace: "orders".into(),
             token: FencingToken::new(10),
         }
@@ -71,9 +67,7 @@ impl Planner<'_> {
     }
 
     pub(crate) async fn submit(&self, swap: &Swap) -> Result<Swapped, Stop> {
-        self.lab
-            .succeeds(&self.call("swap"), self.store.swap(swap))
-            .await
+        self.lab.succeeds(&self.call("swap"), self.store.swap(swap)).await
     }
 
     /// Sends a swap and requires that it succeeds.
@@ -82,10 +76,7 @@ impl Planner<'_> {
             Swapped::Stored(epoch) => Ok(epoch),
             refused
             @ (Swapped::Conflict { .. } | Swapped::Fenced { .. } | Swapped::NotEnded(_)) => {
-                Err(violation(
-                    format!("{} ({why}) to be `Stored`", self.call("swap")),
-                    refused,
-                ))
+                Err(violation(format!("{} ({why}) to be `Stored`", self.call("swap")), refused))
             }
         }
     }
@@ -100,11 +91,7 @@ impl Planner<'_> {
     pub(crate) async fn refused(&self, swap: &Swap, wanted: Swapped, why: &str) -> Verdict {
         let before = self.load().await?;
         let response = self.submit(swap).await?;
-        require_eq(
-            &format!("{} ({why})", self.call("swap")),
-            &response,
-            &wanted,
-        )?;
+        require_eq(&format!("{} ({why})", self.call("swap")), &response, &wanted)?;
         let after = self.load().await?;
         require_eq("the document after a failed swap", &after, &before)
     }
@@ -128,8 +115,5 @@ impl Planner<'_> {
 
 /// Converts memberships to entries for `Swap::ended`.
 pub(crate) fn names(memberships: &[&Membership]) -> Vec<(MemberId, Incarnation)> {
-    memberships
-        .iter()
-        .map(|membership| (membership.id.clone(), membership.incarnation))
-        .collect()
+    memberships.iter().map(|membership| (membership.id.clone(), membership.incarnation)).collect()
 }

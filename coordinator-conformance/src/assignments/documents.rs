@@ -39,11 +39,7 @@ pub(super) async fn keyspaces_and_groups_do_not_touch_each_other(lab: &Plans) ->
         planner.keyspace = keyspace.into();
         // Each keyspace gets a lower token than the previous ones.
         planner.token = FencingToken::new(1_000 - number);
-        require_eq(
-            "the document of a new keyspace",
-            &planner.load().await?,
-            &None,
-        )?;
+        require_eq("the document of a new keyspace", &planner.load().await?, &None)?;
         let text = format!("of {group} {keyspace}");
         planner.put(None, &text).await?;
         stored.push((group, keyspace, planner.token, planner.load().await?));
@@ -53,14 +49,8 @@ pub(super) async fn keyspaces_and_groups_do_not_touch_each_other(lab: &Plans) ->
         planner.keyspace = keyspace.into();
         planner.token = token;
         let loaded = planner.load().await?;
-        require_eq(
-            &format!("the document of {group} {keyspace}"),
-            &loaded,
-            &document,
-        )?;
-        planner
-            .put(document.map(|stored| stored.epoch), "next")
-            .await?;
+        require_eq(&format!("the document of {group} {keyspace}"), &loaded, &document)?;
+        planner.put(document.map(|stored| stored.epoch), "next").await?;
     }
     Ok(())
 }
@@ -72,8 +62,7 @@ pub(super) async fn lives_of_other_groups_are_unknown(lab: &Plans) -> Verdict {
     there.fleet.leave(&membership).await?;
     let swap = here.request_ending(None, &[&membership]);
     let wanted = Swapped::NotEnded(names(&[&membership]));
-    here.refused(&swap, wanted, "the incarnation ended in another group")
-        .await?;
+    here.refused(&swap, wanted, "the incarnation ended in another group").await?;
     let swap = there.request_ending(None, &[&membership]);
     there.stored(&swap, "the incarnation has left").await?;
     Ok(())
@@ -84,11 +73,7 @@ pub(super) async fn namespaces_do_not_touch_each_other(lab: &Plans) -> Verdict {
     let there = lab.planner_on(&*lab.connect_elsewhere().await?);
     let first = here.put(None, "here").await?;
     here.lead(100).await?;
-    require_eq(
-        "the document in another namespace",
-        &there.load().await?,
-        &None,
-    )?;
+    require_eq("the document in another namespace", &there.load().await?, &None)?;
     there.put(None, "there").await?;
     let stored = here.load().await?.map(|stored| stored.epoch);
     require_eq("the epoch in the original namespace", &stored, &Some(first))
@@ -104,9 +89,7 @@ pub(super) async fn too_large_a_document_is_rejected(lab: &Plans) -> Verdict {
     require_eq("the epoch after a rejected swap", &stored, &Some(first))?;
     let limit = lab.settings().max_document_bytes;
     swap.document = Bytes::from(vec![0xFE; limit]);
-    let second = planner
-        .stored(&swap, "the document is exactly at the size limit")
-        .await?;
+    let second = planner.stored(&swap, "the document is exactly at the size limit").await?;
     let size = planner.load().await?.map(|stored| stored.document.len());
     require_eq("the document size", &size, &Some(limit))?;
     if limit == MAX_DOCUMENT_BYTES {
@@ -136,11 +119,7 @@ pub(super) async fn hints_change_nothing(lab: &Plans) -> Verdict {
         poll_times(planner.store.changed(group, keyspace, None), polls).await;
         poll_times(planner.store.load(group, keyspace), polls).await;
     }
-    require_eq(
-        "the document after dropped waits",
-        &planner.load().await?,
-        &before,
-    )?;
+    require_eq("the document after dropped waits", &planner.load().await?, &before)?;
     planner.put(Some(epoch), "second").await?;
     Ok(())
 }

@@ -33,11 +33,7 @@ pub(super) async fn a_life_that_lasts_is_not_ended(lab: &Plans) -> Verdict {
         };
         let mut wanted = names(&memberships);
         wanted.sort();
-        require_eq(
-            "the incarnations that have not ended",
-            &reported,
-            &Some(wanted),
-        )?;
+        require_eq("the incarnations that have not ended", &reported, &Some(wanted))?;
     }
     let stored = planner.load().await?.map(|stored| stored.epoch);
     require_eq("the epoch after failed swaps", &stored, &Some(epoch))?;
@@ -49,10 +45,8 @@ pub(super) async fn a_life_that_lasts_is_not_ended(lab: &Plans) -> Verdict {
 
 pub(super) async fn a_due_life_becomes_a_tombstone(lab: &Plans) -> Verdict {
     let planner = lab.planner().await?;
-    let (ann, bob) = (
-        planner.fleet.join("ann", SHORT).await?,
-        planner.fleet.join("bob", lab.long()).await?,
-    );
+    let (ann, bob) =
+        (planner.fleet.join("ann", SHORT).await?, planner.fleet.join("bob", lab.long()).await?);
     planner.fleet.wait_for_expiry(&ann).await?;
     let before = planner.fleet.versions().await?;
     let swap = planner.request_ending(None, &[&ann]);
@@ -60,21 +54,12 @@ pub(super) async fn a_due_life_becomes_a_tombstone(lab: &Plans) -> Verdict {
     let snapshot = planner.fleet.snapshot().await?;
     is_tombstone(&snapshot, &ann, EndReason::Expired)?;
     let grew = snapshot.versions.members > before.members;
-    require(
-        grew,
-        "a tombstone to increase the membership version",
-        snapshot.versions,
-    )?;
-    planner
-        .fleet
-        .beat_is(&ann, HeartbeatOutcome::Expired, "a swap declared it ended")
-        .await?;
+    require(grew, "a tombstone to increase the membership version", snapshot.versions)?;
+    planner.fleet.beat_is(&ann, HeartbeatOutcome::Expired, "a swap declared it ended").await?;
     planner.fleet.beat(&bob).await?;
     // An incarnation counts as ended for as long as its tombstone exists.
     let again = planner.request_ending(Some(epoch), &[&ann]);
-    planner
-        .stored(&again, "the incarnation has a tombstone")
-        .await?;
+    planner.stored(&again, "the incarnation has a tombstone").await?;
     let next = planner.fleet.join("ann", lab.long()).await?;
     planner.fleet.beat(&next).await
 }
@@ -87,14 +72,10 @@ pub(super) async fn a_life_that_left_has_ended(lab: &Plans) -> Verdict {
     let epoch = planner.stored(&swap, "the incarnation has left").await?;
     let next = planner.fleet.join("ann", lab.long()).await?;
     let again = planner.request_ending(Some(epoch), &[&ann]);
-    let epoch = planner
-        .stored(&again, "the older incarnation has left")
-        .await?;
+    let epoch = planner.stored(&again, "the older incarnation has left").await?;
     let newer = planner.request_ending(Some(epoch), &[&next]);
     let wanted = Swapped::NotEnded(names(&[&next]));
-    planner
-        .refused(&newer, wanted, "only an older incarnation has ended")
-        .await
+    planner.refused(&newer, wanted, "only an older incarnation has ended").await
 }
 
 pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
@@ -130,38 +111,24 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
 
 pub(super) async fn a_swap_is_all_or_nothing(lab: &Plans) -> Verdict {
     let mut planner = lab.planner().await?;
-    let (due, live) = (
-        planner.fleet.join("ann", SHORT).await?,
-        planner.fleet.join("bob", lab.long()).await?,
-    );
+    let (due, live) =
+        (planner.fleet.join("ann", SHORT).await?, planner.fleet.join("bob", lab.long()).await?);
     planner.fleet.wait_for_expiry(&due).await?;
     let epoch = planner.put(None, "first").await?;
     planner.lead(planner.token.get() + 5).await?;
-    let fenced = Swapped::Fenced {
-        by: FencingToken::new(planner.token.get() + 5),
-    };
+    let fenced = Swapped::Fenced { by: FencingToken::new(planner.token.get() + 5) };
     let low = planner.request_ending(Some(epoch), &[&due]);
-    planner
-        .refused(&low, fenced, "a planner with a higher token has taken over")
-        .await?;
+    planner.refused(&low, fenced, "a planner with a higher token has taken over").await?;
     planner.token = FencingToken::new(planner.token.get() + 5);
     let mixed = planner.request_ending(Some(epoch), &[&due, &live]);
     let wanted = Swapped::NotEnded(names(&[&live]));
-    planner
-        .refused(&mixed, wanted, "one of two incarnations has not ended")
-        .await?;
+    planner.refused(&mixed, wanted, "one of two incarnations has not ended").await?;
     let other = Some(Epoch::new(epoch.get() + 1));
     let conflict = planner.request_ending(other, &[&due]);
     let found = Swapped::Conflict { found: Some(epoch) };
-    planner
-        .refused(&conflict, found, "the expected epoch does not match")
-        .await?;
+    planner.refused(&conflict, found, "the expected epoch does not match").await?;
     let state = planner.fleet.state(&due).await?;
-    require_eq(
-        "the expired incarnation's state after failed swaps",
-        &state,
-        &MemberState::Due,
-    )?;
+    require_eq("the expired incarnation's state after failed swaps", &state, &MemberState::Due)?;
     planner.fleet.beat(&live).await?;
     let swap = planner.request_ending(Some(epoch), &[&due]);
     planner.stored(&swap, "all preconditions hold").await?;
@@ -175,26 +142,13 @@ pub(super) async fn a_life_without_a_record_is_not_ended(lab: &Plans) -> Verdict
     let mut swap = planner.request(Some(epoch), "members ended");
     swap.ended.clone_from(&unknown);
     let refused = Swapped::NotEnded(unknown.clone());
-    planner
-        .refused(
-            &swap,
-            refused.clone(),
-            "the store has no record of the incarnation",
-        )
-        .await?;
+    planner.refused(&swap, refused.clone(), "the store has no record of the incarnation").await?;
     let (id, incarnation) = &unknown[0];
-    planner
-        .fleet
-        .evict_is(id, *incarnation, Eviction::Entered, "there is no record")
-        .await?;
-    planner
-        .refused(&swap, refused, "the record was just created")
-        .await?;
+    planner.fleet.evict_is(id, *incarnation, Eviction::Entered, "there is no record").await?;
+    planner.refused(&swap, refused, "the record was just created").await?;
     if lab.settings().virtual_time {
         sleep(lab.settings().max_ttl + Duration::from_millis(1)).await;
-        planner
-            .stored(&swap, "`max_ttl` has passed since the eviction")
-            .await?;
+        planner.stored(&swap, "`max_ttl` has passed since the eviction").await?;
     }
     let known = planner.fleet.join("bob", lab.long()).await?;
     let lower = Incarnation::new(known.incarnation.get() - 1);
@@ -202,11 +156,5 @@ pub(super) async fn a_life_without_a_record_is_not_ended(lab: &Plans) -> Verdict
     let mut swap = planner.request(stored, "members ended");
     swap.ended = vec![(known.id.clone(), lower)];
     let wanted = Swapped::NotEnded(swap.ended.clone());
-    planner
-        .refused(
-            &swap,
-            wanted,
-            "the store only has a record of a different incarnation",
-        )
-        .await
+    planner.refused(&swap, wanted, "the store only has a record of a different incarnation").await
 }

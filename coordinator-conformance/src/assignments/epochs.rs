@@ -39,9 +39,7 @@ pub(super) async fn epochs_exceed_the_floor(lab: &Plans) -> Verdict {
     require_increase("passing a floor", floor, second)?;
     let mut swap = planner.request(Some(second), "third");
     swap.floor = Some(Epoch::new(NUMBER_LIMIT - 2));
-    let third = planner
-        .stored(&swap, "a floor far in the future is given")
-        .await?;
+    let third = planner.stored(&swap, "a floor far in the future is given").await?;
     require_increase("a swap", second, third)?;
     let ignored = third.get() < NUMBER_LIMIT / 2;
     require(ignored, "a floor far in the future to be ignored", third)
@@ -56,9 +54,7 @@ pub(super) async fn epochs_rise_over_a_restart(lab: &Plans) -> Verdict {
         lab.restart().await?;
         let (group, keyspace) = (&planner.fleet.group, &planner.keyspace);
         let load = async || planner.store.load(group, keyspace).await;
-        let after = lab
-            .retry_after_restart("`load`", load, AssignmentError::kind)
-            .await?;
+        let after = lab.retry_after_restart("`load`", load, AssignmentError::kind).await?;
         require_eq("the document after a restart", &after, &before)?;
         let swap = planner.request(Some(first), "second");
         let second = stored_after(&planner, &swap, lab.settings().max_ttl * 2).await?;
@@ -75,17 +71,9 @@ pub(super) async fn leading_reads_and_makes_no_epoch(lab: &Plans) -> Verdict {
     for turn in 0..3 {
         let epoch = planner.put(last, "next").await?;
         let stored = planner.load().await?;
-        require_eq(
-            "the loaded epoch",
-            &stored.as_ref().map(|stored| stored.epoch),
-            &Some(epoch),
-        )?;
+        require_eq("the loaded epoch", &stored.as_ref().map(|stored| stored.epoch), &Some(epoch))?;
         let led = other.lead(planner.token.get()).await?;
-        require_eq(
-            "the result of `lead`",
-            &led,
-            &PlannerFence::Led(stored.clone()),
-        )?;
+        require_eq("the result of `lead`", &led, &PlannerFence::Led(stored.clone()))?;
         let after = planner.load().await?;
         require_eq(&format!("the document after lead {turn}"), &after, &stored)?;
         last = Some(epoch);
@@ -115,18 +103,9 @@ pub(super) async fn two_processes_share_their_documents(lab: &Plans) -> Verdict 
     SecondProcess::with(lab, async |second| {
         let first = planner.put(None, "first").await?;
         let found = second.submit("swap", first.get()).await?.map(Epoch::new);
-        require_increase(
-            "a request from a second process",
-            first,
-            found.unwrap_or_default(),
-        )?;
-        let (stale, why) = (
-            planner.request(Some(first), "stale"),
-            "a second process has swapped",
-        );
-        planner
-            .refused(&stale, Swapped::Conflict { found }, why)
-            .await
+        require_increase("a request from a second process", first, found.unwrap_or_default())?;
+        let (stale, why) = (planner.request(Some(first), "stale"), "a second process has swapped");
+        planner.refused(&stale, Swapped::Conflict { found }, why).await
     })
     .await
 }

@@ -51,16 +51,8 @@ pub(super) async fn a_store_that_forgot_refuses_swaps_at_first(lab: &Plans) -> V
         let call = planner.store.swap(&swap);
         let left = lab.quarantined("swap", call, AssignmentError::kind).await?;
         let longest = lab.settings().max_ttl * 2;
-        require(
-            left <= longest,
-            format!("a quarantine of at most {longest:?}"),
-            left,
-        )?;
-        require_eq(
-            "the document after data loss",
-            &planner.load().await?,
-            &None,
-        )?;
+        require(left <= longest, format!("a quarantine of at most {longest:?}"), left)?;
+        require_eq("the document after data loss", &planner.load().await?, &None)?;
         stored_after(&planner, &swap, left).await?;
         Ok(())
     })

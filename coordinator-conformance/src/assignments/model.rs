@@ -61,10 +61,7 @@ impl Run<'_> {
 
     /// Picks a random token close to the keyspace's highest token.
     fn token(&mut self, keyspace: &str) -> FencingToken {
-        let highest = self
-            .known
-            .get(keyspace)
-            .map_or(0, |known| known.token.get());
+        let highest = self.known.get(keyspace).map_or(0, |known| known.token.get());
         FencingToken::new((highest + self.random.next() % 3).saturating_sub(1).max(1))
     }
 
@@ -90,10 +87,7 @@ impl Run<'_> {
         let fits = match &response {
             Swapped::Stored(epoch) => {
                 let require_increase = *epoch > stored.unwrap_or_default();
-                known.stored = Some(StoredDocument {
-                    epoch: *epoch,
-                    document: swap.document,
-                });
+                known.stored = Some(StoredDocument { epoch: *epoch, document: swap.document });
                 known.epochs.push(*epoch);
                 known.token = token.max(known.token);
                 !fenced && !conflict && require_increase
@@ -105,10 +99,7 @@ impl Run<'_> {
         if fits {
             return Ok(());
         }
-        self.differs(
-            &format!("a result consistent with epoch {stored:?} and token {by}"),
-            response,
-        )
+        self.differs(&format!("a result consistent with epoch {stored:?} and token {by}"), response)
     }
 
     async fn lead(&mut self, planner: usize, keyspace: &'static str) -> Verdict {
@@ -132,10 +123,7 @@ impl Run<'_> {
 
     async fn load(&mut self, planner: usize, keyspace: &'static str) -> Verdict {
         let loaded = self.planners[planner].load().await?;
-        let wanted = self
-            .known
-            .get(keyspace)
-            .and_then(|known| known.stored.clone());
+        let wanted = self.known.get(keyspace).and_then(|known| known.stored.clone());
         self.log.push(format!("load {keyspace}"));
         if loaded == wanted {
             return Ok(());

@@ -8,45 +8,24 @@ use crate::report::{Verdict, require, require_eq, violation};
 
 pub(super) async fn a_swap_replaces_only_what_is_expected(lab: &Plans) -> Verdict {
     let (planner, other) = (lab.planner().await?, lab.planner().await?);
-    require_eq(
-        "the document of a new keyspace",
-        &planner.load().await?,
-        &None,
-    )?;
+    require_eq("the document of a new keyspace", &planner.load().await?, &None)?;
     let early = planner.request(Some(Epoch::new(1)), "too early");
     let none = Swapped::Conflict { found: None };
-    planner
-        .refused(&early, none, "there is no document yet")
-        .await?;
+    planner.refused(&early, none, "there is no document yet").await?;
     let first = planner.put(None, "first").await?;
     let found = Swapped::Conflict { found: Some(first) };
-    let near = [
-        None,
-        Some(Epoch::new(first.get() - 1)),
-        Some(Epoch::new(first.get() + 1)),
-    ];
+    let near = [None, Some(Epoch::new(first.get() - 1)), Some(Epoch::new(first.get() + 1))];
     for expected in near {
         let swap = other.request(expected, "wrong epoch");
         let why = format!("it expects {expected:?}, but the epoch is {first}");
         other.refused(&swap, found.clone(), &why).await?;
     }
     let second = other.put(Some(first), "second").await?;
-    let found = Swapped::Conflict {
-        found: Some(second),
-    };
+    let found = Swapped::Conflict { found: Some(second) };
     let late = planner.request(Some(first), "late");
-    planner
-        .refused(&late, found, "the expected document was replaced")
-        .await?;
-    let text = planner
-        .load()
-        .await?
-        .map(|stored| (stored.epoch, stored.document.to_vec()));
-    require_eq(
-        "the stored document",
-        &text,
-        &Some((second, b"second".to_vec())),
-    )
+    planner.refused(&late, found, "the expected document was replaced").await?;
+    let text = planner.load().await?.map(|stored| (stored.epoch, stored.document.to_vec()));
+    require_eq("the stored document", &text, &Some((second, b"second".to_vec())))
 }
 
 pub(super) async fn of_many_swaps_at_once_one_is_stored(lab: &Plans) -> Verdict {
@@ -59,10 +38,7 @@ pub(super) async fn of_many_swaps_at_once_one_is_stored(lab: &Plans) -> Verdict 
         let call = planners
             .iter()
             .map(|planner| async move { planner.submit(&planner.request(expected, "mine")).await });
-        let responses = join_all(call)
-            .await
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()?;
+        let responses = join_all(call).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let stored: Vec<_> = responses
             .iter()
             .filter_map(|response| match response {
@@ -77,11 +53,7 @@ pub(super) async fn of_many_swaps_at_once_one_is_stored(lab: &Plans) -> Verdict 
             .iter()
             .filter(|response| matches!(response, Swapped::Conflict { .. }))
             .count();
-        require(
-            conflicts == planners.len() - 1,
-            "`Conflict` for all others",
-            responses,
-        )?;
+        require(conflicts == planners.len() - 1, "`Conflict` for all others", responses)?;
         expected = Some(epoch);
     }
     Ok(())
@@ -92,39 +64,23 @@ pub(super) async fn a_lower_planner_is_fenced(lab: &Plans) -> Verdict {
     (old.token, new.token) = (FencingToken::new(10), FencingToken::new(20));
     let first = old.put(None, "first").await?;
     new.lead(20).await?;
-    let by = |token| Swapped::Fenced {
-        by: FencingToken::new(token),
-    };
+    let by = |token| Swapped::Fenced { by: FencingToken::new(token) };
     let late = old.request(Some(first), "from an old planner");
-    old.refused(
-        &late,
-        by(20),
-        "a planner with a higher token has taken over",
-    )
-    .await?;
+    old.refused(&late, by(20), "a planner with a higher token has taken over").await?;
     let reported = old.lead(19).await?;
-    let wanted = PlannerFence::Fenced {
-        by: FencingToken::new(20),
-    };
+    let wanted = PlannerFence::Fenced { by: FencingToken::new(20) };
     require_eq("`lead` with a lower token", &reported, &wanted)?;
     // Calling `lead` again with the same token succeeds.
     let led = new.lead(20).await?;
-    require(
-        matches!(led, PlannerFence::Led(_)),
-        "`Led` again for the same token",
-        led,
-    )?;
+    require(matches!(led, PlannerFence::Led(_)), "`Led` again for the same token", led)?;
     let second = new.put(Some(first), "second").await?;
     // A successful swap also updates the stored planner token.
     new.token = FencingToken::new(30);
     let third = new.put(Some(second), "third").await?;
     old.token = FencingToken::new(29);
     let late = old.request(Some(third), "from an old planner");
-    old.refused(&late, by(30), "a planner with a higher token has swapped")
-        .await?;
+    old.refused(&late, by(30), "a planner with a higher token has swapped").await?;
     let reported = old.lead(29).await?;
-    let wanted = PlannerFence::Fenced {
-        by: FencingToken::new(30),
-    };
+    let wanted = PlannerFence::Fenced { by: FencingToken::new(30) };
     require_eq("`lead` with a lower token", &reported, &wanted)
 }

@@ -129,10 +129,7 @@ pub(super) async fn too_large_a_payload_is_rejected(lab: &Bus) -> Verdict {
         let what = format!("`publish` on {topic} of a payload of {} bytes", limit + 1);
         lab.rejected(&what, call, BusError::kind).await?;
     }
-    let after = [
-        ann.frame("news", "after"),
-        ann.frame("news", vec![b'x'; limit]),
-    ];
+    let after = [ann.frame("news", "after"), ann.frame("news", vec![b'x'; limit])];
     ann.publish(&after).await?;
     feed.receives(&before).await?;
     feed.receives(&after).await

@@ -63,25 +63,17 @@ impl<'a> Peer<'a> {
 
     /// Builds a batch of small messages on one topic.
     pub(crate) fn frames(&self, topic: &str, count: usize) -> Vec<Frame> {
-        (0..count)
-            .map(|number| self.frame(topic, format!("{} {number}", self.origin)))
-            .collect()
+        (0..count).map(|number| self.frame(topic, format!("{} {number}", self.origin))).collect()
     }
 
     pub(crate) async fn publish(&self, batch: &[Frame]) -> Verdict {
         for frame in batch {
             let stream = (frame.instance, frame.topic.clone());
-            self.lab
-                .published
-                .borrow_mut()
-                .insert(stream, frame.sequence);
+            self.lab.published.borrow_mut().insert(stream, frame.sequence);
         }
         let topics: BTreeSet<_> = batch.iter().map(|frame| frame.topic.name()).collect();
         let bytes: usize = batch.iter().map(|frame| frame.payload.len()).sum();
-        let what = format!(
-            "`publish` of {} frames ({bytes} bytes) on {topics:?}",
-            batch.len()
-        );
+        let what = format!("`publish` of {} frames ({bytes} bytes) on {topics:?}", batch.len());
         self.lab.succeeds(&what, self.bus.publish(batch)).await
     }
 
@@ -112,16 +104,8 @@ impl<'a> Peer<'a> {
             .map(|(stream, last)| (stream.clone(), 1..=*last))
             .collect();
         let what = format!("`subscribe` to {:?} from {start:?}", names(&topics));
-        let feed = self
-            .lab
-            .succeeds(&what, self.bus.subscribe(&topics, start))
-            .await?;
-        Ok(Listener {
-            lab: self.lab,
-            feed,
-            topics,
-            earlier,
-        })
+        let feed = self.lab.succeeds(&what, self.bus.subscribe(&topics, start)).await?;
+        Ok(Listener { lab: self.lab, feed, topics, earlier })
     }
 }
 
@@ -146,10 +130,7 @@ impl Listener<'_> {
                 Err(_) => break format!("nothing within {patience:?}"),
             }
         };
-        Err(Stop::Fail {
-            expected: self.to_yield(allowed),
-            seen,
-        })
+        Err(Stop::Fail { expected: self.to_yield(allowed), seen })
     }
 
     /// Returns whether `frame` predates the subscription. Such frames must still arrive in order
@@ -189,10 +170,7 @@ impl Listener<'_> {
     pub(crate) async fn receives_interleaved(&mut self, wanted: &[Frame]) -> Verdict {
         let mut streams = BTreeMap::<_, Vec<&Frame>>::new();
         for frame in wanted.iter().rev() {
-            streams
-                .entry((frame.instance, frame.topic.clone()))
-                .or_default()
-                .push(frame);
+            streams.entry((frame.instance, frame.topic.clone())).or_default().push(frame);
         }
         for _ in wanted {
             let heads = streams.values().filter_map(|stream| stream.last().copied());

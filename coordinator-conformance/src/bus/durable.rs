@@ -8,11 +8,7 @@ use crate::skip::Skip;
 
 async fn durable(lab: &Bus) -> Result<Peer<'_>, Stop> {
     let ann = lab.peer("ann").await?;
-    if ann.bus.capabilities().durable {
-        Ok(ann)
-    } else {
-        Err(Stop::Skip(Skip::NotDurable))
-    }
+    if ann.bus.capabilities().durable { Ok(ann) } else { Err(Stop::Skip(Skip::NotDurable)) }
 }
 
 /// Requires that the feed yields these frames next, and returns their cursors.
@@ -21,11 +17,7 @@ async fn replays(feed: &mut Listener<'_>, wanted: &[Frame]) -> Result<Vec<Cursor
     for expected in wanted {
         let allowed = format!("{:?}, with a cursor", Short(expected));
         let event = feed.event(&allowed).await?;
-        let FeedEvent::Frame {
-            frame,
-            cursor: Some(cursor),
-        } = event
-        else {
+        let FeedEvent::Frame { frame, cursor: Some(cursor) } = event else {
             return Err(violation(feed.to_yield(&allowed), event));
         };
         require_eq("the next frame", &Short(&frame), &Short(expected))?;

@@ -31,11 +31,7 @@ pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
         match feed.event("a frame or a gap").await? {
             FeedEvent::Frame { frame, .. } => {
                 let place = usize::try_from(frame.sequence).unwrap_or(usize::MAX);
-                require(
-                    place > last,
-                    format!("a sequence number above {last}"),
-                    Short(&frame),
-                )?;
+                require(place > last, format!("a sequence number above {last}"), Short(&frame))?;
                 last = place;
                 if Some(&frame) == after.last() {
                     break;

@@ -26,11 +26,7 @@ struct Run<'a> {
 
 pub(super) async fn random_calls_match_the_model(lab: &Bus) -> Verdict {
     let mut run = Run {
-        peers: vec![
-            lab.peer("ann").await?,
-            lab.peer("bob").await?,
-            lab.peer("cid").await?,
-        ],
+        peers: vec![lab.peer("ann").await?, lab.peer("bob").await?, lab.peer("cid").await?],
         subscribers: Vec::new(),
         random: lab.random(),
     };
@@ -63,20 +59,13 @@ impl Run<'_> {
     async fn subscribe(&mut self) -> Verdict {
         let peer = self.random.below(self.peers.len());
         let wanted = self.random.next();
-        let chosen = TOPICS
-            .iter()
-            .enumerate()
-            .filter(|(bit, _)| wanted >> bit & 1 == 1);
+        let chosen = TOPICS.iter().enumerate().filter(|(bit, _)| wanted >> bit & 1 == 1);
         let mut topics: Vec<_> = chosen.map(|(_, topic)| *topic).collect();
         if topics.is_empty() {
             topics.push(TOPICS[0]);
         }
         let listener = self.peers[peer].listen(&topics).await?;
-        self.subscribers.push(Subscriber {
-            listener,
-            topics,
-            due: Vec::new(),
-        });
+        self.subscribers.push(Subscriber { listener, topics, due: Vec::new() });
         Ok(())
     }
 
@@ -92,9 +81,8 @@ impl Run<'_> {
         }
         self.peers[peer].publish(&batch).await?;
         for subscriber in &mut self.subscribers {
-            let received = batch
-                .iter()
-                .filter(|frame| subscriber.topics.contains(&frame.topic.name()));
+            let received =
+                batch.iter().filter(|frame| subscriber.topics.contains(&frame.topic.name()));
             subscriber.due.extend(received.cloned());
         }
         for subscriber in 0..self.subscribers.len() {

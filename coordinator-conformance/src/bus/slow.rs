@@ -14,17 +14,10 @@ const FLOOD: usize = 3_000;
 const BATCH: usize = 20;
 
 pub(super) async fn a_slow_feed_holds_up_nobody(lab: &Bus) -> Verdict {
-    let (ann, bob, cid) = (
-        lab.peer("ann").await?,
-        lab.peer("bob").await?,
-        lab.peer("cid").await?,
-    );
+    let (ann, bob, cid) = (lab.peer("ann").await?, lab.peer("bob").await?, lab.peer("cid").await?);
     // Leave a feed unread on each connection, including the reader's and the publisher's.
-    let _unread = [
-        cid.listen(&["news"]).await?,
-        bob.listen(&["news"]).await?,
-        ann.listen(&["news"]).await?,
-    ];
+    let _unread =
+        [cid.listen(&["news"]).await?, bob.listen(&["news"]).await?, ann.listen(&["news"]).await?];
     let mut read = bob.listen(&["news"]).await?;
     for _ in 0..FLOOD / BATCH {
         let batch = ann.frames("news", BATCH);
@@ -37,18 +30,9 @@ pub(super) async fn a_slow_feed_holds_up_nobody(lab: &Bus) -> Verdict {
 pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
     let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
     let mut slow = bob.listen(&["news"]).await?;
-    let large = vec![
-        b'x';
-        ann.bus
-            .capabilities()
-            .payload_limit
-            .unwrap_or(4_000)
-            .min(4_000)
-    ];
+    let large = vec![b'x'; ann.bus.capabilities().payload_limit.unwrap_or(4_000).min(4_000)];
     for _ in 0..FLOOD / BATCH {
-        let batch: Vec<_> = (0..BATCH)
-            .map(|_| ann.frame("news", large.clone()))
-            .collect();
+        let batch: Vec<_> = (0..BATCH).map(|_| ann.frame("news", large.clone())).collect();
         ann.publish(&batch).await?;
     }
     let (mut last, mut markers, began) = (0, Vec::new(), Instant::now());
@@ -61,10 +45,7 @@ pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
             return Ok(());
         }
     }
-    Err(violation(
-        slow.to_yield("new frames after the backlog was read"),
-        "nothing",
-    ))
+    Err(violation(slow.to_yield("new frames after the backlog was read"), "nothing"))
 }
 
 /// Reads until a marker arrives. Returns `false` if the feed goes idle first, because the markers
@@ -79,11 +60,7 @@ async fn reads_up_to(
             Some(FeedEvent::Frame { frame, .. }) => {
                 // The markers are sent last, so any loss shows up as a skipped sequence number.
                 let wanted = format!("a sequence number above {last}");
-                require(
-                    frame.sequence > *last,
-                    slow.to_yield(&wanted),
-                    Short(&frame),
-                )?;
+                require(frame.sequence > *last, slow.to_yield(&wanted), Short(&frame))?;
                 *last = frame.sequence;
                 if markers.contains(&frame) {
                     return Ok(true);

@@ -57,9 +57,7 @@ pub(super) async fn nothing_arrives_from_other_topics(lab: &Bus) -> Verdict {
 pub(super) async fn a_subscription_to_no_topic_gets_nothing(lab: &Bus) -> Verdict {
     let ann = lab.peer("ann").await?;
     let allowed = "`subscribe(&[])` to be `Rejected` or return an empty feed";
-    let mut empty = match lab
-        .within("`subscribe(&[])`", ann.bus.subscribe(&[], Start::Now))
-        .await?
+    let mut empty = match lab.within("`subscribe(&[])`", ann.bus.subscribe(&[], Start::Now)).await?
     {
         Ok(feed) => feed,
         Err(error) if error.kind() == ErrorKind::Rejected => return Ok(()),
@@ -99,10 +97,8 @@ pub(super) async fn a_dropped_subscription_hurts_nobody(lab: &Bus) -> Verdict {
 pub(super) async fn namespaces_do_not_hear_each_other(lab: &Bus) -> Verdict {
     let here = lab.peer("ann").await?;
     let there = lab.peer_on(lab.connect_elsewhere().await?, "ann");
-    let (mut receives, mut elsewhere) = (
-        here.listen(&["news"]).await?,
-        there.listen(&["news"]).await?,
-    );
+    let (mut receives, mut elsewhere) =
+        (here.listen(&["news"]).await?, there.listen(&["news"]).await?);
     let first = here.frames("news", 3);
     here.publish(&first).await?;
     let second = there.frames("news", 3);
@@ -135,15 +131,9 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
         topic.receives(std::slice::from_ref(&message)).await?;
         message.topic = channel[0].clone();
         ann.publish(std::slice::from_ref(&message)).await?;
-        let frame = received
-            .frame(&format!("{text:?} from the channel"))
-            .await?;
+        let frame = received.frame(&format!("{text:?} from the channel")).await?;
         require_eq("the channel", &frame.topic, &message.topic)?;
-        require_eq(
-            "the payload on the channel",
-            &frame.payload,
-            &message.payload,
-        )?;
+        require_eq("the payload on the channel", &frame.payload, &message.payload)?;
     }
     Ok(())
 }

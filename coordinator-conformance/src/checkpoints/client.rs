@@ -43,16 +43,12 @@ pub(crate) fn loaded(position: Option<&str>) -> Load {
 
 /// Builds the `load` result for a shard claimed by a higher token.
 pub(crate) fn load_fenced(by: u64) -> Load {
-    Load::Fenced {
-        by: FencingToken::new(by),
-    }
+    Load::Fenced { by: FencingToken::new(by) }
 }
 
 /// Builds a fenced `save` result.
 pub(crate) fn save_fenced(by: Option<u64>) -> Save {
-    Save::Fenced {
-        by: by.map(FencingToken::new),
-    }
+    Save::Fenced { by: by.map(FencingToken::new) }
 }
 
 impl Worker<'_> {
@@ -77,27 +73,19 @@ impl Worker<'_> {
 
     pub(crate) async fn load(&self, token: u64) -> Result<Load, Stop> {
         let token = FencingToken::new(token);
-        let call = self
-            .store
-            .load(&self.group, &self.keyspace, self.shard, token);
+        let call = self.store.load(&self.group, &self.keyspace, self.shard, token);
         self.lab.succeeds(&self.call("load"), call).await
     }
 
     /// Requires that `load` returns `wanted`.
     pub(crate) async fn load_is(&self, token: u64, wanted: Load, why: &str) -> Verdict {
         let response = self.load(token).await?;
-        require_eq(
-            &format!("{} with token {token} ({why})", self.call("load")),
-            &response,
-            &wanted,
-        )
+        require_eq(&format!("{} with token {token} ({why})", self.call("load")), &response, &wanted)
     }
 
     pub(crate) async fn save(&self, token: u64, number: u64, position: &str) -> Result<Save, Stop> {
         let checkpoint = self.checkpoint(token, number, position);
-        self.lab
-            .succeeds(&self.call("save"), self.store.save(&checkpoint))
-            .await
+        self.lab.succeeds(&self.call("save"), self.store.save(&checkpoint)).await
     }
 
     /// Requires that `save` returns `wanted`.
@@ -108,17 +96,13 @@ impl Worker<'_> {
         why: &str,
     ) -> Verdict {
         let response = self.save(token, number, position).await?;
-        let what = format!(
-            "{} with number {number} and token {token} ({why})",
-            self.call("save")
-        );
+        let what = format!("{} with number {number} and token {token} ({why})", self.call("save"));
         require_eq(&what, &response, &wanted)
     }
 
     /// Requires that `save` returns `Saved`.
     pub(crate) async fn saved(&self, token: u64, number: u64, position: &str) -> Verdict {
         let save = (token, number, position);
-        self.save_is(save, Save::Saved, "no higher token has claimed the shard")
-            .await
+        self.save_is(save, Save::Saved, "no higher token has claimed the shard").await
     }
 }

@@ -9,10 +9,7 @@ pub(super) async fn a_deletion_spares_newer_claims(lab: &Checkpoints) -> Verdict
     let (worker, mut neighbor) = (lab.worker().await?, lab.worker().await?);
     let (store, up_to) = (&worker.store, FencingToken::new(1));
     let first = store.delete(&worker.group, &worker.keyspace, worker.shard, up_to);
-    if first
-        .await
-        .is_err_and(|it| it.kind() == ErrorKind::Rejected)
-    {
+    if first.await.is_err_and(|it| it.kind() == ErrorKind::Rejected) {
         return Ok(());
     }
     delete_is(&worker, 1, true, "there is no checkpoint").await?;

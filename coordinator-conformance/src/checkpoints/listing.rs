@@ -29,9 +29,7 @@ pub(super) async fn every_claimed_keyspace_is_listed(lab: &Checkpoints) -> Verdi
         }
     }
     let (store, what) = (lab.connect().await?, "`checkpoint_keyspaces`");
-    let found = lab
-        .succeeds(what, store.checkpoint_keyspaces(&group))
-        .await?;
+    let found = lab.succeeds(what, store.checkpoint_keyspaces(&group)).await?;
     if found.hashed.len() == 1 {
         wanted.remove(&long.into());
     }

@@ -56,25 +56,18 @@ impl Run<'_> {
         let shard = self.shards.entry(self.worker.shard).or_default();
         let highest = shard.claim.map_or(1, |(token, _)| token);
         let jump = [0, 0, 0, 0, 1, 2][self.random.below(6)];
-        (highest + jump)
-            .saturating_sub(self.random.next() % 2)
-            .max(1)
+        (highest + jump).saturating_sub(self.random.next() % 2).max(1)
     }
 
     async fn load(&mut self) -> Verdict {
         let token = self.token();
         let response = self.worker.load(token).await?;
-        self.log.push(format!(
-            "load shard {} with token {token}",
-            self.worker.shard
-        ));
+        self.log.push(format!("load shard {} with token {token}", self.worker.shard));
         let shard = self.shards.entry(self.worker.shard).or_default();
         let wanted = match shard.claim {
             Some((fence, _)) if token < fence => load_fenced(fence),
             claim => {
-                shard.claim = claim
-                    .filter(|(fence, _)| *fence == token)
-                    .or(Some((token, None)));
+                shard.claim = claim.filter(|(fence, _)| *fence == token).or(Some((token, None)));
                 Load::Loaded(shard.position.as_deref().map(Position::new))
             }
         };

@@ -18,41 +18,22 @@ pub(super) async fn shards_do_not_touch_each_other(lab: &Checkpoints) -> Verdict
     let as_keyspaces = names.iter().map(|name| ("fleet", name.as_str(), 7));
     let as_groups = names.iter().map(|name| (name.as_str(), "orders", 7));
     let shards = [0, 1, 10, 255, 256, 32_768, u16::MAX].map(|shard| ("fleet", "orders", shard));
-    let split = [
-        ("x/y", "z", 1),
-        ("x", "y/z", 1),
-        ("k", "1", 11),
-        ("k", "11", 1),
-    ];
-    let all: Vec<_> = as_keyspaces
-        .chain(as_groups)
-        .chain(shards)
-        .chain(split)
-        .collect();
+    let split = [("x/y", "z", 1), ("x", "y/z", 1), ("k", "1", 11), ("k", "11", 1)];
+    let all: Vec<_> = as_keyspaces.chain(as_groups).chain(shards).chain(split).collect();
     // Each shard gets a lower token than the previous ones.
     for ((group, keyspace, shard), token) in all.iter().zip((1..10_000).rev()) {
         (worker.group, worker.keyspace) = ((*group).into(), (*keyspace).into());
         worker.shard = ShardId::new(*shard);
         let position = format!("of {group} {keyspace} {shard}");
-        worker
-            .save_is((token, 1, &position), save_fenced(None), "the shard is new")
-            .await?;
-        worker
-            .load_is(token, loaded(None), "nothing has been saved")
-            .await?;
+        worker.save_is((token, 1, &position), save_fenced(None), "the shard is new").await?;
+        worker.load_is(token, loaded(None), "nothing has been saved").await?;
         worker.saved(token, 1, &position).await?;
     }
     for ((group, keyspace, shard), token) in all.iter().zip((1..10_000).rev()) {
         (worker.group, worker.keyspace) = ((*group).into(), (*keyspace).into());
         worker.shard = ShardId::new(*shard);
         let position = format!("of {group} {keyspace} {shard}");
-        worker
-            .load_is(
-                token,
-                loaded(Some(&position)),
-                "this position was saved last",
-            )
-            .await?;
+        worker.load_is(token, loaded(Some(&position)), "this position was saved last").await?;
     }
     Ok(())
 }
@@ -62,15 +43,10 @@ pub(super) async fn namespaces_do_not_touch_each_other(lab: &Checkpoints) -> Ver
     let there = lab.worker_on(lab.connect_elsewhere().await?);
     here.load(9).await?;
     here.saved(9, 1, "here").await?;
-    there
-        .save_is((9, 2, "there"), save_fenced(None), "the namespace is new")
-        .await?;
-    there
-        .load_is(5, loaded(None), "the namespace is new")
-        .await?;
+    there.save_is((9, 2, "there"), save_fenced(None), "the namespace is new").await?;
+    there.load_is(5, loaded(None), "the namespace is new").await?;
     there.saved(5, 1, "there").await?;
-    here.load_is(9, loaded(Some("here")), "only another namespace changed")
-        .await
+    here.load_is(9, loaded(Some("here")), "only another namespace changed").await
 }
 
 pub(super) async fn positions_outlast_leases(lab: &Checkpoints) -> Verdict {
@@ -79,22 +55,9 @@ pub(super) async fn positions_outlast_leases(lab: &Checkpoints) -> Verdict {
     worker.saved(5, 2, "page 2").await?;
     // In virtual time, sleep for a year, which completes instantly. In real time, sleep for the
     // shortest lease TTL.
-    sleep(if lab.settings().virtual_time {
-        Duration::from_hours(24 * 365)
-    } else {
-        SHORT
-    })
-    .await;
-    worker
-        .load_is(
-            4,
-            load_fenced(5),
-            "the shard was loaded with a higher token",
-        )
-        .await?;
-    worker
-        .load_is(5, loaded(Some("page 2")), "this position was saved last")
-        .await?;
+    sleep(if lab.settings().virtual_time { Duration::from_hours(24 * 365) } else { SHORT }).await;
+    worker.load_is(4, load_fenced(5), "the shard was loaded with a higher token").await?;
+    worker.load_is(5, loaded(Some("page 2")), "this position was saved last").await?;
     worker.saved(5, 3, "page 3").await
 }
 
@@ -127,15 +90,11 @@ pub(super) async fn too_long_a_position_is_rejected(lab: &Checkpoints) -> Verdic
         let call = worker.store.save(&checkpoint);
         let what = format!("a position of {} bytes", text.len());
         lab.rejected(&what, call, CheckpointError::kind).await?;
-        worker
-            .load_is(5, loaded(Some("page 1")), "a rejected save changes nothing")
-            .await?;
+        worker.load_is(5, loaded(Some("page 1")), "a rejected save changes nothing").await?;
     }
     for (number, text) in [(2, "x".repeat(MAX_POSITION_BYTES)), (3, "é".repeat(half))] {
         worker.saved(5, number, &text).await?;
-        worker
-            .load_is(5, loaded(Some(&text)), "this position was saved last")
-            .await?;
+        worker.load_is(5, loaded(Some(&text)), "this position was saved last").await?;
     }
     Ok(())
 }
@@ -146,9 +105,7 @@ pub(super) async fn a_position_is_kept_as_it_is(lab: &Checkpoints) -> Verdict {
     let empty = [String::new()].into_iter();
     for (text, number) in empty.chain(odd_names(9_000)).zip(1..) {
         worker.saved(5, number, &text).await?;
-        worker
-            .load_is(5, loaded(Some(&text)), "this position was saved last")
-            .await?;
+        worker.load_is(5, loaded(Some(&text)), "this position was saved last").await?;
     }
     Ok(())
 }

@@ -48,8 +48,7 @@ pub(super) async fn intact_since_covers_lost_writes(lab: &Checkpoints) -> Verdic
     let saved_by = worker.time_after(first).await?.unix_millis;
     lab.forget().await?;
     let read = async || worker.store.store_time(&worker.group).await;
-    lab.retry_after_restart("`store_time`", read, CheckpointError::kind)
-        .await?;
+    lab.retry_after_restart("`store_time`", read, CheckpointError::kind).await?;
     let after = worker.time().await?;
     require(
         after.intact_since >= Some(saved_by),

@@ -20,21 +20,13 @@ fn keys<const N: usize>() -> [Key; N] {
 async fn has_batches(client: &Client<'_>) -> Result<bool, Stop> {
     let keys = keys::<2>();
     let holders = client.backend.holders_of(&keys);
-    Ok(client
-        .lab
-        .succeeds("`holders_of`", holders)
-        .await?
-        .is_some())
+    Ok(client.lab.succeeds("`holders_of`", holders).await?.is_some())
 }
 
 async fn vacate(client: &Client<'_>, keys: &[Key]) -> Result<Vec<bool>, Stop> {
     let vacated = client.backend.vacate(keys);
     let vacated = client.lab.succeeds("`vacate`", vacated).await?;
-    require(
-        vacated.len() == keys.len(),
-        "one result for each key",
-        &vacated,
-    )?;
+    require(vacated.len() == keys.len(), "one result for each key", &vacated)?;
     Ok(vacated)
 }
 
@@ -58,15 +50,9 @@ pub(super) async fn a_batch_reports_each_holder(lab: &Locks) -> Verdict {
     let Some(holders) = lab.succeeds("`holders_of`", holders).await? else {
         return Ok(());
     };
-    let grants = holders
-        .into_iter()
-        .map(|it| it.map(|it| (it.owner, it.token)));
+    let grants = holders.into_iter().map(|it| it.map(|it| (it.owner, it.token)));
     let grants: Vec<_> = grants.collect();
-    require(
-        grants == expected,
-        "holders for keys 1, 100 and 256 only",
-        grants,
-    )
+    require(grants == expected, "holders for keys 1, 100 and 256 only", grants)
 }
 
 pub(super) async fn a_release_ends_a_wait_for_several_keys(lab: &Locks) -> Verdict {

@@ -10,27 +10,18 @@ use crate::probe::poll_times;
 use crate::report::{Verdict, require, require_eq};
 
 pub(super) async fn asking_again_is_the_same_grant(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (claim, token) = ann.take(&key, lab.long()).await?;
     for _ in 0..3 {
         let again = ann.acquire(&claim).await?;
-        require_eq(
-            "a retry of the same claim",
-            &again,
-            &Acquisition::Granted(token),
-        )?;
+        require_eq("a retry of the same claim", &again, &Acquisition::Granted(token))?;
     }
     // Retry on another connection to simulate a reconnect.
     let elsewhere = lab.succeeds("acquire", bob.backend.acquire(&claim)).await?;
     let wanted = Acquisition::Granted(token);
     require_eq("a retry over another connection", &elsewhere, &wanted)?;
     bob.require_holder(&key, &ann, token).await?;
-    ann.renew_is(&claim, token, Renewal::Renewed, "the lease is still held")
-        .await
+    ann.renew_is(&claim, token, Renewal::Renewed, "the lease is still held").await
 }
 
 pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
@@ -46,11 +37,7 @@ pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
             if observed_within(sent_at, ttl) == Observation::TooLate {
                 return Ok(Observation::TooLate);
             }
-            require_eq(
-                "a retry of the same claim",
-                &response,
-                &Acquisition::Granted(token),
-            )?;
+            require_eq("a retry of the same claim", &response, &Acquisition::Granted(token))?;
             until(sent_at, ttl).await;
             // If the second request had reset the expiry, the grant would last a full TTL from that
             // request.
@@ -70,11 +57,7 @@ pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_released_claim_is_never_granted_again(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (claim, token) = ann.take(&key, lab.long()).await?;
     ann.release_held(&claim, token).await?;
     ann.is_rejected(&claim, "the claim was released").await?;
@@ -88,11 +71,7 @@ pub(super) async fn a_new_process_under_an_old_name_claims_anew(lab: &Locks) -> 
     let key = Key::new("k");
     let (claim, token) = first.take(&key, lab.long()).await?;
     let twin = second.claim(&key, lab.long());
-    require(
-        twin.id == claim.id,
-        "two claims with the same ID",
-        (twin.id, claim.id),
-    )?;
+    require(twin.id == claim.id, "two claims with the same ID", (twin.id, claim.id))?;
     let response = second.acquire(&twin).await?;
     require(
         matches!(&response, Acquisition::HeldBy(holder) if holder.instance == first.instance),
@@ -122,8 +101,7 @@ pub(super) async fn a_dropped_acquire_can_be_withdrawn(lab: &Locks) -> Verdict {
         poll_times(ann.backend.acquire(&claim), polls).await;
         let token = ann.granted(&claim).await?;
         ann.release_held(&claim, token).await?;
-        bob.eventually_granted(&key, SHORT, SHORT, "the attempt was withdrawn")
-            .await?;
+        bob.eventually_granted(&key, SHORT, SHORT, "the attempt was withdrawn").await?;
     }
     Ok(())
 }

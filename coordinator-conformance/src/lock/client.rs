@@ -60,19 +60,16 @@ impl Client<'_> {
 
     pub(crate) async fn acquire(&self, claim: &Claim) -> Result<Acquisition, Stop> {
         let call = self.backend.acquire(claim);
-        self.lab
-            .succeeds(&format!("`acquire` of {}", claim.key), call)
-            .await
+        self.lab.succeeds(&format!("`acquire` of {}", claim.key), call).await
     }
 
     /// Acquires a key, failing the check if it is already held.
     pub(crate) async fn granted(&self, claim: &Claim) -> Result<FencingToken, Stop> {
         match self.acquire(claim).await? {
             Acquisition::Granted(token) => Ok(token),
-            held @ Acquisition::HeldBy(_) => Err(violation(
-                format!("free key {} to be granted", claim.key),
-                held,
-            )),
+            held @ Acquisition::HeldBy(_) => {
+                Err(violation(format!("free key {} to be granted", claim.key), held))
+            }
         }
     }
 
@@ -92,10 +89,9 @@ impl Client<'_> {
         let claim = self.claim(key, self.lab.long());
         match self.acquire(&claim).await? {
             Acquisition::HeldBy(holder) => Ok(holder),
-            granted @ Acquisition::Granted(_) => Err(violation(
-                format!("`acquire` of {key} ({why}) to be `HeldBy`"),
-                granted,
-            )),
+            granted @ Acquisition::Granted(_) => {
+                Err(violation(format!("`acquire` of {key} ({why}) to be `HeldBy`"), granted))
+            }
         }
     }
 
@@ -118,16 +114,12 @@ impl Client<'_> {
                 Ok(grant.is_some())
             })
             .await?;
-        grant
-            .map(|token| (claim, token))
-            .ok_or_else(|| violation(what, "no grant"))
+        grant.map(|token| (claim, token)).ok_or_else(|| violation(what, "no grant"))
     }
 
     pub(crate) async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, Stop> {
         let call = self.backend.renew(claim, token);
-        self.lab
-            .succeeds(&format!("`renew` of {}", claim.key), call)
-            .await
+        self.lab.succeeds(&format!("`renew` of {}", claim.key), call).await
     }
 
     /// Requires that `renew` returns `wanted`.
@@ -142,11 +134,7 @@ impl Client<'_> {
             Renewal::Renewed => self.renew(claim, token).await?,
             Renewal::Lost => self.renew(&with_short_ttl(claim), token).await?,
         };
-        require_eq(
-            &format!("`renew` of {} ({why})", claim.key),
-            &renewed,
-            &wanted,
-        )
+        require_eq(&format!("`renew` of {} ({why})", claim.key), &renewed, &wanted)
     }
 
     pub(crate) async fn release(
@@ -155,9 +143,7 @@ impl Client<'_> {
         token: FencingToken,
     ) -> Result<Release, Stop> {
         let call = self.backend.release(claim, token, None);
-        self.lab
-            .succeeds(&format!("`release` of {}", claim.key), call)
-            .await
+        self.lab.succeeds(&format!("`release` of {}", claim.key), call).await
     }
 
     /// Requires that `release` returns `wanted`.
@@ -175,8 +161,7 @@ impl Client<'_> {
 
     /// Releases a lease, failing the check if the lease is no longer held.
     pub(crate) async fn release_held(&self, claim: &Claim, token: FencingToken) -> Verdict {
-        self.release_is(claim, token, Release::Released, "the lease is still held")
-            .await
+        self.release_is(claim, token, Release::Released, "the lease is still held").await
     }
 
     /// Releases a lease and specifies `next` as the successor.
@@ -193,9 +178,7 @@ impl Client<'_> {
     }
 
     pub(crate) async fn holder(&self, key: &Key) -> Result<Option<Holder>, Stop> {
-        self.lab
-            .succeeds(&format!("`holder` of {key}"), self.backend.holder(key))
-            .await
+        self.lab.succeeds(&format!("`holder` of {key}"), self.backend.holder(key)).await
     }
 
     /// Requires that `owner` holds the key with `token`.
@@ -206,9 +189,7 @@ impl Client<'_> {
         token: FencingToken,
     ) -> Verdict {
         let seen = self.holder(key).await?;
-        let facts = seen
-            .as_ref()
-            .map(|holder| (&holder.owner, holder.instance, holder.token));
+        let facts = seen.as_ref().map(|holder| (&holder.owner, holder.instance, holder.token));
         let wanted = Some((&owner.owner, owner.instance, token));
         require_eq(&format!("the holder of {key}"), &facts, &wanted)
     }

@@ -41,34 +41,20 @@ fn check_crowd(clients: &[Client<'_>], responses: Vec<Result<Acquisition, Stop>>
         })
         .collect();
     let &[(winner, token)] = grants.as_slice() else {
-        let grants: Vec<_> = grants
-            .iter()
-            .map(|(client, token)| (&client.owner, token))
-            .collect();
-        return Err(violation(
-            "exactly one grant among concurrent claims",
-            grants,
-        ));
+        let grants: Vec<_> = grants.iter().map(|(client, token)| (&client.owner, token)).collect();
+        return Err(violation("exactly one grant among concurrent claims", grants));
     };
     for response in &responses {
         if let Acquisition::HeldBy(holder) = response {
             let reported = (&holder.owner, holder.instance, holder.token);
-            require_eq(
-                "the holder",
-                &reported,
-                &(&winner.owner, winner.instance, token),
-            )?;
+            require_eq("the holder", &reported, &(&winner.owner, winner.instance, token))?;
         }
     }
     Ok(())
 }
 
 pub(super) async fn a_rival_is_refused_and_told_who_holds(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (claim, token) = ann.take(&key, lab.long()).await?;
     for _ in 0..3 {
         let reported = bob.refused(&key, "another client holds it").await?;
@@ -76,9 +62,7 @@ pub(super) async fn a_rival_is_refused_and_told_who_holds(lab: &Locks) -> Verdic
         let holder = (ann.owner.clone(), ann.instance, token);
         require_eq("the holder reported to another client", &reported, &holder)?;
     }
-    let reported = ann
-        .refused(&key, "the same client holds it under an earlier claim")
-        .await?;
+    let reported = ann.refused(&key, "the same client holds it under an earlier claim").await?;
     require_eq("the earlier claim's token", &reported.token, &token)?;
     ann.release_held(&claim, token).await
 }
@@ -166,10 +150,7 @@ pub(super) async fn a_lease_outlives_the_runtime_of_its_holder(lab: &Locks) -> V
             // Use the same claim because its last request may have been granted.
             let what = format!("expired key {key} to be granted");
             lab.eventually(&what, Duration::ZERO, async || {
-                Ok(matches!(
-                    bob.acquire(&claim).await?,
-                    Acquisition::Granted(_)
-                ))
+                Ok(matches!(bob.acquire(&claim).await?, Acquisition::Granted(_)))
             })
             .await?;
             Ok(observation)
@@ -179,11 +160,7 @@ pub(super) async fn a_lease_outlives_the_runtime_of_its_holder(lab: &Locks) -> V
 }
 
 pub(super) async fn a_silent_holder_loses_its_lease(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let ttl = crate::lab::SHORT;
     ann.take(&key, ttl).await?;
     lab.eventually("`holder` to report no holder", ttl, async || {

@@ -17,11 +17,7 @@ use crate::skip::Skip;
 const SHORTEST_TURN: Duration = Duration::from_millis(125);
 
 pub(super) async fn the_holder_is_told_truly(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     bob.require_free(&key, "before any grant").await?;
     let (claim, token) = ann.take(&key, lab.long()).await?;
     bob.require_holder(&key, &ann, token).await?;
@@ -36,39 +32,24 @@ pub(super) async fn the_holder_is_told_truly(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_lease_is_said_to_last_no_longer_than_its_ttl(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let ttl = lab.long();
     ann.take(&key, ttl).await?;
-    let reported = [
-        Some(bob.refused(&key, "another client holds it").await?),
-        bob.holder(&key).await?,
-    ];
-    let durations: Vec<_> = reported
-        .into_iter()
-        .filter_map(|holder| holder?.free_in)
-        .collect();
+    let reported =
+        [Some(bob.refused(&key, "another client holds it").await?), bob.holder(&key).await?];
+    let durations: Vec<_> = reported.into_iter().filter_map(|holder| holder?.free_in).collect();
     if durations.is_empty() {
         return Err(Stop::Skip(Skip::NoFreeIn));
     }
     require(
-        durations
-            .iter()
-            .all(|duration| !duration.is_zero() && *duration <= ttl),
+        durations.iter().all(|duration| !duration.is_zero() && *duration <= ttl),
         format!("`free_in` to be nonzero and at most {ttl:?}"),
         durations,
     )
 }
 
 pub(super) async fn a_waiter_is_woken_by_a_release(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     if !bob.backend.capabilities().wakes {
         return Err(Stop::Skip(Skip::NoWakes));
     }
@@ -132,10 +113,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
     if passed_by == 0 {
         return Err(Stop::Skip(Skip::TooSlow));
     }
-    Err(violation(
-        expected,
-        "another claim from the same process acquired it every time",
-    ))
+    Err(violation(expected, "another claim from the same process acquired it every time"))
 }
 
 /// Both waiters always wait with one claim and then acquire with a new one.
@@ -169,11 +147,7 @@ pub(super) async fn who_asks_with_another_claim_is_served(lab: &Locks) -> Verdic
 }
 
 pub(super) async fn hints_grant_nothing(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     for polls in [1, 2, 5] {
         let (claim, token) = ann.take(&key, lab.long()).await?;
         let waiting = bob.claim(&key, lab.long());
@@ -185,12 +159,7 @@ pub(super) async fn hints_grant_nothing(lab: &Locks) -> Verdict {
         ann.release_held(&claim, token).await?;
         // The lease may stay reserved for a canceled waiter briefly, but not for a full TTL.
         let (claim, token) = ann
-            .eventually_granted(
-                &key,
-                lab.long(),
-                SHORT,
-                "waiting must not acquire the lease",
-            )
+            .eventually_granted(&key, lab.long(), SHORT, "waiting must not acquire the lease")
             .await?;
         ann.release_held(&claim, token).await?;
     }

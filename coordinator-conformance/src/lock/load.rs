@@ -45,19 +45,13 @@ pub(super) async fn thousands_of_leases_are_kept(lab: &Locks) -> Verdict {
     if lab.fixture.expected_skips.contains(&Skip::TooSlow) {
         return Err(Stop::Skip(Skip::TooSlow));
     }
-    Err(violation(
-        format!("{what} (or add `Skip::TooSlow` to the expected skips)"),
-        late,
-    ))
+    Err(violation(format!("{what} (or add `Skip::TooSlow` to the expected skips)"), late))
 }
 
 /// Acquires all leases and keeps renewing them. If there are both incorrect and late responses,
 /// reports an incorrect one.
 async fn keep_all(client: &Client<'_>, round: usize, ttl: Duration) -> Result<(), NotKept> {
-    let (mut leases, burst) = (
-        JoinSet::new(),
-        Arc::new(Semaphore::new(MAX_CONCURRENT_ACQUIRES)),
-    );
+    let (mut leases, burst) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_CONCURRENT_ACQUIRES)));
     for number in 0..LEASES {
         let claim = client.claim(&Key::new(format!("{round}-{number}")), ttl);
         leases.spawn(keep(client.backend.clone(), claim, burst.clone()));
@@ -99,9 +93,7 @@ async fn acquire(backend: &dyn LockBackend, claim: &Claim) -> Result<FencingToke
             Ok(Ok(Acquisition::Granted(token))) => return Ok(*token),
             Ok(Err(error)) if is_retryable(error.kind()) => {}
             Ok(other) => {
-                return Err(NotKept::Wrong(format!(
-                    "{other:?} for {key}, which was free"
-                )));
+                return Err(NotKept::Wrong(format!("{other:?} for {key}, which was free")));
             }
             Err(_) => {}
         }

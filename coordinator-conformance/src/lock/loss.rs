@@ -17,11 +17,7 @@ pub(super) async fn quarantined(client: &Client<'_>, claim: &Claim) -> Result<Du
     let (lab, call) = (client.lab, client.backend.acquire(claim));
     let ends_within = lab.quarantined("acquire", call, LockError::kind).await?;
     let longest = lab.settings().max_ttl * 2;
-    require(
-        ends_within <= longest,
-        format!("a quarantine of at most {longest:?}"),
-        ends_within,
-    )?;
+    require(ends_within <= longest, format!("a quarantine of at most {longest:?}"), ends_within)?;
     Ok(ends_within)
 }
 
@@ -72,11 +68,7 @@ pub(super) async fn a_store_that_forgot_grants_nothing_at_first(lab: &Locks) -> 
 
 pub(super) async fn tokens_rise_over_a_loss_of_memory(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
-        let (ann, bob, key) = (
-            lab.client("ann").await?,
-            lab.client("bob").await?,
-            Key::new("k"),
-        );
+        let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
         let (claim, before) = ann.take(&key, lab.long()).await?;
         ann.release(&claim, before).await?;
         lab.forget().await?;
@@ -89,11 +81,7 @@ pub(super) async fn tokens_rise_over_a_loss_of_memory(lab: &Locks) -> Verdict {
 
 pub(super) async fn a_holder_registers_again_after_a_loss_of_memory(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
-        let (ann, bob, key) = (
-            lab.client("ann").await?,
-            lab.client("bob").await?,
-            Key::new("k"),
-        );
+        let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
         let ttl = lab.settings().max_ttl;
         let (claim, token) = ann.take(&key, ttl).await?;
         lab.forget().await?;
@@ -122,11 +110,7 @@ pub(super) async fn a_holder_registers_again_after_a_loss_of_memory(lab: &Locks)
 }
 
 pub(super) async fn an_older_holder_does_not_register_over_a_newer(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let ttl = lab.long();
     let (old, old_token) = ann.take(&key, ttl).await?;
     ann.release_held(&old, old_token).await?;
@@ -139,30 +123,18 @@ pub(super) async fn an_older_holder_does_not_register_over_a_newer(lab: &Locks) 
         "the store lost its data and has no higher token",
     )
     .await?;
-    ann.renew_is(
-        &old,
-        old_token,
-        Renewal::Lost,
-        "a lease with a higher token was restored",
-    )
-    .await?;
+    ann.renew_is(&old, old_token, Renewal::Lost, "a lease with a higher token was restored")
+        .await?;
     bob.require_holder(&key, &bob, new_token).await?;
-    bob.release_is(&new, new_token, Release::Released, "it was restored")
-        .await
+    bob.release_is(&new, new_token, Release::Released, "it was restored").await
 }
 
 pub(super) async fn a_grant_without_trust_does_not_register(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (claim, token) = ann.take(&key, lab.settings().max_ttl).await?;
     lab.forget().await?;
     let claim = claim.untrusted();
-    let renewed = lab
-        .within("renew", ann.backend.renew(&claim, token))
-        .await?;
+    let renewed = lab.within("renew", ann.backend.renew(&claim, token)).await?;
     require(
         matches!(
             renewed.as_ref().map_err(LockError::kind),
@@ -171,17 +143,12 @@ pub(super) async fn a_grant_without_trust_does_not_register(lab: &Locks) -> Verd
         "`Lost` or `Quarantined`, because the store may have lost a later grant",
         renewed,
     )?;
-    bob.require_free(&key, "the lease was not restored after data loss")
-        .await
+    bob.require_free(&key, "the lease was not restored after data loss").await
 }
 
 pub(super) async fn tokens_rise_over_lost_writes(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
-        let (ann, bob, key) = (
-            lab.client("ann").await?,
-            lab.client("bob").await?,
-            Key::new("k"),
-        );
+        let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
         let (claim, token) = ann.take(&key, lab.long()).await?;
         ann.release(&claim, token).await?;
         lab.mark().await?;
@@ -197,22 +164,14 @@ pub(super) async fn tokens_rise_over_lost_writes(lab: &Locks) -> Verdict {
 
 pub(super) async fn a_cut_client_is_not_answered(lab: &Locks) -> Verdict {
     lab.prepare_cut().await;
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     lab.cut(0).await?;
     let claim = ann.claim(&key, lab.long());
     // The call may also hang, because callers have their own timeouts.
     let attempt = timeout(lab.patience() / 5, ann.backend.acquire(&claim)).await;
-    match attempt
-        .as_ref()
-        .map(|response| response.as_ref().map_err(LockError::kind))
-    {
+    match attempt.as_ref().map(|response| response.as_ref().map_err(LockError::kind)) {
         Ok(Err(ErrorKind::Unavailable)) => {
-            bob.require_free(&key, "an `Unavailable` request must have no effect")
-                .await?;
+            bob.require_free(&key, "an `Unavailable` request must have no effect").await?;
         }
         Err(_) | Ok(Err(ErrorKind::Indeterminate)) => {}
         Ok(Ok(_) | Err(ErrorKind::Quarantined { .. } | ErrorKind::Rejected)) => {

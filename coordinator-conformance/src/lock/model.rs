@@ -47,18 +47,13 @@ struct Run<'a> {
 pub(super) async fn random_calls_match_the_model(lab: &Locks) -> Verdict {
     // A backend may space renewals by a fraction of their TTL, so a long TTL would make this check
     // slow.
-    lab.with_short_max_ttl(async |lab| compare_with_model(lab).await)
-        .await
+    lab.with_short_max_ttl(async |lab| compare_with_model(lab).await).await
 }
 
 async fn compare_with_model(lab: &Locks) -> Verdict {
     let mut run = Run {
         lab,
-        clients: vec![
-            lab.client("ann").await?,
-            lab.client("ann").await?,
-            lab.client("bob").await?,
-        ],
+        clients: vec![lab.client("ann").await?, lab.client("ann").await?, lab.client("bob").await?],
         keys: vec![Key::new("k"), Key::new("l")],
         leases: BTreeMap::new(),
         grants: Vec::new(),
@@ -146,10 +141,7 @@ impl Run<'_> {
     }
 
     fn differs(&self, wanted: &str, seen: impl std::fmt::Debug) -> Verdict {
-        if self
-            .valid_until
-            .is_some_and(|until| Instant::now() >= until)
-        {
+        if self.valid_until.is_some_and(|until| Instant::now() >= until) {
             return Err(Stop::Skip(Skip::TooSlow));
         }
         let from = self.log.len().saturating_sub(12);
@@ -174,22 +166,14 @@ impl Run<'_> {
             return Ok(());
         };
         let lease = self.leases.entry(grant.claim.key.clone()).or_default();
-        let lasts = lease
-            .held
-            .as_ref()
-            .is_some_and(|held| held.token == grant.token);
+        let lasts = lease.held.as_ref().is_some_and(|held| held.token == grant.token);
         if lasts {
             return self.submit(grant.client, grant.claim).await;
         }
         if lease.released.as_ref() == Some(&grant.claim) {
-            self.log.push(format!(
-                "retry claim {} from client {}",
-                grant.claim.id, grant.client
-            ));
+            self.log.push(format!("retry claim {} from client {}", grant.claim.id, grant.client));
             let client = &self.clients[grant.client];
-            return client
-                .is_rejected(&grant.claim, "the claim was released")
-                .await;
+            return client.is_rejected(&grant.claim, "the claim was released").await;
         }
         // The store may forget older claims, so the result of retrying them is unspecified.
         Ok(())
@@ -200,21 +184,13 @@ impl Run<'_> {
         let response = self.clients[client].acquire(&claim).await?;
         let lease = self.leases.entry(claim.key.clone()).or_default();
         let (last, held) = (lease.last, lease.held.clone());
-        self.log.push(format!(
-            "{client} claims {} as {}: {response:?}",
-            claim.key, claim.id
-        ));
+        self.log.push(format!("{client} claims {} as {}: {response:?}", claim.key, claim.id));
         match (response, held) {
             (Acquisition::Granted(token), None) => {
                 let least = last.max(claim.floor.unwrap_or_default());
                 require(token > least, format!("a token above {least}"), token)?;
                 let until = sent_at + claim.ttl;
-                let grant = Grant {
-                    client,
-                    claim,
-                    token,
-                    until,
-                };
+                let grant = Grant { client, claim, token, until };
                 lease.last = token;
                 lease.released = None;
                 lease.held = Some(grant.clone());
@@ -246,13 +222,8 @@ impl Run<'_> {
             with_short_ttl(&grant.claim)
         };
         let sent_at = Instant::now();
-        let response = self.clients[grant.client]
-            .renew(&claim, grant.token)
-            .await?;
-        self.log.push(format!(
-            "{} renews {}: {response:?}",
-            grant.client, grant.token
-        ));
+        let response = self.clients[grant.client].renew(&claim, grant.token).await?;
+        self.log.push(format!("{} renews {}: {response:?}", grant.client, grant.token));
         let lease = self.leases.entry(grant.claim.key.clone()).or_default();
         let held = lease.held.as_mut().filter(|held| held.token == grant.token);
         let wanted = match held {
@@ -275,16 +246,9 @@ impl Run<'_> {
         let client = &self.clients[grant.client];
         let call = client.backend.release(&grant.claim, grant.token, None);
         let response = self.lab.succeeds("release", call).await?;
-        self.log.push(format!(
-            "{} releases {}: {response:?}",
-            grant.client, grant.token
-        ));
+        self.log.push(format!("{} releases {}: {response:?}", grant.client, grant.token));
         let lease = self.leases.entry(grant.claim.key.clone()).or_default();
-        let wanted = if lease
-            .held
-            .take_if(|held| held.token == grant.token)
-            .is_some()
-        {
+        let wanted = if lease.held.take_if(|held| held.token == grant.token).is_some() {
             lease.released = Some(grant.claim);
             Release::Released
         } else {
@@ -299,10 +263,7 @@ impl Run<'_> {
     async fn compare(&mut self) -> Verdict {
         let key = self.keys[self.random.below(self.keys.len())].clone();
         let observer = self.random.below(self.clients.len());
-        let reported = self.clients[observer]
-            .holder(&key)
-            .await?
-            .map(|holder| holder.token);
+        let reported = self.clients[observer].holder(&key).await?.map(|holder| holder.token);
         self.log.push(format!("{observer} sees {reported:?}"));
         let wanted = self.lease(&key).held.as_ref().map(|held| held.token);
         if reported == wanted {

@@ -65,17 +65,9 @@ pub(super) async fn a_malformed_key_is_rejected(lab: &Locks) -> Verdict {
 pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Locks) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, Key::new("k"));
     let longest = lab.settings().max_ttl;
-    for ttl in [
-        Duration::ZERO,
-        longest + Duration::from_millis(1),
-        longest * 100,
-    ] {
+    for ttl in [Duration::ZERO, longest + Duration::from_millis(1), longest * 100] {
         let claim = ann.claim(&key, ttl);
-        ann.is_rejected(
-            &claim,
-            &format!("the TTL is {ttl:?}; the limit is {longest:?}"),
-        )
-        .await?;
+        ann.is_rejected(&claim, &format!("the TTL is {ttl:?}; the limit is {longest:?}")).await?;
         ann.require_free(&key, "after a rejected claim").await?;
     }
     ann.take(&key, longest).await?;

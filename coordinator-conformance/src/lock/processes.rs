@@ -34,17 +34,9 @@ pub(super) async fn two_processes_share_their_leases(lab: &Locks) -> Verdict {
         };
         let (claim, token) = ann.take(&key, lab.long()).await?;
         let rival = bob.submit("k", millis(lab.long())).await?;
-        require_eq(
-            "the second process's token for k (held by the first process)",
-            &rival,
-            &None,
-        )?;
+        require_eq("the second process's token for k (held by the first process)", &rival, &None)?;
         ann.release_held(&claim, token).await?;
-        require_increase(
-            "a request from a second process",
-            token,
-            take("k", lab.long()).await?,
-        )?;
+        require_increase("a request from a second process", token, take("k", lab.long()).await?)?;
         lab.timed(|ttl, key| {
             Box::pin(async move {
                 let sent_at = Instant::now();

@@ -41,8 +41,7 @@ async fn served_in_order(lab: &Locks, count: usize, clients: usize) -> Verdict {
         processes.push(lab.client(&format!("w-{number}")).await?);
     }
     let waiters = &processes.iter().cycle().take(count).collect::<Vec<_>>();
-    lab.timed(|_, key| Box::pin(serve(lab, ann, waiters, Key::new(key))))
-        .await
+    lab.timed(|_, key| Box::pin(serve(lab, ann, waiters, Key::new(key)))).await
 }
 
 /// Queues the waiters one at a time, then checks that they acquire the lease in the same order.
@@ -56,23 +55,20 @@ async fn serve(
     let (claim, token) = ann.take(key, lab.long()).await?;
     let (begun, served) = (&watch::Sender::new(0), &RefCell::new(Vec::new()));
     let releases = &RefCell::new(Vec::new());
-    let waiting = waiters
-        .iter()
-        .enumerate()
-        .map(|(number, waiter)| async move {
-            reaches(begun, number).await;
-            let claim = waiter.claim(key, lab.long());
-            let known = async {
-                let known = wait_until_queued(waiter, key).await;
-                begun.send_replace(number + 1);
-                known
-            };
-            let (taken, known) = tokio::join!(take_turn(waiter, &claim), known);
-            known?;
-            served.borrow_mut().push(number);
-            releases.borrow_mut().push(Instant::now());
-            waiter.release_held(&claim, taken?).await
-        });
+    let waiting = waiters.iter().enumerate().map(|(number, waiter)| async move {
+        reaches(begun, number).await;
+        let claim = waiter.claim(key, lab.long());
+        let known = async {
+            let known = wait_until_queued(waiter, key).await;
+            begun.send_replace(number + 1);
+            known
+        };
+        let (taken, known) = tokio::join!(take_turn(waiter, &claim), known);
+        known?;
+        served.borrow_mut().push(number);
+        releases.borrow_mut().push(Instant::now());
+        waiter.release_held(&claim, taken?).await
+    });
     let release = async {
         reaches(begun, count).await;
         releases.borrow_mut().push(Instant::now());

@@ -17,44 +17,25 @@ use crate::timing::{just_after_expiry, outlive};
 const RESERVATION: Duration = Duration::from_secs(1);
 
 pub(super) async fn only_the_grant_itself_is_renewed(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (claim, token) = ann.take(&key, lab.long()).await?;
     for wrong in [token.get() - 1, token.get() + 1] {
         let wrong = FencingToken::new(wrong);
-        ann.renew_is(&claim, wrong, Renewal::Lost, "the token differs")
-            .await?;
+        ann.renew_is(&claim, wrong, Renewal::Lost, "the token differs").await?;
     }
     let other_claim = bob.claim(&key, lab.long());
-    bob.renew_is(&other_claim, token, Renewal::Lost, "the instance differs")
-        .await?;
+    bob.renew_is(&other_claim, token, Renewal::Lost, "the instance differs").await?;
     let other = ann.claim(&Key::new("other"), lab.long());
-    ann.renew_is(&other, token, Renewal::Lost, "the key differs")
-        .await?;
-    ann.require_free(&other.key, "it was never acquired")
-        .await?;
-    ann.renew_is(
-        &with_short_ttl(&claim),
-        token,
-        Renewal::Renewed,
-        "the lease is still held",
-    )
-    .await
+    ann.renew_is(&other, token, Renewal::Lost, "the key differs").await?;
+    ann.require_free(&other.key, "it was never acquired").await?;
+    ann.renew_is(&with_short_ttl(&claim), token, Renewal::Renewed, "the lease is still held").await
 }
 
 pub(super) async fn an_expired_grant_is_not_renewed(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (claim, token) = ann.take(&key, SHORT).await?;
     wait_for_expiry(&bob, &key, SHORT).await?;
-    ann.renew_is(&claim, token, Renewal::Lost, "the grant has expired")
-        .await?;
+    ann.renew_is(&claim, token, Renewal::Lost, "the grant has expired").await?;
     bob.require_free(&key, "after a late renewal").await?;
     is_not_granted_again(&ann, &claim, token).await?;
     let requests = [Late::Renew, Late::Release, Late::Acquire];
@@ -68,11 +49,7 @@ async fn is_not_granted_again(client: &Client<'_>, claim: &Claim, token: Fencing
     match client.lab.within("acquire", call).await? {
         Ok(Acquisition::Granted(new)) => require_increase("an expiry", token, new),
         Ok(held @ Acquisition::HeldBy(_)) => Err(violation("a new grant or an error", held)),
-        Err(_) => {
-            client
-                .require_free(&claim.key, "after a rejected claim")
-                .await
-        }
+        Err(_) => client.require_free(&claim.key, "after a rejected claim").await,
     }
 }
 
@@ -101,9 +78,7 @@ async fn is_refused_after_expiry(client: &Client<'_>, late: Late) -> Verdict {
         match late {
             Late::Renew => client.renew_is(&claim, token, Renewal::Lost, why).await?,
             Late::Release => {
-                client
-                    .release_is(&claim, token, Release::NotHeld, why)
-                    .await?;
+                client.release_is(&claim, token, Release::NotHeld, why).await?;
             }
             Late::Acquire => is_not_granted_again(client, &claim, token).await?,
         }
@@ -115,99 +90,49 @@ async fn is_refused_after_expiry(client: &Client<'_>, late: Late) -> Verdict {
 /// Waits until the key is free.
 async fn wait_for_expiry(client: &Client<'_>, key: &Key, limit: Duration) -> Verdict {
     let what = "`holder` to report no holder";
-    client
-        .lab
-        .eventually(what, limit, async || {
-            Ok(client.holder(key).await?.is_none())
-        })
-        .await
+    client.lab.eventually(what, limit, async || Ok(client.holder(key).await?.is_none())).await
 }
 
 pub(super) async fn a_superseded_grant_is_not_renewed(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (old, old_token) = ann.take(&key, SHORT).await?;
-    let (_, token) = bob
-        .eventually_granted(&key, lab.long(), SHORT, "its TTL has passed")
-        .await?;
-    ann.renew_is(
-        &old,
-        old_token,
-        Renewal::Lost,
-        "another client holds the key",
-    )
-    .await?;
-    ann.renew_is(&old, token, Renewal::Lost, "the token is the successor's")
-        .await?;
+    let (_, token) = bob.eventually_granted(&key, lab.long(), SHORT, "its TTL has passed").await?;
+    ann.renew_is(&old, old_token, Renewal::Lost, "another client holds the key").await?;
+    ann.renew_is(&old, token, Renewal::Lost, "the token is the successor's").await?;
     ann.require_holder(&key, &bob, token).await
 }
 
 pub(super) async fn a_stale_token_releases_nothing(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (old, stale) = ann.take(&key, SHORT).await?;
-    let (claim, token) = bob
-        .eventually_granted(&key, lab.long(), SHORT, "its TTL has passed")
-        .await?;
-    ann.release_is(&old, stale, Release::NotHeld, "the grant was lost")
-        .await?;
+    let (claim, token) =
+        bob.eventually_granted(&key, lab.long(), SHORT, "its TTL has passed").await?;
+    ann.release_is(&old, stale, Release::NotHeld, "the grant was lost").await?;
     ann.require_holder(&key, &bob, token).await?;
     let wrong = bob.claim(&key, lab.long());
-    bob.release_is(&wrong, stale, Release::NotHeld, "the token is stale")
-        .await?;
-    ann.release_is(
-        &old,
-        token,
-        Release::NotHeld,
-        "the token is the successor's",
-    )
-    .await?;
+    bob.release_is(&wrong, stale, Release::NotHeld, "the token is stale").await?;
+    ann.release_is(&old, token, Release::NotHeld, "the token is the successor's").await?;
     ann.require_holder(&key, &bob, token).await?;
-    bob.renew_is(
-        &claim,
-        token,
-        Renewal::Renewed,
-        "the lease was not released",
-    )
-    .await
+    bob.renew_is(&claim, token, Renewal::Renewed, "the lease was not released").await
 }
 
 pub(super) async fn acquire_waits_for_no_holder(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let ttl = lab.long();
     ann.take(&key, ttl).await?;
     let sent_at = Instant::now();
     bob.refused(&key, "another client holds it").await?;
     let took = sent_at.elapsed();
-    require(
-        took < ttl / 4,
-        "`acquire` to return without waiting for the holder",
-        took,
-    )
+    require(took < ttl / 4, "`acquire` to return without waiting for the holder", took)
 }
 
 pub(super) async fn a_release_frees_at_once(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     for _ in 0..3 {
         let (claim, token) = ann.take(&key, lab.long()).await?;
         ann.release_held(&claim, token).await?;
         bob.require_free(&key, "after a release").await?;
-        ann.renew_is(&claim, token, Renewal::Lost, "the grant was released")
-            .await?;
+        ann.renew_is(&claim, token, Renewal::Lost, "the grant was released").await?;
         let (claim, token) = bob.take(&key, lab.long()).await?;
         bob.release_held(&claim, token).await?;
     }
@@ -215,19 +140,13 @@ pub(super) async fn a_release_frees_at_once(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_release_after_a_loss_is_answered(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (claim, token) = ann.take(&key, SHORT).await?;
     wait_for_expiry(&bob, &key, SHORT).await?;
-    ann.release_is(&claim, token, Release::NotHeld, "the grant has expired")
-        .await?;
+    ann.release_is(&claim, token, Release::NotHeld, "the grant has expired").await?;
     let (claim, token) = bob.take(&key, lab.long()).await?;
     bob.release_held(&claim, token).await?;
-    bob.release_is(&claim, token, Release::NotHeld, "it was already released")
-        .await?;
+    bob.release_is(&claim, token, Release::NotHeld, "it was already released").await?;
     let (claim, token) = ann.take(&key, lab.long()).await?;
     ann.release_held(&claim, token).await
 }
@@ -253,11 +172,7 @@ async fn kept_for(
         Acquisition::Granted(_) => Err(Stop::Skip(Skip::NoHandOver)),
         Acquisition::HeldBy(holder) => {
             let seen = holder.owner;
-            require(
-                seen == *next,
-                format!("`HeldBy` {next} while {key} is reserved"),
-                seen,
-            )?;
+            require(seen == *next, format!("`HeldBy` {next} while {key} is reserved"), seen)?;
             Ok(Some((sent_at, token)))
         }
     }

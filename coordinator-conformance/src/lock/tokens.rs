@@ -19,11 +19,7 @@ pub(super) fn require_increase(over: &str, before: FencingToken, after: FencingT
 }
 
 pub(super) async fn tokens_rise_over_releases(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let mut last = FencingToken::new(0);
     for turn in 0..10 {
         let client = if turn % 3 == 0 { &ann } else { &bob };
@@ -36,16 +32,11 @@ pub(super) async fn tokens_rise_over_releases(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn tokens_rise_over_expiry(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
+    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
     let (_, mut last) = ann.take(&key, SHORT).await?;
     for client in [&bob, &bob, &ann] {
-        let (_, token) = client
-            .eventually_granted(&key, SHORT, SHORT, "its TTL has passed")
-            .await?;
+        let (_, token) =
+            client.eventually_granted(&key, SHORT, SHORT, "its TTL has passed").await?;
         require_increase("an expiry", last, token)?;
         last = token;
     }
@@ -81,16 +72,10 @@ pub(super) async fn a_floor_from_far_ahead_is_ignored(lab: &Locks) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, Key::new("k"));
     let mut last = FencingToken::new(0);
     for far in [NUMBER_LIMIT - 3, NUMBER_LIMIT - 2, u64::MAX] {
-        let claim = ann
-            .claim(&key, lab.long())
-            .floor(Some(FencingToken::new(far)));
+        let claim = ann.claim(&key, lab.long()).floor(Some(FencingToken::new(far)));
         let token = ann.granted(&claim).await?;
         require_increase("a release", last, token)?;
-        require(
-            token.get() < NUMBER_LIMIT / 2,
-            format!("a floor of {far} to be ignored"),
-            token,
-        )?;
+        require(token.get() < NUMBER_LIMIT / 2, format!("a floor of {far} to be ignored"), token)?;
         ann.release_held(&claim, token).await?;
         last = token;
     }
@@ -108,9 +93,7 @@ pub(super) async fn tokens_rise_over_a_restart(lab: &Locks) -> Verdict {
         let (_, kept) = ann.take(&held, ttl).await?;
         lab.restart().await?;
         let read = async || bob.backend.holder(&held).await;
-        let holder = lab
-            .retry_after_restart("`holder`", read, LockError::kind)
-            .await?;
+        let holder = lab.retry_after_restart("`holder`", read, LockError::kind).await?;
         let holder = holder.map(|holder| (holder.owner, holder.instance, holder.token));
         let wanted = Some((ann.owner.clone(), ann.instance, kept));
         let is_kept = require_eq("the holder after a restart", &holder, &wanted);
@@ -121,9 +104,7 @@ pub(super) async fn tokens_rise_over_a_restart(lab: &Locks) -> Verdict {
             Err(LockError::Quarantined { .. }) => Ok(None),
             response => response.map(Some),
         };
-        let response = lab
-            .retry_after_restart("`acquire`", acquire, LockError::kind)
-            .await?;
+        let response = lab.retry_after_restart("`acquire`", acquire, LockError::kind).await?;
         let is_held = matches!(response, Some(Acquisition::HeldBy(_)));
         let expected = "`HeldBy`, because leases must survive a restart";
         unless_late(sent_at, ttl, require(is_held, expected, response))?;

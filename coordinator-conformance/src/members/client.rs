@@ -35,11 +35,7 @@ pub(crate) struct Membership {
 impl Members {
     /// Opens a new connection.
     pub(crate) async fn fleet(&self) -> Result<Fleet<'_, dyn MembershipStore>, Stop> {
-        Ok(Fleet {
-            lab: self,
-            store: self.connect().await?,
-            group: "fleet".into(),
-        })
+        Ok(Fleet { lab: self, store: self.connect().await?, group: "fleet".into() })
     }
 }
 
@@ -55,19 +51,13 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     }
 
     pub(crate) async fn try_join(&self, join: &Join) -> Result<Joined, Stop> {
-        self.lab
-            .succeeds(&self.call("join", &join.id), self.store.join(join))
-            .await
+        self.lab.succeeds(&self.call("join", &join.id), self.store.join(join)).await
     }
 
     /// Joins the group, failing the check if the name is taken.
     pub(crate) async fn enter(&self, join: &Join) -> Result<(Membership, Snapshot), Stop> {
         match self.try_join(join).await? {
-            Joined::Member {
-                incarnation,
-                memory,
-                snapshot,
-            } => {
+            Joined::Member { incarnation, memory, snapshot } => {
                 let membership = Membership {
                     id: join.id.clone(),
                     instance: join.instance,
@@ -79,10 +69,8 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
                 Ok((membership, snapshot))
             }
             taken @ Joined::Taken(_) => {
-                let what = format!(
-                    "{} (the name is free) to be `Member`",
-                    self.call("join", &join.id)
-                );
+                let what =
+                    format!("{} (the name is free) to be `Member`", self.call("join", &join.id));
                 Err(violation(what, taken))
             }
         }
@@ -130,9 +118,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         heartbeat: &Heartbeat,
     ) -> Result<HeartbeatOutcome, Stop> {
         let call = self.store.heartbeat(heartbeat);
-        self.lab
-            .succeeds(&self.call("heartbeat", &heartbeat.id), call)
-            .await
+        self.lab.succeeds(&self.call("heartbeat", &heartbeat.id), call).await
     }
 
     /// Sends a heartbeat and returns the snapshot, if any. Fails the check if the incarnation is no
@@ -171,17 +157,14 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         wanted: Leave,
         why: &str,
     ) -> Verdict {
-        let call = self
-            .store
-            .leave(&self.group, &membership.id, membership.incarnation);
+        let call = self.store.leave(&self.group, &membership.id, membership.incarnation);
         let what = self.call("leave", &membership.id);
         let response = self.lab.succeeds(&what, call).await?;
         require_eq(&format!("{what} ({why})"), &response, &wanted)
     }
 
     pub(crate) async fn leave(&self, membership: &Membership) -> Verdict {
-        self.leave_is(membership, Leave::Left, "the member is live")
-            .await
+        self.leave_is(membership, Leave::Left, "the member is live").await
     }
 
     pub(crate) async fn evict(
@@ -207,9 +190,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
 
     pub(crate) async fn snapshot(&self) -> Result<Snapshot, Stop> {
         let call = self.store.snapshot(&self.group);
-        self.lab
-            .succeeds(&format!("`snapshot` of {}", self.group), call)
-            .await
+        self.lab.succeeds(&format!("`snapshot` of {}", self.group), call).await
     }
 
     pub(crate) async fn versions(&self) -> Result<Versions, Stop> {
@@ -219,9 +200,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     /// Returns the record of an incarnation, which must exist.
     pub(crate) async fn record(&self, membership: &Membership) -> Result<Member, Stop> {
         let snapshot = self.snapshot().await?;
-        let record = snapshot
-            .get(&membership.id, membership.incarnation)
-            .cloned();
+        let record = snapshot.get(&membership.id, membership.incarnation).cloned();
         record.ok_or_else(|| {
             let what = format!("a record of {} {}", membership.id, membership.incarnation);
             violation(what, snapshot.members)
@@ -246,19 +225,13 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     pub(crate) async fn require_not_live(&self, membership: &Membership, why: &str) -> Verdict {
         let state = self.state(membership).await?;
         let live = matches!(state, MemberState::Live { .. });
-        require(
-            !live,
-            format!("{} not to be live {why}", membership.id),
-            state,
-        )
+        require(!live, format!("{} not to be live {why}", membership.id), state)
     }
 
     /// Waits for an incarnation to expire.
     pub(crate) async fn wait_for_expiry(&self, membership: &Membership) -> Verdict {
         let what = format!("{} to expire", membership.id);
         let ttl = membership.ttl;
-        self.lab
-            .eventually(&what, ttl, async || Ok(!self.is_live(membership).await?))
-            .await
+        self.lab.eventually(&what, ttl, async || Ok(!self.is_live(membership).await?)).await
     }
 }

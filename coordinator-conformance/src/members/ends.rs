@@ -16,19 +16,13 @@ use crate::timing::lasts;
 
 pub(super) async fn leaving_ends_a_life_at_once(lab: &Members) -> Verdict {
     let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
-    let (membership, stays) = (
-        fleet.join("ann", lab.long()).await?,
-        fleet.join("bob", lab.long()).await?,
-    );
+    let (membership, stays) =
+        (fleet.join("ann", lab.long()).await?, fleet.join("bob", lab.long()).await?);
     fleet.leave(&membership).await?;
     is_tombstone(&other.snapshot().await?, &membership, EndReason::Left)?;
-    fleet
-        .beat_is(&membership, HeartbeatOutcome::Expired, "it has left")
-        .await?;
+    fleet.beat_is(&membership, HeartbeatOutcome::Expired, "it has left").await?;
     is_tombstone(&other.snapshot().await?, &membership, EndReason::Left)?;
-    other
-        .require_live(&stays, "after another member left")
-        .await?;
+    other.require_live(&stays, "after another member left").await?;
     let next = other.join("ann", lab.long()).await?;
     other.require_live(&next, "after rejoining").await
 }
@@ -37,37 +31,19 @@ pub(super) async fn leaving_touches_only_its_own_life(lab: &Members) -> Verdict 
     let fleet = lab.fleet().await?;
     let old = fleet.join("ann", lab.long()).await?;
     fleet.leave(&old).await?;
-    fleet
-        .leave_is(&old, Leave::NotLive, "it already left")
-        .await?;
+    fleet.leave_is(&old, Leave::NotLive, "it already left").await?;
     let new = fleet.join("ann", lab.long()).await?;
-    fleet
-        .leave_is(&old, Leave::NotLive, "a newer incarnation has joined")
-        .await?;
-    fleet
-        .require_live(&new, "after an older incarnation left")
-        .await?;
+    fleet.leave_is(&old, Leave::NotLive, "a newer incarnation has joined").await?;
+    fleet.require_live(&new, "after an older incarnation left").await?;
     let silent = fleet.join("bob", SHORT).await?;
     fleet.wait_for_expiry(&silent).await?;
-    fleet
-        .leave_is(&silent, Leave::NotLive, "its TTL has passed")
-        .await?;
+    fleet.leave_is(&silent, Leave::NotLive, "its TTL has passed").await?;
     let state = fleet.state(&silent).await?;
-    require_eq(
-        "bob's state (he expired before calling `leave`)",
-        &state,
-        &MemberState::Due,
-    )?;
+    require_eq("bob's state (he expired before calling `leave`)", &state, &MemberState::Due)?;
     let nobody = MemberId::from("nobody");
-    let call = fleet
-        .store
-        .leave(&fleet.group, &nobody, Incarnation::new(1));
+    let call = fleet.store.leave(&fleet.group, &nobody, Incarnation::new(1));
     let response = lab.succeeds("leave", call).await?;
-    require_eq(
-        "`leave` of an incarnation that never existed",
-        &response,
-        &Leave::NotLive,
-    )
+    require_eq("`leave` of an incarnation that never existed", &response, &Leave::NotLive)
 }
 
 pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Members) -> Verdict {
@@ -86,9 +62,7 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
             let what = format!("{id} to be `Live` and marked as evicted");
             let observation = lasts(&what, sent_at, ttl, async || {
                 let state = fleet.state(&membership).await?;
-                fleet
-                    .beat_is(&membership, HeartbeatOutcome::Evicted, "it was evicted")
-                    .await?;
+                fleet.beat_is(&membership, HeartbeatOutcome::Evicted, "it was evicted").await?;
                 let is_live = matches!(state, MemberState::Live { evicted: true, .. });
                 Ok((!is_live).then(|| format!("{state:?}")))
             })
@@ -96,11 +70,7 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
             // The rejected heartbeats must not have extended the TTL.
             fleet.wait_for_expiry(&membership).await?;
             fleet
-                .beat_is(
-                    &membership,
-                    HeartbeatOutcome::Evicted,
-                    "it is both evicted and expired",
-                )
+                .beat_is(&membership, HeartbeatOutcome::Evicted, "it is both evicted and expired")
                 .await?;
             let state = fleet.state(&membership).await?;
             require_eq("the state after the last TTL", &state, &MemberState::Due)?;
@@ -118,23 +88,16 @@ pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Ver
     let (id, incarnation) = (MemberId::from("ann"), known.incarnation);
     let max_ttl = lab.settings().max_ttl;
     let sent_at = Instant::now();
-    fleet
-        .evict_is(&id, incarnation, Eviction::Entered, "there is no record")
-        .await?;
+    fleet.evict_is(&id, incarnation, Eviction::Entered, "there is no record").await?;
     let state = |snapshot: &Snapshot| snapshot.get(&id, incarnation).map(|record| record.state);
     let entered = state(&fleet.snapshot().await?);
     let is_live = match entered {
-        Some(MemberState::Live {
-            expires_in,
-            evicted,
-        }) => evicted && expires_in <= max_ttl && expires_in + sent_at.elapsed() >= max_ttl,
+        Some(MemberState::Live { expires_in, evicted }) => {
+            evicted && expires_in <= max_ttl && expires_in + sent_at.elapsed() >= max_ttl
+        }
         Some(MemberState::Due | MemberState::Ended { .. }) | None => false,
     };
-    require(
-        is_live,
-        format!("an evicted incarnation, with {max_ttl:?} left"),
-        entered,
-    )?;
+    require(is_live, format!("an evicted incarnation, with {max_ttl:?} left"), entered)?;
     let beat = coordinator_core::Heartbeat::new(
         fleet.group.clone(),
         id.clone(),
@@ -148,14 +111,7 @@ pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Ver
         &response,
         &HeartbeatOutcome::Evicted,
     )?;
-    fleet
-        .evict_is(
-            &id,
-            incarnation,
-            Eviction::Marked,
-            "its record already exists",
-        )
-        .await?;
+    fleet.evict_is(&id, incarnation, Eviction::Marked, "its record already exists").await?;
     if lab.settings().virtual_time {
         until(sent_at, max_ttl + Duration::from_millis(1)).await;
         let due = state(&fleet.snapshot().await?);
@@ -169,25 +125,11 @@ pub(super) async fn evicting_the_ended_changes_nothing(lab: &Members) -> Verdict
     let membership = fleet.join("ann", lab.long()).await?;
     fleet.leave(&membership).await?;
     let before = fleet.versions().await?;
-    fleet
-        .evict_is(
-            &membership.id,
-            membership.incarnation,
-            Eviction::Ended,
-            "it has left",
-        )
-        .await?;
+    fleet.evict_is(&membership.id, membership.incarnation, Eviction::Ended, "it has left").await?;
     is_tombstone(&fleet.snapshot().await?, &membership, EndReason::Left)?;
     require_eq("the versions", &fleet.versions().await?, &before)?;
     let next = fleet.join("ann", lab.long()).await?;
-    fleet
-        .evict_is(
-            &membership.id,
-            membership.incarnation,
-            Eviction::Ended,
-            "it has left",
-        )
-        .await?;
+    fleet.evict_is(&membership.id, membership.incarnation, Eviction::Ended, "it has left").await?;
     fleet.beat(&next).await
 }
 
@@ -198,19 +140,11 @@ pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
     fleet.leave(&membership).await?;
     let left = Instant::now();
     let waits = if lab.settings().virtual_time {
-        [
-            Duration::from_secs(1),
-            TOMBSTONE_RETENTION / 2,
-            TOMBSTONE_RETENTION * 99 / 100,
-        ]
+        [Duration::from_secs(1), TOMBSTONE_RETENTION / 2, TOMBSTONE_RETENTION * 99 / 100]
     } else {
         // An hour is too long to wait in real time, so only check that the tombstone's reported age
         // increases.
-        [
-            Duration::from_millis(1),
-            Duration::from_millis(50),
-            Duration::from_millis(200),
-        ]
+        [Duration::from_millis(1), Duration::from_millis(50), Duration::from_millis(200)]
     };
     for wait in waits {
         until(left, wait).await;
@@ -261,9 +195,5 @@ fn counts(state: &MemberState, wanted: u32) -> Verdict {
         state,
         MemberState::Ended { reason: EndReason::Expired, flaps, .. } if *flaps == wanted
     );
-    require(
-        counted,
-        format!("a tombstone that counts {wanted} expiries"),
-        state,
-    )
+    require(counted, format!("a tombstone that counts {wanted} expiries"), state)
 }

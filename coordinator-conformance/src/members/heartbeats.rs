@@ -66,11 +66,7 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
             let facts = |member: &coordinator_core::Member| {
                 (member.beat, member.profile.clone(), member.report.clone())
             };
-            require_eq(
-                "the record after old heartbeats",
-                &facts(&after),
-                &facts(&record),
-            )?;
+            require_eq("the record after old heartbeats", &facts(&after), &facts(&record))?;
             // If these heartbeats had extended the membership, it would last a full TTL from when
             // they were sent.
             until(newest, ttl).await;
@@ -93,15 +89,9 @@ pub(super) async fn seen_never_goes_back(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
     let membership = fleet.join("ann", lab.long()).await?;
     for (reported, kept) in [(5, 5), (3, 5), (6, 6), (0, 6)] {
-        fleet
-            .send(&with(fleet.next_beat(&membership), report(reported, &[])))
-            .await?;
+        fleet.send(&with(fleet.next_beat(&membership), report(reported, &[]))).await?;
         let seen = fleet.record(&membership).await?.report;
-        require_eq(
-            "the report (`seen` must not decrease)",
-            &seen,
-            &report(kept, &[]),
-        )?;
+        require_eq("the report (`seen` must not decrease)", &seen, &report(kept, &[]))?;
     }
     Ok(())
 }
@@ -121,13 +111,6 @@ pub(super) async fn draining_is_taken_from_the_newest_heartbeat(lab: &Members) -
     let again = with(fleet.next_beat(&membership), report(5, &[7]));
     fleet.send(&again).await?;
     let record = fleet.record(&membership).await?.report;
-    let reported: BTreeSet<_> = record
-        .values()
-        .flat_map(|kept| kept.draining.clone())
-        .collect();
-    require_eq(
-        "the draining shards",
-        &reported,
-        &BTreeSet::from([ShardId::new(7)]),
-    )
+    let reported: BTreeSet<_> = record.values().flat_map(|kept| kept.draining.clone()).collect();
+    require_eq("the draining shards", &reported, &BTreeSet::from([ShardId::new(7)]))
 }

@@ -59,11 +59,7 @@ pub(super) async fn incarnations_exceed_the_floor(lab: &Members) -> Verdict {
     let (third, _) = fleet.enter(&join).await?;
     require_increase("a leave", second.incarnation, third.incarnation)?;
     let ignored = third.incarnation.get() < NUMBER_LIMIT / 2;
-    require(
-        ignored,
-        "a floor far in the future to be ignored",
-        third.incarnation,
-    )
+    require(ignored, "a floor far in the future to be ignored", third.incarnation)
 }
 
 pub(super) async fn joining_twice_is_one_life(lab: &Members) -> Verdict {
@@ -91,10 +87,7 @@ pub(super) async fn of_many_that_join_under_one_name_one_does(lab: &Members) -> 
             let request = fleet.request(&name, lab.long());
             Ok((request.instance, fleet.try_join(&request).await?))
         });
-        let responses = join_all(call)
-            .await
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()?;
+        let responses = join_all(call).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let joined: Vec<_> = responses
             .iter()
             .filter(|(_, response)| matches!(response, Joined::Member { .. }))
@@ -133,19 +126,12 @@ pub(super) async fn a_live_name_is_taken(lab: &Members) -> Verdict {
                 )?;
             }
             member @ Joined::Member { .. } => {
-                return Err(violation(
-                    "`Taken`, because another instance is live",
-                    member,
-                ));
+                return Err(violation("`Taken`, because another instance is live", member));
             }
         }
         fleet.beat(&membership).await?;
     }
-    require_eq(
-        "the versions after failed joins",
-        &fleet.versions().await?,
-        &before,
-    )
+    require_eq("the versions after failed joins", &fleet.versions().await?, &before)
 }
 
 pub(super) async fn a_due_name_is_free_and_leaves_a_tombstone(lab: &Members) -> Verdict {
@@ -174,13 +160,7 @@ pub(crate) fn is_tombstone(
     membership: &Membership,
     wanted: EndReason,
 ) -> Verdict {
-    let state = snapshot
-        .get(&membership.id, membership.incarnation)
-        .map(|record| record.state);
+    let state = snapshot.get(&membership.id, membership.incarnation).map(|record| record.state);
     let ended = matches!(state, Some(MemberState::Ended { reason, .. }) if reason == wanted);
-    require(
-        ended,
-        format!("a tombstone for {} with reason {wanted:?}", membership.id),
-        state,
-    )
+    require(ended, format!("a tombstone for {} with reason {wanted:?}", membership.id), state)
 }

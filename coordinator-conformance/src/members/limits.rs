@@ -25,9 +25,7 @@ pub(super) async fn groups_do_not_see_each_other(lab: &Members) -> Verdict {
         memberships.push((
             fleet.group.clone(),
             fleet.join("ann", lab.long()).await?,
-            fleet
-                .join(&format!("m-{}", memberships.len()), lab.long())
-                .await?,
+            fleet.join(&format!("m-{}", memberships.len()), lab.long()).await?,
         ));
     }
     for (group, ann, own) in &memberships {
@@ -47,22 +45,13 @@ pub(super) async fn groups_do_not_see_each_other(lab: &Members) -> Verdict {
 
 pub(super) async fn namespaces_do_not_see_each_other(lab: &Members) -> Verdict {
     let here = lab.fleet().await?;
-    let there = Fleet {
-        lab,
-        store: lab.connect_elsewhere().await?,
-        group: here.group.clone(),
-    };
+    let there = Fleet { lab, store: lab.connect_elsewhere().await?, group: here.group.clone() };
     let ann = here.join("ann", lab.long()).await?;
     let elsewhere = there.snapshot().await?.members;
     require_eq("the members of another namespace", &elsewhere, &Vec::new())?;
     let twin = there.join("ann", lab.long()).await?;
     here.leave(&ann).await?;
-    there
-        .require_live(
-            &twin,
-            "after a member with the same name left another namespace",
-        )
-        .await
+    there.require_live(&twin, "after a member with the same name left another namespace").await
 }
 
 pub(super) async fn connections_name_their_store(lab: &Members) -> Verdict {
@@ -104,11 +93,7 @@ pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
     let longest = lab.settings().max_ttl;
     let membership = fleet.join("bob", lab.long()).await?;
-    for ttl in [
-        Duration::ZERO,
-        longest + Duration::from_millis(1),
-        longest * 100,
-    ] {
+    for ttl in [Duration::ZERO, longest + Duration::from_millis(1), longest * 100] {
         let why = format!("the TTL is {ttl:?}; the limit is {longest:?}");
         is_rejected(&fleet, &fleet.request("ann", ttl), &why).await?;
         let mut beat = fleet.next_beat(&membership);
@@ -117,9 +102,7 @@ pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Members) -> Verdict {
         let what = format!("`heartbeat` ({why})");
         lab.rejected(&what, call, MembershipError::kind).await?;
     }
-    fleet
-        .require_live(&membership, "after the rejected requests")
-        .await?;
+    fleet.require_live(&membership, "after the rejected requests").await?;
     fleet.join("ann", longest).await?;
     Ok(())
 }
@@ -128,9 +111,7 @@ pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Members) -> Verdict {
 fn heavy(bytes: usize) -> Profile {
     let mut profile = Profile::new();
     let value = "é".repeat((bytes - 4) / 2);
-    profile
-        .metadata
-        .insert("k".into(), "x".repeat(bytes - 2 - value.len()));
+    profile.metadata.insert("k".into(), "x".repeat(bytes - 2 - value.len()));
     profile.metadata.insert("l".into(), value);
     profile
 }
@@ -142,21 +123,13 @@ pub(super) async fn too_much_metadata_is_rejected(lab: &Members) -> Verdict {
     is_rejected(&fleet, &join, "there is too much metadata").await?;
     join.profile = heavy(MAX_METADATA_BYTES);
     let (membership, _) = fleet.enter(&join).await?;
-    require_eq(
-        "the metadata",
-        &fleet.record(&membership).await?.profile,
-        &join.profile,
-    )?;
+    require_eq("the metadata", &fleet.record(&membership).await?.profile, &join.profile)?;
     let mut beat = fleet.next_beat(&membership);
     beat.profile = Some(heavy(MAX_METADATA_BYTES + 1));
     let call = fleet.store.heartbeat(&beat);
     let what = "heartbeat with too much metadata";
     lab.rejected(what, call, MembershipError::kind).await?;
-    require_eq(
-        "the metadata",
-        &fleet.record(&membership).await?.profile,
-        &join.profile,
-    )
+    require_eq("the metadata", &fleet.record(&membership).await?.profile, &join.profile)
 }
 
 /// The number of concurrent requests used to fill a group.
@@ -165,16 +138,10 @@ const WAVE: usize = 128;
 const LAST_SLOTS: usize = 8;
 
 pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
-    let fleet = &Fleet {
-        lab,
-        store: lab.connect_with_long_ttl().await?,
-        group: "fleet".into(),
-    };
+    let fleet = &Fleet { lab, store: lab.connect_with_long_ttl().await?, group: "fleet".into() };
     // Check whether the store accepts the long TTL because the fixture might not use `max_ttl_for`.
     let trial = Join::new("trial".into(), "ann".into(), lab.instance(), LONG_MAX_TTL);
-    let accepted = lab
-        .within("`join` with a long TTL", fleet.store.join(&trial))
-        .await?;
+    let accepted = lab.within("`join` with a long TTL", fleet.store.join(&trial)).await?;
     let ttl = accepted.map_or(lab.settings().max_ttl, |_| LONG_MAX_TTL);
     let begun = Instant::now();
     let in_time = || match observed_within(begun, ttl) {
@@ -190,18 +157,9 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
     // Each join returns all members, which would add up to eight million records. Evicting an
     // unknown incarnation also takes a slot (clause 6) and has a much smaller response.
     for wave in early[WAVE..].chunks(WAVE) {
-        let enter = |id| {
-            fleet.evict_is(
-                id,
-                memberships[0].incarnation,
-                Eviction::Entered,
-                "it is unknown",
-            )
-        };
-        join_all(wave.iter().map(enter))
-            .await
-            .into_iter()
-            .collect::<Verdict>()?;
+        let enter =
+            |id| fleet.evict_is(id, memberships[0].incarnation, Eviction::Entered, "it is unknown");
+        join_all(wave.iter().map(enter)).await.into_iter().collect::<Verdict>()?;
         in_time()?;
     }
     let responses = join_all(late.iter().map(async |id| {
@@ -210,24 +168,15 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
         match lab.within(&what, fleet.store.join(&join)).await? {
             Ok(Joined::Member { .. }) => Ok(1),
             Err(error) if error.kind() == ErrorKind::Rejected => Ok(0),
-            other => Err(violation(
-                format!("{what} to be `Member` or `Rejected`"),
-                other,
-            )),
+            other => Err(violation(format!("{what} to be `Member` or `Rejected`"), other)),
         }
     }))
     .await;
     let admitted = responses.into_iter().sum::<Result<usize, Stop>>()?;
     let what = format!("the number of joins admitted to the last slots (out of {MAX_MEMBERS})");
     // If members expired, extra joins may succeed, but there should never be fewer than expected.
-    require(
-        admitted >= LAST_SLOTS,
-        format!("{what} to be {LAST_SLOTS}"),
-        admitted,
-    )?;
-    let beat = fleet
-        .try_heartbeat(&fleet.next_beat(&memberships[0]))
-        .await?;
+    require(admitted >= LAST_SLOTS, format!("{what} to be {LAST_SLOTS}"), admitted)?;
+    let beat = fleet.try_heartbeat(&fleet.next_beat(&memberships[0])).await?;
     in_time()?;
     require_eq(&what, &admitted, &LAST_SLOTS)?;
     let records = fleet.snapshot().await?.members.len();

@@ -17,9 +17,7 @@ pub(super) async fn a_member_is_listed_from_its_join(lab: &Members) -> Verdict {
     let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
     let mut join = fleet.request("ann", lab.long());
     join.fixed = true;
-    join.profile
-        .metadata
-        .insert("address".into(), "10.0.0.1:80 \u{1F980}".into());
+    join.profile.metadata.insert("address".into(), "10.0.0.1:80 \u{1F980}".into());
     join.profile.metadata.insert(String::new(), String::new());
     join.profile.zone = Some("north".into());
     join.profile.weight = 7;
@@ -39,10 +37,9 @@ pub(super) async fn a_member_is_listed_from_its_join(lab: &Members) -> Verdict {
             &(membership.instance, true, membership.ttl),
         )?;
         let alive = match record.state {
-            MemberState::Live {
-                expires_in,
-                evicted,
-            } => !evicted && !expires_in.is_zero() && expires_in <= membership.ttl,
+            MemberState::Live { expires_in, evicted } => {
+                !evicted && !expires_in.is_zero() && expires_in <= membership.ttl
+            }
             MemberState::Due | MemberState::Ended { .. } => false,
         };
         let wanted = format!("a live member with at most {:?} left", membership.ttl);
@@ -58,13 +55,7 @@ pub(super) async fn a_member_lives_for_its_whole_ttl(lab: &Members) -> Verdict {
         Box::pin(async move {
             let sent_at = Instant::now();
             let membership = fleet.join(&id, ttl).await?;
-            still_live(
-                fleet,
-                (&membership.id, membership.incarnation),
-                sent_at,
-                ttl,
-            )
-            .await
+            still_live(fleet, (&membership.id, membership.incarnation), sent_at, ttl).await
         })
     })
     .await
@@ -105,10 +96,8 @@ pub(super) async fn still_live<P: ?Sized + 'static>(
     from: Instant,
     ttl: Duration,
 ) -> Result<Observation, Stop> {
-    let what = format!(
-        "{id} to stay `Live` in {} and a competing `join` to return `Taken`",
-        fleet.group
-    );
+    let what =
+        format!("{id} to stay `Live` in {} and a competing `join` to return `Taken`", fleet.group);
     lasts(&what, from, ttl, async || {
         let rival = fleet.request(id.as_str(), ttl);
         let (snapshot, joined) = tokio::try_join!(fleet.snapshot(), fleet.try_join(&rival))?;
@@ -139,13 +128,7 @@ pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdic
                 require(alive, what, response)?;
                 sent_at = again;
             }
-            still_live(
-                fleet,
-                (&membership.id, membership.incarnation),
-                sent_at,
-                ttl,
-            )
-            .await
+            still_live(fleet, (&membership.id, membership.incarnation), sent_at, ttl).await
         })
     })
     .await
@@ -153,20 +136,11 @@ pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdic
 
 pub(super) async fn a_silent_member_is_live_no_longer(lab: &Members) -> Verdict {
     let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
-    let (silent, lively) = (
-        fleet.join("ann", SHORT).await?,
-        fleet.join("bob", lab.long()).await?,
-    );
+    let (silent, lively) = (fleet.join("ann", SHORT).await?, fleet.join("bob", lab.long()).await?);
     other.wait_for_expiry(&silent).await?;
     let state = other.state(&silent).await?;
-    require_eq(
-        "the state of a member that sent no heartbeats",
-        &state,
-        &MemberState::Due,
-    )?;
-    other
-        .require_live(&lively, "because its TTL has not passed")
-        .await
+    require_eq("the state of a member that sent no heartbeats", &state, &MemberState::Due)?;
+    other.require_live(&lively, "because its TTL has not passed").await
 }
 
 pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict {
@@ -176,27 +150,13 @@ pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict
     fleet.beat(&membership).await?;
     fleet.wait_for_expiry(&membership).await?;
     for _ in 0..2 {
-        fleet
-            .beat_is(&membership, HeartbeatOutcome::Expired, "its TTL has passed")
-            .await?;
-        fleet
-            .require_not_live(&membership, "after a late heartbeat")
-            .await?;
+        fleet.beat_is(&membership, HeartbeatOutcome::Expired, "its TTL has passed").await?;
+        fleet.require_not_live(&membership, "after a late heartbeat").await?;
     }
     let next = fleet.join("ann", lab.long()).await?;
-    fleet
-        .beat_is(
-            &membership,
-            HeartbeatOutcome::Expired,
-            "a new incarnation has joined",
-        )
-        .await?;
-    fleet
-        .require_not_live(&membership, "because a new incarnation has joined")
-        .await?;
-    fleet
-        .require_live(&next, "despite the old incarnation's heartbeat")
-        .await?;
+    fleet.beat_is(&membership, HeartbeatOutcome::Expired, "a new incarnation has joined").await?;
+    fleet.require_not_live(&membership, "because a new incarnation has joined").await?;
+    fleet.require_live(&next, "despite the old incarnation's heartbeat").await?;
     let cases = [Late::Heartbeat, Late::Leave, Late::Join]
         .into_iter()
         .flat_map(|late| [(TtlFrom::Join, late), (TtlFrom::Heartbeat, late)]);
@@ -228,11 +188,7 @@ async fn is_refused_after_expiry<P: ?Sized + 'static>(
 ) -> Verdict {
     let (lab, name) = (connection.lab, format!("late-{late:?}-after-{from:?}"));
     just_after_expiry(lab, &name, async |ttl, group| {
-        let fleet = Fleet {
-            lab,
-            store: connection.store.clone(),
-            group: group.into(),
-        };
+        let fleet = Fleet { lab, store: connection.store.clone(), group: group.into() };
         let mut sent_at = Instant::now();
         let join = match from {
             TtlFrom::Join => fleet.request("ann", ttl),
@@ -247,9 +203,7 @@ async fn is_refused_after_expiry<P: ?Sized + 'static>(
         let why = "its TTL has just passed";
         match late {
             Late::Heartbeat => {
-                fleet
-                    .beat_is(&membership, HeartbeatOutcome::Expired, why)
-                    .await?;
+                fleet.beat_is(&membership, HeartbeatOutcome::Expired, why).await?;
             }
             Late::Leave => fleet.leave_is(&membership, Leave::NotLive, why).await?,
             Late::Join => {

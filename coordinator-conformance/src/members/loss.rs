@@ -10,10 +10,7 @@ use crate::report::{Stop, Verdict, require, require_eq, violation};
 pub(super) async fn incarnations_rise_over_a_restart(lab: &Members) -> Verdict {
     lab.prepare_restart().await;
     let fleet = lab.fleet().await?;
-    let (ann, bob) = (
-        fleet.join("ann", lab.long()).await?,
-        fleet.join("bob", lab.long()).await?,
-    );
+    let (ann, bob) = (fleet.join("ann", lab.long()).await?, fleet.join("bob", lab.long()).await?);
     fleet.leave(&bob).await?;
     lab.restart().await?;
     let (store, kind) = (&fleet.store, MembershipError::kind);
@@ -33,10 +30,9 @@ pub(super) async fn incarnations_rise_over_a_restart(lab: &Members) -> Verdict {
         Joined::Member { incarnation, .. } => {
             require_increase("a restart", bob.incarnation, incarnation)
         }
-        taken @ Joined::Taken(_) => Err(violation(
-            "`Member`, because bob left before the restart",
-            taken,
-        )),
+        taken @ Joined::Taken(_) => {
+            Err(violation("`Member`, because bob left before the restart", taken))
+        }
     }
 }
 
@@ -52,13 +48,7 @@ pub(super) async fn a_store_that_forgot_says_so(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
     let before = fleet.join("ann", lab.long()).await?;
     lab.forget().await?;
-    fleet
-        .beat_is(
-            &before,
-            HeartbeatOutcome::Expired,
-            "the store lost the member's record",
-        )
-        .await?;
+    fleet.beat_is(&before, HeartbeatOutcome::Expired, "the store lost the member's record").await?;
     // Members can still join and send heartbeats during quarantine.
     let after = fleet.join("ann", lab.long()).await?;
     require(
@@ -67,11 +57,9 @@ pub(super) async fn a_store_that_forgot_says_so(lab: &Members) -> Verdict {
         &after.identity,
     )?;
     match fleet.try_heartbeat(&fleet.next_beat(&after)).await? {
-        HeartbeatOutcome::Alive { memory, .. } => require_eq(
-            "the store identity in the heartbeat response",
-            &memory,
-            &after.identity,
-        ),
+        HeartbeatOutcome::Alive { memory, .. } => {
+            require_eq("the store identity in the heartbeat response", &memory, &after.identity)
+        }
         ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => {
             Err(violation("`Alive` during the quarantine", ended))
         }
@@ -111,9 +99,7 @@ pub(super) async fn a_store_that_forgot_ends_nobody_at_first(lab: &Members) -> V
             Err(other) => return Err(violation("`Member`, `Taken` or `Quarantined`", other)),
         }
         not_ended(&fleet, &silent).await?;
-        fleet
-            .join_after("bob", SHORT, lab.settings().max_ttl * 2)
-            .await?;
+        fleet.join_after("bob", SHORT, lab.settings().max_ttl * 2).await?;
         Ok(())
     })
     .await

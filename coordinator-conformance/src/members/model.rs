@@ -115,10 +115,7 @@ impl Run<'_> {
 
     async fn join_again(&mut self) -> Verdict {
         let name = NAMES[self.random.below(NAMES.len())];
-        let kept = self
-            .names
-            .get(name)
-            .and_then(|name| name.membership.clone());
+        let kept = self.names.get(name).and_then(|name| name.membership.clone());
         match kept {
             Some((join, membership)) if self.lasts(&membership) => self.try_join(name, join).await,
             // The incarnation has ended, so resending its join request would count as a new join
@@ -130,30 +127,18 @@ impl Run<'_> {
     async fn try_join(&mut self, name: &'static str, join: Join) -> Verdict {
         let sent_at = Instant::now();
         let response = self.fleet.try_join(&join).await?;
-        self.log.push(format!(
-            "{name} joins as {}: {}",
-            join.instance,
-            describe(&response)
-        ));
+        self.log.push(format!("{name} joins as {}: {}", join.instance, describe(&response)));
         let known = self.names.entry(name).or_default();
         let (last, membership) = (known.last, known.membership.clone());
-        match (
-            response,
-            membership.filter(|(_, membership)| self.lasts(membership)),
-        ) {
+        match (response, membership.filter(|(_, membership)| self.lasts(membership))) {
             (Joined::Member { incarnation, .. }, None) => {
                 let wanted = format!("an incarnation above {last}");
                 require(incarnation > last, wanted, incarnation)?;
                 self.begin(name, join, incarnation, sent_at).await
             }
-            (
-                Joined::Member {
-                    incarnation,
-                    snapshot,
-                    ..
-                },
-                Some((first, membership)),
-            ) if first.instance == join.instance && incarnation == membership.incarnation => {
+            (Joined::Member { incarnation, snapshot, .. }, Some((first, membership)))
+                if first.instance == join.instance && incarnation == membership.incarnation =>
+            {
                 let record = snapshot.get(&join.id, incarnation);
                 self.joined_again(name, sent_at, record.map(|record| record.state), join.ttl)
             }
@@ -163,10 +148,9 @@ impl Run<'_> {
             {
                 Ok(())
             }
-            (response, membership) => self.differs(
-                &format!("a result consistent with {membership:?}"),
-                response,
-            ),
+            (response, membership) => {
+                self.differs(&format!("a result consistent with {membership:?}"), response)
+            }
         }
     }
 
@@ -204,12 +188,7 @@ impl Run<'_> {
         // Repeat the join, which changes nothing, to get the client's view of the incarnation.
         let (membership, _) = self.fleet.enter(&join).await?;
         self.memberships.push(membership);
-        let kept = Kept {
-            incarnation,
-            beat: 0,
-            seen: 0,
-            until: sent_at + join.ttl,
-        };
+        let kept = Kept { incarnation, beat: 0, seen: 0, until: sent_at + join.ttl };
         let known = self.names.entry(name).or_default();
         known.last = incarnation;
         known.membership = Some((join, kept));
@@ -259,10 +238,7 @@ impl Run<'_> {
             kept.seen = kept.seen.max(seen);
             kept.until = sent_at + beat.ttl;
         }
-        let known = self
-            .names
-            .values_mut()
-            .filter_map(|name| name.membership.as_mut());
+        let known = self.names.values_mut().filter_map(|name| name.membership.as_mut());
         for (join, membership) in known {
             if join.id == beat.id {
                 *membership = kept.clone();
@@ -282,8 +258,7 @@ impl Run<'_> {
         };
         let call = self.fleet.store.leave(&self.fleet.group, &id, incarnation);
         let response = self.fleet.lab.succeeds("leave", call).await?;
-        self.log
-            .push(format!("{id} {incarnation} leaves: {response:?}"));
+        self.log.push(format!("{id} {incarnation} leaves: {response:?}"));
         let lasts = self.kept(&id, incarnation).is_some();
         let wanted = if lasts { Leave::Left } else { Leave::NotLive };
         if response != wanted {
@@ -305,10 +280,7 @@ impl Run<'_> {
                 (member.id.clone(), (member.incarnation, seen.unwrap_or(0)))
             })
             .collect();
-        let kept = self
-            .names
-            .values()
-            .filter_map(|name| name.membership.as_ref());
+        let kept = self.names.values().filter_map(|name| name.membership.as_ref());
         let wanted: BTreeMap<_, _> = kept
             .filter(|(_, membership)| self.lasts(membership))
             .map(|(join, membership)| (join.id.clone(), (membership.incarnation, membership.seen)))

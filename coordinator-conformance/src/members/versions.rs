@@ -41,16 +41,10 @@ pub(super) async fn versions_grow_with_each_change(lab: &Members) -> Verdict {
     beat.profile = Some(profile.clone());
     fleet.send(&beat).await?;
     members_grew(&fleet, "a profile change", &mut known).await?;
-    require_eq(
-        "the new profile",
-        &fleet.record(&ann).await?.profile,
-        &profile,
-    )?;
+    require_eq("the new profile", &fleet.record(&ann).await?.profile, &profile)?;
     fleet.leave(&ann).await?;
     members_grew(&fleet, "a leave", &mut known).await?;
-    fleet
-        .evict_is(&bob.id, bob.incarnation, Eviction::Marked, "it is live")
-        .await?;
+    fleet.evict_is(&bob.id, bob.incarnation, Eviction::Marked, "it is live").await?;
     members_grew(&fleet, "an eviction", &mut known).await?;
     let silent = fleet.join("cid", SHORT).await?;
     fleet.wait_for_expiry(&silent).await?;
@@ -61,39 +55,18 @@ pub(super) async fn versions_grow_with_each_change(lab: &Members) -> Verdict {
 
 pub(super) async fn versions_rest_without_changes(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let (ann, bob) = (
-        fleet.join("ann", lab.long()).await?,
-        fleet.join("bob", SHORT).await?,
-    );
+    let (ann, bob) = (fleet.join("ann", lab.long()).await?, fleet.join("bob", SHORT).await?);
     let old = fleet.next_beat(&ann);
     let known = fleet.versions().await?;
     fleet.beat(&ann).await?;
     fleet.beat(&ann).await?;
-    require_eq(
-        "the versions after plain heartbeats",
-        &fleet.versions().await?,
-        &known,
-    )?;
+    require_eq("the versions after plain heartbeats", &fleet.versions().await?, &known)?;
     fleet.send(&old).await?;
-    require_eq(
-        "the versions after an old heartbeat",
-        &fleet.versions().await?,
-        &known,
-    )?;
+    require_eq("the versions after an old heartbeat", &fleet.versions().await?, &known)?;
     fleet.wait_for_expiry(&bob).await?;
-    require_eq(
-        "the versions after a TTL passed",
-        &fleet.versions().await?,
-        &known,
-    )?;
-    fleet
-        .beat_is(&bob, HeartbeatOutcome::Expired, "its TTL has passed")
-        .await?;
-    require_eq(
-        "the versions after a rejected heartbeat",
-        &fleet.versions().await?,
-        &known,
-    )
+    require_eq("the versions after a TTL passed", &fleet.versions().await?, &known)?;
+    fleet.beat_is(&bob, HeartbeatOutcome::Expired, "its TTL has passed").await?;
+    require_eq("the versions after a rejected heartbeat", &fleet.versions().await?, &known)
 }
 
 pub(super) async fn reports_have_a_version_of_their_own(lab: &Members) -> Verdict {
@@ -106,11 +79,7 @@ pub(super) async fn reports_have_a_version_of_their_own(lab: &Members) -> Verdic
         fleet.send(&beat).await?;
         let after = fleet.versions().await?;
         let grew = after.reports > known.reports && after.members == known.members;
-        require(
-            grew,
-            format!("only the report version to increase from {known:?}"),
-            after,
-        )?;
+        require(grew, format!("only the report version to increase from {known:?}"), after)?;
         known = after;
         let mut same = fleet.next_beat(&membership);
         same.report = reported;
@@ -138,10 +107,8 @@ async fn news<P: ?Sized + 'static>(
 
 pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let (membership, other) = (
-        fleet.join("ann", lab.long()).await?,
-        fleet.join("bob", lab.long()).await?,
-    );
+    let (membership, other) =
+        (fleet.join("ann", lab.long()).await?, fleet.join("bob", lab.long()).await?);
     // The member's own report also changes the versions, so send it before comparing anything.
     news(&fleet, &membership, Versions::default(), true).await?;
     let known = fleet.versions().await?;
@@ -149,28 +116,16 @@ pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
         let reported = news(&fleet, &membership, known, wants_reports).await?;
         require_eq("the snapshot for an up-to-date caller", &reported, &None)?;
         let reported = news(&fleet, &membership, Versions::default(), wants_reports).await?;
-        require_eq(
-            "the snapshot for a caller with no known versions",
-            &reported,
-            &Some(known),
-        )?;
+        require_eq("the snapshot for a caller with no known versions", &reported, &Some(known))?;
     }
     let mut beat = fleet.next_beat(&other);
     beat.report = report(7, &[1]);
     fleet.send(&beat).await?;
     let newer = fleet.versions().await?;
     let reported = news(&fleet, &membership, known, false).await?;
-    require_eq(
-        "the snapshot after a new report (without `wants_reports`)",
-        &reported,
-        &None,
-    )?;
+    require_eq("the snapshot after a new report (without `wants_reports`)", &reported, &None)?;
     let reported = news(&fleet, &membership, known, true).await?;
-    require_eq(
-        "the snapshot after a new report (with `wants_reports`)",
-        &reported,
-        &Some(newer),
-    )?;
+    require_eq("the snapshot after a new report (with `wants_reports`)", &reported, &Some(newer))?;
     fleet.leave(&other).await?;
     let newest = fleet.versions().await?;
     for wants_reports in [false, true] {
@@ -186,18 +141,10 @@ pub(super) async fn hints_change_nothing(lab: &Members) -> Verdict {
     let known = fleet.versions().await?;
     for polls in [1, 2, 5] {
         poll_times(fleet.store.changed(&fleet.group, known), polls).await;
-        poll_times(
-            fleet.store.changed(&fleet.group, Versions::default()),
-            polls,
-        )
-        .await;
+        poll_times(fleet.store.changed(&fleet.group, Versions::default()), polls).await;
         poll_times(fleet.store.snapshot(&fleet.group), polls).await;
     }
-    require_eq(
-        "the versions after dropped waits",
-        &fleet.versions().await?,
-        &known,
-    )?;
+    require_eq("the versions after dropped waits", &fleet.versions().await?, &known)?;
     fleet.beat(&membership).await?;
     fleet.leave(&membership).await
 }

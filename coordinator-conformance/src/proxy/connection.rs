@@ -54,20 +54,12 @@ impl Connection {
         network: Arc<Network>,
         close_commands: mpsc::UnboundedReceiver<CloseCommand>,
     ) -> Self {
-        Self {
-            id,
-            network,
-            close_commands,
-        }
+        Self { id, network, close_commands }
     }
 
     /// Forwards data until both directions are closed, either by the peers or by a command.
     pub(super) async fn serve(mut self, client: TcpStream) {
-        let mut sides = Sides {
-            client: Some(client),
-            server: None,
-            is_silent: false,
-        };
+        let mut sides = Sides { client: Some(client), server: None, is_silent: false };
         let reached = self.network.reach_server();
         tokio::pin!(reached);
         let command = tokio::select! {
@@ -157,10 +149,7 @@ impl Sides {
     }
 
     fn reset(&mut self) {
-        for side in [self.client.take(), self.server.take()]
-            .into_iter()
-            .flatten()
-        {
+        for side in [self.client.take(), self.server.take()].into_iter().flatten() {
             // This only fails if the socket is already closed.
             drop(SockRef::from(&side).set_linger(Some(Duration::ZERO)));
         }

@@ -82,12 +82,8 @@ pub(super) async fn pump(
                 // other direction, which may be paused.
                 receiver_gone = receiver_gone || to.write_all(&piece).await.is_err();
                 if !receiver_gone {
-                    channel
-                        .passed
-                        .fetch_add(piece.len() as u64, Ordering::Relaxed);
-                    channel
-                        .writes
-                        .fetch_add(u64::from(!piece.is_empty()), Ordering::Relaxed);
+                    channel.passed.fetch_add(piece.len() as u64, Ordering::Relaxed);
+                    channel.writes.fetch_add(u64::from(!piece.is_empty()), Ordering::Relaxed);
                 }
             }
         }
@@ -130,14 +126,7 @@ async fn next(
 
 impl InFlight {
     fn new(mode: Mode) -> Self {
-        Self {
-            mode,
-            pieces: VecDeque::new(),
-            bytes: 0,
-            end: None,
-            taken: 0,
-            last: Instant::now(),
-        }
+        Self { mode, pieces: VecDeque::new(), bytes: 0, end: None, taken: 0, last: Instant::now() }
     }
 
     fn set(&mut self, mode: Mode) {
@@ -154,8 +143,7 @@ impl InFlight {
             Mode::Throttle(rate) => usize::try_from(rate / PIECES).unwrap_or(CHUNK).max(1),
             _ => CHUNK,
         };
-        most.min(CHUNK)
-            .min(MAX_IN_FLIGHT.saturating_sub(self.bytes))
+        most.min(CHUNK).min(MAX_IN_FLIGHT.saturating_sub(self.bytes))
     }
 
     /// Queues bytes from the sender, according to the mode.
@@ -168,10 +156,9 @@ impl InFlight {
             Mode::Pass | Mode::Hold => (sent, Duration::ZERO),
             Mode::Delay(delay) => (sent, delay),
             Mode::Throttle(rate) => (sent, self.behind(now) + transfer_time(sent.len(), rate)),
-            Mode::CutAfter(limit) => (
-                self.until(sent, limit - cmp::min(before, limit)),
-                Duration::ZERO,
-            ),
+            Mode::CutAfter(limit) => {
+                (self.until(sent, limit - cmp::min(before, limit)), Duration::ZERO)
+            }
         };
         self.last = cmp::max(self.last, now + wait);
         self.bytes += sent.len();
@@ -218,8 +205,7 @@ impl InFlight {
     /// Returns how the sender closed the connection, but only after all queued data has been
     /// delivered.
     fn end_is_due(&self) -> Option<End> {
-        self.end
-            .filter(|_| self.pieces.is_empty() && self.mode.is_open())
+        self.end.filter(|_| self.pieces.is_empty() && self.mode.is_open())
     }
 }
 

@@ -34,12 +34,8 @@ pub(super) fn through(url: &str, address: SocketAddr) -> String {
 /// Returns the byte range of the host and port in the URL.
 fn host_range(url: &str) -> Range<usize> {
     let start = url.find("://").map_or(0, |at| at + 3);
-    let end = url[start..]
-        .find(['/', '?'])
-        .map_or(url.len(), |at| start + at);
-    let start = url[start..end]
-        .rfind('@')
-        .map_or(start, |at| start + at + 1);
+    let end = url[start..].find(['/', '?']).map_or(url.len(), |at| start + at);
+    let start = url[start..end].rfind('@').map_or(start, |at| start + at + 1);
     start..end
 }
 

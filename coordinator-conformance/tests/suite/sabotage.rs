@@ -46,10 +46,7 @@ fn every_check_rejects_a_sabotaged_backend() {
         .collect();
     assert!(idle.is_empty(), "no sabotaged backend fails {idle:#?}");
     let needless: Vec<_> = excused.intersection(&rejecting).collect();
-    assert!(
-        needless.is_empty(),
-        "these checks no longer need an exemption: {needless:?}"
-    );
+    assert!(needless.is_empty(), "these checks no longer need an exemption: {needless:?}");
 }
 
 fn names<P: ?Sized>(checks: &[suite::Check<P>]) -> Vec<String> {

@@ -39,38 +39,27 @@ struct Namespace {
 impl Stores {
     #[allow(dead_code, reason = "only used by the sabotage tests")]
     pub(crate) fn defective(defects: Defects) -> Self {
-        Self {
-            defects,
-            ..Self::default()
-        }
+        Self { defects, ..Self::default() }
     }
 
     pub(crate) fn durable() -> Self {
-        Self {
-            is_durable: true,
-            ..Self::default()
-        }
+        Self { is_durable: true, ..Self::default() }
     }
 
     fn with<T>(&self, namespace: &str, act: impl FnOnce(&mut Namespace) -> T) -> T {
         let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        let namespace = if self.defects.one_namespace {
-            namespace.trim_end_matches("_b")
-        } else {
-            namespace
-        };
-        let place = places
-            .entry(namespace.to_owned())
-            .or_insert_with(|| Namespace {
-                store: MemoryStore::builder()
-                    .name(format!("memory/{namespace}"))
-                    .payload_limit(PAYLOAD_LIMIT)
-                    .trust_empty_store(self.defects.trusts_empty)
-                    .build(),
-                connections: 0,
-                mark: None,
-                losses: 0,
-            });
+        let namespace =
+            if self.defects.one_namespace { namespace.trim_end_matches("_b") } else { namespace };
+        let place = places.entry(namespace.to_owned()).or_insert_with(|| Namespace {
+            store: MemoryStore::builder()
+                .name(format!("memory/{namespace}"))
+                .payload_limit(PAYLOAD_LIMIT)
+                .trust_empty_store(self.defects.trusts_empty)
+                .build(),
+            connections: 0,
+            mark: None,
+            losses: 0,
+        });
         act(place)
     }
 

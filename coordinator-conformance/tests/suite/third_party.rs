@@ -33,9 +33,7 @@ impl AcmeLocks {
             .entry(namespace.to_owned())
             .or_insert_with(|| MemoryStore::builder().name(namespace).build());
         let locks = store.connect("acme").locks;
-        locks
-            .map(Self)
-            .ok_or_else(|| io::ErrorKind::Unsupported.into())
+        locks.map(Self).ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 }
 
@@ -78,11 +76,7 @@ fn fixture(plain: Fixture<dyn LockBackend>) -> Fixture<dyn LockBackend> {
 
 coordinator_conformance::lock_backend!(
     acme,
-    fixture(Fixture::from(async |namespace: &str| AcmeLocks::dial(
-        namespace
-    )
-    .await
-    .unwrap()))
+    fixture(Fixture::from(async |namespace: &str| AcmeLocks::dial(namespace).await.unwrap()))
 );
 
 #[test]
@@ -106,10 +100,7 @@ fn a_skip_fails_until_its_own_reason_is_listed() {
 /// A check is skipped only if the backend or fixture cannot support it, and always with a reason.
 #[test]
 fn a_missing_capability_is_reported_as_skipped() {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let report = runtime.block_on(coordinator_conformance::lock::check_all(fixture(
         Fixture::from(async |namespace: &str| AcmeLocks::dial(namespace).await.unwrap()),
     )));
@@ -140,12 +131,6 @@ fn a_missing_capability_is_reported_as_skipped() {
             "lock::a_cut_client_is_not_answered",
         ]
     );
-    assert!(
-        skipped.iter().all(|(_, reason)| !reason.is_empty()),
-        "{skipped:?}"
-    );
-    assert_eq!(
-        report.passed().count() + skipped.len(),
-        report.outcomes.len()
-    );
+    assert!(skipped.iter().all(|(_, reason)| !reason.is_empty()), "{skipped:?}");
+    assert_eq!(report.passed().count() + skipped.len(), report.outcomes.len());
 }

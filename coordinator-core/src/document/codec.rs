@@ -307,9 +307,8 @@ fn read_members(input: &mut Reader<'_>) -> Result<Vec<MemberLife>, WireError> {
     for _ in 0..count {
         let length = input.count("member name length", MAX_NAME_BYTES)?;
         let name = input.take("member name", length)?;
-        let name = std::str::from_utf8(name).map_err(|_| WireError::Malformed {
-            field: "member name",
-        })?;
+        let name =
+            std::str::from_utf8(name).map_err(|_| WireError::Malformed { field: "member name" })?;
         let incarnation = input.number("incarnation", NUMBER_LIMIT - 1)?;
         members.push((MemberId::from(name), Incarnation::new(incarnation)));
     }
@@ -333,10 +332,9 @@ fn read_slots(input: &mut Reader<'_>, shards: usize) -> Result<Vec<Slot>, WireEr
     for (holder, state) in holders.into_iter().zip(states) {
         slots.push(match (state, holder) {
             (0, reserved) => Slot::Free { reserved },
-            (1, Some(member)) => Slot::Owned {
-                member,
-                token: epoch(tokens.next()).ok_or_else(|| bad.clone())?,
-            },
+            (1, Some(member)) => {
+                Slot::Owned { member, token: epoch(tokens.next()).ok_or_else(|| bad.clone())? }
+            }
             (_, Some(member)) => Slot::Revoking {
                 member,
                 token: epoch(tokens.next()).ok_or_else(|| bad.clone())?,
@@ -374,10 +372,7 @@ fn read_indexes(
     let bytes = input.take(field, count * 2)?;
     let (pairs, _) = bytes.as_chunks::<2>();
     let index = |pair: &[u8; 2]| MemberIndex::from_le_bytes(*pair);
-    Ok(pairs
-        .iter()
-        .map(|pair| Some(index(pair)).filter(|index| *index != NO_MEMBER))
-        .collect())
+    Ok(pairs.iter().map(|pair| Some(index(pair)).filter(|index| *index != NO_MEMBER)).collect())
 }
 
 /// Reads exactly `count` run-length encoded values, none greater than `max`.

@@ -26,23 +26,18 @@ impl Document {
 
     /// Returns the name of the item in `slot`.
     pub fn item(&self, slot: ShardId) -> Option<&str> {
-        self.items
-            .as_ref()?
-            .get(usize::from(slot.get()))?
-            .as_deref()
+        self.items.as_ref()?.get(usize::from(slot.get()))?.as_deref()
     }
 
     /// Returns an item's slot. This scans the whole set, so use [`Self::items`] for bulk lookups.
     pub fn slot_of(&self, name: &str) -> Option<ShardId> {
-        self.items()?
-            .find_map(|(slot, item)| (item == name).then_some(slot))
+        self.items()?.find_map(|(slot, item)| (item == name).then_some(slot))
     }
 
     /// Replaces the table, adding free slots or dropping trailing ones to match.
     pub(crate) fn with_items(mut self, table: impl Into<ItemTable>) -> Self {
         let table = table.into();
-        self.slots
-            .resize(table.len(), Slot::Free { reserved: None });
+        self.slots.resize(table.len(), Slot::Free { reserved: None });
         // Saturating is safe, because `check` rejects a count that doesn't match the slots.
         let shards = u16::try_from(table.len()).unwrap_or(u16::MAX);
         self.layout = Layout::Fixed { shards };
@@ -62,9 +57,6 @@ impl Document {
                 None => require(slot.owner().is_none(), "a vacant slot has an owner")?,
             }
         }
-        require(
-            all_distinct(table.iter().flatten()),
-            "an item is listed twice",
-        )
+        require(all_distinct(table.iter().flatten()), "an item is listed twice")
     }
 }

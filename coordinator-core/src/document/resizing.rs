@@ -38,11 +38,7 @@ mod tests {
         let (fixed, routing) = (Layout::Fixed { shards: 4 }, Routing::default());
         let current = Document::new(FencingToken::new(1), fixed, routing);
         for layout in [fixed, Layout::Dense] {
-            assert!(
-                resize_placeholder(&current, 4)
-                    .agrees(layout, routing)
-                    .is_err()
-            );
+            assert!(resize_placeholder(&current, 4).agrees(layout, routing).is_err());
         }
     }
 }

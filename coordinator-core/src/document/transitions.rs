@@ -46,11 +46,7 @@ impl Document {
     /// Returns the first illegal transition.
     #[doc(hidden)]
     pub fn follows(&self, previous: &Self, evidence: &Evidence<'_>) -> Result<(), IllegalStep> {
-        let step = Transition {
-            evidence,
-            previous,
-            next: self,
-        };
+        let step = Transition { evidence, previous, next: self };
         if self.layout == Layout::Dense && self.is_new_split(previous) {
             return step.check_new_split();
         }
@@ -66,11 +62,7 @@ impl Document {
                 (None, _) | (_, None) => false,
             };
             if !legal {
-                return Err(IllegalStep {
-                    shard,
-                    from: from.copied(),
-                    to: to.copied(),
-                });
+                return Err(IllegalStep { shard, from: from.copied(), to: to.copied() });
             }
         }
         Ok(())
@@ -110,23 +102,16 @@ impl Transition<'_> {
                 (token == now && (before == after || is_back()))
                     || (self.is_fresh(*now) && gone() && self.is_live(after))
             }
-            (
-                Slot::Owned { token, .. },
-                Slot::Revoking {
-                    token: now, since, ..
-                },
-            ) => before == after && token == now && self.is_fresh(*since) && self.is_live(before),
+            (Slot::Owned { token, .. }, Slot::Revoking { token: now, since, .. }) => {
+                before == after && token == now && self.is_fresh(*since) && self.is_live(before)
+            }
             (Slot::Owned { .. } | Slot::Revoking { .. }, Slot::Free { .. }) => gone(),
             (Slot::Revoking { .. }, Slot::Owned { token, .. }) => {
                 self.is_fresh(*token) && gone() && self.is_live(after)
             }
             (
                 Slot::Revoking { token, since, .. },
-                Slot::Revoking {
-                    token: now,
-                    since: still,
-                    ..
-                },
+                Slot::Revoking { token: now, since: still, .. },
             ) => before == after && token == now && since == still,
         }
     }
@@ -170,9 +155,8 @@ impl Transition<'_> {
         let Slot::Revoking { since, .. } = from else {
             return false;
         };
-        let report = self
-            .record(owner)
-            .and_then(|member| member.report.get(self.evidence.keyspace));
+        let report =
+            self.record(owner).and_then(|member| member.report.get(self.evidence.keyspace));
         report.is_some_and(|report| report.seen >= *since && !report.draining.contains(&shard))
     }
 
@@ -187,8 +171,6 @@ impl Transition<'_> {
     }
 
     fn record(&self, member_key: &MemberLife) -> Option<&Member> {
-        self.evidence
-            .snapshot
-            .get(member_key.id(), member_key.incarnation())
+        self.evidence.snapshot.get(member_key.id(), member_key.incarnation())
     }
 }

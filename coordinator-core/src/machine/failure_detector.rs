@@ -260,12 +260,7 @@ impl FailureDetector {
             fixed: config.fixed,
             beat: self.beats,
             profile: self.profile.clone(),
-            ..Member::new(
-                config.id.clone(),
-                Incarnation::new(1),
-                config.instance,
-                config.ttl,
-            )
+            ..Member::new(config.id.clone(), Incarnation::new(1), config.instance, config.ttl)
         };
         let mut members: Vec<_> = self.peers.members(now).collect();
         let at = members.partition_point(|other| other.id < me.id);
@@ -276,11 +271,7 @@ impl FailureDetector {
     /// Returns a peer's status, or `None` if it is unknown or was removed.
     pub fn peer_status(&self, id: &MemberId) -> Option<PeerStatus> {
         let suspected = self.peers.is_suspected(id)?;
-        Some(if suspected {
-            PeerStatus::Suspect
-        } else {
-            PeerStatus::Live
-        })
+        Some(if suspected { PeerStatus::Suspect } else { PeerStatus::Live })
     }
 
     /// The old name of [`Self::peer_status`].
@@ -392,9 +383,9 @@ impl FailureDetector {
         };
         match change {
             PeerChange::Nothing | PeerChange::Changed => {}
-            PeerChange::Duplicate => self
-                .actions
-                .push(FailureDetectorAction::Duplicate { id, instance }),
+            PeerChange::Duplicate => {
+                self.actions.push(FailureDetectorAction::Duplicate { id, instance })
+            }
             PeerChange::Full => self.actions.push(FailureDetectorAction::Crowded { id }),
         }
         change
@@ -465,8 +456,7 @@ impl FailureDetector {
             fixed: self.config.fixed,
             profile: self.profile.clone(),
         });
-        self.actions
-            .push(FailureDetectorAction::Publish(self.message(now, word)));
+        self.actions.push(FailureDetectorAction::Publish(self.message(now, word)));
         self.sent_at = Some(now);
         self.probe_at = None;
         let beat_interval = self.beat_interval();

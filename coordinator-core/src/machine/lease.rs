@@ -102,10 +102,7 @@ enum Phase {
     /// The trust window is open, so the work may run.
     Leading(Leading),
     /// The term has ended, but its work may still be running.
-    Ended {
-        token: FencingToken,
-        next: Option<MemberId>,
-    },
+    Ended { token: FencingToken, next: Option<MemberId> },
     /// The lease is being released.
     Releasing(Releasing),
     /// The final state.
@@ -241,17 +238,10 @@ impl LeaseMachine {
     /// Returns when the driver must next deliver [`Event::Tick`].
     pub fn deadline(&self) -> Option<Moment> {
         match &self.phase {
-            Phase::Confirming {
-                renewal: RenewalState::At(at),
-                ..
-            } => Some(*at),
+            Phase::Confirming { renewal: RenewalState::At(at), .. } => Some(*at),
             Phase::Leading(term) => Some(term.deadline(self.config.trust)),
             Phase::Waiting { retry_at }
-            | Phase::Releasing(Releasing {
-                in_flight: None,
-                retry_at,
-                ..
-            }) => Some(*retry_at),
+            | Phase::Releasing(Releasing { in_flight: None, retry_at, .. }) => Some(*retry_at),
             // No tick is needed: requests have their own deadlines, and the driver reports when the
             // work stops.
             Phase::Acquiring { .. }
@@ -271,9 +261,9 @@ impl LeaseMachine {
             return Ok(());
         };
         match (self.unresolved.oldest_sent_at(), term.renewal) {
-            (Some(sent_at), _) => Err(format!(
-                "leading, but the acquire sent at {sent_at:?} is still unresolved"
-            )),
+            (Some(sent_at), _) => {
+                Err(format!("leading, but the acquire sent at {sent_at:?} is still unresolved"))
+            }
             (None, RenewalState::InFlight { sent_at, .. })
                 if self.config.trust.until(sent_at) < term.until =>
             {
@@ -289,20 +279,13 @@ impl LeaseMachine {
     fn tick(&mut self, now: Moment) {
         match &self.phase {
             Phase::Waiting { retry_at } if now >= *retry_at => self.send_acquire(now),
-            Phase::Confirming {
-                token,
-                renewal: RenewalState::At(at),
-                ..
-            } if now >= *at => {
+            Phase::Confirming { token, renewal: RenewalState::At(at), .. } if now >= *at => {
                 self.confirm(now, *token);
             }
             Phase::Leading(_) => self.tick_term(now),
-            Phase::Releasing(Releasing {
-                in_flight: None,
-                retry_at,
-                give_up_at,
-                ..
-            }) if now >= *retry_at => {
+            Phase::Releasing(Releasing { in_flight: None, retry_at, give_up_at, .. })
+                if now >= *retry_at =>
+            {
                 let by = *give_up_at;
                 if now >= by {
                     self.finish(Outcome::Unconfirmed { by });
@@ -361,13 +344,7 @@ impl LeaseMachine {
         // Give up after one TTL because the lease will have expired by then.
         let give_up_at = now + LeaseTiming::with_drift(self.config.trust.ttl());
         self.retry_backoff.reset();
-        let releasing = Releasing {
-            token,
-            next,
-            in_flight: None,
-            retry_at: now,
-            give_up_at,
-        };
+        let releasing = Releasing { token, next, in_flight: None, retry_at: now, give_up_at };
         self.phase = Phase::Releasing(releasing);
         self.send_release(now);
     }

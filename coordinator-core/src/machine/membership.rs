@@ -192,9 +192,7 @@ impl Membership {
                     joined.exclusive_time = Duration::ZERO;
                 }
                 // Drop heartbeats that are too old to extend the trust window.
-                joined
-                    .in_flight
-                    .retain(|_, sent_at| now < timing.until(*sent_at));
+                joined.in_flight.retain(|_, sent_at| now < timing.until(*sent_at));
                 joined.in_flight.insert(request, now);
                 joined.changed_at = None;
                 joined.sent_at = now;
@@ -207,10 +205,8 @@ impl Membership {
             }
             Phase::Leaving(leaving) => {
                 leaving.request = Some(request);
-                self.actions.push(MembershipAction::Leave {
-                    request,
-                    incarnation: leaving.incarnation,
-                });
+                self.actions
+                    .push(MembershipAction::Leave { request, incarnation: leaving.incarnation });
             }
             Phase::Left => {}
         }
@@ -220,23 +216,15 @@ impl Membership {
         let Phase::Joining(joining) = &mut self.phase else {
             return; // A duplicate request already returned this incarnation.
         };
-        let Some((_, sent_at)) = joining
-            .in_flight
-            .take_if(|(in_flight, _)| *in_flight == request)
+        let Some((_, sent_at)) = joining.in_flight.take_if(|(in_flight, _)| *in_flight == request)
         else {
             return; // This request was superseded by a newer one.
         };
         match answer {
-            JoinAnswer::Member {
-                incarnation,
-                memory,
-                expires_in,
-            } => {
+            JoinAnswer::Member { incarnation, memory, expires_in } => {
                 // An earlier request whose response was lost may have created the incarnation.
                 let until = sent_at
-                    + expires_in
-                        .min(self.timing.ttl())
-                        .saturating_sub(self.timing.margin());
+                    + expires_in.min(self.timing.ttl()).saturating_sub(self.timing.margin());
                 if self.last.is_some_and(|last| incarnation <= last) || now >= until {
                     // We have already abandoned this incarnation, or its trust window expired
                     // before the response arrived.
@@ -245,11 +233,7 @@ impl Membership {
                     self.enter(sent_at, now, incarnation, memory, until);
                 }
             }
-            JoinAnswer::Taken {
-                incarnation,
-                beat,
-                expires_in,
-            } => {
+            JoinAnswer::Taken { incarnation, beat, expires_in } => {
                 let waited = joining.incumbent.take_if(|(seen, _)| *seen == incarnation);
                 // Don't report our own evicted incarnation as a duplicate.
                 if self.last != Some(incarnation) && waited.is_some_and(|(_, seen)| beat > seen) {
@@ -291,11 +275,7 @@ impl Membership {
             exclusive_time: self.timing.exclusive_time(now.since(sent_at)),
             unverified: None,
         });
-        self.actions.push(MembershipAction::Entered {
-            incarnation,
-            until,
-            memory: identity,
-        });
+        self.actions.push(MembershipAction::Entered { incarnation, until, memory: identity });
     }
 
     /// Returns when to send the next heartbeat. Changes are normally sent almost immediately, but
@@ -389,25 +369,16 @@ impl Membership {
         self.requests += 1;
         let request = self.requests;
         joining.resigning = Some(request);
-        self.actions.push(MembershipAction::Leave {
-            request,
-            incarnation,
-        });
+        self.actions.push(MembershipAction::Leave { request, incarnation });
     }
 
     fn leave(&mut self, now: Moment) {
         match &self.phase {
             Phase::Joined(joined) => {
                 let incarnation = joined.incarnation;
-                self.actions.push(MembershipAction::Ended {
-                    cause: LostCause::Released,
-                });
+                self.actions.push(MembershipAction::Ended { cause: LostCause::Released });
                 self.failures = 0;
-                self.phase = Phase::Leaving(Leaving {
-                    incarnation,
-                    request: None,
-                    send_at: now,
-                });
+                self.phase = Phase::Leaving(Leaving { incarnation, request: None, send_at: now });
             }
             Phase::Joining(_) => {
                 self.phase = Phase::Left;
@@ -418,12 +389,7 @@ impl Membership {
     }
 
     fn leave_completed(&mut self, now: Moment, request: u64, confirmed: bool) {
-        let wait = backoff(
-            self.timing,
-            self.failures,
-            ErrorKind::Unavailable,
-            &mut self.random,
-        );
+        let wait = backoff(self.timing, self.failures, ErrorKind::Unavailable, &mut self.random);
         match &mut self.phase {
             Phase::Leaving(leaving) if leaving.request == Some(request) => {
                 leaving.request = None;
@@ -468,10 +434,7 @@ impl JoinedState {
 
 impl JoiningState {
     fn scheduled_at(send_at: Moment) -> Self {
-        Self {
-            send_at,
-            ..Self::default()
-        }
+        Self { send_at, ..Self::default() }
     }
 }
 
@@ -509,9 +472,7 @@ fn renew(
 
 fn extend(joined: &mut JoinedState, until: Moment, out: &mut Vec<MembershipAction>) {
     joined.until = joined.until.max(until);
-    out.push(MembershipAction::Trusted {
-        until: joined.until,
-    });
+    out.push(MembershipAction::Trusted { until: joined.until });
 }
 
 #[cfg(test)]

@@ -136,11 +136,7 @@ fn assert_survives(timing: LeaseTiming, outage: Duration) {
         for mut holder in holders(timing, step.into()) {
             run(&mut *holder, timing, |now| {
                 let is_away = (begins..begins + outage).contains(&now);
-                if is_away {
-                    failure
-                } else {
-                    (Duration::ZERO, Ok(()))
-                }
+                if is_away { failure } else { (Duration::ZERO, Ok(())) }
             });
         }
     }

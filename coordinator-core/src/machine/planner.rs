@@ -451,13 +451,8 @@ impl Planner {
     }
 
     fn beat(&mut self, now: Moment, term: Option<&mut PlannerTerm>, identity: MemoryId) {
-        let outage = self
-            .last_heartbeat_at
-            .is_some_and(|last| now.since(last) >= self.config.ttl);
-        let data_lost = self
-            .identity
-            .as_ref()
-            .is_some_and(|known| *known != identity);
+        let outage = self.last_heartbeat_at.is_some_and(|last| now.since(last) >= self.config.ttl);
+        let data_lost = self.identity.as_ref().is_some_and(|known| *known != identity);
         if outage || data_lost {
             // Other members were probably affected too, so give them time to recover (G4).
             self.recovery_ends_at = now + LeaseTiming::with_drift(self.config.ttl);
@@ -476,9 +471,8 @@ impl Planner {
     /// Returns the end of the recovery period, during which the planner doesn't treat any
     /// membership as ended. The period is extended for as long as the outage lasts.
     fn recovery_until(&self, now: Moment) -> Option<Moment> {
-        let in_outage = self
-            .last_heartbeat_at
-            .is_none_or(|last| now.since(last) >= self.config.ttl);
+        let in_outage =
+            self.last_heartbeat_at.is_none_or(|last| now.since(last) >= self.config.ttl);
         if in_outage {
             return Some(now + LeaseTiming::with_drift(self.config.ttl));
         }

@@ -26,10 +26,7 @@ pub struct ShardRunnerConfig {
 impl ShardRunnerConfig {
     /// Creates a configuration with `overlap` disabled.
     pub const fn new(drain_timeout: Duration) -> Self {
-        Self {
-            drain_timeout,
-            overlap: false,
-        }
+        Self { drain_timeout, overlap: false }
     }
 }
 
@@ -258,9 +255,7 @@ impl ShardRunner {
         restart_at: Moment,
     ) -> Vec<ShardRunnerAction> {
         self.expire(now);
-        let running = runs
-            .iter()
-            .filter(|run| self.runs.get(run) == Some(&RunState::Running));
+        let running = runs.iter().filter(|run| self.runs.get(run) == Some(&RunState::Running));
         self.stalled.extend(running.map(|run| (*run, restart_at)));
         self.cancel_where(LostCause::Stalled, |shard, token, run| {
             run == RunState::Running && runs.contains(&(shard, token))
@@ -283,11 +278,7 @@ impl ShardRunner {
 
     /// Returns the item in `slot`, according to the document that the current grants came from.
     pub fn item(&self, slot: ShardId) -> Option<Arc<str>> {
-        self.assigned
-            .items
-            .as_ref()?
-            .get(usize::from(slot.get()))?
-            .clone()
+        self.assigned.items.as_ref()?.get(usize::from(slot.get()))?.clone()
     }
 
     /// Returns the report to include in heartbeats.
@@ -307,15 +298,9 @@ impl ShardRunner {
 
     /// Checks the invariants. Tests call this after every step.
     pub fn check(&self, now: Moment) -> Result<(), &'static str> {
-        let active = || {
-            self.runs
-                .iter()
-                .filter(|(_, run)| **run != RunState::Canceled)
-        };
+        let active = || self.runs.iter().filter(|(_, run)| **run != RunState::Canceled);
         if active().next().is_some()
-            && self
-                .membership
-                .is_none_or(|membership| now >= membership.until)
+            && self.membership.is_none_or(|membership| now >= membership.until)
         {
             return Err("a shard is running outside the trust window");
         }
@@ -340,10 +325,7 @@ impl ShardRunner {
 
     /// Every step checks for expiry first, so that a late event can't revive the membership (T2).
     fn expire(&mut self, now: Moment) {
-        if self
-            .membership
-            .is_some_and(|membership| now >= membership.until)
-        {
+        if self.membership.is_some_and(|membership| now >= membership.until) {
             self.lose(LostCause::Expired);
         }
     }
@@ -412,8 +394,7 @@ impl ShardRunner {
         });
         let deadline = now + self.config.drain_timeout;
         self.drain_where(deadline, |shard, token| !assigned.grants(shard, token));
-        self.stalled
-            .retain(|&(shard, token), _| assigned.grants(shard, token));
+        self.stalled.retain(|&(shard, token), _| assigned.grants(shard, token));
         self.assigned = assigned;
         self.start_granted(now);
         self.seen = document.epoch;
@@ -482,20 +463,14 @@ impl ShardRunner {
     /// Starts a shard if it is granted, the keyspace is being served, the trust window is open, and
     /// no conflicting work is still running.
     fn start(&mut self, now: Moment, shard: ShardId) {
-        let trusted = self
-            .membership
-            .is_some_and(|membership| now < membership.until);
+        let trusted = self.membership.is_some_and(|membership| now < membership.until);
         let Some(&token) = self.assigned.granted.get(&shard) else {
             return;
         };
         if trusted && self.serving && !self.is_blocked(shard, token) {
             self.runs.insert((shard, token), RunState::Running);
             let count = self.assigned.count;
-            self.actions.push(ShardRunnerAction::Start {
-                shard,
-                token,
-                count,
-            });
+            self.actions.push(ShardRunnerAction::Start { shard, token, count });
         }
     }
 
@@ -522,11 +497,7 @@ impl ShardRunner {
         for (&(shard, token), run) in &mut self.runs {
             if *run == RunState::Running && which(shard, token) {
                 *run = RunState::Draining { deadline };
-                self.actions.push(ShardRunnerAction::Drain {
-                    shard,
-                    token,
-                    deadline,
-                });
+                self.actions.push(ShardRunnerAction::Drain { shard, token, deadline });
             }
         }
     }
@@ -560,11 +531,7 @@ impl ShardRunner {
         for (&(shard, token), run) in &mut self.runs {
             if *run != RunState::Canceled && which(shard, token, *run) {
                 *run = RunState::Canceled;
-                self.actions.push(ShardRunnerAction::Cancel {
-                    shard,
-                    token,
-                    cause,
-                });
+                self.actions.push(ShardRunnerAction::Cancel { shard, token, cause });
             }
         }
     }

@@ -37,10 +37,7 @@ use crate::names::MemberId;
 use crate::renamed::renamed;
 use crate::time::Moment;
 
-renamed!(
-    self::protocol::VoterStatus as Standing,
-    "renamed to `VoterStatus`"
-);
+renamed!(self::protocol::VoterStatus as Standing, "renamed to `VoterStatus`");
 #[deprecated(note = "renamed to `ClockReading`")]
 #[doc(hidden)]
 pub type Reading = ClockReading;
@@ -68,10 +65,7 @@ struct ClockOffset {
 
 impl ClockOffset {
     const fn at(at: ClockReading) -> Self {
-        Self {
-            now: at.now,
-            steady: at.steady,
-        }
+        Self { now: at.now, steady: at.steady }
     }
 
     /// Converts a timestamp from the steady clock to the main clock, assuming that the main clock
@@ -198,18 +192,12 @@ impl<R: Rng> Vote<R> {
             Role::Campaigning(ballot) => Some(ballot.requested_at + self.config.trust.window()),
             Role::Leading(state) => Some(state.deadline(&self.config.trust)),
         };
-        let campaign = (self.wants_to_lead && self.is_voter() && !self.is_leading()).then(|| {
-            (self.clock_offset)
-                .now(self.promised_until())
-                .max(self.campaign_at)
-        });
+        let campaign = (self.wants_to_lead && self.is_voter() && !self.is_leading())
+            .then(|| (self.clock_offset).now(self.promised_until()).max(self.campaign_at));
         let confirming = self.confirming.values().map(|waiting| waiting.until).min();
         let repeat = self.repeat_at();
         let leader = self.leader.as_ref().map(|leader| leader.until);
-        [role, campaign, confirming, repeat, leader]
-            .into_iter()
-            .flatten()
-            .min()
+        [role, campaign, confirming, repeat, leader].into_iter().flatten().min()
     }
 
     /// Returns the current leader, as far as this member knows.
@@ -274,9 +262,9 @@ impl<R: Rng> Vote<R> {
         // The leader is bound by its own ack, just like any other voter.
         match (state.trusted_until, self.promise) {
             (Some(_), Some(promise)) if promise.to == own => Ok(()),
-            (Some(until), promise) => Err(format!(
-                "trusted until {until:?}, but promised to follow {promise:?}"
-            )),
+            (Some(until), promise) => {
+                Err(format!("trusted until {until:?}, but promised to follow {promise:?}"))
+            }
             (None, _) => Ok(()),
         }
     }
@@ -308,30 +296,21 @@ impl<R: Rng> Vote<R> {
         let leader_id = LeaderId { instance, term };
         match message.body {
             Body::PreVote { .. } => self.pre_vote(at, from, leader_id),
-            Body::PreVoteReply {
-                granted, highest, ..
-            } => {
+            Body::PreVoteReply { granted, highest, .. } => {
                 self.highest = self.highest.max(highest);
                 if granted {
                     self.pre_vote_granted(at, from, term);
                 }
             }
             Body::VoteRequest { release, .. } => self.vote(at, from, leader_id, release),
-            Body::VoteReply {
-                granted, highest, ..
-            } => {
+            Body::VoteReply { granted, highest, .. } => {
                 self.highest = self.highest.max(highest);
                 if granted {
                     self.vote_granted(at, from, term);
                 }
             }
             Body::Heartbeat { seq, leads, .. } => self.heartbeat(at, from, leader_id, seq, leads),
-            Body::HeartbeatReply {
-                seq,
-                acked,
-                highest,
-                ..
-            } => {
+            Body::HeartbeatReply { seq, acked, highest, .. } => {
                 self.highest = self.highest.max(highest);
                 if acked {
                     self.acked(at, from, term, seq);

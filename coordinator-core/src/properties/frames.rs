@@ -14,25 +14,16 @@ use crate::trust::LeaseTiming;
 use crate::{Frame, Instance, MAX_FRAME_OVERHEAD, Profile, Topic};
 
 /// The checks for bus messages.
-pub const FRAMES: [Check; 4] = [
-    ("frame", frame),
-    ("packet", packet),
-    ("heartbeat", heartbeat),
-    ("vote", vote),
-];
+pub const FRAMES: [Check; 4] =
+    [("frame", frame), ("packet", packet), ("heartbeat", heartbeat), ("vote", vote)];
 
 /// Returns a valid input for each of [`FRAMES`].
 pub fn frame_seeds() -> Vec<Vec<u8>> {
     let instance = Instance::from_random(1);
     let frame = Frame::new(Topic::new("g/t"), "a".into(), instance, "hello".into());
-    let reference = Reference {
-        key: "key".into(),
-        bytes: 1 << 20,
-    };
-    let packet = pack(&[
-        Packed::Whole(frame.clone()),
-        Packed::Away(frame.clone().sequence(9), reference),
-    ]);
+    let reference = Reference { key: "key".into(), bytes: 1 << 20 };
+    let packet =
+        pack(&[Packed::Whole(frame.clone()), Packed::Away(frame.clone().sequence(9), reference)]);
     let mut profile = Profile::new();
     profile.zone = Some("zone".into());
     profile.metadata.insert("key".into(), "value".into());
@@ -53,15 +44,10 @@ pub fn frame_seeds() -> Vec<Vec<u8>> {
     let vote = Message {
         from: "a".into(),
         instance,
-        body: Body::Resigned {
-            term: 3,
-            next: Some("b".into()),
-        },
+        body: Body::Resigned { term: 3, next: Some("b".into()) },
     };
     let vote = election().seal(&vote, None);
-    [frame.to_bytes(), packet, heartbeat.to_bytes(), vote]
-        .map(Vec::from)
-        .into()
+    [frame.to_bytes(), packet, heartbeat.to_bytes(), vote].map(Vec::from).into()
 }
 
 fn frame(input: &[u8]) -> Option<()> {

@@ -98,10 +98,7 @@ fn assignment(input: &[u8]) -> Option<()> {
 fn checkpoint(input: &[u8]) -> Option<()> {
     let mut record: CheckpointRecord = decode(input)?;
     let old = record.stored()?;
-    let new = StoredCheckpoint {
-        fence: FencingToken::new(old.fence.get() + 1),
-        position: None,
-    };
+    let new = StoredCheckpoint { fence: FencingToken::new(old.fence.get() + 1), position: None };
     assert!(record.replace(&new) && !record.replace(&old));
     Some(())
 }
@@ -110,9 +107,7 @@ fn decode<R: Codec + PartialEq + Debug>(input: &[u8]) -> Option<R> {
     let record = R::from_bytes(input).ok()?;
     let again = R::from_bytes(&record.to_bytes()).unwrap();
     // Only unknown fields can hold floats, and serde_json may change their last digit.
-    let json = serde_json::Deserializer::from_slice(input)
-        .into_iter()
-        .next();
+    let json = serde_json::Deserializer::from_slice(input).into_iter().next();
     if !has_float(&json.unwrap().unwrap()) {
         assert_eq!(again, record);
     }

@@ -226,28 +226,18 @@ mod tests {
         let mut bytes = vec![1, 0];
         bytes.extend([7; 16]);
         bytes.extend(b"\x01\x02\x00\x01t\x01a\x02\x02hi\x02\x00\x01\x09\x00\x02\x01x");
-        let frames = [
-            frame("t", 2, b"hi"),
-            frame("t", 3, b""),
-            frame("t", 9, b"x"),
-        ];
+        let frames = [frame("t", 2, b"hi"), frame("t", 3, b""), frame("t", 9, b"x")];
         assert_eq!(packed(&frames), bytes);
     }
 
     #[test]
     fn a_reference_consumes_a_sequence_number() {
         let mut packer = Packer::default();
-        let to = Reference {
-            key: Bytes::from_static(b"k"),
-            bytes: 70_000,
-        };
+        let to = Reference { key: Bytes::from_static(b"k"), bytes: 70_000 };
         packer.reference(&frame("t", 1, b""), &to);
         packer.whole(&frame("t", 2, b"x"));
         let seen = unpacked(packer.finish()).unwrap();
-        let wanted = [
-            Packed::Away(frame("t", 1, b""), to),
-            Packed::Whole(frame("t", 2, b"x")),
-        ];
+        let wanted = [Packed::Away(frame("t", 1, b""), to), Packed::Whole(frame("t", 2, b"x"))];
         assert_eq!(seen, wanted);
     }
 

@@ -75,10 +75,7 @@ impl PendingStream {
             self.bytes += waiting.cost();
         }
         let mut free = Vec::new();
-        while let Some(first) = self
-            .waiting
-            .pop_front_if(|first| first.pending_id.is_none())
-        {
+        while let Some(first) = self.waiting.pop_front_if(|first| first.pending_id.is_none()) {
             self.bytes -= first.cost();
             free.push(first.frame);
         }

@@ -46,13 +46,8 @@ mod tests {
 
     fn frame(topic: &'static str, instance: u128, sequence: u64) -> Frame {
         let instance = Instance::from_random(instance);
-        Frame::new(
-            Topic::new(topic),
-            MemberId::from("a"),
-            instance,
-            Bytes::new(),
-        )
-        .sequence(sequence)
+        Frame::new(Topic::new(topic), MemberId::from("a"), instance, Bytes::new())
+            .sequence(sequence)
     }
 
     #[test]

@@ -24,9 +24,7 @@ pub struct FrameBatch {
 impl FrameBatch {
     /// Creates a batch.
     pub fn new(frames: Vec<Frame>) -> Self {
-        Self {
-            frames: frames.into(),
-        }
+        Self { frames: frames.into() }
     }
 }
 
@@ -130,10 +128,7 @@ impl SubscriberBuffer {
             self.ready.pop_front();
         }
         self.bytes -= cost(&frame);
-        Some(FeedEvent::Frame {
-            frame,
-            cursor: None,
-        })
+        Some(FeedEvent::Frame { frame, cursor: None })
     }
 }
 
@@ -162,9 +157,7 @@ mod tests {
 
     fn frames(queue: &mut SubscriberBuffer) -> usize {
         let is_frame = |event: &FeedEvent| matches!(event, FeedEvent::Frame { .. });
-        std::iter::from_fn(|| queue.pop())
-            .take_while(is_frame)
-            .count()
+        std::iter::from_fn(|| queue.pop()).take_while(is_frame).count()
     }
 
     fn slow(missing: u64) -> FeedEvent {

@@ -32,9 +32,7 @@ object! { Header { epoch, planner; ..unknown } }
 #[cfg(feature = "codec")]
 impl Codec for AssignmentRecord {
     fn to_bytes(&self) -> Bytes {
-        [&*encode(&self.header), b"\n", &self.document]
-            .concat()
-            .into()
+        [&*encode(&self.header), b"\n", &self.document].concat().into()
     }
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, BadRecord> {
@@ -125,10 +123,7 @@ mod tests {
         let instance = Instance::from_bytes([1; 16]);
         let ttl = Duration::from_secs(10);
         let join = Join::new("g".into(), name.into(), instance, ttl);
-        match members
-            .join(&join, &MemoryId::from("m"), context(0))
-            .unwrap()
-        {
+        match members.join(&join, &MemoryId::from("m"), context(0)).unwrap() {
             Joined::Member { incarnation, .. } => (name.into(), incarnation),
             Joined::Taken(by) => panic!("taken by {by:?}"),
         }
@@ -145,10 +140,7 @@ mod tests {
         let second = store(&mut record, &swap(Some(first), 1, "b"), 0);
         assert!(second > first);
         let loaded = record.load().unwrap();
-        assert_eq!(
-            (loaded.epoch, loaded.document.as_ref()),
-            (second, b"b".as_ref())
-        );
+        assert_eq!((loaded.epoch, loaded.document.as_ref()), (second, b"b".as_ref()));
     }
 
     /// Clauses 1 and 4: a planner with a lower token is fenced off even if it has the right epoch.
@@ -160,11 +152,7 @@ mod tests {
         let led = record.lead(FencingToken::new(5));
         assert!(matches!(led, PlannerFence::Led(Some(stored)) if stored.epoch == epoch));
         let by = FencingToken::new(5);
-        let late = record.swap(
-            &swap(Some(epoch), 4, "b"),
-            &mut GroupRecord::default(),
-            context(0),
-        );
+        let late = record.swap(&swap(Some(epoch), 4, "b"), &mut GroupRecord::default(), context(0));
         assert_eq!(late.unwrap(), Swapped::Fenced { by });
         let late = record.lead(FencingToken::new(4));
         assert_eq!(late, PlannerFence::Fenced { by });
@@ -213,25 +201,15 @@ mod tests {
         let mut record = AssignmentRecord::default();
         let mut first = swap(None, 1, "a");
         first.floor = Some(Epoch::new(millis(context(0).now) + 5000));
-        assert_eq!(
-            store(&mut record, &first, 0).get(),
-            millis(context(0).now) + 5001
-        );
+        assert_eq!(store(&mut record, &first, 0).get(), millis(context(0).now) + 5001);
     }
 
     /// Clause 7.
     #[test]
     fn a_swap_fails_during_quarantine() {
         let mut record = AssignmentRecord::default();
-        let quarantined = RequestContext {
-            quarantine: Some(Duration::from_secs(3)),
-            ..context(0)
-        };
-        let result = record.swap(
-            &swap(None, 1, "a"),
-            &mut GroupRecord::default(),
-            quarantined,
-        );
+        let quarantined = RequestContext { quarantine: Some(Duration::from_secs(3)), ..context(0) };
+        let result = record.swap(&swap(None, 1, "a"), &mut GroupRecord::default(), quarantined);
         assert!(matches!(result, Err(Refusal::Quarantined(_))), "{result:?}");
     }
 }

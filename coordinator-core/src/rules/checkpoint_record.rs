@@ -59,10 +59,7 @@ impl CheckpointRecord {
 
     /// Reads the checkpoint without claiming it. Returns `None` if it has never been claimed.
     pub fn stored(&self) -> Option<StoredCheckpoint> {
-        Some(StoredCheckpoint {
-            fence: self.fence?,
-            position: self.position.clone(),
-        })
+        Some(StoredCheckpoint { fence: self.fence?, position: self.position.clone() })
     }
 
     /// Replaces the checkpoint if the new fence is higher, and returns whether it was replaced.
@@ -115,10 +112,7 @@ mod tests {
         let ten = Some(Position::new("ten"));
         assert_eq!(load(&mut record, 6), Load::Loaded(ten.clone()));
         let by = FencingToken::new(6);
-        assert_eq!(
-            save(&mut record, 5, 2, "eleven"),
-            Save::Fenced { by: Some(by) }
-        );
+        assert_eq!(save(&mut record, 5, 2, "eleven"), Save::Fenced { by: Some(by) });
         assert_eq!(load(&mut record, 5), Load::Fenced { by });
         assert_eq!(load(&mut record, 6), Load::Loaded(ten));
     }

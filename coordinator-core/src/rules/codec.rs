@@ -53,10 +53,7 @@ pub(super) fn encode(field: &impl Field) -> Bytes {
 }
 
 pub(super) fn decode<T: Field>(bytes: &[u8]) -> Result<T, BadRecord> {
-    serde_json::from_slice(bytes)
-        .ok()
-        .and_then(T::read)
-        .ok_or(BadRecord)
+    serde_json::from_slice(bytes).ok().and_then(T::read).ok_or(BadRecord)
 }
 
 /// Encodes a struct as a JSON object. The field after `..` collects unrecognized keys.
@@ -169,11 +166,7 @@ impl<T: Field> Field for Option<T> {
     }
 
     fn read(value: Value) -> Option<Self> {
-        if value.is_null() {
-            Some(None)
-        } else {
-            T::read(value).map(Some)
-        }
+        if value.is_null() { Some(None) } else { T::read(value).map(Some) }
     }
 }
 
@@ -183,10 +176,7 @@ impl<A: Field, B: Field> Field for (A, B) {
     }
 
     fn read(mut value: Value) -> Option<Self> {
-        Some((
-            A::read(value.get_mut(0)?.take())?,
-            B::read(value.get_mut(1)?.take())?,
-        ))
+        Some((A::read(value.get_mut(0)?.take())?, B::read(value.get_mut(1)?.take())?))
     }
 }
 
@@ -202,10 +192,7 @@ impl<T: Field + Ord> Field for BTreeSet<T> {
 
 impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
     fn write(&self) -> Value {
-        write_list(
-            self.iter()
-                .map(|(key, value)| [key.write(), value.write()].into()),
-        )
+        write_list(self.iter().map(|(key, value)| [key.write(), value.write()].into()))
     }
 
     fn read(value: Value) -> Option<Self> {
@@ -214,11 +201,7 @@ impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
 }
 
 fn write_list(items: impl ExactSizeIterator<Item = Value>) -> Value {
-    if items.len() == 0 {
-        Value::Null
-    } else {
-        items.collect()
-    }
+    if items.len() == 0 { Value::Null } else { items.collect() }
 }
 
 fn read_list<T: Field, L: FromIterator<T> + Default>(value: Value) -> Option<L> {

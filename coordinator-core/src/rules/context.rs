@@ -28,8 +28,7 @@ pub struct RequestContext {
 
 impl RequestContext {
     pub(super) fn check_quarantine(self) -> Result<(), Refusal> {
-        self.quarantine
-            .map_or(Ok(()), |left| Err(Refusal::Quarantined(left)))
+        self.quarantine.map_or(Ok(()), |left| Err(Refusal::Quarantined(left)))
     }
 
     pub(super) fn next_number<N: Into<u64>>(

@@ -68,11 +68,7 @@ impl GroupRecord {
             }
             None => self.begin(join, context)?,
         };
-        Ok(Joined::Member {
-            incarnation,
-            memory: identity.clone(),
-            snapshot: self.snapshot(now),
-        })
+        Ok(Joined::Member { incarnation, memory: identity.clone(), snapshot: self.snapshot(now) })
     }
 
     /// Extends an incarnation's TTL if it is still live.
@@ -174,11 +170,7 @@ impl GroupRecord {
         let dead = live.filter(|(_, it)| it.proof.as_deref().is_some_and(&is_dead));
         let dead: Vec<_> = dead.map(|(key, it)| (key.clone(), it.evicted)).collect();
         for (member_key, is_evicted) in dead {
-            let reason = if is_evicted {
-                EndReason::Evicted
-            } else {
-                EndReason::Died
-            };
+            let reason = if is_evicted { EndReason::Evicted } else { EndReason::Died };
             self.mark_ended(&member_key, reason, now, now);
         }
     }
@@ -202,10 +194,7 @@ impl GroupRecord {
         let members = self.members.iter();
         let members =
             members.map(|((id, incarnation), record)| record.member(id, *incarnation, now));
-        Snapshot {
-            versions: self.versions(),
-            members: members.collect(),
-        }
+        Snapshot { versions: self.versions(), members: members.collect() }
     }
 
     /// Returns one incarnation of a member.
@@ -227,19 +216,13 @@ impl GroupRecord {
 
     /// Returns the highest known incarnation of `id`.
     pub fn last_incarnation(&self, id: &MemberId) -> Option<Incarnation> {
-        let newest = self
-            .incarnations_of(id)
-            .next_back()
-            .map(|(incarnation, _)| incarnation);
+        let newest = self.incarnations_of(id).next_back().map(|(incarnation, _)| incarnation);
         newest.max(self.retired.get(id).copied())
     }
 
     /// Returns the current versions.
     pub fn versions(&self) -> Versions {
-        Versions {
-            members: self.members_version,
-            reports: self.reports_version,
-        }
+        Versions { members: self.members_version, reports: self.reports_version }
     }
 
     /// Raises both versions to at least `floor`, so that version numbers aren't reused after data
@@ -271,16 +254,8 @@ impl GroupRecord {
     /// Tombstones the given incarnations if they are due.
     pub(super) fn mark_due_as_ended(&mut self, incarnations: &[MemberLife], now: Moment) {
         for member_key in incarnations {
-            if let Some(record) = self
-                .members
-                .get(member_key)
-                .filter(|record| record.is_due(now))
-            {
-                let reason = if record.evicted {
-                    EndReason::Evicted
-                } else {
-                    EndReason::Expired
-                };
+            if let Some(record) = self.members.get(member_key).filter(|record| record.is_due(now)) {
+                let reason = if record.evicted { EndReason::Evicted } else { EndReason::Expired };
                 self.mark_ended(member_key, reason, record.expires, now);
             }
         }
@@ -326,9 +301,8 @@ impl GroupRecord {
         let incarnation = Incarnation::new(context.next_number(last, join.floor)?);
         if context.quarantine.is_none() {
             let former = self.incarnations_of(&join.id);
-            let former: Vec<_> = former
-                .map(|(incarnation, _)| (join.id.clone(), incarnation))
-                .collect();
+            let former: Vec<_> =
+                former.map(|(incarnation, _)| (join.id.clone(), incarnation)).collect();
             self.mark_due_as_ended(&former, now);
         }
         let mut record = MemberRecord::new(join.instance, join.ttl, now);

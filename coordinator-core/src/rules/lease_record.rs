@@ -196,10 +196,7 @@ impl LeaseRecord {
     // See I9.
     pub fn context_under(&self, identity: &MemoryId, context: RequestContext) -> RequestContext {
         let is_exempt = self.exempt_under.as_ref() == Some(identity);
-        RequestContext {
-            quarantine: context.quarantine.filter(|_| !is_exempt),
-            ..context
-        }
+        RequestContext { quarantine: context.quarantine.filter(|_| !is_exempt), ..context }
     }
 
     /// Returns the holder, or `None` if the lease is free or has expired.

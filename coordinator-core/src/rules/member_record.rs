@@ -105,10 +105,7 @@ impl MemberRecord {
             }
         }
         let profile = beat.profile.as_ref();
-        (
-            profile.is_some_and(|new| self.profile.set(new)),
-            self.report.set(&report),
-        )
+        (profile.is_some_and(|new| self.profile.set(new)), self.report.set(&report))
     }
 
     /// Returns the keyspaces that this incarnation serves, or served until it drained.
@@ -138,10 +135,9 @@ impl MemberRecord {
                 flaps: tombstone.flaps,
             },
             None if self.expires <= now => MemberState::Due,
-            None => MemberState::Live {
-                expires_in: self.expires.since(now),
-                evicted: self.evicted,
-            },
+            None => {
+                MemberState::Live { expires_in: self.expires.since(now), evicted: self.evicted }
+            }
         }
     }
 

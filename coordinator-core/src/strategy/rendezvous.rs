@@ -24,15 +24,9 @@ impl Rendezvous {
 
 impl Strategy for Rendezvous {
     fn target(&self, input: &PlacementInput<'_>) -> Vec<Option<MemberIndex>> {
-        let seeds: Vec<u64> = input
-            .candidates
-            .iter()
-            .map(|candidate| xxh3_64(candidate.id.as_bytes()))
-            .collect();
-        let equal = input
-            .candidates
-            .windows(2)
-            .all(|two| two[0].weight == two[1].weight);
+        let seeds: Vec<u64> =
+            input.candidates.iter().map(|candidate| xxh3_64(candidate.id.as_bytes())).collect();
+        let equal = input.candidates.windows(2).all(|two| two[0].weight == two[1].weight);
         let winner = |(shard, held): (u64, &Option<MemberIndex>)| {
             let holder = input.holder(*held);
             let mut best = None;
@@ -43,11 +37,7 @@ impl Strategy for Rendezvous {
                 }
                 let hash = mix(seeds[at] ^ mix(shard));
                 // With equal weights, compare the hashes directly and skip the logarithm.
-                let score = if equal {
-                    (hash, 0.0)
-                } else {
-                    (0, weighted(hash, candidate.weight))
-                };
+                let score = if equal { (hash, 0.0) } else { (0, weighted(hash, candidate.weight)) };
                 // A tie goes to the earlier candidate, which has the lower id.
                 if best.is_none_or(|(highest, _)| score > highest) {
                     best = Some((score, at));
@@ -112,10 +102,7 @@ mod tests {
         let moved = before.iter().zip(&after).filter(|(from, to)| from != to);
         let (moved, gained) = (moved.count(), owned(&after, 19));
         assert_eq!(moved, gained);
-        assert!(
-            (120..=290).contains(&gained),
-            "expected about 205, got {gained}"
-        );
+        assert!((120..=290).contains(&gained), "expected about 205, got {gained}");
     }
 
     #[test]
@@ -128,10 +115,7 @@ mod tests {
         let target = Rendezvous.target(&PlacementInput::new(&all, &vec![None; 8_000]));
         let (light, heavy) = (owned(&target, 0), owned(&target, 1));
         assert_eq!(light + heavy, 8_000);
-        assert!(
-            (1_800..=2_200).contains(&light),
-            "expected about 2000, got {light}"
-        );
+        assert!((1_800..=2_200).contains(&light), "expected about 2000, got {light}");
     }
 
     /// S7: the member may keep its shards but gets no new ones.

@@ -31,11 +31,7 @@ impl Sticky {
             held[at] += 1;
         }
         let settled = vec![0; held.len()];
-        let quotas = Quotas {
-            input,
-            held,
-            settled,
-        };
+        let quotas = Quotas { input, held, settled };
         quotas.settle()
     }
 }
@@ -144,11 +140,7 @@ impl<'a> Quotas<'a> {
     /// holds.
     fn settle_keepers(&mut self, receivers: &[usize], keepers: &[usize]) -> usize {
         let mut shards = self.input.held.len() as u128;
-        let mut weights: u128 = receivers
-            .iter()
-            .chain(keepers)
-            .map(|at| self.weight(*at))
-            .sum();
+        let mut weights: u128 = receivers.iter().chain(keepers).map(|at| self.weight(*at)).sum();
         let mut open = keepers.to_vec();
         // A member at or below its share keeps all its shards. That increases the other members'
         // shares, so repeat until nothing changes.

@@ -4,11 +4,7 @@
 //! faults stop, all shards must be owned and balanced (ALL-OWNED). Failures print the seed needed
 //! to replay them.
 
-#![allow(
-    clippy::expect_used,
-    clippy::panic,
-    reason = "test helpers fail by panicking"
-)]
+#![allow(clippy::expect_used, clippy::panic, reason = "test helpers fail by panicking")]
 
 mod store;
 mod world;
@@ -42,11 +38,7 @@ fn simulate(seeds: std::ops::Range<u64>, config: impl Fn(u64) -> PlannerConfig, 
         for _ in 0..100 {
             world.step(false);
         }
-        assert_eq!(
-            world.epoch(),
-            epoch,
-            "seed {seed}: the assignment changed after converging"
-        );
+        assert_eq!(world.epoch(), epoch, "seed {seed}: the assignment changed after converging");
     }
 }
 
@@ -57,11 +49,7 @@ fn converge(world: &mut World, seed: u64) {
             return;
         }
     }
-    panic!(
-        "seed {seed}: ALL-OWNED still not satisfied at {:?}: {}",
-        world.now(),
-        world.describe()
-    );
+    panic!("seed {seed}: ALL-OWNED still not satisfied at {:?}: {}", world.now(), world.describe());
 }
 
 fn config(layout: Layout, grace: Duration) -> PlannerConfig {
@@ -87,11 +75,7 @@ fn fixed_shards_stay_exclusive_and_converge() {
 
 #[test]
 fn fixed_shards_with_a_grace_period_stay_exclusive_and_converge() {
-    simulate(
-        0..30,
-        |_| config(Layout::Fixed { shards: 8 }, Duration::from_secs(3)),
-        true,
-    );
+    simulate(0..30, |_| config(Layout::Fixed { shards: 8 }, Duration::from_secs(3)), true);
 }
 
 #[test]
@@ -101,9 +85,5 @@ fn dense_shards_stay_exclusive_and_converge() {
 
 #[test]
 fn dense_shards_with_a_grace_period_stay_exclusive_and_converge() {
-    simulate(
-        0..30,
-        |_| config(Layout::Dense, Duration::from_secs(3)),
-        true,
-    );
+    simulate(0..30, |_| config(Layout::Dense, Duration::from_secs(3)), true);
 }

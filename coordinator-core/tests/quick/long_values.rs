@@ -42,10 +42,7 @@ fn a_valid_name_is_quoted_in_full() {
 
 #[test]
 fn a_huge_url_is_shortened_after_its_password_is_hidden() {
-    let shown = without_passwords(&format!(
-        "postgres://me:secret@host/{}",
-        "pass".repeat(25_000)
-    ));
+    let shown = without_passwords(&format!("postgres://me:secret@host/{}", "pass".repeat(25_000)));
     assert!(shown.len() < 100, "{} bytes", shown.len());
     assert!(shown.starts_with("postgres://me:***@host/pass"), "{shown}");
     let shown = without_passwords(&format!("redis://:{}@host", huge()));

@@ -53,10 +53,7 @@ fn variants_and_constructors_keep_their_old_paths() {
     assert_eq!(Word::Goodbye, Word::Goodbye);
     assert_ne!(Regard::Live, Regard::Suspect);
     assert_ne!(Standing::Following, Standing::Reigning { term: 1 });
-    assert_ne!(
-        KeeperEvent::Tick,
-        KeeperEvent::Serve(Terms::new(Duration::ZERO))
-    );
+    assert_ne!(KeeperEvent::Tick, KeeperEvent::Serve(Terms::new(Duration::ZERO)));
     assert_ne!(HearingEvent::Tick, HearingEvent::Connected);
     assert_eq!(MOST_BEATS, 30);
     let target = Sticky::new().target(&Question::new(&[], &[None]));
@@ -75,10 +72,7 @@ fn methods_keep_their_old_names() {
 }
 
 /// Uses the old type and method names that the other tests don't cover.
-#[expect(
-    clippy::too_many_arguments,
-    reason = "this function only has to compile"
-)]
+#[expect(clippy::too_many_arguments, reason = "this function only has to compile")]
 fn _types(
     hearing: &Hearing,
     _: (HearingAction, Sign, Beat, Group, Profile),

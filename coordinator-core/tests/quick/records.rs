@@ -35,9 +35,7 @@ fn read_newer<R: Codec>(text: &str) -> R {
 }
 
 fn later_fields(record: &impl Codec) -> usize {
-    String::from_utf8_lossy(&record.to_bytes())
-        .matches("later")
-        .count()
+    String::from_utf8_lossy(&record.to_bytes()).matches("later").count()
 }
 
 /// K3.
@@ -54,25 +52,16 @@ fn a_group_stores_its_high_water_mark() {
 fn modifying_a_record_preserves_unknown_fields() {
     let now = Moment::since_origin(Duration::from_micros(1));
     let mut lease: LeaseRecord = read_newer(LEASE);
-    assert_eq!(
-        lease.holder(now).unwrap().free_in,
-        Some(Duration::from_micros(8))
-    );
+    assert_eq!(lease.holder(now).unwrap().free_in, Some(Duration::from_micros(8)));
     assert!(lease.is_inherited() && lease.expire(now));
     assert_eq!(later_fields(&lease), 2);
 
     let mut group: GroupRecord = read_newer(GROUP);
-    assert_eq!(
-        group.leave(&"a".into(), Incarnation::new(5), now),
-        Leave::Left
-    );
+    assert_eq!(group.leave(&"a".into(), Incarnation::new(5), now), Leave::Left);
     assert_eq!(later_fields(&group), 7);
 
     let mut checkpoint: CheckpointRecord = read_newer(CHECKPOINT);
-    assert_eq!(
-        checkpoint.load(FencingToken::new(6)),
-        Load::Loaded(Some(Position::new("ten")))
-    );
+    assert_eq!(checkpoint.load(FencingToken::new(6)), Load::Loaded(Some(Position::new("ten"))));
     assert_eq!(later_fields(&checkpoint), 1);
 
     let stored = b"{\"epoch\":3,\"planner\":2,\"later\":1}\n\xff\n";
@@ -84,20 +73,12 @@ fn modifying_a_record_preserves_unknown_fields() {
 
 #[test]
 fn profiles_and_reports_round_trip() {
-    let members = read_newer::<GroupRecord>(GROUP)
-        .snapshot(Moment::ZERO)
-        .members;
+    let members = read_newer::<GroupRecord>(GROUP).snapshot(Moment::ZERO).members;
     assert_eq!(members[0].profile.metadata["é"], "\0");
     assert_eq!(members[0].report[&"k".into()].draining.len(), 2);
     for member in members {
-        assert_eq!(
-            Profile::from_bytes(&member.profile.to_bytes()),
-            Ok(member.profile)
-        );
-        assert_eq!(
-            Report::from_bytes(&member.report.to_bytes()),
-            Ok(member.report)
-        );
+        assert_eq!(Profile::from_bytes(&member.profile.to_bytes()), Ok(member.profile));
+        assert_eq!(Report::from_bytes(&member.report.to_bytes()), Ok(member.report));
     }
 }
 

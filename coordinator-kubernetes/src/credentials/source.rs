@@ -74,11 +74,7 @@ impl Source {
             Self::Provider(layer) => (from_provider(layer)?, Some(Timestamp::MIN)),
             Self::Plugin(plugin) => return from_plugin(plugin),
         };
-        Ok(Issued {
-            authorization,
-            certificate: None,
-            expires_at,
-        })
+        Ok(Issued { authorization, certificate: None, expires_at })
     }
 }
 
@@ -114,9 +110,7 @@ fn from_provider(layer: &AuthLayer) -> Result<Option<HeaderValue>, AuthError> {
     let echo = layer.layer(service_fn(|mut request: Request<Body>| async move {
         Ok::<_, BoxError>(Response::new(request.headers_mut().remove(AUTHORIZATION)))
     }));
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let response = echo.oneshot(Request::new(Body::empty()));
     let response = runtime.map_err(auth_error)?.block_on(response);
     response.map(Response::into_body).map_err(auth_error)

@@ -41,10 +41,7 @@ async fn run(calls: &[(u64, u64)], latency: fn(u128) -> u64) -> (u32, Vec<Option
 /// Makes ten concurrent calls. Returns the number of requests and the elapsed milliseconds.
 async fn list_together(latency: fn(u128) -> u64) -> (u32, u128) {
     let (requests, ends) = run(&[(0, TIMEOUT); 10], latency).await;
-    (
-        requests,
-        ends.into_iter().map(Option::unwrap).max().unwrap(),
-    )
+    (requests, ends.into_iter().map(Option::unwrap).max().unwrap())
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,9 +72,7 @@ async fn a_request_continues_after_its_sender_times_out() {
 #[tokio::test(start_paused = true)]
 async fn a_steady_stream_of_calls_recovers_from_an_outage() {
     for impatient_at in (2_005..6_500).step_by(100) {
-        let mut calls: Vec<_> = (0..60)
-            .map(|it| (it * 250 + it * 37 % 125, TIMEOUT))
-            .collect();
+        let mut calls: Vec<_> = (0..60).map(|it| (it * 250 + it * 37 % 125, TIMEOUT)).collect();
         calls.push((impatient_at, 3_000));
         calls.sort_unstable();
         let (_, ends) = run(&calls, |at| if at < 6_500 { HUNG } else { 1_000 }).await;
@@ -117,11 +112,7 @@ async fn requests_are_still_shared_after_a_few_quick_failures() {
     let request = |requests: Arc<AtomicU32>| async move {
         let fails = requests.fetch_add(1, Ordering::Relaxed) < 3;
         sleep(millis(10)).await;
-        if fails {
-            Err("failed".into())
-        } else {
-            Ok(Listing::new())
-        }
+        if fails { Err("failed".into()) } else { Ok(Listing::new()) }
     };
     join_all((0..100).map(|_| lists.list("a.", Handle::current, request(requests.clone())))).await;
     assert_eq!(requests.load(Ordering::Relaxed), 4);

@@ -112,10 +112,7 @@ async fn a_rotated_ca_file_is_used_for_the_next_connection() {
     write(&own.cert.pem());
     assert!(responds(&client).await);
     write("");
-    assert!(
-        responds(&client).await,
-        "the initial roots are the fallback"
-    );
+    assert!(responds(&client).await, "the initial roots are the fallback");
 }
 
 #[cfg(unix)]
@@ -139,10 +136,7 @@ async fn a_client_certificate_can_be_inline_in_files_or_from_a_plugin() {
 
     let expiry = "2100-01-01T00:00:00Z";
     let status = json!({ "clientCertificateData": chain, "clientKeyData": key, "expirationTimestamp": expiry });
-    for output in [
-        json!({ "status": status }).to_string(),
-        format!("status: {status}"),
-    ] {
+    for output in [json!({ "status": status }).to_string(), format!("status: {status}")] {
         let plugin = json!({ "exec": {
             "command": "printenv",
             "args": ["OUTPUT"],
@@ -206,17 +200,11 @@ async fn a_bad_identity_or_proxy_is_explained_without_its_secret() {
     for (config, advice) in [
         (with_key("hunter2!"), "not valid base64"),
         (with_key(&STANDARD.encode("hunter2")), "PEM format"),
-        (
-            with_user(&config, json!({ "client-certificate-data": chain })),
-            "set together",
-        ),
+        (with_user(&config, json!({ "client-certificate-data": chain })), "set together"),
         (proxied, "unsupported proxy"),
     ] {
         let error = client(&config).err().unwrap().to_string();
-        assert!(
-            error.contains(advice) && !error.contains("hunter2"),
-            "{error}"
-        );
+        assert!(error.contains(advice) && !error.contains("hunter2"), "{error}");
     }
 }
 

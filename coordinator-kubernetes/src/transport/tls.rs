@@ -35,11 +35,7 @@ impl Tls {
         let uses_tls = is_https(&config.cluster_url) || config.proxy_url.iter().any(is_https);
         let verifies = uses_tls && !config.accept_invalid_certs;
         let settings = TlsSettings {
-            mode: if verifies {
-                TlsMode::VerifyFull
-            } else {
-                TlsMode::Require
-            },
+            mode: if verifies { TlsMode::VerifyFull } else { TlsMode::Require },
             roots: config.root_cert.clone().map(TlsData::Der),
             keeps_system_roots: false,
             common_name: CommonName::Unsupported,

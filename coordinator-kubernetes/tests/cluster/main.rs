@@ -1,11 +1,6 @@
 //! Kubernetes-specific behavior, tested on a real API server.
 #![cfg(unix)]
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "test code"
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test code")]
 
 mod heavy {
     mod client_go;

@@ -235,9 +235,7 @@ async fn an_undelayed_frame_does_not_overtake_an_unread_frame() {
     let (a, b) = (bus(&store, "a"), bus(&store, "b"));
     let mut of_b = feed(&b).await;
     // Delay some frames by a nanosecond, so they arrive well before the next is sent.
-    store
-        .link("b")
-        .delay(Duration::ZERO..=Duration::from_nanos(1));
+    store.link("b").delay(Duration::ZERO..=Duration::from_nanos(1));
     for number in 1..=20 {
         send(&a, number..=number).await;
         sleep(millis(5)).await;
@@ -347,10 +345,7 @@ async fn payloads_arrive_byte_for_byte() {
         let sent = Frame::new(NEWS, "a".into(), instance, payload);
         a.publish(std::slice::from_ref(&sent)).await.unwrap();
         let arrived = feed.next().await;
-        let expected = FeedEvent::Frame {
-            frame: sent,
-            cursor: None,
-        };
+        let expected = FeedEvent::Frame { frame: sent, cursor: None };
         assert_eq!(arrived, Some(expected));
     }
 }

@@ -33,13 +33,7 @@ pub(crate) fn group() -> Group {
 /// Builds a claim for the key `scheduler`.
 pub(crate) fn claim(owner: &str, instance: u8, id: u64) -> Claim {
     let instance = Instance::from_bytes([instance; 16]);
-    Claim::new(
-        Key::from("scheduler"),
-        MemberId::from(owner),
-        instance,
-        ClaimId::new(id),
-        TTL,
-    )
+    Claim::new(Key::from("scheduler"), MemberId::from(owner), instance, ClaimId::new(id), TTL)
 }
 
 /// Acquires the lease and returns its token. Panics if the lease isn't granted.

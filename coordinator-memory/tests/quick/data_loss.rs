@@ -25,9 +25,7 @@ async fn a_wiped_store_is_quarantined_for_max_ttl() {
     store.forget_everything();
     sleep(seconds(29)).await;
     let rejected = locks(&b).acquire(&claim("b", 2, 1)).await.unwrap_err();
-    let left = ErrorKind::Quarantined {
-        ends_within: seconds(1),
-    };
+    let left = ErrorKind::Quarantined { ends_within: seconds(1) };
     assert_eq!(rejected.kind(), left);
     sleep(seconds(1)).await;
     assert!(granted(&b, &claim("b", 2, 1)).await > token);
@@ -95,10 +93,7 @@ async fn tokens_increase_after_a_failover_that_loses_writes() {
     let (a, b) = (store.connect("a"), store.connect("b"));
     let first = granted(&a, &claim("a", 1, 1)).await;
     let replica = store.replica();
-    locks(&a)
-        .release(&claim("a", 1, 1), first, None)
-        .await
-        .unwrap();
+    locks(&a).release(&claim("a", 1, 1), first, None).await.unwrap();
     let second = granted(&b, &claim("b", 2, 1)).await;
     store.fail_over(replica);
     // The replica lists `a` as the holder, but `b` really holds the lease and may restore it (I6).
@@ -121,16 +116,10 @@ async fn members_see_the_new_store_identity_and_rejoin_during_quarantine() {
         HeartbeatOutcome::Alive { memory, .. } => memory,
         other => panic!("{other:?}"),
     };
-    let before = members(&a)
-        .heartbeat(&heartbeat("a", incarnation, 1))
-        .await
-        .unwrap();
+    let before = members(&a).heartbeat(&heartbeat("a", incarnation, 1)).await.unwrap();
     let replica = store.replica();
     store.fail_over(replica);
-    let after = members(&a)
-        .heartbeat(&heartbeat("a", incarnation, 2))
-        .await
-        .unwrap();
+    let after = members(&a).heartbeat(&heartbeat("a", incarnation, 2)).await.unwrap();
     assert_ne!(memory(before), memory(after));
     store.forget_everything();
     let beat = members(&a).heartbeat(&heartbeat("a", incarnation, 3)).await;
@@ -151,9 +140,8 @@ async fn every_member_gets_an_update_after_a_failover() {
     joined(&a, "other", 3).await;
     let mut beat = heartbeat("a", incarnation, 1);
     beat.known = known;
-    let HeartbeatOutcome::Alive {
-        news: Some(news), ..
-    } = members(&a).heartbeat(&beat).await.unwrap()
+    let HeartbeatOutcome::Alive { news: Some(news), .. } =
+        members(&a).heartbeat(&beat).await.unwrap()
     else {
         panic!("expected a new snapshot");
     };
@@ -207,10 +195,7 @@ async fn an_erased_member_keeps_its_shards_until_max_ttl_after_eviction() {
 #[tokio::test(start_paused = true)]
 async fn no_assignment_is_swapped_in_quarantine() {
     let store = MemoryStore::new();
-    let assignments = store
-        .connect("a")
-        .assignments
-        .expect("backend has assignments");
+    let assignments = store.connect("a").assignments.expect("backend has assignments");
     let document = Bytes::from_static(b"x");
     let swap = Swap::new(group(), "orders".into(), FencingToken::new(1), document);
     store.forget_everything();

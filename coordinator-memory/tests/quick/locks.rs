@@ -42,10 +42,7 @@ async fn waiters_get_the_lease_in_order_without_delay() {
     for (number, holder) in holders.into_iter().enumerate() {
         let waited = holder.await.unwrap() - began;
         let turn = seconds(number as u64);
-        assert!(
-            (turn..turn + millis(20)).contains(&waited),
-            "{number}: {waited:?}"
-        );
+        assert!((turn..turn + millis(20)).contains(&waited), "{number}: {waited:?}");
     }
 }
 
@@ -58,10 +55,7 @@ async fn a_waiter_is_woken_when_the_lease_of_a_dead_holder_runs_out() {
     store.link("a").crash();
     let began = Instant::now();
     let waited = lock_for_a_second(&b, "b", 2).await.unwrap() - began;
-    assert!(
-        (seconds(10)..seconds(10) + millis(5)).contains(&waited),
-        "{waited:?}"
-    );
+    assert!((seconds(10)..seconds(10) + millis(5)).contains(&waited), "{waited:?}");
 }
 
 /// E9, E19: a canceled waiter is removed from the queue.
@@ -77,10 +71,7 @@ async fn a_canceled_waiter_does_not_delay_others() {
     gone.abort();
     sleep(millis(1)).await;
     let began = Instant::now();
-    locks(&a)
-        .release(&claim("a", 1, 1), token, None)
-        .await
-        .unwrap();
+    locks(&a).release(&claim("a", 1, 1), token, None).await.unwrap();
     assert_eq!(waiting.await.unwrap(), began);
 }
 
@@ -96,10 +87,7 @@ async fn a_released_lease_is_kept_for_the_member_it_was_handed_to() {
     sleep(millis(1)).await;
     let began = Instant::now();
     let next = Some("c".into());
-    locks(&a)
-        .release(&claim("a", 1, 1), token, next.as_ref())
-        .await
-        .unwrap();
+    locks(&a).release(&claim("a", 1, 1), token, next.as_ref()).await.unwrap();
     assert!(matches!(
         locks(&a).acquire(&claim("a", 1, 2)).await.unwrap(),
         Acquisition::HeldBy(holder) if holder.owner.as_str() == "c"
@@ -119,15 +107,9 @@ async fn an_unclaimed_handover_expires_after_a_second() {
     sleep(millis(1)).await;
     let began = Instant::now();
     let nobody = Some("nobody".into());
-    locks(&a)
-        .release(&claim("a", 1, 1), token, nobody.as_ref())
-        .await
-        .unwrap();
+    locks(&a).release(&claim("a", 1, 1), token, nobody.as_ref()).await.unwrap();
     let waited = of_b.await.unwrap() - began;
-    assert!(
-        (seconds(1)..seconds(1) + millis(5)).contains(&waited),
-        "{waited:?}"
-    );
+    assert!((seconds(1)..seconds(1) + millis(5)).contains(&waited), "{waited:?}");
 }
 
 /// E17: observers are notified of each change, including an expiry.
@@ -145,22 +127,13 @@ async fn observers_see_grants_releases_and_expiries() {
     hint.await.unwrap().unwrap();
     let hint = watch("scheduler");
     sleep(millis(1)).await;
-    locks(&a)
-        .release(&claim("a", 1, 1), token, None)
-        .await
-        .unwrap();
+    locks(&a).release(&claim("a", 1, 1), token, None).await.unwrap();
     hint.await.unwrap().unwrap();
     granted(&a, &claim("a", 1, 2)).await;
     let began = Instant::now();
     watch("scheduler").await.unwrap().unwrap();
     assert!(began.elapsed() >= seconds(10));
-    assert!(
-        locks(&b)
-            .holder(&"scheduler".into())
-            .await
-            .unwrap()
-            .is_none()
-    );
+    assert!(locks(&b).holder(&"scheduler".into()).await.unwrap().is_none());
 }
 
 /// A-STEP: stepping the store's clock forward wakes waiters early.
@@ -174,10 +147,7 @@ async fn stepping_the_store_clock_wakes_waiters() {
     let observer = {
         let locks = locks(&a);
         tokio::spawn(async move {
-            locks
-                .changed(&"scheduler".into())
-                .await
-                .expect("watch failed");
+            locks.changed(&"scheduler".into()).await.expect("watch failed");
             Instant::now()
         })
     };

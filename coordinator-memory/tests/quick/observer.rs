@@ -21,13 +21,11 @@ fn note(observed: &Observed<'_>) -> String {
             assert_eq!(holder.token, *token);
             format!("granted to {}", holder.owner)
         }
-        Event::Joined {
-            id, incarnation, ..
-        } => format!("{id} joined, {}", lives(id.as_str(), *incarnation)),
+        Event::Joined { id, incarnation, .. } => {
+            format!("{id} joined, {}", lives(id.as_str(), *incarnation))
+        }
         Event::Beat { id, ttl, .. } => format!("{id} beats, for {ttl:?}"),
-        Event::Swapped {
-            keyspace, ended, ..
-        } => {
+        Event::Swapped { keyspace, ended, .. } => {
             let stored = observed.assignment(&group(), keyspace).expect("stored");
             let text = String::from_utf8_lossy(&stored.document).into_owned();
             let (id, incarnation) = &ended[0];
@@ -53,10 +51,7 @@ async fn an_observer_sees_each_operation_as_it_happens() {
     // Retrying the join returns the same incarnation.
     assert_eq!(joined(&a, "a", 1).await, incarnation);
     let beat = members(&a).heartbeat(&heartbeat("a", incarnation, 1)).await;
-    assert!(
-        matches!(beat, Ok(HeartbeatOutcome::Alive { .. })),
-        "{beat:?}"
-    );
+    assert!(matches!(beat, Ok(HeartbeatOutcome::Alive { .. })), "{beat:?}");
     tokio::time::advance(TTL).await;
     let document = Bytes::from_static(b"plan");
     let mut swap = Swap::new(group(), "orders".into(), FencingToken::new(1), document);

@@ -92,13 +92,11 @@ async fn a_crash_drops_all_tasks_and_releases_nothing() {
         fn drop(&mut self) {
             let (locks, executor) = (locks(&self.0), self.0.executor.clone());
             let released = self.1.clone();
-            executor
-                .expect("backend has an executor")
-                .spawn(Box::pin(async move {
-                    let token = coordinator_core::FencingToken::new(1);
-                    drop(locks.release(&claim("a", 1, 1), token, None).await);
-                    released.fetch_add(1, Ordering::Relaxed);
-                }));
+            executor.expect("backend has an executor").spawn(Box::pin(async move {
+                let token = coordinator_core::FencingToken::new(1);
+                drop(locks.release(&claim("a", 1, 1), token, None).await);
+                released.fetch_add(1, Ordering::Relaxed);
+            }));
         }
     }
     let store = MemoryStore::new();
@@ -137,10 +135,7 @@ async fn requests_fail_after_a_crash_until_the_member_restarts() {
     let error = locks(&first).release(&mine, token, None).await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::Unavailable);
     let second = store.connect("a");
-    assert_ne!(
-        first.seed, second.seed,
-        "each process should get its own seed"
-    );
+    assert_ne!(first.seed, second.seed, "each process should get its own seed");
     let taken = locks(&second).acquire(&claim("a", 2, 1)).await;
     assert!(matches!(taken, Ok(Acquisition::HeldBy(_))), "{taken:?}");
 }
@@ -193,10 +188,7 @@ async fn a_paused_waiter_holds_up_those_behind_it_for_one_turn() {
     let released = locks(&a).release(&claim("a", 1, 1), token, None).await;
     assert_eq!(released.unwrap(), Release::Released);
     let began = Instant::now();
-    of_c.await
-        .unwrap()
-        .expect("process crashed")
-        .expect("woken");
+    of_c.await.unwrap().expect("process crashed").expect("woken");
     assert!(began.elapsed() >= Duration::from_secs(1), "b's turn");
     assert!(began.elapsed() < Duration::from_millis(1100));
     granted(&c, &claim("c", 3, 1)).await;

@@ -76,20 +76,13 @@ async fn leases_never_overlap_and_tokens_increase_under_faults() {
             match event {
                 Event::Granted { token, ttl, .. } => {
                     let free = held.is_none_or(|(_, until): (FencingToken, Duration)| until <= at);
-                    assert!(
-                        free,
-                        "seed {seed}: granted {token} at {at:?} while {held:?}"
-                    );
+                    assert!(free, "seed {seed}: granted {token} at {at:?} while {held:?}");
                     assert!(token > last, "seed {seed}: {token} after {last}");
                     (held, last) = (Some((token, at + ttl)), token);
                 }
                 Event::Renewed { token, ttl, .. } => held = Some((token, at + ttl)),
                 Event::Released { token, .. } => {
-                    assert_eq!(
-                        held.take().map(|(held, _)| held),
-                        Some(token),
-                        "seed {seed}"
-                    );
+                    assert_eq!(held.take().map(|(held, _)| held), Some(token), "seed {seed}");
                 }
                 other => panic!("unexpected event: {other:?}"),
             }

@@ -14,11 +14,7 @@ async fn a_lost_reply_is_indeterminate_and_the_retry_gets_the_same_grant() {
     let began = Instant::now();
     let error = locks(&a).acquire(&claim("a", 1, 1)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Indeterminate);
-    assert_eq!(
-        began.elapsed(),
-        seconds(5),
-        "should fail at the request timeout"
-    );
+    assert_eq!(began.elapsed(), seconds(5), "should fail at the request timeout");
     store.link("a").lose_replies(false);
     let token = granted(&a, &claim("a", 1, 1)).await;
     let history = store.history();
@@ -53,10 +49,7 @@ async fn a_disconnect_makes_new_requests_unavailable_and_in_flight_ones_indeterm
     assert_eq!(response.unwrap_err().kind(), ErrorKind::Indeterminate);
     let began = Instant::now();
     let error = locks.acquire(&request).await.unwrap_err();
-    assert_eq!(
-        (error.kind(), began.elapsed()),
-        (ErrorKind::Unavailable, seconds(0))
-    );
+    assert_eq!((error.kind(), began.elapsed()), (ErrorKind::Unavailable, seconds(0)));
     link.heal();
     link.delay(Delay::NONE);
     // The request took effect. Only its reply was lost.

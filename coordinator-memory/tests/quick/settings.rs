@@ -29,32 +29,17 @@ async fn only_a_failover_of_a_lossless_store_has_a_short_quarantine() {
     granted(&holder, &claim("a", 1, 1)).await;
     for _ in 0..2 {
         store.fail_over(store.replica());
-        assert_eq!(
-            quarantine(&operator).await,
-            Some((QuarantineCause::ServerChanged, 2))
-        );
+        assert_eq!(quarantine(&operator).await, Some((QuarantineCause::ServerChanged, 2)));
         sleep(seconds(2)).await;
     }
-    locks(&operator)
-        .change_store(StoreChange::Restored)
-        .await
-        .unwrap();
-    assert_eq!(
-        quarantine(&holder).await,
-        Some((QuarantineCause::Restored, 30))
-    );
+    locks(&operator).change_store(StoreChange::Restored).await.unwrap();
+    assert_eq!(quarantine(&holder).await, Some((QuarantineCause::Restored, 30)));
     sleep(seconds(1)).await;
     store.fail_over(store.replica());
-    assert_eq!(
-        quarantine(&operator).await,
-        Some((QuarantineCause::Restored, 29))
-    );
+    assert_eq!(quarantine(&operator).await, Some((QuarantineCause::Restored, 29)));
 
     store.forget_everything();
-    assert_eq!(
-        quarantine(&operator).await,
-        Some((QuarantineCause::Empty, 30))
-    );
+    assert_eq!(quarantine(&operator).await, Some((QuarantineCause::Empty, 30)));
     assert!(!locks(&operator).store_status().await.unwrap().lossless);
 }
 
@@ -65,10 +50,7 @@ async fn a_process_that_misses_a_write_restores_the_full_quarantine() {
     let (holder, replica) = (store.connect("a"), store.replica());
     granted(&holder, &claim("a", 1, 1)).await;
     store.fail_over(replica);
-    assert_eq!(
-        quarantine(&operator).await,
-        Some((QuarantineCause::WritesLost, 30))
-    );
+    assert_eq!(quarantine(&operator).await, Some((QuarantineCause::WritesLost, 30)));
 }
 
 /// I10: by then, another write has advanced the position.
@@ -81,15 +63,9 @@ async fn a_paused_process_checks_with_its_next_request() {
     store.fail_over(replica);
     joined(&operator, "operator", 2).await;
     sleep(seconds(1)).await;
-    assert_eq!(
-        quarantine(&operator).await,
-        Some((QuarantineCause::ServerChanged, 1))
-    );
+    assert_eq!(quarantine(&operator).await, Some((QuarantineCause::ServerChanged, 1)));
     store.link("a").resume();
-    assert_eq!(
-        quarantine(&holder).await,
-        Some((QuarantineCause::WritesLost, 29))
-    );
+    assert_eq!(quarantine(&holder).await, Some((QuarantineCause::WritesLost, 29)));
 }
 
 /// I4.

@@ -7,15 +7,8 @@ use coordinator_backend_kit::__private::{FromParameter as _, Query, UrlResult};
 const SCHEMES: [&str; 5] = ["mysql", "mariadb", "mysql2", "mysqlgis", "trilogy"];
 
 /// SQLAlchemy's drivers. Any other suffix, such as `+ssl`, could mean something that we'd ignore.
-const DRIVERS: [&str; 7] = [
-    "pymysql",
-    "mysqldb",
-    "mysqlconnector",
-    "mariadbconnector",
-    "aiomysql",
-    "asyncmy",
-    "cymysql",
-];
+const DRIVERS: [&str; 7] =
+    ["pymysql", "mysqldb", "mysqlconnector", "mariadbconnector", "aiomysql", "asyncmy", "cymysql"];
 
 /// Parameters that tune another library's pool or statements. None of them affects the address, the
 /// login or TLS.

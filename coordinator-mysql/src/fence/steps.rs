@@ -28,11 +28,7 @@ pub(super) fn fence<'f>(
         let fenced = async {
             let lease = lease?;
             let (store, prefix) = parse_store_id(&lease.store).ok_or_else(|| other_store(lease))?;
-            let mut fencing = Fencing {
-                connection: &mut connection,
-                lease,
-                prefix,
-            };
+            let mut fencing = Fencing { connection: &mut connection, lease, prefix };
             fencing.require_transaction().await?;
             fencing.require_primary(store).await?;
             match Address::of_shard_key(&lease.key) {
@@ -81,9 +77,7 @@ impl Fencing<'_, '_> {
 
     async fn lock_fence(&mut self) -> Result<(), FenceError> {
         let select = select("number", "{p}_counter WHERE id = ? LOCK IN SHARE MODE");
-        let found = self
-            .read(select.bytes(Address::lease(&self.lease.key).id))
-            .await?;
+        let found = self.read(select.bytes(Address::lease(&self.lease.key).id)).await?;
         let found = parse_token(&found.ok_or_else(|| self.no_row())?);
         let found = found.map_err(|error| self.failed(error))?;
         match found.cmp(&self.lease.token) {
@@ -114,9 +108,7 @@ impl Fencing<'_, '_> {
         if old.stored().is_none() {
             // Without an assignment, the store was wiped and the caller may be a former owner.
             let select = select("1", "{p}_counter WHERE id = ? LOCK IN SHARE MODE");
-            self.read(select.bytes(assignment.id))
-                .await?
-                .ok_or_else(|| self.no_row())?;
+            self.read(select.bytes(assignment.id)).await?.ok_or_else(|| self.no_row())?;
         }
         let mut new = old.clone();
         let previous = match new.load(self.lease.token) {
@@ -132,8 +124,7 @@ impl Fencing<'_, '_> {
             let update = Statement::new(
                 "UPDATE {p}_record SET revision = revision + 1, body = ? WHERE id = ?",
             );
-            self.write(update.bytes(new.to_bytes()).bytes(address.id))
-                .await?;
+            self.write(update.bytes(new.to_bytes()).bytes(address.id)).await?;
         }
         Ok(previous)
     }
@@ -160,24 +151,16 @@ impl Fencing<'_, '_> {
     }
 
     fn refused(&self, higher: FencingToken) -> FenceError {
-        FenceError::Refused {
-            key: self.lease.key.clone(),
-            token: self.lease.token,
-            higher,
-        }
+        FenceError::Refused { key: self.lease.key.clone(), token: self.lease.token, higher }
     }
 
     fn no_row(&self) -> FenceError {
-        FenceError::NoRow {
-            key: self.lease.key.clone(),
-        }
+        FenceError::NoRow { key: self.lease.key.clone() }
     }
 }
 
 fn other_store(lease: &Lease) -> FenceError {
-    FenceError::OtherStore {
-        lease: lease.store.clone(),
-    }
+    FenceError::OtherStore { lease: lease.store.clone() }
 }
 
 /// Builds a query that returns `value` as a string, which every driver can decode.

@@ -83,15 +83,9 @@ impl Limits {
             acquire_if(is_routine && is_write, &self.routine_writes).await,
             acquire_if(is_routine, &self.routine).await,
         ];
-        let session = [
-            acquire_if(is_write, &self.writes).await,
-            acquire_if(true, &self.connections).await,
-        ];
-        Permits {
-            session: Arc::new(session),
-            is_extra: false,
-            _routine: routine,
-        }
+        let session =
+            [acquire_if(is_write, &self.writes).await, acquire_if(true, &self.connections).await];
+        Permits { session: Arc::new(session), is_extra: false, _routine: routine }
     }
 
     /// Admits a read that asks about unanswered writes, so it must never wait for them.

@@ -193,9 +193,7 @@ impl Pool {
         }
         let permit = self.limits.connections.try_acquire().ok()?;
         let mut idle = self.idle.lock();
-        let excess = idle
-            .len()
-            .saturating_sub(self.limits.connections.available_permits());
+        let excess = idle.len().saturating_sub(self.limits.connections.available_permits());
         idle.drain(..excess);
         Some(permit)
     }

@@ -30,10 +30,7 @@ impl Records {
         let row = |(position, it): (usize, &Address)| {
             format!("{position},{},{}", it.id, it.counter.unwrap_or_default())
         };
-        let wanted = values(
-            "0 n, x'' id, x'' counter",
-            addresses.iter().enumerate().map(row),
-        );
+        let wanted = values("0 n, x'' id, x'' counter", addresses.iter().enumerate().map(row));
         let select = Statement::new(format!(
             "SELECT {HEADER}, {COLUMNS}, v.n FROM {{p}}_identity i JOIN {wanted} v \
              LEFT JOIN {{p}}_counter c ON c.id = v.counter \
@@ -46,9 +43,7 @@ impl Records {
             return Err(StoreError::unavailable("the response is missing rows"));
         }
         let records = rows.iter().zip(addresses);
-        Ok(records
-            .map(|(row, address)| Stored::from_row(row, view, &address.name))
-            .collect())
+        Ok(records.map(|(row, address)| Stored::from_row(row, view, &address.name)).collect())
     }
 }
 
@@ -100,11 +95,7 @@ pub(super) async fn replace_many(
     let locked = ServerError::new(ER_LOCK_NOWAIT, "the row is locked".to_owned());
     let locked = locked.classify(ErrorKind::Unavailable);
     for &(position, _) in &included {
-        results[position] = if is_complete {
-            Ok(true)
-        } else {
-            Err(locked.clone())
-        };
+        results[position] = if is_complete { Ok(true) } else { Err(locked.clone()) };
     }
     if !is_complete {
         let unlocked = find_replaced(&pool, &included).await;
@@ -162,10 +153,8 @@ async fn find_replaced(
         let (id, body) = (it.id, Hex(&it.body));
         format!("{position},{id},{},{},{body}", it.revision, it.generation)
     };
-    let rows = values(
-        "0 n, x'' id, 0 revision, 0 generation, x'' body",
-        replacements.iter().map(row),
-    );
+    let rows =
+        values("0 n, x'' id, 0 revision, 0 generation, x'' body", replacements.iter().map(row));
     let select = Statement::new(format!(
         "SELECT v.n, r.revision = v.revision AND r.generation = v.generation AND r.body = v.body \
          FROM {rows} v STRAIGHT_JOIN {{p}}_record r FORCE INDEX (PRIMARY) ON r.id = v.id \

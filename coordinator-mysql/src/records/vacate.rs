@@ -37,10 +37,7 @@ impl Records {
             }
         }
         self.identity.check_before_grant().await?;
-        let statements = [
-            (insert(&unknown, view), unknown),
-            (update(&released, view), released),
-        ];
+        let statements = [(insert(&unknown, view), unknown), (update(&released, view), released)];
         for (statement, rows) in statements.into_iter().filter(|it| !it.1.is_empty()) {
             // Each lease has a record and a fence. If any is missed, the caller acquires them all.
             let is_complete = match Priority::Slow.scope(self.pool.write_rows(statement)).await {
@@ -67,12 +64,7 @@ fn row(key: &Key, old: &Stored<LeaseRecord>) -> Option<String> {
         let (address, new) = (Address::lease(key), old.successor(lease, None));
         let (name, body) = (Hex(address.name.as_bytes()), new.body.to_bytes());
         let (id, token) = (address.id, new.body.token().get());
-        format!(
-            "{id},{name},{},{},{token},{}",
-            old.revision,
-            new.revision,
-            Hex(&body)
-        )
+        format!("{id},{name},{},{},{token},{}", old.revision, new.revision, Hex(&body))
     })
 }
 
@@ -92,10 +84,7 @@ fn insert(rows: &Rows, view: View) -> Statement {
 }
 
 fn update(rows: &Rows, view: View) -> Statement {
-    let (rows, generation) = (
-        values(COLUMNS, rows.iter().map(|it| it.1.clone())),
-        view.generation,
-    );
+    let (rows, generation) = (values(COLUMNS, rows.iter().map(|it| it.1.clone())), view.generation);
     Statement::new(format!(
         "UPDATE {rows} v STRAIGHT_JOIN {{p}}_record r FORCE INDEX (PRIMARY) ON r.id = v.id \
          STRAIGHT_JOIN {{p}}_counter c FORCE INDEX (PRIMARY) ON c.id = v.id \

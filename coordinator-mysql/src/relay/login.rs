@@ -76,14 +76,7 @@ fn offers_tls(greeting: &[u8]) -> bool {
 fn with_user(response: &[u8], secret: &str, user: &str) -> io::Result<Vec<u8>> {
     let parts = response.split_at_checked(FIXED_BYTES);
     let replaced = parts.and_then(|(fixed, rest)| {
-        Some(
-            [
-                fixed,
-                user.as_bytes(),
-                rest.strip_prefix(secret.as_bytes())?,
-            ]
-            .concat(),
-        )
+        Some([fixed, user.as_bytes(), rest.strip_prefix(secret.as_bytes())?].concat())
     });
     replaced.ok_or_else(|| io::Error::other("another process connected to the TLS relay"))
 }
@@ -131,9 +124,7 @@ impl Packet {
         stream.read_exact(&mut header).await?;
         let [low, middle, high, sequence] = header;
         if high != 0 {
-            return Err(io::Error::other(
-                "the port doesn't speak the MySQL protocol",
-            ));
+            return Err(io::Error::other("the port doesn't speak the MySQL protocol"));
         }
         let mut payload = vec![0; u16::from_le_bytes([low, middle]).into()];
         stream.read_exact(&mut payload).await?;

@@ -86,18 +86,13 @@ mod tests {
         let field = r#"tls_sni_servername: Some("db.example.com")"#;
         assert_eq!(server_name(field).as_deref(), Some("db.example.com"));
         let options = MySqlConnectOptions::new().password(field);
-        assert_eq!(
-            Settings::of(&options, &TlsSettings::default()).server_name,
-            options.get_host()
-        );
+        assert_eq!(Settings::of(&options, &TlsSettings::default()).server_name, options.get_host());
     }
 
     #[test]
     fn finds_the_settings_that_have_no_getter() {
-        let options = MySqlConnectOptions::new()
-            .host("::1")
-            .username("a/b@c")
-            .password("p%40 @:/ü");
+        let options =
+            MySqlConnectOptions::new().host("::1").username("a/b@c").password("p%40 @:/ü");
         let tls = TlsSettings::default();
         let settings = Settings::of(&options, &tls);
         assert_eq!(settings.password.as_deref(), Some("p%40 @:/ü"));

@@ -18,9 +18,7 @@ use crate::sandbox::{LONG, Sandbox, claim, connect, take, until};
 
 /// Opens a connection that isn't in a pool, and returns it with its ID.
 async fn connection(sandbox: &Sandbox<'_>) -> (MySqlConnection, u64) {
-    let mut connection = MySqlConnection::connect(&sandbox.server.url())
-        .await
-        .unwrap();
+    let mut connection = MySqlConnection::connect(&sandbox.server.url()).await.unwrap();
     let id = sqlx::query_scalar("SELECT CAST(CONNECTION_ID() AS UNSIGNED)");
     let id = id.fetch_one(&mut connection).await.unwrap();
     (connection, id)
@@ -46,13 +44,8 @@ async fn a_blocked_takeover_names_the_transaction_which_can_still_commit() {
     sandbox.run("CREATE TABLE $_effect (n INT)").await;
     let (held, token) = take(&locks, "k").await;
     let mut tx = connection.begin().await.unwrap();
-    Guard::new("k", token, locks.store())
-        .fence(&mut tx)
-        .await
-        .unwrap();
-    tx.execute(sandbox.sql("INSERT INTO $_effect VALUES (1)"))
-        .await
-        .unwrap();
+    Guard::new("k", token, locks.store()).fence(&mut tx).await.unwrap();
+    tx.execute(sandbox.sql("INSERT INTO $_effect VALUES (1)")).await.unwrap();
     locks.release(&held, token, None).await.unwrap();
 
     until_named(id, async || {
@@ -76,10 +69,7 @@ async fn a_pending_takeover_reports_a_transaction_that_has_not_written() {
     let (mut connection, id) = connection(&sandbox).await;
     let (held, token) = take(&locks, "k").await;
     let mut tx = connection.begin().await.unwrap();
-    Guard::new("k", token, locks.store())
-        .fence(&mut tx)
-        .await
-        .unwrap();
+    Guard::new("k", token, locks.store()).fence(&mut tx).await.unwrap();
     drop(tx);
     locks.release(&held, token, None).await.unwrap();
 
@@ -107,10 +97,7 @@ async fn a_blocked_claim_names_the_transaction() {
     let (group, owner) = ("g/%".into(), Guard::of_shard(&backend, 5));
     let (assignments, checkpoints) = backend.assignments.zip(backend.checkpoints).unwrap();
     let token = owner.lease().unwrap().token;
-    assignments
-        .lead(&group, owner.keyspace(), token)
-        .await
-        .unwrap();
+    assignments.lead(&group, owner.keyspace(), token).await.unwrap();
     let mut tx = connection.begin().await.unwrap();
     owner.save_in(&mut tx, 1).await.unwrap();
     drop(tx);
@@ -134,10 +121,7 @@ async fn without_the_process_privilege_the_error_says_where_to_look() {
     let locks = connect(config).await.locks.unwrap();
     let (held, token) = take(&locks, "k").await;
     let mut tx = sandbox.pool.begin().await.unwrap();
-    Guard::new("k", token, locks.store())
-        .fence(&mut tx)
-        .await
-        .unwrap();
+    Guard::new("k", token, locks.store()).fence(&mut tx).await.unwrap();
     locks.release(&held, token, None).await.unwrap();
     let error = locks.acquire(&claim("k")).await.unwrap_err().to_string();
     assert!(error.contains("information_schema.innodb_trx"), "{error}");
@@ -161,16 +145,10 @@ async fn a_fenced_transaction_always_ends() {
     sandbox.run("CREATE TABLE $_effect (n INT)").await;
     let (mut held, mut token) = take(&locks, "k").await;
     let stale = Guard::new("k", token, locks.store());
-    for ending in [
-        Ending::Error,
-        Ending::Panic,
-        Ending::Canceled,
-        Ending::Commit,
-    ] {
+    for ending in [Ending::Error, Ending::Panic, Ending::Canceled, Ending::Commit] {
         let (guard, cancel) = (Guard::new("k", token, locks.store()), Notify::new());
         let run = guard.fenced_transaction(&mut connection, async |tx| {
-            tx.execute(sandbox.sql("INSERT INTO $_effect VALUES (1)"))
-                .await?;
+            tx.execute(sandbox.sql("INSERT INTO $_effect VALUES (1)")).await?;
             match ending {
                 Ending::Commit => return Ok(12),
                 Ending::Error => anyhow::bail!("no such account"),
@@ -201,8 +179,5 @@ async fn a_fenced_transaction_always_ends() {
         run.await.unwrap_err()
     });
     let error = timeout(LONG, refused).await.unwrap().unwrap();
-    assert!(
-        matches!(error.downcast_ref(), Some(FenceError::Refused { .. })),
-        "{error}"
-    );
+    assert!(matches!(error.downcast_ref(), Some(FenceError::Refused { .. })), "{error}");
 }

@@ -10,13 +10,8 @@ use crate::sandbox::{LONG, Sandbox, connect};
 const TOPIC: Topic = Topic::new("t");
 
 pub(crate) fn frame(publisher: u8, sequence: u64) -> Frame {
-    Frame::new(
-        TOPIC,
-        "a".into(),
-        Instance::from_bytes([publisher; 16]),
-        vec![publisher].into(),
-    )
-    .sequence(sequence)
+    Frame::new(TOPIC, "a".into(), Instance::from_bytes([publisher; 16]), vec![publisher].into())
+        .sequence(sequence)
 }
 
 async fn next(feed: &mut Box<dyn Feed>) -> FeedEvent {
@@ -40,9 +35,7 @@ async fn concurrent_publishers_leave_no_holes() {
     let mut last = [0; 8];
     while last != [50; 8] {
         let event = next(&mut feed).await;
-        let FeedEvent::Frame { frame, .. } = event else {
-            panic!("{event:?}")
-        };
+        let FeedEvent::Frame { frame, .. } = event else { panic!("{event:?}") };
         let last = &mut last[usize::from(frame.payload[0])];
         *last += 1;
         assert_eq!(frame.sequence, *last);
@@ -57,10 +50,7 @@ async fn deleted_messages_and_data_loss_are_reported_as_gaps() {
     };
     let url = sandbox.server.url();
     let proxy = Proxy::before(&url).await.unwrap();
-    let subscriber = connect(sandbox.config_at(&proxy.url(&url)))
-        .await
-        .bus
-        .unwrap();
+    let subscriber = connect(sandbox.config_at(&proxy.url(&url))).await.bus.unwrap();
     let mut feed = subscriber.subscribe(&[TOPIC], Start::Now).await.unwrap();
     proxy.cut().await;
     assert_eq!(next(&mut feed).await, FeedEvent::Disconnected);
@@ -70,28 +60,14 @@ async fn deleted_messages_and_data_loss_are_reported_as_gaps() {
     }
     sandbox.run("UPDATE $_message SET published = 0").await;
     let _janitor = connect(sandbox.config().cleanup(true)).await;
-    sandbox
-        .until_number("SELECT MIN(id) FROM $_message", 3)
-        .await;
+    sandbox.until_number("SELECT MIN(id) FROM $_message", 3).await;
     proxy.heal();
     let events = [next(&mut feed).await, next(&mut feed).await];
-    assert!(
-        events.contains(&FeedEvent::Gap(Gap::new(GapCause::Retention))),
-        "{events:?}"
-    );
-    assert_eq!(
-        next(&mut feed).await,
-        FeedEvent::Frame {
-            frame: frame(0, 3),
-            cursor: None
-        }
-    );
+    assert!(events.contains(&FeedEvent::Gap(Gap::new(GapCause::Retention))), "{events:?}");
+    assert_eq!(next(&mut feed).await, FeedEvent::Frame { frame: frame(0, 3), cursor: None });
 
     sandbox.run("DELETE FROM $_identity").await;
-    assert_eq!(
-        next(&mut feed).await,
-        FeedEvent::Gap(Gap::new(GapCause::LogReset))
-    );
+    assert_eq!(next(&mut feed).await, FeedEvent::Gap(Gap::new(GapCause::LogReset)));
 }
 
 /// U6

@@ -21,10 +21,7 @@ async fn join_and_leave(members: &dyn MembershipStore, name: &str) {
     let Joined::Member { incarnation, .. } = members.join(&join).await.unwrap() else {
         panic!("`{name}` is taken");
     };
-    members
-        .leave(&join.group, &join.id, incarnation)
-        .await
-        .unwrap();
+    members.leave(&join.group, &join.id, incarnation).await.unwrap();
 }
 
 #[tokio::test]
@@ -41,15 +38,9 @@ async fn listings_match_names_byte_for_byte() {
     let held = locks.holders(&"é_/".into()).await.unwrap();
     assert_eq!(held.into_keys().collect::<Vec<_>>(), [Key::new("é_/a")]);
     for name in ["g", "G", "g "] {
-        assignments
-            .lead(&name.into(), &name.into(), FencingToken::new(1))
-            .await
-            .unwrap();
+        assignments.lead(&name.into(), &name.into(), FencingToken::new(1)).await.unwrap();
     }
-    assert_eq!(
-        assignments.keyspaces(&"g".into()).await.unwrap(),
-        ["g".into()].into()
-    );
+    assert_eq!(assignments.keyspaces(&"g".into()).await.unwrap(), ["g".into()].into());
 }
 
 /// K3
@@ -67,14 +58,7 @@ async fn old_leases_and_members_are_deleted_unless_they_are_in_use() {
     for key in ["fenced", "old"] {
         let mut ancient = LeaseRecord::default();
         ancient
-            .acquire(
-                &claim(key),
-                RequestContext {
-                    now,
-                    max_ttl: TTL,
-                    quarantine: None,
-                },
-            )
+            .acquire(&claim(key), RequestContext { now, max_ttl: TTL, quarantine: None })
             .unwrap();
         sandbox.edit(key, |it| *it = ancient).await;
     }
@@ -84,29 +68,18 @@ async fn old_leases_and_members_are_deleted_unless_they_are_in_use() {
     }
     sandbox.run("UPDATE $_record SET revision = 1").await;
     let mut tx = sandbox.pool.begin().await.unwrap();
-    Guard::new("fenced", token, locks.store())
-        .fence(&mut tx)
-        .await
-        .unwrap();
+    Guard::new("fenced", token, locks.store()).fence(&mut tx).await.unwrap();
 
     let janitor = connect(sandbox.config().cleanup(true)).await;
     sandbox
-        .until_number(
-            "SELECT COUNT(*) FROM $_record WHERE name IN ('old', 'generated')",
-            0,
-        )
+        .until_number("SELECT COUNT(*) FROM $_record WHERE name IN ('old', 'generated')", 0)
         .await;
     assert_eq!(sandbox.number("SELECT COUNT(*) FROM $_record").await, 3);
     assert_eq!(sandbox.number("SELECT COUNT(*) FROM $_counter").await, 3);
-    assert_eq!(
-        sandbox.number("SELECT high_water FROM $_identity").await,
-        1_000_000
-    );
+    assert_eq!(sandbox.number("SELECT high_water FROM $_identity").await, 1_000_000);
 
     let ahead = token.get() + 3_600_000;
-    sandbox
-        .run(&format!("UPDATE $_identity SET high_water = {ahead}"))
-        .await;
+    sandbox.run(&format!("UPDATE $_identity SET high_water = {ahead}")).await;
     assert!(take(&janitor.locks.unwrap(), "old").await.1.get() > ahead);
 }
 
@@ -122,24 +95,16 @@ async fn cleanup_skips_members_that_are_unreadable_or_already_deleted() {
     }
     // Cleanup visits the rows in order of ID.
     sandbox.run("UPDATE $_record SET revision = 1").await;
-    sandbox
-        .run("UPDATE $_record SET body = 'junk' ORDER BY id LIMIT 1")
-        .await;
+    sandbox.run("UPDATE $_record SET body = 'junk' ORDER BY id LIMIT 1").await;
     let rival = sandbox.run("DELETE FROM $_record WHERE body != 'junk' ORDER BY id LIMIT 1");
 
     let proxy = Interceptor::start(&sandbox).await;
     let cleanup = async {
         let _janitor = connect(proxy.config().cleanup(true)).await;
-        sandbox
-            .until_number("SELECT COUNT(*) FROM $_record", 1)
-            .await;
+        sandbox.until_number("SELECT COUNT(*) FROM $_record", 1).await;
     };
     let reads_member = |sql: &str| sql.contains("r.body");
-    proxy
-        .interrupt(cleanup, reads_member, rival)
-        .await
-        .1
-        .unwrap();
+    proxy.interrupt(cleanup, reads_member, rival).await.1.unwrap();
     let requests = proxy.take_requests();
     assert_eq!(requests.iter().find(|it| it.starts_with("INSERT")), None);
 }
@@ -164,9 +129,7 @@ async fn surplus_tombstones_are_deleted_unless_they_may_own_shards() {
         sandbox.run(&double).await;
     }
     let _janitor = connect(sandbox.config().cleanup(true)).await;
-    sandbox
-        .until_number("SELECT COUNT(*) FROM $_record WHERE name = 'surplus'", 0)
-        .await;
+    sandbox.until_number("SELECT COUNT(*) FROM $_record WHERE name = 'surplus'", 0).await;
     let kept = sandbox.number("SELECT COUNT(*) FROM $_record").await;
     assert_eq!(usize::try_from(kept), Ok(MAX_MEMBERS + 2));
 }

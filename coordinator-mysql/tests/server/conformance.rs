@@ -25,9 +25,7 @@ struct Server {
 impl Server {
     fn url(&self) -> Option<String> {
         let private = self.private.get().map(MySql::url);
-        private
-            .or_else(inherited_address)
-            .or_else(|| MySql::shared().map(MySql::url))
+        private.or_else(inherited_address).or_else(|| MySql::shared().map(MySql::url))
     }
 
     async fn connect(&self, namespace: &str) -> Option<Arc<Backend>> {
@@ -43,15 +41,11 @@ impl Server {
             .max_ttl(max_ttl_for(namespace, MAX_TTL))
             .trust_empty_store(true)
             .poll_interval(Duration::from_millis(10));
-        Some(Arc::new(
-            MySqlBackend::connect(config).await.unwrap().into(),
-        ))
+        Some(Arc::new(MySqlBackend::connect(config).await.unwrap().into()))
     }
 
     async fn run(&self, sql: String) -> Fault {
-        let mut connection = MySqlConnection::connect(&self.url().unwrap())
-            .await
-            .unwrap();
+        let mut connection = MySqlConnection::connect(&self.url().unwrap()).await.unwrap();
         connection.execute(AssertSqlSafe(sql)).await.unwrap();
         Fault::Done
     }
@@ -65,17 +59,12 @@ fn each_table(namespace: &str, sql: &str) -> [String; 5] {
 #[async_trait]
 impl Faults for Server {
     async fn forget(&self, namespace: &str) -> Fault {
-        self.run(format!(
-            "DROP TABLE {}",
-            each_table(namespace, "$").join(",")
-        ))
-        .await
+        self.run(format!("DROP TABLE {}", each_table(namespace, "$").join(","))).await
     }
 
     async fn prepare_restart(&self, _: &str) {
         if MySql::find().is_ok() {
-            self.private
-                .get_or_init(|| MySql::start(MySql::NO_FLUSH).unwrap());
+            self.private.get_or_init(|| MySql::start(MySql::NO_FLUSH).unwrap());
         }
     }
 
@@ -93,11 +82,8 @@ impl Faults for Server {
 
     /// Leaves the tables as a promoted replica has them: behind, and written by another server.
     async fn roll_back(&self, namespace: &str) -> Fault {
-        let restore = each_table(
-            namespace,
-            "DELETE FROM $; INSERT INTO $ SELECT * FROM $_copy;",
-        )
-        .concat();
+        let restore =
+            each_table(namespace, "DELETE FROM $; INSERT INTO $ SELECT * FROM $_copy;").concat();
         self.run(format!(
             "BEGIN; {restore} UPDATE {namespace}_identity SET server = server + 1; COMMIT"
         ))
@@ -109,9 +95,7 @@ impl Faults for Server {
     }
 
     async fn cut(&self, _: &str, connection: usize) -> Fault {
-        self.proxies.lock().await.as_ref().unwrap()[connection]
-            .cut()
-            .await;
+        self.proxies.lock().await.as_ref().unwrap()[connection].cut().await;
         Fault::Done
     }
 

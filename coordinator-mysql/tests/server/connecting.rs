@@ -39,10 +39,7 @@ fn a_bad_url_is_explained_without_its_password() {
         ("mysql://h/d?password=a&SECRET", "`%26`"),
         ("mysql://h/d?password=a&pool=1&SECRET=%", "`%26`"),
         ("mysql+ssl://u:SECRET@h/d", "unknown driver"),
-        (
-            "mysql2://h/d?connection_limt=1",
-            "unknown parameter `connection_limt`",
-        ),
+        ("mysql2://h/d?connection_limt=1", "unknown parameter `connection_limt`"),
         ("mysql://h/d?ssl=ture", "verify_identity"),
         ("mysql://h/d?sslaccept=yes", "`strict`"),
         ("mysql://h/d?useSSL=", "`true` or `false`"),
@@ -54,10 +51,7 @@ fn a_bad_url_is_explained_without_its_password() {
         ("mysql://h/d?poll_interval=0s", "poll_interval must be"),
         ("mysql://h/d?max_connections=1", "between 2"),
         ("mysql://h/d?cleanup=no", "`true` or `false`"),
-        (
-            "mysql://h/d?ssl-mode=required&ssl-ca=ca.pem",
-            "ignores `ssl-ca`",
-        ),
+        ("mysql://h/d?ssl-mode=required&ssl-ca=ca.pem", "ignores `ssl-ca`"),
         ("mysql://h/d?ssl-mode=on", "verify_identity"),
     ] {
         let error = MySqlConfig::from_url(url).unwrap_err();
@@ -71,11 +65,7 @@ async fn a_closed_or_silent_port_is_a_transient_error() {
     let config =
         |port| MySqlConfig::from_url(&format!("mysql://u:SECRET@127.0.0.1:{port}/d")).unwrap();
     let closed = Port::free().unwrap();
-    assert!(
-        failure(config(closed.number()), "server is running")
-            .await
-            .is_transient()
-    );
+    assert!(failure(config(closed.number()), "server is running").await.is_transient());
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let config =
         config(silent.local_addr().unwrap().port()).connect_timeout(Duration::from_millis(50));
@@ -89,34 +79,17 @@ async fn concurrent_starts_create_one_store_whose_settings_are_binding() {
         return;
     };
     let url = sandbox.server.url();
-    failure(
-        sandbox.config_at(&format!("{url}_missing")),
-        "create the database",
-    )
-    .await;
+    failure(sandbox.config_at(&format!("{url}_missing")), "create the database").await;
     let error = failure(sandbox.config().migrate(false), "coordinator migrate").await;
     assert!(matches!(error, ConnectError::NotInitialized { .. }));
     let all = join_all((0..8).map(|_| sandbox.locks())).await;
     assert!(all.iter().all(|it| it.store() == all[0].store()));
     take(&all[0], "k").await;
 
-    assert!(
-        !failure(sandbox.config().max_ttl(TTL / 2), "use 600s")
-            .await
-            .is_transient()
-    );
+    assert!(!failure(sandbox.config().max_ttl(TTL / 2), "use 600s").await.is_transient());
     let unset = MySqlConfig::new((*sandbox.pool.connect_options()).clone()).prefix(&sandbox.prefix);
-    assert_eq!(
-        connect(unset.migrate(false))
-            .await
-            .locks
-            .unwrap()
-            .ttl_limit(),
-        TTL
-    );
-    sandbox
-        .run("UPDATE $_identity SET version = version + 1")
-        .await;
+    assert_eq!(connect(unset.migrate(false)).await.locks.unwrap().ttl_limit(), TTL);
+    sandbox.run("UPDATE $_identity SET version = version + 1").await;
     assert!(!failure(sandbox.config(), "upgrade").await.is_transient());
 }
 
@@ -132,11 +105,7 @@ async fn only_creating_the_tables_needs_more_than_data_privileges() {
         )
         .await;
     let url = sandbox.server.url_as(&sandbox.prefix, "SECRET");
-    assert!(
-        !failure(sandbox.config_at(&url), "plus CREATE")
-            .await
-            .is_transient()
-    );
+    assert!(!failure(sandbox.config_at(&url), "plus CREATE").await.is_transient());
     let misspelled = sandbox.config_at(&format!("{url}_missing"));
     failure(misspelled, "check that the database exists").await;
     sandbox.run("GRANT CREATE ON app.* TO $").await;
@@ -164,17 +133,10 @@ async fn the_checks_find_each_missing_privilege() {
     };
     check().await.unwrap();
     for privilege in ["INSERT", "UPDATE", "DELETE"] {
-        sandbox
-            .run(&format!("REVOKE {privilege} ON app.* FROM $"))
-            .await;
+        sandbox.run(&format!("REVOKE {privilege} ON app.* FROM $")).await;
         let error = check().await.unwrap_err().to_string();
-        assert!(
-            error.contains(&format!("{privilege} command denied")),
-            "{error}"
-        );
-        sandbox
-            .run(&format!("GRANT {privilege} ON app.* TO $"))
-            .await;
+        assert!(error.contains(&format!("{privilege} command denied")), "{error}");
+        sandbox.run(&format!("GRANT {privilege} ON app.* TO $")).await;
     }
 }
 
@@ -188,16 +150,11 @@ async fn requests_succeed_again_once_a_revoked_privilege_is_granted() {
     sandbox.run(&user).await;
     let url = sandbox.server.url_as(&sandbox.prefix, "SECRET");
     let proxy = Proxy::before(&url).await.unwrap();
-    let locks = connect(sandbox.config_at(&proxy.url(&url)))
-        .await
-        .locks
-        .unwrap();
+    let locks = connect(sandbox.config_at(&proxy.url(&url))).await.locks.unwrap();
     let (held, token) = take(&locks, "k").await;
     let renew = async || locks.renew(&held, token).await.map_err(|it| it.kind());
     for privilege in ["SELECT", "UPDATE"] {
-        sandbox
-            .run(&format!("REVOKE {privilege} ON app.* FROM $"))
-            .await;
+        sandbox.run(&format!("REVOKE {privilege} ON app.* FROM $")).await;
         // A session keeps the database privileges that it had when it logged in.
         proxy.close_all().await;
         assert_eq!(renew().await, Err(ErrorKind::Rejected));
@@ -217,16 +174,12 @@ async fn a_lease_survives_a_password_rotation() {
     let Some(sandbox) = Sandbox::shared() else {
         return;
     };
-    sandbox
-        .run("CREATE USER $ IDENTIFIED BY 'SECRET1'; GRANT ALL ON app.* TO $")
-        .await;
+    sandbox.run("CREATE USER $ IDENTIFIED BY 'SECRET1'; GRANT ALL ON app.* TO $").await;
     let url = sandbox.server.url_as(&sandbox.prefix, "SECRET0");
     let proxy = Proxy::before(&url).await.unwrap();
     let config = sandbox.config_at(&proxy.url(&url));
     assert!(LoginRefused::find(&failure(config.clone(), "Access denied").await).is_some());
-    let broken = config
-        .clone()
-        .credentials(|| async { Err("the vault is sealed") });
+    let broken = config.clone().credentials(|| async { Err("the vault is sealed") });
     assert!(failure(broken, "the vault is sealed").await.is_transient());
 
     let (password, folder) = (Arc::new(Mutex::new("SECRET1")), Folder::new(None).unwrap());
@@ -262,16 +215,12 @@ async fn canceled_requests_do_not_exhaust_or_corrupt_the_pool() {
     };
     let url = sandbox.server.url();
     let proxy = Proxy::before(&url).await.unwrap();
-    let locks = connect(sandbox.config_at(&proxy.url(&url)).max_connections(2))
-        .await
-        .locks
-        .unwrap();
+    let locks =
+        connect(sandbox.config_at(&proxy.url(&url)).max_connections(2)).await.locks.unwrap();
     let ((a, _), (b, token)) = tokio::join!(take(&locks, "a"), take(&locks, "b"));
     proxy.set(Direction::ToClient, Mode::Lose);
     for _ in 0..4 {
-        timeout(Duration::from_millis(50), locks.holder(&a.key))
-            .await
-            .unwrap_err();
+        timeout(Duration::from_millis(50), locks.holder(&a.key)).await.unwrap_err();
     }
     proxy.set(Direction::ToClient, Mode::Pass);
     assert_eq!(locks.renew(&b, token).await.unwrap(), Renewal::Renewed);
@@ -285,18 +234,13 @@ async fn abandoned_connection_attempts_do_not_exhaust_the_pool() {
     };
     let url = sandbox.server.url();
     let proxy = Proxy::before(&url).await.unwrap();
-    let config = sandbox
-        .config_at(&proxy.url(&url))
-        .max_connections(2)
-        .connect_timeout(TTL);
+    let config = sandbox.config_at(&proxy.url(&url)).max_connections(2).connect_timeout(TTL);
     let locks = connect(config).await.locks.unwrap();
     let (held, token) = take(&locks, "k").await;
     proxy.close_all().await;
     proxy.set(Direction::ToClient, Mode::Lose);
     for _ in 0..4 {
-        timeout(Duration::from_millis(50), locks.holder(&held.key))
-            .await
-            .unwrap_err();
+        timeout(Duration::from_millis(50), locks.holder(&held.key)).await.unwrap_err();
     }
     proxy.set(Direction::ToClient, Mode::Pass);
     until(async || locks.renew(&held, token).await.is_ok()).await;

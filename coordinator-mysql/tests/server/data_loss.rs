@@ -21,12 +21,8 @@ async fn assert_quarantined(locks: &Arc<dyn LockBackend>, key: &str) {
 
 /// Creation and start times have a resolution of one second.
 async fn until_a_full_second_has_passed(sandbox: &Sandbox<'_>) {
-    let now = sandbox
-        .number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)")
-        .await;
-    sandbox
-        .until_number(&format!("SELECT UNIX_TIMESTAMP() > {now} + 1"), 1)
-        .await;
+    let now = sandbox.number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)").await;
+    sandbox.until_number(&format!("SELECT UNIX_TIMESTAMP() > {now} + 1"), 1).await;
 }
 
 /// I5
@@ -36,10 +32,7 @@ async fn only_a_trusted_store_that_was_never_used_skips_the_quarantine() {
         return;
     };
     assert_quarantined(
-        &connect(sandbox.config().trust_empty_store(false))
-            .await
-            .locks
-            .unwrap(),
+        &connect(sandbox.config().trust_empty_store(false)).await.locks.unwrap(),
         "k",
     )
     .await;
@@ -72,9 +65,7 @@ async fn a_standby_notices_that_a_held_lease_was_deleted() {
     let (holder, standby) = (sandbox.locks().await, sandbox.locks().await);
     take(&holder, "k").await;
     standby.acquire(&claim("k")).await.unwrap();
-    sandbox
-        .run("DELETE FROM $_record; DELETE FROM $_counter")
-        .await;
+    sandbox.run("DELETE FROM $_record; DELETE FROM $_counter").await;
     assert_quarantined(&standby, "k").await;
 }
 
@@ -95,31 +86,18 @@ async fn a_demotion_stops_all_writes_and_a_restart_starts_a_quarantine() {
     let (locks, bus) = (sandbox.locks().await, sandbox.backend().await.bus.unwrap());
     assert!(locks.guarantees().has(Guarantee::SurvivesCrash));
     let (held, token) = take(&locks, "k").await;
-    let now = sandbox
-        .number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)")
-        .await;
-    assert!(
-        token.get() / 1000 <= now.cast_unsigned(),
-        "the clock isn't in UTC"
-    );
+    let now = sandbox.number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)").await;
+    assert!(token.get() / 1000 <= now.cast_unsigned(), "the clock isn't in UTC");
 
     // The server itself would let this user write.
-    sandbox
-        .run("SET GLOBAL read_only = 1, GLOBAL innodb_flush_log_at_trx_commit = 2")
-        .await;
+    sandbox.run("SET GLOBAL read_only = 1, GLOBAL innodb_flush_log_at_trx_commit = 2").await;
     let error = locks.release(&held, token, None).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(with_causes(&error).contains("read-only"), "{error:?}");
     let frame = Frame::new(Topic::new("t"), "a".into(), held.instance, "x".into());
-    assert_eq!(
-        bus.publish(&[frame]).await.unwrap_err().kind(),
-        ErrorKind::Unavailable
-    );
+    assert_eq!(bus.publish(&[frame]).await.unwrap_err().kind(), ErrorKind::Unavailable);
     let error = MySqlBackend::connect(sandbox.config()).await.unwrap_err();
-    assert!(
-        matches!(error, ConnectError::ReadOnly { .. }) && error.is_transient(),
-        "{error}"
-    );
+    assert!(matches!(error, ConnectError::ReadOnly { .. }) && error.is_transient(), "{error}");
     sandbox.run("SET GLOBAL read_only = 0").await;
     until(async || locks.renew(&held, token).await.is_ok()).await;
     assert!(!locks.guarantees().has(Guarantee::SurvivesCrash));
@@ -129,15 +107,11 @@ async fn a_demotion_stops_all_writes_and_a_restart_starts_a_quarantine() {
     server.crash().unwrap();
     server.start_again().unwrap();
     until_a_full_second_has_passed(&sandbox).await;
-    let noticed = sandbox
-        .number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)")
-        .await;
+    let noticed = sandbox.number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)").await;
     assert_quarantined(&sandbox.locks().await, "after the restart").await;
     // Another server may have been granting leases until now.
     assert!(
-        sandbox
-            .number("SELECT quarantine_ends - max_ttl FROM $_identity")
-            .await
+        sandbox.number("SELECT quarantine_ends - max_ttl FROM $_identity").await
             >= noticed * 1_000_000
     );
     assert_eq!(locks.renew(&held, token).await.unwrap(), Renewal::Renewed);

@@ -17,10 +17,7 @@ pub(crate) struct Guard(Lease, Keyspace);
 
 impl Guard {
     pub(crate) fn new(key: &str, token: FencingToken, store: StoreId) -> Self {
-        Self(
-            Lease::new(key.into(), "a".into(), token, store),
-            "k/s".into(),
-        )
+        Self(Lease::new(key.into(), "a".into(), token, store), "k/s".into())
     }
 
     pub(crate) fn of_shard(backend: &Backend, token: u64) -> Self {
@@ -64,12 +61,7 @@ async fn a_former_holder_cannot_commit_at_any_isolation_level() {
     };
     let locks = sandbox.locks().await;
     sandbox.run("CREATE TABLE $_effect (n INT)").await;
-    for level in [
-        "READ UNCOMMITTED",
-        "READ COMMITTED",
-        "REPEATABLE READ",
-        "SERIALIZABLE",
-    ] {
+    for level in ["READ UNCOMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
         let (_, token) = take(&locks, level).await;
         let mut connection = sandbox.pool.acquire().await.unwrap();
         connection
@@ -89,9 +81,7 @@ async fn a_former_holder_cannot_commit_at_any_isolation_level() {
             Err(FenceError::Conflict { .. }) => {}
             other => panic!("{level}: {other:?}"),
         }
-        tx.execute(sandbox.sql("INSERT INTO $_effect VALUES (2)"))
-            .await
-            .unwrap_err();
+        tx.execute(sandbox.sql("INSERT INTO $_effect VALUES (2)")).await.unwrap_err();
         tx.commit().await.unwrap();
         assert_eq!(sandbox.number("SELECT COUNT(*) FROM $_effect").await, 0);
     }
@@ -103,10 +93,7 @@ async fn an_open_transaction_blocks_only_the_takeover() {
     let Some(sandbox) = Sandbox::shared() else {
         return;
     };
-    let locks = connect(sandbox.config().max_connections(2))
-        .await
-        .locks
-        .unwrap();
+    let locks = connect(sandbox.config().max_connections(2)).await.locks.unwrap();
     for key in ["expired", "released"] {
         let (held, token) = take(&locks, key).await;
         let guard = Guard::new(key, token, locks.store());
@@ -148,30 +135,13 @@ async fn unknown_leases_and_other_stores_are_rejected() {
     };
     let locks = sandbox.locks().await;
     let (_, token) = take(&locks, "k").await;
-    for (key, token) in [
-        ("unknown", token),
-        ("k", FencingToken::new(token.get() + 1)),
-    ] {
-        let fenced = Guard::new(key, token, locks.store())
-            .try_fence(&sandbox)
-            .await;
-        assert!(
-            matches!(fenced, Err(FenceError::NoRow { .. })),
-            "{fenced:?}"
-        );
+    for (key, token) in [("unknown", token), ("k", FencingToken::new(token.get() + 1))] {
+        let fenced = Guard::new(key, token, locks.store()).try_fence(&sandbox).await;
+        assert!(matches!(fenced, Err(FenceError::NoRow { .. })), "{fenced:?}");
     }
-    for store in [
-        "memory:1",
-        "mysql:1/app/missing",
-        &format!("mysql:1/app/{}", sandbox.prefix),
-    ] {
-        let fenced = Guard::new("k", token, store.into())
-            .try_fence(&sandbox)
-            .await;
-        assert!(
-            matches!(fenced, Err(FenceError::OtherStore { .. })),
-            "{fenced:?}"
-        );
+    for store in ["memory:1", "mysql:1/app/missing", &format!("mysql:1/app/{}", sandbox.prefix)] {
+        let fenced = Guard::new("k", token, store.into()).try_fence(&sandbox).await;
+        assert!(matches!(fenced, Err(FenceError::OtherStore { .. })), "{fenced:?}");
     }
 }
 
@@ -183,15 +153,10 @@ async fn a_restored_lease_can_fence_after_another_process_recreated_the_tables()
     };
     let locks = sandbox.locks().await;
     let (held, token) = take(&locks, "k").await;
-    sandbox
-        .run("DROP TABLE $_alias, $_counter, $_identity, $_message, $_record")
-        .await;
+    sandbox.run("DROP TABLE $_alias, $_counter, $_identity, $_message, $_record").await;
     assert_ne!(sandbox.locks().await.store(), locks.store());
     assert_eq!(locks.renew(&held, token).await.unwrap(), Renewal::Renewed);
-    Guard::new("k", token, locks.store())
-        .try_fence(&sandbox)
-        .await
-        .unwrap();
+    Guard::new("k", token, locks.store()).try_fence(&sandbox).await.unwrap();
 }
 
 /// C1, C2
@@ -204,26 +169,13 @@ async fn a_position_commits_with_its_transaction_until_the_shard_is_claimed() {
     let (old, new) = (Guard::of_shard(&backend, 5), Guard::of_shard(&backend, 6));
     let (group, checkpoints) = ("g/%".into(), backend.checkpoints.unwrap());
     let unassigned = old.try_fence(&sandbox).await;
-    assert!(
-        matches!(unassigned, Err(FenceError::NoRow { .. })),
-        "{unassigned:?}"
-    );
-    backend
-        .assignments
-        .unwrap()
-        .lead(&group, &old.1, old.0.token)
-        .await
-        .unwrap();
+    assert!(matches!(unassigned, Err(FenceError::NoRow { .. })), "{unassigned:?}");
+    backend.assignments.unwrap().lead(&group, &old.1, old.0.token).await.unwrap();
 
     let mut tx = sandbox.pool.begin().await.unwrap();
     old.save_in(&mut tx, 1).await.unwrap();
-    let oversized = old
-        .save_in(&mut tx, "x".repeat(MAX_POSITION_BYTES + 1))
-        .await;
-    assert!(
-        matches!(oversized, Err(FenceError::Rejected { .. })),
-        "{oversized:?}"
-    );
+    let oversized = old.save_in(&mut tx, "x".repeat(MAX_POSITION_BYTES + 1)).await;
+    assert!(matches!(oversized, Err(FenceError::Rejected { .. })), "{oversized:?}");
     tx.rollback().await.unwrap();
 
     let mut tx = sandbox.pool.begin().await.unwrap();
@@ -232,17 +184,11 @@ async fn a_position_commits_with_its_transaction_until_the_shard_is_claimed() {
     let load = || checkpoints.load(&group, &new.1, new.shard(), new.0.token);
     assert_eq!(load().await.unwrap_err().kind(), ErrorKind::Unavailable);
     tx.commit().await.unwrap();
-    assert_eq!(
-        load().await.unwrap(),
-        Load::Loaded(Some(Position::new("2")))
-    );
+    assert_eq!(load().await.unwrap(), Load::Loaded(Some(Position::new("2"))));
 
     let mut tx = sandbox.pool.begin().await.unwrap();
     let malformed = new.load_in::<bool>(&mut tx).await;
-    assert!(
-        matches!(malformed, Err(FenceError::Malformed { .. })),
-        "{malformed:?}"
-    );
+    assert!(matches!(malformed, Err(FenceError::Malformed { .. })), "{malformed:?}");
     let late = old.save_in(&mut tx, 3).await;
     assert!(matches!(late, Err(FenceError::Refused { .. })), "{late:?}");
 }
@@ -258,10 +204,7 @@ async fn a_transaction_that_the_server_has_ended_cannot_be_fenced() {
     let mut tx = sandbox.pool.begin().await.unwrap();
     tx.execute("ROLLBACK").await.unwrap();
     let fenced = guard.fence(&mut tx).await;
-    assert!(
-        matches!(fenced, Err(FenceError::Conflict { .. })),
-        "{fenced:?}"
-    );
+    assert!(matches!(fenced, Err(FenceError::Conflict { .. })), "{fenced:?}");
 }
 
 /// F2, N3: the owner's transactions overlap, so the item's row is never unlocked.
@@ -273,10 +216,7 @@ async fn a_busy_owner_does_not_starve_a_claim() {
     let backend = sandbox.backend().await;
     let (assignments, checkpoints) = backend.assignments.zip(backend.checkpoints).unwrap();
     let (group, item, token) = ("g".into(), "$item/a%2Fb/x".into(), FencingToken::new(5));
-    assignments
-        .lead(&group, &"a/b".into(), token)
-        .await
-        .unwrap();
+    assignments.lead(&group, &"a/b".into(), token).await.unwrap();
     let owner = Guard::new("g/shard/$item/a%2Fb/x/0", token, assignments.store());
     let work = join_all((0..3).map(async |_| {
         loop {
@@ -291,10 +231,7 @@ async fn a_busy_owner_does_not_starve_a_claim() {
     let claim = async {
         until(async || !checkpoints.list(&group, &item).await.unwrap().is_empty()).await;
         until(async || {
-            checkpoints
-                .load(&group, &item, ShardId::new(0), FencingToken::new(6))
-                .await
-                .is_ok()
+            checkpoints.load(&group, &item, ShardId::new(0), FencingToken::new(6)).await.is_ok()
         })
         .await;
     };
@@ -333,20 +270,14 @@ async fn no_write_waits_for_a_shards_first_transaction() {
     let backend = connect(proxy.config()).await;
     let (group, owner) = ("g/%".into(), Guard::of_shard(&backend, 5));
     let (assignments, checkpoints) = backend.assignments.zip(backend.checkpoints).unwrap();
-    assignments
-        .lead(&group, &owner.1, owner.0.token)
-        .await
-        .unwrap();
+    assignments.lead(&group, &owner.1, owner.0.token).await.unwrap();
     let begin = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; BEGIN";
     let mut tx = sandbox.pool.begin_with(begin).await.unwrap();
     owner.load_in::<u64>(&mut tx).await.unwrap();
 
     let next = FencingToken::new(6);
     for keyspace in ["k/s", "a", "b", "c", "d"] {
-        assignments
-            .lead(&group, &keyspace.into(), next)
-            .await
-            .unwrap();
+        assignments.lead(&group, &keyspace.into(), next).await.unwrap();
     }
     proxy.take_requests();
     let load = checkpoints.load(&group, &owner.1, owner.shard(), next);

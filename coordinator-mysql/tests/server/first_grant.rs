@@ -15,9 +15,7 @@ async fn delayed_grant<T>(
 ) -> (Result<Acquisition, LockError>, T) {
     let proxy = Interceptor::start(sandbox).await;
     let (locks, claim) = (connect(proxy.config()).await.locks.unwrap(), claim("k"));
-    let (response, output) = proxy
-        .interrupt(locks.acquire(&claim), is_write, interruption)
-        .await;
+    let (response, output) = proxy.interrupt(locks.acquire(&claim), is_write, interruption).await;
     (response, output.unwrap())
 }
 
@@ -89,10 +87,7 @@ async fn a_delayed_first_grant_writes_nothing_after_data_loss() {
             sandbox.run(&format!("DELETE FROM $_record; {loss}")).await;
         };
         let (response, ()) = delayed_grant(&sandbox, lose_grant).await;
-        assert!(
-            matches!(response, Err(LockError::Quarantined { .. })),
-            "{loss}: {response:?}"
-        );
+        assert!(matches!(response, Err(LockError::Quarantined { .. })), "{loss}: {response:?}");
         let records = "SELECT COUNT(*) FROM $_record WHERE kind = 'lease' FOR UPDATE";
         assert_eq!(sandbox.number(records).await, 0, "{loss}");
     }

@@ -39,10 +39,7 @@ fn the_strictest_spelling_of_tls_applies() {
     ] {
         let config = MySqlConfig::from_url(&format!("mysql+pymysql://h/d?{query}")).unwrap();
         let shown = format!("{config:?}");
-        assert!(
-            shown.contains(&format!("ssl_mode: {mode},")),
-            "{query}: {shown}"
-        );
+        assert!(shown.contains(&format!("ssl_mode: {mode},")), "{query}: {shown}");
     }
 }
 
@@ -59,11 +56,7 @@ async fn the_socket_and_the_login_can_be_parameters() {
         format!("mysql+pymysql://{user}:a%26b@/app?unix_socket={socket}"),
         format!("mysql2:///app?socketPath={socket}&user={user}&password=a%26b"),
     ] {
-        take(
-            &connect(sandbox.config_at(&url)).await.locks.unwrap(),
-            &url[..6],
-        )
-        .await;
+        take(&connect(sandbox.config_at(&url)).await.locks.unwrap(), &url[..6]).await;
     }
 }
 
@@ -80,9 +73,7 @@ async fn the_host_can_be_an_ipv6_address() {
     let url = (sandbox.server.url()).replace(&format!("127.0.0.1:{port}"), &address);
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
-            let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, port))
-                .await
-                .unwrap();
+            let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap();
             tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
         }
     });

@@ -111,11 +111,8 @@ impl Interceptor {
         interruption: impl Future<Output = U>,
     ) -> (T, Option<U>) {
         let ((reached, paused), (resume, resumed)) = (oneshot::channel(), oneshot::channel());
-        self.state.lock().breakpoint = Some(Breakpoint {
-            matches: Box::new(matches),
-            reached,
-            resumed,
-        });
+        self.state.lock().breakpoint =
+            Some(Breakpoint { matches: Box::new(matches), reached, resumed });
         let mut work = pin!(work);
         tokio::select! {
             output = &mut work => return (output, None),
@@ -198,10 +195,7 @@ async fn forward_requests(
         while is_other_node && let Some(at) = packet.windows(6).position(|it| it == b"@@port") {
             packet[at..at + 6].copy_from_slice(b"999999");
         }
-        let (offset, body) = (
-            state.lock().boot_offset,
-            String::from_utf8_lossy(&packet[4..]),
-        );
+        let (offset, body) = (state.lock().boot_offset, String::from_utf8_lossy(&packet[4..]));
         if offset > 0 && body.contains("'Uptime'") {
             let body = body.replace("UNIX_TIMESTAMP()", &format!("UNIX_TIMESTAMP() + {offset}"));
             packet = u32::try_from(body.len()).unwrap().to_le_bytes().to_vec();

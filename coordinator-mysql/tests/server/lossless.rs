@@ -19,10 +19,7 @@ type Locks = Arc<dyn LockBackend>;
 /// Makes the promise, and returns a process that holds nothing.
 async fn promise(sandbox: &Sandbox<'_>) -> Locks {
     let locks = sandbox.locks().await;
-    locks
-        .change_store(StoreChange::Lossless(true))
-        .await
-        .unwrap();
+    locks.change_store(StoreChange::Lossless(true)).await.unwrap();
     locks
 }
 
@@ -65,12 +62,7 @@ async fn a_process_whose_write_is_missing_restores_the_full_quarantine() {
             return;
         };
         let observer = promise(&sandbox).await;
-        let Backend {
-            locks,
-            members,
-            assignments,
-            ..
-        } = sandbox.backend().await;
+        let Backend { locks, members, assignments, .. } = sandbox.backend().await;
         let (locks, members, assignments) =
             (locks.unwrap(), members.unwrap(), assignments.unwrap());
         let (held, token) = take(&locks, "old").await;
@@ -96,10 +88,7 @@ async fn a_holder_that_reconnects_late_still_reports_its_lost_grant() {
     };
     let (rival, url) = (promise(&sandbox).await, sandbox.server.url());
     let proxy = Proxy::before(&url).await.unwrap();
-    let holder = connect(sandbox.config_at(&proxy.url(&url)))
-        .await
-        .locks
-        .unwrap();
+    let holder = connect(sandbox.config_at(&proxy.url(&url))).await.locks.unwrap();
     sandbox.back_up().await;
     take(&holder, "k").await;
     proxy.cut().await;
@@ -121,10 +110,7 @@ async fn a_renewal_that_must_restore_its_lease_restores_the_full_quarantine() {
     sandbox.roll_back(RESTART).await;
     assert_eq!(long_quarantine(&locks).await, None);
     assert_eq!(locks.renew(&held, token).await.unwrap(), Renewal::Renewed);
-    assert_eq!(
-        long_quarantine(&locks).await,
-        Some(QuarantineCause::WritesLost)
-    );
+    assert_eq!(long_quarantine(&locks).await, Some(QuarantineCause::WritesLost));
 }
 
 /// I10
@@ -169,19 +155,14 @@ async fn a_real_crash_has_a_short_quarantine_and_lagging_replicas_are_reported()
     let holder = sandbox.locks().await;
     let (held, token) = take(&holder, "k").await;
     // Start times have a resolution of one second.
-    let now = sandbox
-        .number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)")
-        .await;
+    let now = sandbox.number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)").await;
     let has_passed = format!("SELECT UNIX_TIMESTAMP() > {now}");
     sandbox.until_number(&has_passed, 1).await;
     server.crash().unwrap();
     server.start_again().unwrap();
     until_granted(&rival, "other").await;
     let (renewal, _) = holder.renew_with_identity(&held, token).await.unwrap();
-    assert_eq!(
-        (renewal, long_quarantine(&rival).await),
-        (Renewal::Renewed, None)
-    );
+    assert_eq!((renewal, long_quarantine(&rival).await), (Renewal::Renewed, None));
     let length = "SELECT quarantine_ends - intact_since FROM $_identity";
     assert_eq!(sandbox.number(length).await, 2_000_000);
 
@@ -190,13 +171,8 @@ async fn a_real_crash_has_a_short_quarantine_and_lagging_replicas_are_reported()
     assert!(risks().await.contains("replication is off"));
     // MySQL needs a plugin for this.
     if backend.server_version().contains("MariaDB") {
-        sandbox
-            .run("SET GLOBAL rpl_semi_sync_master_enabled = ON")
-            .await;
+        sandbox.run("SET GLOBAL rpl_semi_sync_master_enabled = ON").await;
         let risks = risks().await;
-        assert!(
-            risks.contains("for 10s") && risks.contains("AFTER_SYNC"),
-            "{risks}"
-        );
+        assert!(risks.contains("for 10s") && risks.contains("AFTER_SYNC"), "{risks}");
     }
 }

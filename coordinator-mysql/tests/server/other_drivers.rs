@@ -19,10 +19,7 @@ impl FenceDriver for Driver<'_, '_> {
     }
 
     async fn query(&mut self, sql: &str) -> Result<Option<String>, sqlx::Error> {
-        let row = self
-            .0
-            .fetch_optional(sqlx::query(AssertSqlSafe(sql)))
-            .await?;
+        let row = self.0.fetch_optional(sqlx::query(AssertSqlSafe(sql))).await?;
         row.map(|row| row.try_get("value")).transpose()
     }
 
@@ -47,10 +44,7 @@ async fn a_fence_blocks_takeovers_and_rejects_a_former_holder() {
     let mut tx = sandbox.pool.begin().await.unwrap();
     tx.execute("ROLLBACK").await.unwrap();
     let ended = fence.clone().run(Driver(&mut tx)).await;
-    assert!(
-        matches!(ended, Err(FenceError::Conflict { .. })),
-        "{ended:?}"
-    );
+    assert!(matches!(ended, Err(FenceError::Conflict { .. })), "{ended:?}");
     tx.rollback().await.unwrap();
 
     let mut tx = sandbox.pool.begin().await.unwrap();
@@ -84,14 +78,9 @@ async fn a_position_commits_until_the_shard_is_claimed() {
     let (group, owner) = ("g/%".into(), Guard::of_shard(&backend, 5));
     let (assignments, checkpoints) = backend.assignments.zip(backend.checkpoints).unwrap();
     let lease = owner.lease().unwrap();
-    assignments
-        .lead(&group, owner.keyspace(), lease.token)
-        .await
-        .unwrap();
-    let (load, save) = (
-        FenceStatement::load(lease),
-        FenceStatement::save(lease, POSITION.to_owned()),
-    );
+    assignments.lead(&group, owner.keyspace(), lease.token).await.unwrap();
+    let (load, save) =
+        (FenceStatement::load(lease), FenceStatement::save(lease, POSITION.to_owned()));
 
     let mut tx = sandbox.pool.begin().await.unwrap();
     assert_eq!(load.clone().run(Driver(&mut tx)).await.unwrap(), None);
@@ -99,16 +88,8 @@ async fn a_position_commits_until_the_shard_is_claimed() {
     assert_eq!(load.run(Driver(&mut tx)).await.unwrap().unwrap(), POSITION);
     tx.commit().await.unwrap();
 
-    let claim = checkpoints.load(
-        &group,
-        owner.keyspace(),
-        owner.shard(),
-        FencingToken::new(6),
-    );
-    assert_eq!(
-        claim.await.unwrap(),
-        Load::Loaded(Some(Position::new(POSITION)))
-    );
+    let claim = checkpoints.load(&group, owner.keyspace(), owner.shard(), FencingToken::new(6));
+    assert_eq!(claim.await.unwrap(), Load::Loaded(Some(Position::new(POSITION))));
     let mut tx = sandbox.pool.begin().await.unwrap();
     let late = save.run(Driver(&mut tx)).await;
     assert!(matches!(late, Err(FenceError::Refused { .. })), "{late:?}");

@@ -265,25 +265,11 @@ async fn a_slow_join_takes_few_round_trips_and_reports_its_whole_ttl() {
     proxy.delay_responses(Duration::from_millis(120));
     members.snapshot(&"g".into()).await.unwrap();
     proxy.take_requests();
-    let Ok(Joined::Member {
-        incarnation,
-        snapshot,
-        ..
-    }) = members.join(&join("b")).await
-    else {
+    let Ok(Joined::Member { incarnation, snapshot, .. }) = members.join(&join("b")).await else {
         panic!("the join failed");
     };
     let state = snapshot.get(&"b".into(), incarnation).unwrap().state;
-    assert!(
-        matches!(
-            state,
-            MemberState::Live {
-                expires_in: TTL,
-                ..
-            }
-        ),
-        "{state:?}"
-    );
+    assert!(matches!(state, MemberState::Live { expires_in: TTL, .. }), "{state:?}");
     let mut requests = proxy.take_requests();
     requests.retain(|it| it.contains("_record") && !it.contains("information_schema"));
     // A statement with parameters would have needed another round trip to be prepared.

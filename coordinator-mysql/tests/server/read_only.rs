@@ -21,9 +21,7 @@ async fn use_store(sandbox: &Sandbox<'_>, config: MySqlConfig) -> anyhow::Result
     let join = Join::new("g".into(), "m".into(), Instance::from_random(1), TTL);
     members.join(&join).await?;
     assignments.lead(&join.group, &keyspace, token).await?;
-    checkpoints
-        .load(&join.group, &keyspace, ShardId::new(0), token)
-        .await?;
+    checkpoints.load(&join.group, &keyspace, ShardId::new(0), token).await?;
     for edit in ["intact_since = intact_since * 2", "boot = 0"] {
         sandbox.run(&format!("UPDATE $_identity SET {edit}")).await;
         MySqlBackend::connect(config.clone()).await?;
@@ -93,9 +91,7 @@ async fn tables_are_not_recreated_on_a_demoted_primary() {
     };
     let sandbox = Sandbox::on(&server);
     let locks = sandbox.locks().await;
-    sandbox
-        .run("SET GLOBAL read_only = 1; DROP TABLE $_record")
-        .await;
+    sandbox.run("SET GLOBAL read_only = 1; DROP TABLE $_record").await;
     let error = locks.acquire(&claim("k")).await.unwrap_err();
     assert!(with_causes(&error).contains("read-only"), "{error:?}");
     let tables = "SELECT COUNT(*) FROM information_schema.tables WHERE table_name = '$_record'";

@@ -18,20 +18,14 @@ async fn assert_refused(response: Vec<u8>, text: &str) {
         while let Ok((mut stream, _)) = listener.accept().await {
             for (sequence, payload) in [(0, GREETING), (2, &response)] {
                 let header = [u8::try_from(payload.len()).unwrap(), 0, 0, sequence];
-                stream
-                    .write_all(&[&header, payload].concat())
-                    .await
-                    .unwrap();
+                stream.write_all(&[&header, payload].concat()).await.unwrap();
             }
             copy(&mut stream, &mut sink()).await.ok();
         }
     });
     let config = MySqlConfig::from_url(&format!("mysql://stranger:SECRET@{address}/app"));
     let error = failure(config.unwrap(), text).await;
-    assert!(
-        matches!(error, ConnectError::LoginRefused { .. }),
-        "{error:?}"
-    );
+    assert!(matches!(error, ConnectError::LoginRefused { .. }), "{error:?}");
     server.abort();
 }
 

@@ -75,10 +75,7 @@ async fn each_reset_of_the_uptime_starts_only_one_quarantine() {
         return;
     };
     let (proxy, key) = (Interceptor::start(&sandbox).await, "k".into());
-    let mut fleet = vec![
-        locks_at(proxy.config()).await,
-        locks_at(proxy.config()).await,
-    ];
+    let mut fleet = vec![locks_at(proxy.config()).await, locks_at(proxy.config()).await];
     let (held, token) = take(&fleet[0], "k").await;
     // Concurrent requests mix new sessions with the old ones.
     let work = async |fleet: &[Locks]| {
@@ -95,17 +92,9 @@ async fn each_reset_of_the_uptime_starts_only_one_quarantine() {
         work(&fleet).await;
         // Processes may race to replace a generation, but only one of them succeeds.
         let requests = proxy.take_requests();
-        let updates = requests
-            .iter()
-            .filter(|it| it.contains("_identity SET generation"));
+        let updates = requests.iter().filter(|it| it.contains("_identity SET generation"));
         let replaced: BTreeSet<_> = updates
-            .map(|it| {
-                it.split_once("WHERE generation = ")
-                    .unwrap()
-                    .1
-                    .split(' ')
-                    .next()
-            })
+            .map(|it| it.split_once("WHERE generation = ").unwrap().1.split(' ').next())
             .collect();
         assert_eq!(replaced.len(), 1, "at offset {offset}");
         assert!(long_quarantine(&fleet[0]).await.is_some());

@@ -79,10 +79,7 @@ impl<'a> Sandbox<'a> {
     }
 
     pub(crate) async fn number(&self, sql: &str) -> i64 {
-        sqlx::query_scalar(self.sql(sql))
-            .fetch_one(&self.pool)
-            .await
-            .unwrap()
+        sqlx::query_scalar(self.sql(sql)).fetch_one(&self.pool).await.unwrap()
     }
 
     pub(crate) async fn until_number(&self, sql: &str, wanted: i64) {
@@ -97,12 +94,7 @@ impl<'a> Sandbox<'a> {
         let update = sqlx::query(
             self.sql("UPDATE $_record SET body = ?, revision = revision + 1 WHERE name = ?"),
         );
-        update
-            .bind(body.to_bytes().to_vec())
-            .bind(name)
-            .execute(&self.pool)
-            .await
-            .unwrap();
+        update.bind(body.to_bytes().to_vec()).bind(name).execute(&self.pool).await.unwrap();
     }
 
     /// Repeats `sql` for each table, whose name replaces `#`.
@@ -131,9 +123,7 @@ impl<'a> Sandbox<'a> {
 }
 
 fn each_table(sql: &str) -> String {
-    TABLES
-        .map(|it| sql.replace('#', &format!("$_{it}")))
-        .concat()
+    TABLES.map(|it| sql.replace('#', &format!("$_{it}"))).concat()
 }
 
 /// Returns the cause of the quarantine, if it is going to outlast the test.
@@ -152,13 +142,7 @@ pub(crate) async fn connect(config: MySqlConfig) -> Backend {
 }
 
 pub(crate) fn claim(key: &str) -> Claim {
-    Claim::new(
-        key.into(),
-        "a".into(),
-        Instance::from_random(1),
-        ClaimId::new(unique()),
-        TTL,
-    )
+    Claim::new(key.into(), "a".into(), Instance::from_random(1), ClaimId::new(unique()), TTL)
 }
 
 pub(crate) async fn take(locks: &Arc<dyn LockBackend>, key: &str) -> (Claim, FencingToken) {

@@ -38,23 +38,14 @@ async fn transactions_in_another_database_are_fenced() {
     write(&holder).await.unwrap();
     locks.release(&claim, token, None).await.unwrap();
     take(&locks, "k").await;
-    assert!(matches!(
-        write(&holder).await,
-        Err(FenceError::Refused { .. })
-    ));
-    assert_eq!(
-        sandbox.number("SELECT COUNT(*) FROM $_shop.effect").await,
-        1
-    );
+    assert!(matches!(write(&holder).await, Err(FenceError::Refused { .. })));
+    assert_eq!(sandbox.number("SELECT COUNT(*) FROM $_shop.effect").await, 1);
 
     let shard = Guard::of_shard(&backend, 5);
     let assignments = backend.assignments.as_ref().unwrap();
     let token = shard.lease().unwrap().token;
     let group = "g/%".into();
-    assignments
-        .lead(&group, shard.keyspace(), token)
-        .await
-        .unwrap();
+    assignments.lead(&group, shard.keyspace(), token).await.unwrap();
     let mut tx = shop.begin().await.unwrap();
     shard.save_in(&mut tx, 4711).await.unwrap();
     tx.commit().await.unwrap();
@@ -62,8 +53,5 @@ async fn transactions_in_another_database_are_fenced() {
     let successor = Guard::of_shard(&backend, 6);
     assert_eq!(successor.load_in(&mut tx).await.unwrap(), Some(4711_u64));
     tx.commit().await.unwrap();
-    assert!(matches!(
-        write(&shard).await,
-        Err(FenceError::Refused { .. })
-    ));
+    assert!(matches!(write(&shard).await, Err(FenceError::Refused { .. })));
 }

@@ -13,9 +13,7 @@ async fn assert_writes_are_committed(setting: &str) {
     let (held, token) = take(&observer, "old").await;
     observer.release(&held, token, None).await.unwrap();
     // `init_connect` doesn't apply to administrators.
-    sandbox
-        .run("CREATE USER $ IDENTIFIED BY 'SECRET'; GRANT ALL ON app.* TO $")
-        .await;
+    sandbox.run("CREATE USER $ IDENTIFIED BY 'SECRET'; GRANT ALL ON app.* TO $").await;
     let config = sandbox.config_at(&server.url_as(&sandbox.prefix, "SECRET"));
     let locks = connect(config).await.locks.unwrap();
 

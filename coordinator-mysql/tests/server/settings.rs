@@ -21,15 +21,9 @@ async fn the_status_names_the_cause_of_each_quarantine() {
         (RESTART, QuarantineCause::ServerChanged),
         ("DELETE FROM $_identity", QuarantineCause::Empty),
         (FAILOVER, QuarantineCause::ServerChanged),
-        (
-            "UPDATE $_identity SET generation = 1",
-            QuarantineCause::WritesLost,
-        ),
+        ("UPDATE $_identity SET generation = 1", QuarantineCause::WritesLost),
         // An older version replaces only the identity row.
-        (
-            "UPDATE $_identity SET generation = generation + 1",
-            QuarantineCause::Unknown,
-        ),
+        ("UPDATE $_identity SET generation = generation + 1", QuarantineCause::Unknown),
     ] {
         sandbox.run(event).await;
         assert_eq!(long_quarantine(&locks).await, Some(cause), "{event}");
@@ -37,10 +31,7 @@ async fn the_status_names_the_cause_of_each_quarantine() {
     let (_, before) = locks.renew_with_identity(&held, token).await.unwrap();
     let operator = sandbox.locks().await;
     operator.change_store(StoreChange::Restored).await.unwrap();
-    assert_eq!(
-        long_quarantine(&locks).await,
-        Some(QuarantineCause::Restored)
-    );
+    assert_eq!(long_quarantine(&locks).await, Some(QuarantineCause::Restored));
     let (renewal, after) = locks.renew_with_identity(&held, token).await.unwrap();
     assert_eq!(renewal, Renewal::Renewed);
     assert_ne!(before.unwrap(), after.unwrap());
@@ -52,19 +43,13 @@ async fn max_ttl_is_raised_in_the_urls_and_then_in_the_store() {
     let Some(sandbox) = Sandbox::shared() else {
         return;
     };
-    let raised = async || {
-        connect(sandbox.config().max_ttl(TTL * 2))
-            .await
-            .locks
-            .unwrap()
-    };
+    let raised = async || connect(sandbox.config().max_ttl(TTL * 2)).await.locks.unwrap();
     let first = sandbox.locks().await;
     let (operator, running) = (raised().await, raised().await);
     assert_eq!(running.ttl_limit(), TTL);
-    for (locks, wanted, advice) in [
-        (&first, TTL * 2, "every process's URL"),
-        (&operator, TTL / 2, "can't be lowered"),
-    ] {
+    for (locks, wanted, advice) in
+        [(&first, TTL * 2, "every process's URL"), (&operator, TTL / 2, "can't be lowered")]
+    {
         let change = StoreChange::RaiseMaxTtl(wanted);
         let error = locks.change_store(change).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Rejected);
@@ -85,12 +70,7 @@ async fn a_backup_from_before_a_raise_gets_the_longer_quarantine() {
     let Some(sandbox) = Sandbox::shared() else {
         return;
     };
-    let raised = async || {
-        connect(sandbox.config().max_ttl(TTL * 2))
-            .await
-            .locks
-            .unwrap()
-    };
+    let raised = async || connect(sandbox.config().max_ttl(TTL * 2)).await.locks.unwrap();
     sandbox.locks().await;
     sandbox.back_up().await;
     let running = raised().await;

@@ -55,14 +55,8 @@ async fn assert_no_overlap(case: Case) {
         Case::WipedLongAfterStart => sandbox.on_each_table("DROP TABLE #;").await,
         Case::WipedAndDeclaredNew => {
             sandbox.on_each_table("DROP TABLE #;").await;
-            let operator = connect(config.trust_empty_store(false))
-                .await
-                .locks
-                .unwrap();
-            operator
-                .change_store(StoreChange::Lossless(true))
-                .await
-                .unwrap();
+            let operator = connect(config.trust_empty_store(false)).await.locks.unwrap();
+            operator.change_store(StoreChange::Lossless(true)).await.unwrap();
         }
         Case::MovedToCopy => sandbox.roll_back(FAILOVER).await,
         Case::RestartedFromSnapshot => sandbox.roll_back(RESTART).await,

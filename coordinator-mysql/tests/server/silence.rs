@@ -29,9 +29,7 @@ async fn take_briefly(locks: &Locks) -> (Claim, FencingToken) {
 /// Listings aren't batched, so each one needs a connection.
 async fn read_concurrently(locks: &Locks, count: usize) {
     let key = "other".into();
-    try_join_all((0..count).map(|_| locks.holders(&key)))
-        .await
-        .unwrap();
+    try_join_all((0..count).map(|_| locks.holders(&key))).await.unwrap();
 }
 
 /// T8: in the second case, silent reads occupy every connection.
@@ -43,10 +41,7 @@ async fn a_renewal_succeeds_after_every_connection_goes_silent() {
         };
         let url = sandbox.server.url();
         let proxy = Proxy::before(&url).await.unwrap();
-        let locks = connect(sandbox.config_at(&proxy.url(&url)))
-            .await
-            .locks
-            .unwrap();
+        let locks = connect(sandbox.config_at(&proxy.url(&url))).await.locks.unwrap();
         read_concurrently(&locks, 8).await;
         assert!(proxy.connections() > 1);
         let (held, token) = take_briefly(&locks).await;
@@ -93,12 +88,7 @@ async fn a_write_that_was_lost_in_an_outage_does_not_delay_the_recovery() {
     let (held, token) = take(&locks, "k").await;
     let before = proxy.connections();
     proxy.set(Direction::Both, Mode::Hold);
-    let batch = [Frame::new(
-        Topic::new("t"),
-        "a".into(),
-        held.instance,
-        "x".into(),
-    )];
+    let batch = [Frame::new(Topic::new("t"), "a".into(), held.instance, "x".into())];
     let _publish = tokio::spawn(async move { bus.publish(&batch).await });
     until(async || proxy.connections() > before).await;
     proxy.silence().await;
@@ -116,18 +106,11 @@ async fn a_write_that_never_reaches_the_server_fails_in_time_for_a_retry() {
     let proxy = Interceptor::start(&sandbox).await;
     let locks = connect(proxy.config()).await.locks.unwrap();
     let (held, token) = take_briefly(&locks).await;
-    let renew = || {
-        locks
-            .renew(&held, token)
-            .map(|it| it.map_err(|it| it.kind()))
-    };
+    let renew = || locks.renew(&held, token).map(|it| it.map_err(|it| it.kind()));
     let lost = renew().shared();
     let retried = async { (lost.clone().await, renew().await) };
     let (_, outcomes) = proxy.interrupt(lost.clone(), is_write, retried).await;
-    assert_eq!(
-        outcomes,
-        Some((Err(ErrorKind::Indeterminate), Ok(Renewal::Renewed)))
-    );
+    assert_eq!(outcomes, Some((Err(ErrorKind::Indeterminate), Ok(Renewal::Renewed))));
 }
 
 /// T8
@@ -140,10 +123,7 @@ async fn a_write_that_the_server_is_still_running_is_not_given_up() {
     let locks = connect(proxy.config()).await.locks.unwrap();
     let (held, token) = take(&locks, "k").await;
     let mut blocker = sandbox.pool.acquire().await.unwrap();
-    blocker
-        .execute(sandbox.sql("LOCK TABLES $_record READ"))
-        .await
-        .unwrap();
+    blocker.execute(sandbox.sql("LOCK TABLES $_record READ")).await.unwrap();
     let unlock = async {
         let probes = Cell::new(0);
         until(async || {
@@ -189,9 +169,7 @@ async fn a_reconnect_only_waits_for_the_provider_if_the_previous_password_is_ref
     let Some(sandbox) = Sandbox::shared() else {
         return;
     };
-    sandbox
-        .run("CREATE USER $ IDENTIFIED BY 'one'; GRANT ALL ON app.* TO $")
-        .await;
+    sandbox.run("CREATE USER $ IDENTIFIED BY 'one'; GRANT ALL ON app.* TO $").await;
     let url = sandbox.server.url_as(&sandbox.prefix, "unused");
     let proxy = Proxy::before(&url).await.unwrap();
     let (vault, secret) = watch::channel(Some("one"));

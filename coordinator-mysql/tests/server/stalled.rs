@@ -29,13 +29,7 @@ impl<'a> Process<'a> {
         let config = sandbox.config_at(&proxy.url(&url));
         let backend = connect(config.max_connections(max_connections)).await;
         let locks = backend.locks.unwrap();
-        Self {
-            lease: take(&locks, "k").await,
-            sandbox,
-            proxy,
-            locks,
-            max_connections,
-        }
+        Self { lease: take(&locks, "k").await, sandbox, proxy, locks, max_connections }
     }
 
     /// Sends requests and abandons them, as a node does, until the backend refuses to send more.
@@ -78,10 +72,7 @@ async fn create_user(server: &MySql, name: &str) {
 
 /// Starts two processes and stalls their commits. Also returns the statement that ends the stall.
 async fn stall(server: &MySql) -> ([Process<'_>; 2], String) {
-    let processes = [
-        Process::start(server, 2).await,
-        Process::start(server, 4).await,
-    ];
+    let processes = [Process::start(server, 2).await, Process::start(server, 4).await];
     let admin = Sandbox::on(server);
     let prefix = if admin.number("SELECT VERSION() LIKE '%MariaDB%'").await == 1 {
         "SET GLOBAL rpl_semi_sync_master"

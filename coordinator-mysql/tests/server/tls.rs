@@ -27,22 +27,13 @@ fn certificates(folder: &Folder, name: &str) -> [String; 3] {
     authority.distinguished_name.push(DnType::CommonName, name);
     let issuer = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
     let key = KeyPair::generate().unwrap();
-    let certificate = CertificateParams::new(["127.0.0.1".to_owned()])
-        .unwrap()
-        .signed_by(&key, &issuer)
-        .unwrap();
-    [
-        ("ca", issuer.pem()),
-        ("pem", certificate.pem()),
-        ("key", key.serialize_pem()),
-    ]
-    .map(|(kind, text)| {
-        folder
-            .write(&format!("{name}.{kind}"), &text, None)
-            .unwrap()
-            .display()
-            .to_string()
-    })
+    let certificate =
+        CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
+    [("ca", issuer.pem()), ("pem", certificate.pem()), ("key", key.serialize_pem())].map(
+        |(kind, text)| {
+            folder.write(&format!("{name}.{kind}"), &text, None).unwrap().display().to_string()
+        },
+    )
 }
 
 /// Starts a server with these certificate files.
@@ -57,10 +48,7 @@ fn server_with([ca, cert, key]: &[String; 3]) -> Option<MySql> {
 #[tokio::test]
 async fn both_sides_verify_certificates() {
     let folder = Folder::new(None).unwrap();
-    let (ours, [other, ..]) = (
-        certificates(&folder, "ours"),
-        certificates(&folder, "other"),
-    );
+    let (ours, [other, ..]) = (certificates(&folder, "ours"), certificates(&folder, "other"));
     let Some(server) = server_with(&ours) else {
         return;
     };
@@ -76,17 +64,13 @@ async fn verifies(
     choose: fn(MySqlConfig) -> MySqlConfig,
 ) {
     let sandbox = Sandbox::on(server);
-    sandbox
-        .run("CREATE USER $ IDENTIFIED BY 'SECRET' REQUIRE X509; GRANT ALL ON app.* TO $")
-        .await;
+    sandbox.run("CREATE USER $ IDENTIFIED BY 'SECRET' REQUIRE X509; GRANT ALL ON app.* TO $").await;
     let url = server.url_as(&sandbox.prefix, "SECRET");
     let config = |query: &str| choose(sandbox.config_at(&format!("{url}?{query}")));
     let by_name = url.replace("127.0.0.1", "localhost");
     let by_name = |query: &str| choose(sandbox.config_at(&format!("{by_name}?{query}")));
 
-    let plain = MySqlBackend::connect(config("ssl-mode=disabled"))
-        .await
-        .unwrap_err();
+    let plain = MySqlBackend::connect(config("ssl-mode=disabled")).await.unwrap_err();
     // MySQL's `caching_sha2_password` fails before the server can reject the login.
     assert!(
         matches!(plain, ConnectError::LoginRefused { .. }) || plain.to_string().contains("use TLS"),
@@ -96,14 +80,8 @@ async fn verifies(
         (config("enable-cleartext-plugin=true"), "TLS failed"),
         (config(&format!("ssl-ca={ca}")), "Access denied"),
         (config(&format!("ssl-ca={other}")), "check `ssl-ca`"),
-        (
-            config(&format!("ssl-ca={other}&ssl-mode=verify_ca")),
-            "check `ssl-ca`",
-        ),
-        (
-            config(&format!("ssl-ca={ca}.missing")),
-            "`ssl-ca`, `ssl-cert`",
-        ),
+        (config(&format!("ssl-ca={other}&ssl-mode=verify_ca")), "check `ssl-ca`"),
+        (config(&format!("ssl-ca={ca}.missing")), "`ssl-ca`, `ssl-cert`"),
         (by_name(&format!("ssl-ca={ca}")), "not valid for name"),
     ] {
         assert!(!failure(config, text).await.is_transient(), "{text}");
@@ -112,10 +90,7 @@ async fn verifies(
     for (name, config) in [
         ("verified", config(&format!("ssl-ca={ca}&{identity}"))),
         ("preferred", config(&identity)),
-        (
-            "ca",
-            by_name(&format!("ssl-ca={ca}&ssl-mode=verify_ca&{identity}")),
-        ),
+        ("ca", by_name(&format!("ssl-ca={ca}&ssl-mode=verify_ca&{identity}"))),
     ] {
         take(&connect(config).await.locks.unwrap(), name).await;
     }
@@ -129,21 +104,13 @@ async fn the_relay_supports_inline_certificates_and_each_login_plugin() {
         return;
     };
     let [ca, cert, key] = files.map(|path| fs::read(path).unwrap());
-    let is_mariadb = Sandbox::on(&server)
-        .number("SELECT VERSION() LIKE '%MariaDB%'")
-        .await
-        == 1;
-    let plugins: &[&str] = if is_mariadb {
-        &[""]
-    } else {
-        &["WITH caching_sha2_password", "WITH sha256_password"]
-    };
+    let is_mariadb = Sandbox::on(&server).number("SELECT VERSION() LIKE '%MariaDB%'").await == 1;
+    let plugins: &[&str] =
+        if is_mariadb { &[""] } else { &["WITH caching_sha2_password", "WITH sha256_password"] };
     for plugin in plugins {
         let sandbox = Sandbox::on(&server);
         let user = format!("CREATE USER $ IDENTIFIED {plugin} BY 'p@ss/%41' REQUIRE X509");
-        sandbox
-            .run(&format!("{user}; GRANT ALL ON app.* TO $"))
-            .await;
+        sandbox.run(&format!("{user}; GRANT ALL ON app.* TO $")).await;
         let options: MySqlConnectOptions = server.url_as(&sandbox.prefix, "x").parse().unwrap();
         let options = options
             .ssl_mode(MySqlSslMode::VerifyIdentity)
@@ -152,12 +119,7 @@ async fn the_relay_supports_inline_certificates_and_each_login_plugin() {
             .ssl_client_key_from_pem(&key);
         let config = |password| {
             let config = MySqlConfig::new(options.clone().password(password));
-            force_tls_relay(
-                config
-                    .prefix(&sandbox.prefix)
-                    .max_ttl(TTL)
-                    .trust_empty_store(true),
-            )
+            force_tls_relay(config.prefix(&sandbox.prefix).max_ttl(TTL).trust_empty_store(true))
         };
         let refused = failure(config("SECRET"), "Access denied").await;
         assert!(matches!(refused, ConnectError::LoginRefused { .. }));
@@ -203,21 +165,13 @@ async fn connections_are_closed_cleanly_even_if_the_program_exits() {
         let status = sqlx::query_as("SHOW GLOBAL STATUS LIKE 'Aborted_clients'");
         status.fetch_one(&sandbox.pool).await.unwrap()
     };
-    for config in [
-        config("required"),
-        force_tls_relay(config("required")),
-        config("disabled"),
-    ] {
+    for config in [config("required"), force_tls_relay(config("required")), config("disabled")] {
         // A connection that is given up as silent is aborted, so look for one clean run.
         let is_clean = async || {
             let (before, config) = (aborted().await, config.clone());
             let program = move || {
                 let mut runtime = tokio::runtime::Builder::new_current_thread();
-                runtime
-                    .enable_all()
-                    .build()
-                    .unwrap()
-                    .block_on(connect(config));
+                runtime.enable_all().build().unwrap().block_on(connect(config));
             };
             tokio::task::spawn_blocking(program).await.unwrap();
             aborted().await == before

@@ -382,20 +382,14 @@ impl GapDetector {
 
     fn process(&mut self, now: Moment, event: FeedEvent, to: &mut Vec<Event>) {
         match event {
-            FeedEvent::Frame {
-                frame,
-                cursor: Some(cursor),
-            } => {
+            FeedEvent::Frame { frame, cursor: Some(cursor) } => {
                 // A best-effort bus can receive durable messages, but can't resume from their
                 // cursors.
                 let cursor = Some(cursor).filter(|_| self.durable);
                 self.cursor.clone_from(&cursor);
                 to.push(self.message(frame, cursor));
             }
-            FeedEvent::Frame {
-                frame,
-                cursor: None,
-            } => match self.receiver.accept(now, &frame) {
+            FeedEvent::Frame { frame, cursor: None } => match self.receiver.accept(now, &frame) {
                 Receipt::Deliver => to.push(self.message(frame, None)),
                 Receipt::DeliverAfter(gap) => {
                     to.push(Event::Gap(Box::new(gap)));

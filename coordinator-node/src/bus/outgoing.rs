@@ -147,11 +147,7 @@ impl Outgoing {
     /// Returns the number of queued messages.
     fn depth(&self) -> usize {
         let batches = self.batches.lock();
-        batches
-            .waiting
-            .iter()
-            .map(|batch| batch.entries.len())
-            .sum()
+        batches.waiting.iter().map(|batch| batch.entries.len()).sum()
     }
 
     /// Reports the outcome to the batch's publishers and frees its capacity.
@@ -201,13 +197,7 @@ struct Batch {
 
 impl Batch {
     fn new(now: Moment) -> Self {
-        Self {
-            created_at: now,
-            entries: Vec::new(),
-            bytes: 0,
-            cost: 0,
-            outcome: Arc::default(),
-        }
+        Self { created_at: now, entries: Vec::new(), bytes: 0, cost: 0, outcome: Arc::default() }
     }
 
     fn is_full(&self) -> bool {
@@ -219,10 +209,7 @@ impl Batch {
         self.bytes += entry.payload.len();
         self.cost += entry.cost();
         self.entries.push(entry);
-        PublishReceipt {
-            index,
-            outcome: self.outcome.clone(),
-        }
+        PublishReceipt { index, outcome: self.outcome.clone() }
     }
 }
 
@@ -476,9 +463,7 @@ impl Flusher {
     /// Calls the backend once. A timeout or panic counts as an unknown outcome.
     async fn attempt(&self, frames: &[Frame], deadline: Moment) -> Result<(), BusError> {
         let unknown = |why: String| {
-            let topic = frames
-                .first()
-                .map_or(Topic::new("*"), |frame| frame.topic.clone());
+            let topic = frames.first().map_or(Topic::new("*"), |frame| frame.topic.clone());
             BusError::indeterminate("publish to", topic, why)
         };
         let left = deadline.since(self.context.steady());

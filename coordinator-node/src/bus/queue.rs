@@ -207,11 +207,8 @@ impl Queue {
         if self.is_closed() || chunk.len() == 0 {
             return Pushed::default();
         }
-        let queued = if self.backpressure {
-            chunk.len()
-        } else {
-            state.prefix_that_fits(chunk, self.limit)
-        };
+        let queued =
+            if self.backpressure { chunk.len() } else { state.prefix_that_fits(chunk, self.limit) };
         if self.limit == Limit::Bytes && state.messages >= MAX_UNCOPIED && queued > 0 {
             let copies = chunk.events.iter().take(queued).map(Event::copied);
             state.take_prefix(&Chunk::new(copies.collect()), queued);
@@ -227,10 +224,7 @@ impl Queue {
         if let Some(waker) = waker {
             waker.wake();
         }
-        Pushed {
-            queued,
-            dropped: dropped.len(),
-        }
+        Pushed { queued, dropped: dropped.len() }
     }
 
     /// Pops the oldest item, or returns `None` if the queue is closed.
@@ -403,9 +397,7 @@ mod tests {
         queue.push(&messages(1, 1));
         assert_eq!(drain(&queue), (1, vec![Some(8)]));
         queue.push(&messages(1, 1));
-        queue.push(&Chunk::new(vec![Event::Gap(Box::new(Gap::new(
-            GapCause::Disconnected,
-        )))]));
+        queue.push(&Chunk::new(vec![Event::Gap(Box::new(Gap::new(GapCause::Disconnected)))]));
         assert_eq!(drain(&queue), (1, vec![None]));
     }
 

@@ -183,9 +183,7 @@ impl<T> Clone for ShardedTopic<T> {
 
 impl<T> fmt::Debug for ShardedTopic<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShardedTopic")
-            .field("topic", &self.topic)
-            .finish_non_exhaustive()
+        f.debug_struct("ShardedTopic").field("topic", &self.topic).finish_non_exhaustive()
     }
 }
 
@@ -257,9 +255,7 @@ impl<T: Payload> ShardSubscription<T> {
 
 impl<T> fmt::Debug for ShardSubscription<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShardSubscription")
-            .field("topic", &self.topic)
-            .finish_non_exhaustive()
+        f.debug_struct("ShardSubscription").field("topic", &self.topic).finish_non_exhaustive()
     }
 }
 

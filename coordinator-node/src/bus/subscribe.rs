@@ -50,14 +50,7 @@ impl<T> fmt::Debug for Subscribe<T> {
 
 impl<T: Payload> Subscribe<T> {
     pub(super) fn new(bus: Result<Arc<Inner>, Missing>, topic: Topic<T>, wire: Topic) -> Self {
-        Self {
-            bus,
-            topic,
-            wire,
-            start: Start::Now,
-            others_only: false,
-            capacity: Limit::Bytes,
-        }
+        Self { bus, topic, wire, start: Start::Now, others_only: false, capacity: Limit::Bytes }
     }
 
     /// Sets the starting position. By default, only new messages are delivered.
@@ -95,8 +88,7 @@ impl<T: Payload> Subscribe<T> {
         let rejected =
             |source: BoxError| BusError::rejected("subscribe to", self.topic.untyped(), source);
         let bus = self.bus.map_err(|missing| rejected(missing.into()))?;
-        bus.check_runtime()
-            .map_err(|ended| rejected(ended.into()))?;
+        bus.check_runtime().map_err(|ended| rejected(ended.into()))?;
         self.topic.check().map_err(|bad| rejected(bad.into()))?;
         if self.topic.is_channel() {
             let remedy = "use a topic, because a channel's messages aren't stored";
@@ -110,14 +102,8 @@ impl<T: Payload> Subscribe<T> {
         let feed = bus.join_feed(self.wire, self.start, queue.clone());
         let feed = feed.map_err(|down| rejected(down.into()))?;
         // From here on, dropping this future detaches the queue.
-        let subscription = Subscription {
-            bus,
-            feed,
-            queue,
-            current_chunk: None,
-            topic: self.topic,
-            origin: None,
-        };
+        let subscription =
+            Subscription { bus, feed, queue, current_chunk: None, topic: self.topic, origin: None };
         match subscription.feed.live().await {
             Ok(waited) => {
                 if waited && subscription.feed.is_shared() {
@@ -210,9 +196,7 @@ pub struct Subscription<T> {
 
 impl<T> fmt::Debug for Subscription<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscription")
-            .field("topic", &self.topic)
-            .finish_non_exhaustive()
+        f.debug_struct("Subscription").field("topic", &self.topic).finish_non_exhaustive()
     }
 }
 
@@ -297,12 +281,7 @@ pub(super) fn decode<T: Payload>(
     event: &Event,
 ) -> Incoming<T> {
     match event {
-        Event::Message {
-            origin,
-            cursor,
-            payload,
-            own: _,
-        } => match T::decode(payload.clone()) {
+        Event::Message { origin, cursor, payload, own: _ } => match T::decode(payload.clone()) {
             Ok(payload) => Incoming::Message(Message {
                 topic: topic.clone(),
                 origin: copy_of(origin, known),

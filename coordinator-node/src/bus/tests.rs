@@ -151,10 +151,9 @@ impl ClusterBus for Broker {
         let (pass, response): (Box<dyn Fn(usize, &Frame) -> bool + Send>, _) = match reply {
             Reply::Accept => (Box::new(|_, _| true), Ok(())),
             Reply::Deliver(pass) => (Box::new(move |_, frame| pass(frame)), Ok(())),
-            Reply::Fail(count, error) => (
-                Box::new(move |index, _| index < count),
-                Err(error(batch[0].topic.clone())),
-            ),
+            Reply::Fail(count, error) => {
+                (Box::new(move |index, _| index < count), Err(error(batch[0].topic.clone())))
+            }
             Reply::Hang => std::future::pending().await,
             Reply::Slow(duration) => {
                 sleep(duration).await;
@@ -232,21 +231,14 @@ struct Member {
 
 impl Member {
     fn start(broker: &Broker, group: &str, name: &str) -> Self {
-        let bits = name
-            .bytes()
-            .fold(7, |bits, byte| bits * 31 + u64::from(byte));
+        let bits = name.bytes().fold(7, |bits, byte| bits * 31 + u64::from(byte));
         let backend = Backend {
             clock: Some(Arc::new(VirtualClock(Instant::now()))),
             seed: Some(bits),
             ..Backend::from_bus(broker.clone())
         };
         let timing = LeaseTiming::new(Duration::from_secs(10)).unwrap();
-        let context = Context::new(
-            Group::from(group),
-            Some(MemberId::from(name)),
-            backend,
-            timing,
-        );
+        let context = Context::new(Group::from(group), Some(MemberId::from(name)), backend, timing);
         let context = Arc::new(context.unwrap());
         let bus = Bus::start(&context);
         Self { context, bus }
@@ -299,11 +291,7 @@ fn short(incoming: Incoming<String>) -> Received {
 
 async fn next(subscription: &mut Subscription<String>) -> Received {
     let incoming = timeout(Duration::from_mins(1), subscription.next()).await;
-    short(
-        incoming
-            .expect("an item should arrive within a minute")
-            .expect("the bus should be open"),
-    )
+    short(incoming.expect("an item should arrive within a minute").expect("the bus should be open"))
 }
 
 /// Collects everything that arrives within `duration`.
@@ -468,14 +456,8 @@ async fn an_unknown_outcome_fails_the_publish_and_reports_a_gap() {
     assert!(began.elapsed() <= Duration::from_secs(5));
     broker.heal();
     assert_eq!(next(&mut inbox).await, text("before"));
-    assert_eq!(
-        next(&mut inbox).await,
-        Received::Gap(GapCause::Lost, Some(1))
-    );
-    assert!(
-        began.elapsed() <= Duration::from_secs(7),
-        "a beacon should reveal the gap promptly"
-    );
+    assert_eq!(next(&mut inbox).await, Received::Gap(GapCause::Lost, Some(1)));
+    assert!(began.elapsed() <= Duration::from_secs(7), "a beacon should reveal the gap promptly");
 }
 
 /// E16: a message that timed out during an outage is never sent.
@@ -497,10 +479,8 @@ async fn stale_messages_are_not_sent_after_an_outage() {
     broker.heal();
     a.publish("new").await;
     let received = within(Duration::from_secs(20), &mut inbox).await;
-    let texts: Vec<_> = received
-        .iter()
-        .filter(|received| matches!(received, Received::Text(_)))
-        .collect();
+    let texts: Vec<_> =
+        received.iter().filter(|received| matches!(received, Received::Text(_))).collect();
     assert_eq!(texts, [&text("new")]);
 }
 
@@ -575,10 +555,7 @@ async fn a_rejected_message_does_not_fail_its_batch() {
     assert!(matches!(bad, Err(BusError::Rejected { .. })));
     last.unwrap();
     assert_eq!(next(&mut inbox).await, text("first"));
-    assert_eq!(
-        next(&mut inbox).await,
-        Received::Gap(GapCause::Lost, Some(1))
-    );
+    assert_eq!(next(&mut inbox).await, Received::Gap(GapCause::Lost, Some(1)));
     assert_eq!(next(&mut inbox).await, text("last"));
     // If the rejected message is the most recent one, its sequence number is reclaimed, so
     // subscribers see no gap.
@@ -624,10 +601,7 @@ async fn a_lost_tail_is_reported_by_the_beacon() {
     a.publish("lost too").await;
     let began = Instant::now();
     assert_eq!(next(&mut inbox).await, text("first"));
-    assert_eq!(
-        next(&mut inbox).await,
-        Received::Gap(GapCause::Lost, Some(2))
-    );
+    assert_eq!(next(&mut inbox).await, Received::Gap(GapCause::Lost, Some(2)));
     assert_eq!(began.elapsed(), Duration::from_millis(500));
 }
 
@@ -640,10 +614,7 @@ async fn a_tail_lost_just_before_a_shutdown_is_reported() {
     broker.script(|_| Reply::Deliver(Box::new(|frame| frame.kind == FrameKind::Beacon)));
     a.publish("lost").await;
     a.bus.close().await;
-    assert_eq!(
-        next(&mut inbox).await,
-        Received::Gap(GapCause::Lost, Some(1))
-    );
+    assert_eq!(next(&mut inbox).await, Received::Gap(GapCause::Lost, Some(1)));
 }
 
 /// U4, B9.
@@ -661,10 +632,7 @@ async fn a_reconnect_reports_a_gap_and_then_its_size() {
     let late = b.bus.clone();
     let late = tokio::spawn(async move { late.subscribe(&NEWS).await.unwrap() });
     sleep(Duration::from_millis(100)).await;
-    assert!(
-        !late.is_finished(),
-        "subscribe should wait for the reconnect"
-    );
+    assert!(!late.is_finished(), "subscribe should wait for the reconnect");
     broker.heal();
     broker.send_event(&FeedEvent::Connected);
     let mut late = late.await.unwrap();
@@ -686,10 +654,7 @@ async fn a_closed_feed_is_reopened_with_a_gap() {
     let mut inbox = b.subscribe().await;
     for batch in 0..100 {
         broker.end_feeds();
-        assert_eq!(
-            next(&mut inbox).await,
-            Received::Gap(GapCause::Disconnected, None)
-        );
+        assert_eq!(next(&mut inbox).await, Received::Gap(GapCause::Disconnected, None));
         sleep(Duration::from_millis(1)).await;
         a.publish(&batch.to_string()).await;
         assert_eq!(next(&mut inbox).await, text(&batch.to_string()));
@@ -743,10 +708,7 @@ async fn a_rejected_subscription_does_not_affect_later_ones() {
     a.publish("x").await;
     assert_eq!(next(&mut inbox).await, text("x"));
     let past = a.bus.subscribe(&NEWS).start(Start::Oldest).await;
-    assert!(
-        matches!(past, Err(BusError::Rejected { .. })),
-        "a best-effort bus cannot replay"
-    );
+    assert!(matches!(past, Err(BusError::Rejected { .. })), "a best-effort bus cannot replay");
 }
 
 /// B11, U8: the slow subscriber gets an exact gap size, and the fast one gets every message.
@@ -763,10 +725,7 @@ async fn a_slow_subscriber_does_not_affect_others() {
     for number in 0..10 {
         assert_eq!(next(&mut slow).await, text(&number.to_string()));
     }
-    assert_eq!(
-        next(&mut slow).await,
-        Received::Gap(GapCause::Slow, Some(15))
-    );
+    assert_eq!(next(&mut slow).await, Received::Gap(GapCause::Slow, Some(15)));
     a.publish("on").await;
     assert_eq!(next(&mut slow).await, text("on"));
 }
@@ -838,14 +797,7 @@ async fn unusual_payloads_and_topics_round_trip() {
     let broker = Broker::new();
     let a = broker.node("a");
     let long = "é".repeat(256);
-    for name in [
-        " ",
-        "a/b/../c",
-        "\0",
-        "émoji 🦀",
-        "'; drop table x; --",
-        &long,
-    ] {
+    for name in [" ", "a/b/../c", "\0", "émoji 🦀", "'; drop table x; --", &long] {
         let topic: Topic = Topic::named(name);
         let mut inbox = a.bus.subscribe(&topic).await.unwrap();
         let large = vec![0; 70_000];
@@ -878,17 +830,12 @@ async fn an_empty_or_over_long_topic_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn a_missing_bus_is_reported() {
-    let bus = Bus {
-        shared: Err(Missing),
-    };
+    let bus = Bus { shared: Err(Missing) };
     let error = bus.publish(&NEWS, &"x".to_owned()).await.unwrap_err();
     let BusError::Rejected { source, .. } = error else {
         panic!("expected `Rejected`, got {error}");
     };
-    assert!(
-        source.to_string().contains("does not provide `bus`"),
-        "{source}"
-    );
+    assert!(source.to_string().contains("does not provide `bus`"), "{source}");
     let error = bus.subscribe(&NEWS).await.unwrap_err();
     assert!(matches!(error, BusError::Rejected { .. }), "{error}");
 }
@@ -906,11 +853,7 @@ async fn a_closed_bus_sends_what_is_queued_and_delivers_nothing_more() {
     let publish = |number: usize| a.bus.publish(&NEWS, &number.to_string());
     let sent: Vec<_> = (0..1_500).map(publish).collect();
     sleep(Duration::from_millis(150)).await;
-    assert_eq!(
-        next(&mut held).await,
-        text("0"),
-        "the first chunk should have arrived"
-    );
+    assert_eq!(next(&mut held).await, text("0"), "the first chunk should have arrived");
     a.bus.close().await;
     assert!(own.next().await.is_none());
     assert!(held.next().await.is_none());
@@ -946,11 +889,7 @@ async fn next_is_cancel_safe() {
     let a = broker.node("a");
     let mut inbox = a.subscribe().await;
     for number in 0..20 {
-        assert!(
-            timeout(Duration::from_millis(1), inbox.next())
-                .await
-                .is_err()
-        );
+        assert!(timeout(Duration::from_millis(1), inbox.next()).await.is_err());
         a.publish(&number.to_string()).await;
         assert_eq!(next(&mut inbox).await, text(&number.to_string()));
     }
@@ -981,15 +920,8 @@ async fn a_durable_subscription_replays_from_its_start_and_stops_reading_when_it
     let rest = a.bus.subscribe(&NEWS).start(Start::After(cursor.unwrap()));
     let mut rest = rest.await.unwrap();
     assert_eq!(next(&mut rest).await, text("250"));
-    let kinds = broker
-        .batches()
-        .into_iter()
-        .flatten()
-        .map(|frame| frame.kind);
-    assert!(
-        kinds.into_iter().all(|kind| kind == FrameKind::Message),
-        "no beacons (U11)"
-    );
+    let kinds = broker.batches().into_iter().flatten().map(|frame| frame.kind);
+    assert!(kinds.into_iter().all(|kind| kind == FrameKind::Message), "no beacons (U11)");
 }
 
 /// U8: the byte limit also applies backpressure.
@@ -1086,16 +1018,10 @@ async fn sequence_checks_skip_durable_messages() {
     let mut deleted = coordinator_core::Gap::new(GapCause::Retention);
     deleted.missing = Some(3);
     broker.send_event(&FeedEvent::Gap(deleted));
-    assert_eq!(
-        next(&mut inbox).await,
-        Received::Gap(GapCause::Retention, Some(3))
-    );
+    assert_eq!(next(&mut inbox).await, Received::Gap(GapCause::Retention, Some(3)));
     // A best-effort subscriber cannot start from a cursor.
     broker.end_feeds();
-    assert_eq!(
-        next(&mut inbox).await,
-        Received::Gap(GapCause::Disconnected, None)
-    );
+    assert_eq!(next(&mut inbox).await, Received::Gap(GapCause::Disconnected, None));
     a.publish("live again").await;
     assert_eq!(next(&mut inbox).await, text("live again"));
 }
@@ -1106,10 +1032,7 @@ async fn internal_topics_are_not_prefixed() {
     let (a, b) = (broker.node("a"), broker.node("b"));
     let topic = Topic::named("g/control/transfer");
     let mut inbox = b.bus.subscribe_raw(&topic).await.unwrap();
-    a.bus
-        .publish_raw(&topic, Bytes::from_static(b"x"))
-        .await
-        .unwrap();
+    a.bus.publish_raw(&topic, Bytes::from_static(b"x")).await.unwrap();
     assert!(matches!(inbox.next().await, Some(Incoming::Message(_))));
     assert_eq!(broker.batches()[0][0].topic, topic);
 }

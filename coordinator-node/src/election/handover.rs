@@ -101,13 +101,7 @@ impl Handovers {
         state.terms.retain(|_, term| !term.handle.is_finished());
         state.terms.insert(
             key.clone(),
-            LedTerm {
-                token,
-                handle,
-                priority,
-                candidates: BTreeMap::new(),
-                was_asked: false,
-            },
+            LedTerm { token, handle, priority, candidates: BTreeMap::new(), was_asked: false },
         );
         let mail = state.mail.clone();
         drop(state);
@@ -125,11 +119,7 @@ impl Handovers {
 
     /// Returns the delay before the next campaign, if the last term ended with a request to resign.
     pub(crate) fn take_resign_delay(&self, key: &Key) -> Option<Duration> {
-        self.state
-            .lock()
-            .resigned
-            .remove(key)
-            .then_some(RESIGN_DELAY)
+        self.state.lock().resigned.remove(key).then_some(RESIGN_DELAY)
     }
 
     pub(crate) fn start_listening(self: &Arc<Self>) {
@@ -226,11 +216,7 @@ impl Handovers {
                     self.hand_over(&mut state, &key, to);
                 }
             }
-            ElectionMessage::Candidate {
-                key,
-                member,
-                priority,
-            } => {
+            ElectionMessage::Candidate { key, member, priority } => {
                 if let Some(term) = state.terms.get_mut(&key)
                     && term.record_candidate(now, &member, priority)
                 {
@@ -305,16 +291,15 @@ impl LedTerm {
     /// Records a candidate's announcement. Returns `true` if it is time to hand off to that
     /// candidate.
     fn record_candidate(&mut self, now: Moment, member: &MemberId, priority: u32) -> bool {
-        self.candidates
-            .retain(|_, it| now.since(it.last_seen) < CANDIDACY_TIMEOUT);
+        self.candidates.retain(|_, it| now.since(it.last_seen) < CANDIDACY_TIMEOUT);
         if priority <= self.priority || self.candidates.len() >= MAX_CANDIDATES {
             self.candidates.remove(member);
             return false;
         }
-        let candidate = self.candidates.entry(member.clone()).or_insert(Candidate {
-            first_seen: now,
-            last_seen: now,
-        });
+        let candidate = self
+            .candidates
+            .entry(member.clone())
+            .or_insert(Candidate { first_seen: now, last_seen: now });
         candidate.last_seen = now;
         now.since(candidate.first_seen) >= HANDOVER_DELAY
     }
@@ -322,8 +307,6 @@ impl LedTerm {
 
 impl std::fmt::Debug for Handovers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Handovers")
-            .field("topic", &self.topic)
-            .finish_non_exhaustive()
+        f.debug_struct("Handovers").field("topic", &self.topic).finish_non_exhaustive()
     }
 }

@@ -46,10 +46,7 @@ impl Leadership {
     /// Returns this term's leader and token, even if the lease has been lost.
     pub fn term(&self) -> Term {
         let lease = self.state().lease_info();
-        Term {
-            leader: lease.owner.clone(),
-            token: lease.token,
-        }
+        Term { leader: lease.owner.clone(), token: lease.token }
     }
 
     /// Resigns and waits for the store to confirm. If you drop the future, the release continues in

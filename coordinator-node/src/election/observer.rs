@@ -105,9 +105,7 @@ impl Drop for Observer {
 
 impl fmt::Debug for Observer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Observer")
-            .field("current", &self.current())
-            .finish_non_exhaustive()
+        f.debug_struct("Observer").field("current", &self.current()).finish_non_exhaustive()
     }
 }
 
@@ -163,10 +161,7 @@ impl TermWatcher {
     /// Publishes the current term, and returns how long to wait for a hint before reading again.
     fn publish(&self, holder: Option<Holder>) -> Duration {
         let free_in = holder.as_ref().and_then(|holder| holder.free_in);
-        let term = holder.map(|holder| Term {
-            leader: holder.owner,
-            token: holder.token,
-        });
+        let term = holder.map(|holder| Term { leader: holder.owner, token: holder.token });
         self.terms.send_if_different(term);
         free_in.map_or(SLOW_POLL, |duration| duration.min(SLOW_POLL)) + Duration::from_millis(1)
     }

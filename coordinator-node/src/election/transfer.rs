@@ -107,27 +107,19 @@ impl Election {
             drop(self.prepare_transfer(successor, leading).await);
         }
         if !leading && !self.node.bus.exists() {
-            return TransferError::MissingPart {
-                name: self.name(),
-                part: "bus",
-            };
+            return TransferError::MissingPart { name: self.name(), part: "bus" };
         }
         let mut failures = 0;
         loop {
-            let message = ElectionMessage::HandOver {
-                key: self.inner.key.clone(),
-                to: successor.clone(),
-            };
+            let message =
+                ElectionMessage::HandOver { key: self.inner.key.clone(), to: successor.clone() };
             // Handle it locally too, so a leader on this node doesn't depend on the bus.
             handovers.handle(message.clone());
             match handovers.send(message).await {
                 Ok(()) => failures = 0,
                 Err(_) if leading || failures < 3 => failures += 1,
                 Err(error) => {
-                    return TransferError::Unavailable {
-                        name: self.name(),
-                        source: error.into(),
-                    };
+                    return TransferError::Unavailable { name: self.name(), source: error.into() };
                 }
             }
             sleep(RESEND_INTERVAL).await;
@@ -141,9 +133,7 @@ impl Election {
             && node.context.backend.members.is_some();
         let membership = needs_store.then(|| node.membership.clone());
         node.handovers.start_listening();
-        node.handovers
-            .candidacies
-            .register(&self.inner.key, membership)
+        node.handovers.candidacies.register(&self.inner.key, membership)
     }
 
     /// Periodically announces this member's candidacy and priority (W7). Never returns.
@@ -154,11 +144,7 @@ impl Election {
             return std::future::pending().await;
         }
         let (key, member) = (self.inner.key.clone(), self.node.context.member_id.clone());
-        let message = ElectionMessage::Candidate {
-            key,
-            member,
-            priority,
-        };
+        let message = ElectionMessage::Candidate { key, member, priority };
         loop {
             if self.can_reach_the_store() {
                 // Ignore errors, since we announce again shortly.

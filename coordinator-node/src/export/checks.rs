@@ -45,44 +45,27 @@ impl Users {
 /// Reads the members before the holders, so that it can't miss a member that acquires a lease just
 /// before its membership expires (Z2).
 pub(super) async fn users(store: &Store<'_>) -> Result<Users> {
-    let snapshot = store
-        .call(
-            || store.members.snapshot(store.group),
-            MembershipError::kind,
-        )
-        .await?;
+    let snapshot =
+        store.call(|| store.members.snapshot(store.group), MembershipError::kind).await?;
     let mut prefix = scoped(store.group, "", "");
     prefix.pop();
     let prefix = Key::from(prefix);
-    let holders = store
-        .call(|| store.locks.holders(&prefix), LockError::kind)
-        .await?;
+    let holders = store.call(|| store.locks.holders(&prefix), LockError::kind).await?;
     let incarnations = snapshot.members.iter().map(|it| it.incarnation.get());
     let tokens = holders.values().map(|it| it.token.get());
-    let mut users = Users {
-        highest_token: tokens.chain(incarnations).max().unwrap_or(0),
-        ..Users::default()
-    };
+    let mut users =
+        Users { highest_token: tokens.chain(incarnations).max().unwrap_or(0), ..Users::default() };
     for member in snapshot.live() {
         users.names.push(format!("member {}", member.id));
         users.is_confirmed |= !member.unconfirmed;
-        if let MemberState::Live {
-            expires_in,
-            evicted: true,
-        } = member.state
-        {
+        if let MemberState::Live { expires_in, evicted: true } = member.state {
             users.evicted.push(expires_in);
         }
     }
     for (key, holder) in &holders {
         if snapshot.live().all(|it| it.instance != holder.instance) {
-            let lease = key
-                .as_str()
-                .strip_prefix(prefix.as_str())
-                .unwrap_or_default();
-            users
-                .names
-                .push(format!("{} holds `{lease}`", holder.owner));
+            let lease = key.as_str().strip_prefix(prefix.as_str()).unwrap_or_default();
+            users.names.push(format!("{} holds `{lease}`", holder.owner));
             users.is_confirmed |= !holder.unconfirmed;
         }
     }
@@ -101,11 +84,7 @@ pub(super) async fn ensure_idle(store: &Store<'_>) -> Result<()> {
             wait.pause(left).await;
             continue;
         }
-        let expiry = if users.is_confirmed {
-            Duration::ZERO
-        } else {
-            store.locks.ttl_limit()
-        };
+        let expiry = if users.is_confirmed { Duration::ZERO } else { store.locks.ttl_limit() };
         let Some(left) = (DEPARTURE_TIME + expiry).checked_sub(began.elapsed()) else {
             return Err(StateError::InUse {
                 group: store.group.clone(),
@@ -138,11 +117,7 @@ pub(super) async fn ensure_unused(store: &Store<'_>, mark: &Mark, id: u64) -> Re
         }
         Phase::Open | Phase::Imported => inventory::names(store).await?,
     };
-    if found.is_empty() {
-        Ok(())
-    } else {
-        Err(store.not_empty(found))
-    }
+    if found.is_empty() { Ok(()) } else { Err(store.not_empty(found)) }
 }
 
 /// Checks every record against the store's limits, and the file's tokens against its clock (Z5).
@@ -158,10 +133,7 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
         )));
     }
     let too_much = |problem| {
-        StateError::rejected(format!(
-            "the group exceeds {}'s limits: {problem}",
-            store.name
-        ))
+        StateError::rejected(format!("the group exceeds {}'s limits: {problem}", store.name))
     };
     let limit = store.assignments.max_document_bytes();
     // The traits don't describe these two limits: Postgres can't store NUL, and a store that escapes
@@ -169,9 +141,7 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
     let (mut with_nul, mut widest, mut width) = (None, None, MAX_POSITION_BYTES);
     for record in file.records()? {
         let record = record?;
-        record
-            .document(FencingToken::new(highest), limit)
-            .map_err(too_much)?;
+        record.document(FencingToken::new(highest), limit).map_err(too_much)?;
         let name = record.name();
         let position = match &record {
             Record::Checkpoint(entry) => entry.position.as_deref().unwrap_or_default(),
@@ -204,11 +174,7 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
 
 async fn accepts(store: &Store<'_>, position: Position) -> Result<bool> {
     let keyspace = group_mark::KEYSPACE.into();
-    let mut probe = store
-        .list(&keyspace)
-        .await?
-        .remove(&PROBE)
-        .unwrap_or_default();
+    let mut probe = store.list(&keyspace).await?.remove(&PROBE).unwrap_or_default();
     for position in [Some(position), None] {
         let fence = FencingToken::new(probe.fence.get() + 1);
         probe = StoredCheckpoint { fence, position };

@@ -76,15 +76,11 @@ pub enum StateError {
 
 impl StateError {
     pub(super) fn rejected(reason: String) -> Self {
-        Self::Rejected {
-            source: reason.into(),
-        }
+        Self::Rejected { source: reason.into() }
     }
 
     pub(super) fn unavailable(reason: String) -> Self {
-        Self::Unavailable {
-            source: reason.into(),
-        }
+        Self::Unavailable { source: reason.into() }
     }
 }
 

@@ -114,11 +114,7 @@ impl<'a> Writer<'a> {
             digest: 0,
             checksum: 0,
         };
-        Ok(Self {
-            output,
-            digest: Box::default(),
-            contents,
-        })
+        Ok(Self { output, digest: Box::default(), contents })
     }
 
     pub(super) fn write(&mut self, record: &Record) -> io::Result<()> {
@@ -167,10 +163,7 @@ impl Contents {
     }
 
     fn end(&self) -> Record {
-        Record::End {
-            records: self.records,
-            checksum: format!("{:016x}", self.checksum),
-        }
+        Record::End { records: self.records, checksum: format!("{:016x}", self.checksum) }
     }
 }
 
@@ -186,11 +179,7 @@ pub(super) fn check_and_copy(
     input: &mut dyn Read,
     output: &mut (dyn Write + Send),
 ) -> Result<Contents> {
-    let mut lines = Lines {
-        input: BufReader::new(input),
-        line: Vec::new(),
-        number: 0,
-    };
+    let mut lines = Lines { input: BufReader::new(input), line: Vec::new(), number: 0 };
     let (mut writer, mut previous) = (Writer::start(output, lines.header()?)?, None::<Record>);
     let end = loop {
         lines.advance()?;
@@ -276,9 +265,6 @@ impl Lines<'_> {
     }
 
     fn error(&self, problem: &str) -> StateError {
-        StateError::BadFile {
-            line: self.number,
-            problem: excerpt(problem).into_owned(),
-        }
+        StateError::BadFile { line: self.number, problem: excerpt(problem).into_owned() }
     }
 }

@@ -32,12 +32,7 @@ pub(super) async fn import_file(store: &Store<'_>, file: &ExportFile) -> Result<
     start_quarantine(store, file).await?;
     let relocation = stale_until_now(store, file).await?;
     let mark = close(store, mark, contents.checksum).await?;
-    let import = Import {
-        store,
-        file,
-        mark: &mark,
-        relocation,
-    };
+    let import = Import { store, file, mark: &mark, relocation };
     import.run().await?;
     open(store, mark, contents.checksum).await?;
     Ok(Outcome::Copied(contents.summary.clone()))
@@ -152,8 +147,7 @@ impl Import<'_> {
             has_written |= if let Record::Controls(_) = record {
                 let (group, keyspace) = control_store::location(store.group);
                 let swap = Swap::new(group, keyspace, control_store::TOKEN, document);
-                self.write_document(swap, ControlRecord::default().encode())
-                    .await?
+                self.write_document(swap, ControlRecord::default().encode()).await?
             } else {
                 let swap = Swap::new(store.group.clone(), record.name().into(), planner, document);
                 self.write_document(swap, Bytes::new()).await?
@@ -175,10 +169,7 @@ impl Import<'_> {
         }
         // Shard tokens are epochs, so this keeps them above the imported fences on any clock (Z5).
         swap.floor = Some(Epoch::new(self.file.contents.highest));
-        match store
-            .call(|| store.assignments.swap(&swap), AssignmentError::kind)
-            .await?
-        {
+        match store.call(|| store.assignments.swap(&swap), AssignmentError::kind).await? {
             Swapped::Stored(_) => Ok(true),
             Swapped::Conflict { .. } | Swapped::Fenced { .. } | Swapped::NotEnded(_) => {
                 Err(store.changed())
@@ -256,11 +247,7 @@ impl Import<'_> {
                 return Err(self.lost(keyspace));
             }
         }
-        if wanted.is_empty() {
-            Ok(())
-        } else {
-            Err(self.lost(keyspace))
-        }
+        if wanted.is_empty() { Ok(()) } else { Err(self.lost(keyspace)) }
     }
 
     fn lost(&self, keyspace: &Keyspace) -> StateError {
@@ -284,14 +271,9 @@ impl Import<'_> {
             let name = entry.keyspace.as_str();
             let stored = StoredCheckpoint {
                 fence: FencingToken::new(entry.fence),
-                position: entry
-                    .position
-                    .map(|it| self.relocation.apply(name, Position::new(it))),
+                position: entry.position.map(|it| self.relocation.apply(name, Position::new(it))),
             };
-            batch
-                .entry(name.into())
-                .or_default()
-                .insert(ShardId::new(entry.shard), stored);
+            batch.entry(name.into()).or_default().insert(ShardId::new(entry.shard), stored);
             count += 1;
             let continues = matches!(records.peek(), Some(Ok(next)) if next.name() == name);
             if count >= CONCURRENCY && (split == Split::Anywhere || !continues) {

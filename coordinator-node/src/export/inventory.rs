@@ -39,16 +39,10 @@ pub(super) async fn describe(store: &Store<'_>) -> Result<Vec<String>> {
         }
     }
     let paused = store
-        .call(
-            || Box::pin(paused_schedules(store.checkpoints, store.group)),
-            CheckpointError::kind,
-        )
+        .call(|| Box::pin(paused_schedules(store.checkpoints, store.group)), CheckpointError::kind)
         .await?;
-    let kinds = [
-        ("checkpoints", Vec::from_iter(progress)),
-        ("schedules", schedules),
-        ("pauses", paused),
-    ];
+    let kinds =
+        [("checkpoints", Vec::from_iter(progress)), ("schedules", schedules), ("pauses", paused)];
     let mut found: Vec<_> = kinds
         .into_iter()
         .filter(|(_, names)| !names.is_empty())

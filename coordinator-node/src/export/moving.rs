@@ -43,11 +43,7 @@ impl Move<'_> {
             }
             Ok(MovePlan {
                 downtime: self.downtime(&file).await?,
-                quarantine: target
-                    .status()
-                    .await?
-                    .quarantine
-                    .map(|left| left.ends_within),
+                quarantine: target.status().await?.quarantine.map(|left| left.ends_within),
                 summary: file.contents.summary,
             })
         })
@@ -68,21 +64,10 @@ impl Move<'_> {
             self.check_target(&found, id).await?;
             let (phase, location) = (Phase::Moving, without_passwords(location));
             let mark = source
-                .swap_mark(Mark {
-                    revision: old.revision,
-                    phase,
-                    id,
-                    copy: 0,
-                    location,
-                })
+                .swap_mark(Mark { revision: old.revision, phase, id, copy: 0, location })
                 .await?;
-            let mode = if self.is_replacing {
-                Mode::Replace {
-                    copy: rand::random(),
-                }
-            } else {
-                Mode::Fill
-            };
+            let mode =
+                if self.is_replacing { Mode::Replace { copy: rand::random() } } else { Mode::Fill };
             let (summary, closed) = match self.copy(found, id, mode).await {
                 Ok(copied) => copied,
                 Err(error) => {
@@ -93,13 +78,7 @@ impl Move<'_> {
                 }
             };
             let (phase, copy) = (Phase::Moved, closed.copy);
-            source
-                .swap_mark(Mark {
-                    phase,
-                    copy,
-                    ..mark
-                })
-                .await?;
+            source.swap_mark(Mark { phase, copy, ..mark }).await?;
             import::open(target, closed, id).await?;
             Ok(Outcome::Copied(summary))
         })
@@ -161,12 +140,7 @@ impl Move<'_> {
             Mode::Fill => import::close(target, found, id).await?,
             Mode::Replace { copy } => replace::close(target, found, copy).await?,
         };
-        let import = Import {
-            store: target,
-            file: &file,
-            mark: &mark,
-            relocation,
-        };
+        let import = Import { store: target, file: &file, mark: &mark, relocation };
         match mode {
             Mode::Fill => import.run().await?,
             Mode::Replace { .. } => replace::run(&import).await?,
@@ -177,10 +151,7 @@ impl Move<'_> {
         if again.digest != file.contents.digest {
             return Err(source.changed());
         }
-        let summary = Summary {
-            is_backup: false,
-            ..again.summary
-        };
+        let summary = Summary { is_backup: false, ..again.summary };
         Ok((summary, mark))
     }
 

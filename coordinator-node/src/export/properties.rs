@@ -18,9 +18,7 @@ pub(crate) fn file(input: &[u8]) -> Option<()> {
     // Hardly any mutation keeps the checksum valid, so also try the same records with a correct one.
     let mut lines = input.split(|byte| *byte == b'\n');
     let header = serde_json::from_slice(lines.next()?).ok()?;
-    let mut records: Vec<Record> = lines
-        .filter_map(|it| serde_json::from_slice(it).ok())
-        .collect();
+    let mut records: Vec<Record> = lines.filter_map(|it| serde_json::from_slice(it).ok()).collect();
     records.retain(|it| !matches!(it, Record::End { .. }));
     let mut sealed = Vec::new();
     let mut writer = Writer::start(&mut sealed, header).unwrap();
@@ -44,9 +42,7 @@ fn parse(mut input: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn can_be_stored(record: &Record) {
-    let document = record
-        .document(FencingToken::new(1), MAX_DOCUMENT_BYTES)
-        .unwrap();
+    let document = record.document(FencingToken::new(1), MAX_DOCUMENT_BYTES).unwrap();
     match record {
         Record::Keyspace(_) | Record::ItemSet { .. } => {
             Document::decode(Epoch::new(2), &document.unwrap()).unwrap();

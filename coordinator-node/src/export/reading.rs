@@ -71,9 +71,7 @@ pub(super) async fn read(
         let lists = store.list_each(batch).await?;
         for (keyspace, list) in batch.iter().zip(lists) {
             for (shard, stored) in list {
-                let position = stored
-                    .position
-                    .map(|it| relocation.apply(keyspace.as_str(), it));
+                let position = stored.position.map(|it| relocation.apply(keyspace.as_str(), it));
                 writer.write(&Record::Checkpoint(Entry {
                     keyspace: keyspace.to_string(),
                     shard: shard.get(),
@@ -92,10 +90,7 @@ pub(super) async fn read(
         is_intact = store.checkpoint_keyspaces().await?.names.iter().eq(&names);
     }
     if !is_intact {
-        let why = format!(
-            "{} restarted or lost data while it was being read",
-            store.name
-        );
+        let why = format!("{} restarted or lost data while it was being read", store.name);
         return Err(StateError::unavailable(why));
     }
     Ok(writer.finish()?)
@@ -140,10 +135,7 @@ pub(super) async fn keyspaces(
         return Ok(found);
     }
     let mut known = store
-        .call(
-            || Box::pin(listed_keyspaces(store.checkpoints, store.group)),
-            CheckpointError::kind,
-        )
+        .call(|| Box::pin(listed_keyspaces(store.checkpoints, store.group)), CheckpointError::kind)
         .await?;
     for record in assignments {
         let name = Keyspace::from(record.name());

@@ -131,9 +131,7 @@ impl Record {
         check_name("keyspace", self.name()).map_err(|it| it.to_string())?;
         match self {
             Self::Checkpoint(entry) => entry.check(),
-            other => other
-                .document(FencingToken::new(1), MAX_DOCUMENT_BYTES)
-                .map(drop),
+            other => other.document(FencingToken::new(1), MAX_DOCUMENT_BYTES).map(drop),
         }
     }
 
@@ -145,28 +143,21 @@ impl Record {
     ) -> Result<Option<Bytes>, String> {
         let name = excerpt(self.name());
         let encode = |it: Document| {
-            it.encode()
-                .map_err(|error| format!("keyspace `{name}` is invalid: {error}"))
+            it.encode().map_err(|error| format!("keyspace `{name}` is invalid: {error}"))
         };
         let bytes = match self {
             Self::Keyspace(shards) => encode(shards.document(planner))?,
             Self::ItemSet { items, .. } => {
                 let list: ItemList = items.iter().map(|it| it.as_str().into()).collect();
                 encode(unowned_item_set(planner, &list, limit).map_err(|fitting| {
-                    format!(
-                        "item set `{name}` has {} items, but only {fitting} fit",
-                        list.len()
-                    )
+                    format!("item set `{name}` has {} items, but only {fitting} fit", list.len())
                 })?)?
             }
             Self::Controls(list) => list.encode()?,
             Self::Omitted { .. } | Self::Checkpoint(_) | Self::End { .. } => return Ok(None),
         };
         if bytes.len() > limit {
-            return Err(format!(
-                "`{name}` needs {} bytes; the limit is {limit}",
-                bytes.len()
-            ));
+            return Err(format!("`{name}` needs {} bytes; the limit is {limit}", bytes.len()));
         }
         Ok(Some(bytes))
     }
@@ -174,9 +165,7 @@ impl Record {
 
 impl Shards {
     fn document(&self, planner: FencingToken) -> Document {
-        let layout = self
-            .count
-            .map_or(Layout::Dense, |shards| Layout::Fixed { shards });
+        let layout = self.count.map_or(Layout::Dense, |shards| Layout::Fixed { shards });
         let document = Document::new(planner, layout, self.routing);
         match self.count {
             Some(count) if self.resizing => resize_placeholder(&document, count),
@@ -189,9 +178,7 @@ impl Entry {
     fn check(&self) -> Result<(), String> {
         let bytes = self.position.as_ref().map_or(0, String::len);
         if bytes > MAX_POSITION_BYTES {
-            Err(format!(
-                "position is {bytes} bytes; the limit is {MAX_POSITION_BYTES}"
-            ))
+            Err(format!("position is {bytes} bytes; the limit is {MAX_POSITION_BYTES}"))
         } else if self.fence >= NUMBER_LIMIT {
             Err(format!("fence {} is out of range", self.fence))
         } else if self.keyspace == group_mark::KEYSPACE {
@@ -246,11 +233,7 @@ impl ControlList {
                 PinnedTo::Member(name) => PinTarget::member(name),
                 PinnedTo::Label { key, value } => PinTarget::label(key, value),
             };
-            controls
-                .pins
-                .entry(keyspace.into())
-                .or_default()
-                .insert(work, target);
+            controls.pins.entry(keyspace.into()).or_default().insert(work, target);
         }
         let bytes = record.encode();
         ControlRecord::decode(&bytes)

@@ -160,10 +160,7 @@ impl Replacement<'_> {
         }
         let others: Vec<_> = found.difference(&self.keyspaces).cloned().collect();
         for names in reading::batches(&others) {
-            let batch = names
-                .iter()
-                .map(|name| (name.clone(), Checkpoints::new()))
-                .collect();
+            let batch = names.iter().map(|name| (name.clone(), Checkpoints::new())).collect();
             self.overwrite(batch).await?;
         }
         Ok(())
@@ -246,10 +243,7 @@ impl Replacement<'_> {
             swap.expected = stored.as_ref().map(|stored| stored.epoch);
             swap.floor = Some(Epoch::new(self.highest.get()));
             swap.ended.clone_from(&ended);
-            match store
-                .call(|| store.assignments.swap(&swap), AssignmentError::kind)
-                .await?
-            {
+            match store.call(|| store.assignments.swap(&swap), AssignmentError::kind).await? {
                 Swapped::Stored(epoch) => {
                     self.epochs.push((group, keyspace, epoch));
                     return Ok(());

@@ -95,11 +95,9 @@ pub enum Warning {
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Overwriting { group, found } => write!(
-                f,
-                "replacing group `{group}` will overwrite its {}",
-                found.join(", ")
-            ),
+            Self::Overwriting { group, found } => {
+                write!(f, "replacing group `{group}` will overwrite its {}", found.join(", "))
+            }
             Self::Quarantine { duration } => write!(
                 f,
                 "the file is a backup of a running fleet, so the import will start a quarantine, and \

@@ -74,11 +74,7 @@ impl<'a> Store<'a> {
     }
 
     pub(super) fn wait(&self, step: Step) -> Wait<'_> {
-        Wait {
-            store: self,
-            step,
-            total: 0,
-        }
+        Wait { store: self, step, total: 0 }
     }
 
     /// Sends a request, and repeats it for as long as the store is quarantined.
@@ -106,10 +102,7 @@ impl<'a> Store<'a> {
     }
 
     pub(super) async fn status(&self) -> Result<StoreStatus> {
-        match self
-            .call(|| self.locks.store_status(), LockError::kind)
-            .await
-        {
+        match self.call(|| self.locks.store_status(), LockError::kind).await {
             Err(StateError::Rejected { .. }) => Ok(StoreStatus::new(self.locks.ttl_limit())),
             status => status,
         }
@@ -117,12 +110,8 @@ impl<'a> Store<'a> {
 
     /// Reads the clock that the store's tokens follow, which is the local one if it has none.
     pub(super) async fn time(&self) -> Result<StoreTime> {
-        let time = self
-            .call(
-                || self.checkpoints.store_time(self.group),
-                CheckpointError::kind,
-            )
-            .await?;
+        let time =
+            self.call(|| self.checkpoints.store_time(self.group), CheckpointError::kind).await?;
         Ok(time.unwrap_or_else(|| StoreTime::new(self.local_time())))
     }
 
@@ -132,11 +121,7 @@ impl<'a> Store<'a> {
     }
 
     pub(super) async fn assigned_keyspaces(&self) -> Result<BTreeSet<Keyspace>> {
-        self.call(
-            || self.assignments.keyspaces(self.group),
-            AssignmentError::kind,
-        )
-        .await
+        self.call(|| self.assignments.keyspaces(self.group), AssignmentError::kind).await
     }
 
     pub(super) async fn document(
@@ -144,11 +129,7 @@ impl<'a> Store<'a> {
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>> {
-        self.call(
-            || self.assignments.load(group, keyspace),
-            AssignmentError::kind,
-        )
-        .await
+        self.call(|| self.assignments.load(group, keyspace), AssignmentError::kind).await
     }
 
     pub(super) async fn controls(&self) -> Result<Controls> {
@@ -179,9 +160,7 @@ impl<'a> Store<'a> {
         }
         // An item only has this shard (N3), and on Kubernetes a listing scans every Lease.
         let shard = ShardId::new(0);
-        let stored = self
-            .call(|| store.peek(self.group, keyspace, shard), kind)
-            .await?;
+        let stored = self.call(|| store.peek(self.group, keyspace, shard), kind).await?;
         Ok(stored.map(|it| (shard, it)).into_iter().collect())
     }
 
@@ -201,20 +180,13 @@ impl<'a> Store<'a> {
     }
 
     pub(super) async fn mark(&self) -> Result<Mark> {
-        self.call(
-            || Box::pin(Mark::read(self.checkpoints, self.group)),
-            CheckpointError::kind,
-        )
-        .await
+        self.call(|| Box::pin(Mark::read(self.checkpoints, self.group)), CheckpointError::kind)
+            .await
     }
 
     /// Fails unless the stored mark still has this one's revision.
     pub(super) async fn confirm_mark(&self, mark: &Mark) -> Result<()> {
-        if self.mark().await?.revision == mark.revision {
-            Ok(())
-        } else {
-            Err(self.changed())
-        }
+        if self.mark().await?.revision == mark.revision { Ok(()) } else { Err(self.changed()) }
     }
 
     /// Stores `mark` in place of the one with the same revision, and returns it with its new revision.
@@ -222,13 +194,8 @@ impl<'a> Store<'a> {
         // `replace` alone would also succeed if the store had lost the mark.
         self.confirm_mark(&mark).await?;
         mark.revision = FencingToken::new(mark.revision.get() + 1);
-        let new = StoredCheckpoint {
-            fence: mark.revision,
-            position: Some(mark.encode()),
-        };
-        let is_stored = self
-            .replace(&group_mark::KEYSPACE.into(), group_mark::SHARD, &new)
-            .await?;
+        let new = StoredCheckpoint { fence: mark.revision, position: Some(mark.encode()) };
+        let is_stored = self.replace(&group_mark::KEYSPACE.into(), group_mark::SHARD, &new).await?;
         is_stored.then_some(mark).ok_or_else(|| self.changed())
     }
 
@@ -241,11 +208,7 @@ impl<'a> Store<'a> {
     }
 
     pub(super) fn not_empty(&self, found: Vec<String>) -> StateError {
-        StateError::NotEmpty {
-            group: self.group.clone(),
-            store: self.name,
-            found,
-        }
+        StateError::NotEmpty { group: self.group.clone(), store: self.name, found }
     }
 }
 
@@ -258,9 +221,7 @@ pub(super) struct Wait<'a> {
 
 impl Wait<'_> {
     pub(super) async fn pause(&mut self, left: Duration) {
-        let left = left
-            .as_secs()
-            .saturating_add(u64::from(left.subsec_nanos() > 0));
+        let left = left.as_secs().saturating_add(u64::from(left.subsec_nanos() > 0));
         self.total = self.total.max(left);
         self.store.report(self.step, self.total - left, self.total);
         sleep(POLL_INTERVAL).await;

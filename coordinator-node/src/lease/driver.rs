@@ -318,9 +318,7 @@ impl Driver {
 
     /// Returns the event for a failed request. A timeout counts as an unknown outcome.
     fn failed(&mut self, request: u64, error: Option<LockError>) -> Event {
-        let kind = error
-            .as_ref()
-            .map_or(ErrorKind::Indeterminate, LockError::kind);
+        let kind = error.as_ref().map_or(ErrorKind::Indeterminate, LockError::kind);
         debug!(key = %self.config.key, ?kind, error = error.as_ref().map(ToString::to_string), "lease request failed");
         if let Some(error) = &error {
             self.wait.blocker = Blocker::Error(error.to_string());
@@ -426,23 +424,12 @@ impl Driver {
     /// Performs an action without blocking. Responses arrive later as events.
     fn perform(&mut self, action: Action) {
         match action {
-            Action::Acquire {
-                request,
-                floor,
-                deadline,
-            } => self.acquire(request, floor, deadline),
+            Action::Acquire { request, floor, deadline } => self.acquire(request, floor, deadline),
             Action::WaitTurn => self.wait_turn(),
-            Action::Renew {
-                request,
-                token,
-                deadline,
-            } => self.renew(request, token, deadline),
-            Action::Release {
-                request,
-                token,
-                next,
-                deadline,
-            } => self.release(request, token, next, deadline),
+            Action::Renew { request, token, deadline } => self.renew(request, token, deadline),
+            Action::Release { request, token, next, deadline } => {
+                self.release(request, token, next, deadline)
+            }
             Action::Elected { token, until } => self.lead(token, until),
             Action::Trust { until } => self.extend_trust(until),
             Action::Drain { deadline } => {

@@ -21,11 +21,7 @@ pub(super) enum Blocker {
 
 impl From<&Holder> for Blocker {
     fn from(holder: &Holder) -> Self {
-        if holder.unconfirmed {
-            Self::Unconfirmed
-        } else {
-            Self::Holder(holder.owner.clone())
-        }
+        if holder.unconfirmed { Self::Unconfirmed } else { Self::Holder(holder.owner.clone()) }
     }
 }
 

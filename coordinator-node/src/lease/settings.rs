@@ -94,10 +94,7 @@ impl CampaignConfig {
     /// debug level.
     pub(super) fn is_short_term(&self) -> bool {
         self.role.is_internal()
-            || matches!(
-                (self.kind, self.patience),
-                (WorkKind::Ownership, Patience::Once)
-            )
+            || matches!((self.kind, self.patience), (WorkKind::Ownership, Patience::Once))
     }
 }
 

@@ -339,8 +339,7 @@ impl LeaseState {
     }
 
     pub(crate) fn trust_left(&self) -> Duration {
-        self.usable_until()
-            .map_or(Duration::ZERO, |until| until.since(self.clock.now()))
+        self.usable_until().map_or(Duration::ZERO, |until| until.since(self.clock.now()))
     }
 
     pub(crate) fn is_draining(&self) -> bool {
@@ -355,9 +354,7 @@ impl LeaseState {
     }
 
     pub(crate) fn progress(&self) {
-        self.progress_tracker()
-            .progress
-            .fetch_max(nanos(self.clock.now()), Ordering::AcqRel);
+        self.progress_tracker().progress.fetch_max(nanos(self.clock.now()), Ordering::AcqRel);
     }
 
     /// Waits until the lease is lost.
@@ -578,11 +575,7 @@ impl LeaseState {
         if now < until {
             return Ok(until);
         }
-        let cause = if self.stalled(now) {
-            LostCause::Stalled
-        } else {
-            LostCause::Expired
-        };
+        let cause = if self.stalled(now) { LostCause::Stalled } else { LostCause::Expired };
         Err(self.lost_by(self.end_trust(cause)))
     }
 

@@ -22,25 +22,17 @@ impl TermRecord {
         }
         let (kind, name) = lease.key.as_str().split_once('/')?.1.split_once('/')?;
         let entry = HistoryEntry::new(kind, name, lease.token);
-        recorder.record(&HistoryEntry {
-            to: Some(lease.owner.clone()),
-            ..entry.clone()
-        });
-        Some(Box::new(Self {
-            entry,
-            began: context.now(),
-            drain_cause: None,
-        }))
+        recorder.record(&HistoryEntry { to: Some(lease.owner.clone()), ..entry.clone() });
+        Some(Box::new(Self { entry, began: context.now(), drain_cause: None }))
     }
 
     pub(super) fn drain(&mut self, context: &Context, next: Option<&MemberId>) {
-        self.drain_cause
-            .get_or_insert_with(|| match (next, &context.drain_requested) {
-                (Some(next), _) => format!("stepped down for {next}"),
-                (None, Some(request)) if request.is_cancelled() => "was drained".to_owned(),
-                (None, _) if context.draining.is_cancelled() => "shut down".to_owned(),
-                (None, _) => "resigned".to_owned(),
-            });
+        self.drain_cause.get_or_insert_with(|| match (next, &context.drain_requested) {
+            (Some(next), _) => format!("stepped down for {next}"),
+            (None, Some(request)) if request.is_cancelled() => "was drained".to_owned(),
+            (None, _) if context.draining.is_cancelled() => "shut down".to_owned(),
+            (None, _) => "resigned".to_owned(),
+        });
     }
 
     /// Records the end of the term. A suspended process only gets here after the next term has

@@ -72,8 +72,6 @@ impl Gate {
             campaign(patience).await
         };
         // Later callers only yield to tickets, so start over if ours is lost.
-        request
-            .while_holding(ticket.as_slice(), Box::pin(entered))
-            .await
+        request.while_holding(ticket.as_slice(), Box::pin(entered)).await
     }
 }

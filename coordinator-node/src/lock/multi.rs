@@ -50,10 +50,7 @@ impl MultiLock {
         let (ttl, drain) = (node.context.timing.ttl(), node.context.drain_timeout);
         let combined = LockConfig {
             ttl: locks.iter().map(|it| it.ttl.unwrap_or(ttl)).max(),
-            drain_timeout: locks
-                .iter()
-                .map(|it| it.drain_timeout.unwrap_or(drain))
-                .max(),
+            drain_timeout: locks.iter().map(|it| it.drain_timeout.unwrap_or(drain)).max(),
             stall_limit: locks.iter().filter_map(|it| it.stall_limit).min(),
             survive_restarts: locks.iter().any(|it| it.survive_restarts),
             ..LockConfig::new(names.join(", "))

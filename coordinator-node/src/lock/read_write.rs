@@ -65,10 +65,7 @@ impl RwLock {
     /// Returns a handle for shared access. Its `try_` methods return `None` if a writer holds or is
     /// waiting for the lock. They wait up to 2 s for other readers that are still acquiring it.
     pub fn read(&self) -> Lock {
-        Lock {
-            mode: Mode::Read,
-            ..self.0.clone()
-        }
+        Lock { mode: Mode::Read, ..self.0.clone() }
     }
 
     /// Returns a handle for exclusive access. Acquiring it checks every reader slot, which takes
@@ -79,20 +76,11 @@ impl RwLock {
 }
 
 pub(super) fn keys(lock: &Lock) -> Vec<Key> {
-    [
-        vec![lock.key(WRITER)],
-        reader_slots(lock),
-        gate(lock).keys(lock),
-    ]
-    .concat()
+    [vec![lock.key(WRITER)], reader_slots(lock), gate(lock).keys(lock)].concat()
 }
 
 fn gate(lock: &Lock) -> Gate {
-    Gate {
-        key: lock.key(RW_GATE),
-        ticket_kind: RW_QUEUE,
-        role: Role::Barrier,
-    }
+    Gate { key: lock.key(RW_GATE), ticket_kind: RW_QUEUE, role: Role::Barrier }
 }
 
 fn reader_slots(lock: &Lock) -> Vec<Key> {
@@ -171,10 +159,7 @@ pub(super) fn write(lock: &Lock, patience: Patience) -> Precompiled<'_, Campaign
                 return Ok(None);
             };
             let writer = exclude_readers(request, &slots, patience);
-            let Some(writer) = request
-                .while_holding(slice::from_ref(&gate), writer)
-                .await?
-            else {
+            let Some(writer) = request.while_holding(slice::from_ref(&gate), writer).await? else {
                 request.release(vec![gate]).await;
                 return Ok(None);
             };
@@ -198,10 +183,7 @@ async fn exclude_readers(
         Err(error) => return Err(error),
     };
     let is_left = |at: &usize| vacated.as_ref().is_none_or(|it| !it[*at]);
-    let left: Vec<_> = (0..slots.len())
-        .filter(is_left)
-        .map(|at| &slots[at])
-        .collect();
+    let left: Vec<_> = (0..slots.len()).filter(is_left).map(|at| &slots[at]).collect();
     let batch = match patience {
         Patience::Once => SINGLE_ATTEMPT_BATCH,
         Patience::Wait => slots.len(),
@@ -212,9 +194,7 @@ async fn exclude_readers(
             return Ok(None);
         }
     }
-    request
-        .campaign(&request.lock.key(WRITER), Role::Slot, patience)
-        .await
+    request.campaign(&request.lock.key(WRITER), Role::Slot, patience).await
 }
 
 /// Acquires and releases a slot. Returns `false` if a reader still holds it.

@@ -45,12 +45,7 @@ impl<'a> Request<'a> {
         let Some(store) = &context.backend.locks else {
             return Err(AcquireError::missing_part(lock.name(), "locks"));
         };
-        Ok(Self {
-            lock,
-            context,
-            store,
-            timing,
-        })
+        Ok(Self { lock, context, store, timing })
     }
 
     /// Starts a campaign for one lease.
@@ -62,11 +57,7 @@ impl<'a> Request<'a> {
     ) -> impl Future<Output = CampaignResult> + use<> {
         let lock = self.lock;
         // Lock names often contain IDs, so their cardinality is too high for a label.
-        let label = if role.is_internal() {
-            "lock-queue"
-        } else {
-            lock.mode.kind()
-        };
+        let label = if role.is_internal() { "lock-queue" } else { lock.mode.kind() };
         let config = CampaignConfig {
             key: key.clone(),
             kind: WorkKind::Lock,

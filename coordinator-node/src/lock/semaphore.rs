@@ -47,10 +47,7 @@ impl Semaphore {
     pub const MAX_LIMIT: u16 = 256;
 
     pub(crate) fn new(node: &Arc<NodeInner>, config: LockConfig, limit: u16) -> Self {
-        let mode = Mode::Permit {
-            limit,
-            allows_other_limits: false,
-        };
+        let mode = Mode::Permit { limit, allows_other_limits: false };
         Self(Lock::with_mode(node, config, mode))
     }
 
@@ -67,11 +64,7 @@ impl Semaphore {
     /// ```
     #[must_use]
     pub fn allow_other_limits(mut self) -> Self {
-        if let Mode::Permit {
-            allows_other_limits,
-            ..
-        } = &mut self.0.mode
-        {
+        if let Mode::Permit { allows_other_limits, .. } = &mut self.0.mode {
             *allows_other_limits = true;
         }
         self
@@ -100,11 +93,7 @@ pub(super) fn keys(lock: &Lock, limit: u16) -> Vec<Key> {
 }
 
 fn gate(lock: &Lock) -> Gate {
-    Gate {
-        key: lock.key(SEMAPHORE_GATE),
-        ticket_kind: SEMAPHORE_QUEUE,
-        role: Role::Queue,
-    }
+    Gate { key: lock.key(SEMAPHORE_GATE), ticket_kind: SEMAPHORE_QUEUE, role: Role::Queue }
 }
 
 pub(super) fn acquire(

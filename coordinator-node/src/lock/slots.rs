@@ -27,9 +27,7 @@ impl Request<'_> {
         role: Role,
     ) -> CampaignResult {
         let claims = &self.context.claims;
-        let mut free: Vec<_> = (0..keys.len())
-            .filter(|&at| holders[at].is_none())
-            .collect();
+        let mut free: Vec<_> = (0..keys.len()).filter(|&at| holders[at].is_none()).collect();
         let (mut failure, mut has_unexplained_failure) = (None, false);
         while let Some(next) = free.iter().position(|&at| !claims.is_claimed(&keys[at])) {
             let key = &keys[free.remove(next)];
@@ -148,7 +146,5 @@ fn is_quarantined(error: &AcquireError) -> bool {
 /// Returns the keys whose holders are unconfirmed.
 fn unconfirmed<'a>(keys: &'a [Key], holders: &[Option<Holder>]) -> Vec<&'a Key> {
     let leases = keys.iter().zip(holders);
-    leases
-        .filter_map(|(key, holder)| holder.as_ref()?.unconfirmed.then_some(key))
-        .collect()
+    leases.filter_map(|(key, holder)| holder.as_ref()?.unconfirmed.then_some(key)).collect()
 }

@@ -103,13 +103,7 @@ impl<'a> Watch<'a> {
             poll_backoff()
         };
         let throttle = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
-        Self {
-            request,
-            keys,
-            poll,
-            throttle,
-            was_spurious: false,
-        }
+        Self { request, keys, poll, throttle, was_spurious: false }
     }
 
     /// Waits until the holders may differ from `known`. Returns the hinted key, if any.

@@ -52,9 +52,7 @@ pub(super) fn excess(shared: &Membership, profile: &Profile) -> usize {
     let Some(limit) = bus.and_then(|bus| bus.capabilities().payload_limit) else {
         return 0;
     };
-    config(shared)
-        .max_message_bytes(profile)
-        .saturating_sub(limit)
+    config(shared).max_message_bytes(profile).saturating_sub(limit)
 }
 
 fn config(shared: &Membership) -> FailureDetectorConfig {

@@ -195,20 +195,13 @@ impl Driver {
     fn perform(&mut self, now: Moment, action: Action) {
         match action {
             Action::Join { request, floor } => self.join(now, request, floor),
-            Action::Beat {
-                request,
-                incarnation,
-                beat,
-            } => self.send_heartbeat(now, request, incarnation, beat),
-            Action::Leave {
-                request,
-                incarnation,
-            } => self.leave(now, request, incarnation),
-            Action::Entered {
-                incarnation,
-                until,
-                memory: identity,
-            } => self.begin_incarnation(incarnation, until, identity),
+            Action::Beat { request, incarnation, beat } => {
+                self.send_heartbeat(now, request, incarnation, beat)
+            }
+            Action::Leave { request, incarnation } => self.leave(now, request, incarnation),
+            Action::Entered { incarnation, until, memory: identity } => {
+                self.begin_incarnation(incarnation, until, identity)
+            }
             Action::Trusted { until } => self.update_state(|state| {
                 if let Some(trusted) = &mut state.incarnation {
                     trusted.until = until;
@@ -241,19 +234,11 @@ impl Driver {
         answer: Result<Joined, MembershipError>,
     ) {
         let (answer, snapshot, error) = match answer {
-            Ok(Joined::Member {
-                incarnation,
-                memory: identity,
-                snapshot,
-            }) => {
+            Ok(Joined::Member { incarnation, memory: identity, snapshot }) => {
                 self.confirm();
                 let expires_in = self.own_expiry(&snapshot, incarnation);
                 self.stored_profile = Some((identity.clone(), profile_version));
-                let answer = JoinAnswer::Member {
-                    incarnation,
-                    memory: identity,
-                    expires_in,
-                };
+                let answer = JoinAnswer::Member { incarnation, memory: identity, expires_in };
                 (answer, Some(snapshot), None)
             }
             Ok(Joined::Taken(incumbent)) => {
@@ -302,10 +287,7 @@ impl Driver {
             return context.timing.ttl();
         };
         match member.state {
-            MemberState::Live {
-                evicted,
-                expires_in,
-            } if !evicted => expires_in,
+            MemberState::Live { evicted, expires_in } if !evicted => expires_in,
             // Don't trust the new incarnation. The state machine rejoins once that incarnation has
             // definitely ended.
             MemberState::Live { .. } | MemberState::Due | MemberState::Ended { .. } => {
@@ -336,10 +318,7 @@ impl Driver {
         self.record_heartbeat(answer.as_ref().err());
         let current = self.incarnation() == Some(incarnation);
         let (answer, snapshot, outcome) = match answer {
-            Ok(HeartbeatOutcome::Alive {
-                memory: identity,
-                news: snapshot,
-            }) => {
+            Ok(HeartbeatOutcome::Alive { memory: identity, news: snapshot }) => {
                 self.confirm();
                 self.record_identity(&identity);
                 if let Some(profile_version) = sent_profile_version.filter(|_| current) {
@@ -371,10 +350,7 @@ impl Driver {
         let Some(error) = error else {
             return self.recovery.succeeded();
         };
-        let is_outage = matches!(
-            error.kind(),
-            ErrorKind::Unavailable | ErrorKind::Indeterminate
-        );
+        let is_outage = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate);
         if is_outage && !self.recovery.is_failing() {
             warn!(member = %self.shared.context.member_id, %error, "heartbeat failed");
         }

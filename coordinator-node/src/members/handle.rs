@@ -24,11 +24,7 @@ pub struct BadMetadata {
 pub(crate) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), BadMetadata> {
     let given = metadata_size(metadata);
     let most = MAX_METADATA_BYTES;
-    if given <= most {
-        Ok(())
-    } else {
-        Err(BadMetadata { given, most })
-    }
+    if given <= most { Ok(()) } else { Err(BadMetadata { given, most }) }
 }
 
 /// Returns the total size of all keys and values, in bytes.
@@ -39,11 +35,7 @@ pub(super) fn metadata_size(metadata: &BTreeMap<String, String>) -> usize {
 
 /// Where a node gets its member list from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize),
-    serde(rename_all = "snake_case")
-)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum MemberSource {
     /// The backend's `members` store. All members share one list, and the store's clock determines
     /// expiry.
@@ -104,10 +96,7 @@ impl Members {
     /// Returns a handle that only reports later changes.
     pub(crate) fn from_now(membership: &Arc<Membership>) -> Self {
         membership.request(MembershipRequest::Watch);
-        Self {
-            membership: membership.clone(),
-            roster: membership.roster.subscribe(),
-        }
+        Self { membership: membership.clone(), roster: membership.roster.subscribe() }
     }
 
     /// Returns where the member list comes from.
@@ -146,9 +135,7 @@ impl Members {
         metadata: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(), BadMetadata> {
         let entries = metadata.into_iter();
-        let metadata = entries
-            .map(|(key, value)| (key.into(), value.into()))
-            .collect();
+        let metadata = entries.map(|(key, value)| (key.into(), value.into())).collect();
         check_metadata(&metadata)?;
         self.membership.announce(metadata)
     }

@@ -33,17 +33,12 @@ impl Roster {
 
 /// Returns how soon a member could expire if it sends no more heartbeats.
 pub(super) fn expiry_check_delay(snapshot: &Snapshot) -> Option<Duration> {
-    let durations = snapshot
-        .members
-        .iter()
-        .filter_map(|member| match member.state {
-            MemberState::Live { expires_in, .. } => Some(expires_in),
-            MemberState::Due | MemberState::Ended { .. } => None,
-        });
+    let durations = snapshot.members.iter().filter_map(|member| match member.state {
+        MemberState::Live { expires_in, .. } => Some(expires_in),
+        MemberState::Due | MemberState::Ended { .. } => None,
+    });
     // Add a small delay, so that the member has also expired by the store's clock when we check.
-    durations
-        .min()
-        .map(|duration| LeaseTiming::with_drift(duration) + Duration::from_millis(1))
+    durations.min().map(|duration| LeaseTiming::with_drift(duration) + Duration::from_millis(1))
 }
 
 #[cfg(test)]
@@ -55,19 +50,11 @@ mod tests {
     fn member(name: &str, incarnation: u64) -> Member {
         let ttl = Duration::from_secs(10);
         let instance = Instance::from_random(1);
-        Member::new(
-            MemberId::from(name),
-            Incarnation::new(incarnation),
-            instance,
-            ttl,
-        )
+        Member::new(MemberId::from(name), Incarnation::new(incarnation), instance, ttl)
     }
 
     fn snapshot(members: Vec<Member>) -> Snapshot {
-        Snapshot {
-            members,
-            ..Snapshot::default()
-        }
+        Snapshot { members, ..Snapshot::default() }
     }
 
     #[test]

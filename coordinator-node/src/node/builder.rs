@@ -260,13 +260,9 @@ impl NodeBuilder {
     /// Checks the settings that don't depend on the store.
     fn check(&self) -> Result<(), StartError> {
         NoRuntime::check().map_err(|error| self.rejected("runtime", error))?;
-        self.group
-            .check()
-            .map_err(|error| self.rejected("group", error))?;
+        self.group.check().map_err(|error| self.rejected("group", error))?;
         if let Some(member) = &self.member {
-            member
-                .check()
-                .map_err(|error| self.rejected("member", error))?;
+            member.check().map_err(|error| self.rejected("member", error))?;
         }
         if self.drain_timeout.is_zero() {
             return Err(self.rejected("drain_timeout", "drain_timeout must be greater than zero"));
@@ -335,9 +331,7 @@ impl NodeBuilder {
         Err(StartError::MissingGuarantee {
             guarantee,
             found: finding
-                .map_or("the backend does not report this guarantee", |finding| {
-                    &finding.found
-                })
+                .map_or("the backend does not report this guarantee", |finding| &finding.found)
                 .to_owned(),
             remedy: finding
                 .map_or("use a backend that provides it", |finding| &finding.remedy)
@@ -366,11 +360,7 @@ impl NodeBuilder {
     }
 
     fn rejected(&self, what: &'static str, source: impl Into<BoxError>) -> StartError {
-        StartError::Rejected {
-            group: self.group.clone(),
-            what,
-            source: source.into(),
-        }
+        StartError::Rejected { group: self.group.clone(), what, source: source.into() }
     }
 }
 

@@ -55,11 +55,7 @@ fn required_feature(url: &str) -> Option<(&'static str, &str)> {
     })
 }
 
-#[allow(
-    clippy::needless_pass_by_value,
-    unused_variables,
-    reason = "every store is feature-gated"
-)]
+#[allow(clippy::needless_pass_by_value, unused_variables, reason = "every store is feature-gated")]
 pub(crate) fn connect_store(
     url: &str,
     credentials: Option<CredentialProvider>,
@@ -73,10 +69,7 @@ pub(crate) fn connect_store(
             #[cfg(feature = "memory")]
             "memory" => Ok((super::memory_stores::connect(url), None)),
             _ if feature != "memory" && NoRuntime::check().is_err() => {
-                Err(ConnectError::Rejected {
-                    url: only_scheme(url),
-                    source: NoRuntime.into(),
-                })
+                Err(ConnectError::Rejected { url: only_scheme(url), source: NoRuntime.into() })
             }
             #[cfg(feature = "sqlite")]
             "sqlite" => {
@@ -117,20 +110,14 @@ pub(crate) fn connect_store(
                 };
                 connected(url, store.await, ConnectError::is_transient)
             }
-            _ => Err(ConnectError::MissingFeature {
-                scheme: scheme.into(),
-                feature,
-            }),
+            _ => Err(ConnectError::MissingFeature { scheme: scheme.into(), feature }),
         }
     })
 }
 
 /// Returns `true` for a MySQL scheme. The backend validates the driver after a `+`.
 fn is_mysql(scheme: &str) -> bool {
-    matches!(
-        without_driver(scheme),
-        "mysql" | "mariadb" | "mysql2" | "mysqlgis" | "trilogy"
-    )
+    matches!(without_driver(scheme), "mysql" | "mariadb" | "mysql2" | "mysqlgis" | "trilogy")
 }
 
 fn without_driver(scheme: &str) -> &str {
@@ -142,9 +129,7 @@ fn is_postgres(text: &str) -> bool {
     let first = text.split([':', '+']).next().unwrap_or_default();
     let is_letter = |letter: char| letter.is_ascii_lowercase() || letter == '_';
     matches!(first, "postgres" | "postgresql" | "postgis" | "pgsql")
-        || text
-            .split_once('=')
-            .is_some_and(|(name, _)| name.trim().chars().all(is_letter))
+        || text.split_once('=').is_some_and(|(name, _)| name.trim().chars().all(is_letter))
 }
 
 /// Returns `true` if the scheme looks like Redis or Valkey, including Sentinel, Cluster and Unix
@@ -204,35 +189,19 @@ mod tests {
         };
         let (a, b) = (start().await, start().await);
         assert_ne!(a.id(), b.id());
-        let held = a
-            .lock("l")
-            .try_acquire()
-            .await
-            .expect("store should respond");
+        let held = a.lock("l").try_acquire().await.expect("store should respond");
         assert!(held.is_some());
-        assert!(
-            b.lock("l")
-                .try_acquire()
-                .await
-                .expect("store should respond")
-                .is_none()
-        );
+        assert!(b.lock("l").try_acquire().await.expect("store should respond").is_none());
     }
 
     #[tokio::test]
     async fn an_optional_backend_handles_its_urls_or_names_its_feature() {
-        let (mysql, kubernetes) = (
-            cfg!(feature = "mysql"),
-            cfg!(feature = "kubernetes-unversioned"),
-        );
+        let (mysql, kubernetes) =
+            (cfg!(feature = "mysql"), cfg!(feature = "kubernetes-unversioned"));
         for (url, needed, is_enabled) in [
             ("mysql://me:secret@127.0.0.1:port/db", "mysql", mysql),
             ("mariadb://me:secret@127.0.0.1:port/db", "mysql", mysql),
-            (
-                "kubernetes:?kubeconfig=/nonexistent",
-                "kubernetes",
-                kubernetes,
-            ),
+            ("kubernetes:?kubeconfig=/nonexistent", "kubernetes", kubernetes),
         ] {
             let error = connect(url).await.expect_err("URL should be invalid");
             assert!(!format!("{error} {error:?}").contains("secret"), "{error}");
@@ -265,13 +234,9 @@ mod tests {
 
     #[tokio::test]
     async fn an_unsupported_url_lists_the_supported_schemes() {
-        let error = connect("oracle://me:secret@host/db")
-            .await
-            .expect_err("scheme should be unsupported");
+        let error =
+            connect("oracle://me:secret@host/db").await.expect_err("scheme should be unsupported");
         let text = error.to_string();
-        assert!(
-            text.contains("`oracle://***`") && text.contains("`memory:`"),
-            "{text}"
-        );
+        assert!(text.contains("`oracle://***`") && text.contains("`memory:`"), "{text}");
     }
 }

@@ -182,9 +182,9 @@ fn membership_health(node: &NodeInner) -> MembershipHealth {
         MemberSource::Store => {}
     }
     match node.membership.trusted() {
-        Some(trusted) => MembershipHealth::Member {
-            trust_left: trusted.until.since(node.context.now()),
-        },
+        Some(trusted) => {
+            MembershipHealth::Member { trust_left: trusted.until.since(node.context.now()) }
+        }
         None => MembershipHealth::Joining { cause: state.cause },
     }
 }

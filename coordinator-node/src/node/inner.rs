@@ -95,10 +95,7 @@ impl NodeInner {
             services.handovers.start_listening();
         }
         drop(stop_unless_started.disarm());
-        Ok(Self {
-            services,
-            outcome: Arc::default(),
-        })
+        Ok(Self { services, outcome: Arc::default() })
     }
 
     /// Shuts the node down. Repeated calls wait for the same shutdown and return the same result.
@@ -155,9 +152,7 @@ impl NodeServices {
         {
             self.context.spawn_until_stopped(async move {
                 let recovery = context.recoveries.starting("history");
-                history
-                    .run(&*store, &context.group, recovery, context.fork_random())
-                    .await;
+                history.run(&*store, &context.group, recovery, context.fork_random()).await;
             });
         }
     }
@@ -181,11 +176,7 @@ impl NodeServices {
             Ok(()) => {
                 let names = context.all_cut_short();
                 let left = self.leave().await;
-                if names.is_empty() {
-                    left
-                } else {
-                    Err(ShutdownError::CutShort { names })
-                }
+                if names.is_empty() { left } else { Err(ShutdownError::CutShort { names }) }
             }
             // Work may still be running, so it isn't safe to release its leases or leave the group.
             overran => overran,
@@ -293,8 +284,6 @@ impl Drop for NodeInner {
 
 impl fmt::Debug for NodeInner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeInner")
-            .field("context", &self.context)
-            .finish_non_exhaustive()
+        f.debug_struct("NodeInner").field("context", &self.context).finish_non_exhaustive()
     }
 }

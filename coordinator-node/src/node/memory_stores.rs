@@ -54,11 +54,7 @@ pub(super) fn connect(url: &str) -> Backend {
     let store = find_or_create(&store_name(url).unwrap_or_default());
     let number = store.connections.fetch_add(1, Ordering::Relaxed) + 1;
     let link = format!("connection-{number}");
-    if is_durable(url) {
-        store.memory.connect_durable(link)
-    } else {
-        store.memory.connect(link)
-    }
+    if is_durable(url) { store.memory.connect_durable(link) } else { store.memory.connect(link) }
 }
 
 fn find_or_create(name: &str) -> Arc<Store> {
@@ -74,10 +70,7 @@ fn find_or_create(name: &str) -> Arc<Store> {
 
 impl Store {
     fn new() -> Arc<Self> {
-        Arc::new(Self {
-            memory: MemoryStore::new(),
-            connections: AtomicU64::new(0),
-        })
+        Arc::new(Self { memory: MemoryStore::new(), connections: AtomicU64::new(0) })
     }
 }
 
@@ -93,11 +86,7 @@ fn unnamed(runtime: &Handle) -> Arc<Store> {
     }
     let test = test_thread();
     let store = find(&|entry| entry.test == test).unwrap_or_else(Store::new);
-    entries.push(RuntimeEntry {
-        runtime: runtime.id(),
-        test,
-        store: Arc::downgrade(&store),
-    });
+    entries.push(RuntimeEntry { runtime: runtime.id(), test, store: Arc::downgrade(&store) });
     let kept = store.clone();
     runtime.spawn(async move {
         let _kept = kept;

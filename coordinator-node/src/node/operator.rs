@@ -53,12 +53,7 @@ impl Operator {
     pub(crate) fn new(context: Arc<Context>) -> Self {
         let bus = Bus::start(&context);
         let handovers = Handovers::new(&context, bus.clone());
-        Self {
-            context,
-            bus,
-            handovers,
-            clones: Some(Arc::new(())),
-        }
+        Self { context, bus, handovers, clones: Some(Arc::new(())) }
     }
 
     pub(crate) fn context(&self) -> &Arc<Context> {
@@ -111,11 +106,7 @@ impl Operator {
 
     fn hand_over(&self, key: Key, to: MemberId) -> Precompiled<'_, Result<(), BusError>> {
         Precompiled::new(async move {
-            let successor = Successor {
-                handovers: &self.handovers,
-                key: &key,
-                id: &to,
-            };
+            let successor = Successor { handovers: &self.handovers, key: &key, id: &to };
             let to_bus_error = |error: TransferError| match error {
                 TransferError::Unavailable { source, .. } => {
                     BusError::unavailable("publish to", TOPIC, source)
@@ -123,10 +114,7 @@ impl Operator {
                 error => BusError::rejected("publish to", TOPIC, error),
             };
             if let Some(mailbox) = self.handovers.mailbox_without_bus() {
-                return successor
-                    .request_by_mail(mailbox)
-                    .await
-                    .map_err(to_bus_error);
+                return successor.request_by_mail(mailbox).await.map_err(to_bus_error);
             }
             successor.check(|| None).await.map_err(to_bus_error)?;
             self.send(ElectionMessage::HandOver { key, to }).await

@@ -8,11 +8,7 @@ use coordinator_core::without_passwords;
 /// Returns `url` without its passwords, or only its scheme if `error` says that it is invalid.
 pub fn shown_url(url: &str, error: &(dyn Error + 'static)) -> String {
     let mut causes = std::iter::successors(Some(error), |&it| it.source());
-    if causes.any(is_invalid_url) {
-        only_scheme(url)
-    } else {
-        without_passwords(url)
-    }
+    if causes.any(is_invalid_url) { only_scheme(url) } else { without_passwords(url) }
 }
 
 #[allow(unused_variables, reason = "every store is feature-gated")]
@@ -20,10 +16,7 @@ fn is_invalid_url(error: &(dyn Error + 'static)) -> bool {
     #[cfg(feature = "postgres")]
     if let Some(error) = error.downcast_ref() {
         use coordinator_postgres::ConnectError::{BadSchema, BadSetting, BadUrl};
-        return matches!(
-            error,
-            &(BadUrl { .. } | BadSetting { .. } | BadSchema { .. })
-        );
+        return matches!(error, &(BadUrl { .. } | BadSetting { .. } | BadSchema { .. }));
     }
     #[cfg(feature = "redis")]
     if let Some(error) = error.downcast_ref() {

@@ -52,11 +52,7 @@ impl Change {
         match self {
             Self::Cordon(member) => Ok(member.check()?),
             Self::Freeze(Some(keyspace)) => store.document(keyspace).await.map(drop),
-            Self::Pin {
-                keyspace,
-                work,
-                target,
-            } => {
+            Self::Pin { keyspace, work, target } => {
                 check_target(target)?;
                 let document = store.document(keyspace).await?;
                 if document.layout == Layout::Dense {
@@ -99,16 +95,8 @@ impl Change {
         match self.clone() {
             Self::Cordon(member) => _ = controls.cordons.insert(member),
             Self::Uncordon(member) => _ = controls.cordons.remove(&member),
-            Self::Pin {
-                keyspace,
-                work,
-                target,
-            } => {
-                controls
-                    .pins
-                    .entry(keyspace)
-                    .or_default()
-                    .insert(work, target);
+            Self::Pin { keyspace, work, target } => {
+                controls.pins.entry(keyspace).or_default().insert(work, target);
             }
             Self::Unpin { keyspace, work } => {
                 controls.pins.entry(keyspace).or_default().remove(&work);

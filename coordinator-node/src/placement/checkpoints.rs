@@ -40,10 +40,7 @@ impl Placement {
     ) -> Result<Option<StoredCheckpoint>> {
         let (keyspace, work) = (keyspace.into(), work.into());
         check_work(&keyspace, &self.store.document(&keyspace).await?, &work)?;
-        Ok(read(&self.store, &keyspace, vec![work])
-            .await?
-            .into_values()
-            .next())
+        Ok(read(&self.store, &keyspace, vec![work]).await?.into_values().next())
     }
 
     /// Deletes the checkpoint of an item that has been removed from its set, and returns its position.
@@ -121,10 +118,7 @@ fn read<'f>(
     wanted: Vec<Work>,
 ) -> Precompiled<'f, Result<BTreeMap<Work, StoredCheckpoint>>> {
     Precompiled::new(async move {
-        let names: BTreeSet<_> = wanted
-            .iter()
-            .map(|work| location(keyspace, work).0)
-            .collect();
+        let names: BTreeSet<_> = wanted.iter().map(|work| location(keyspace, work).0).collect();
         let lists = stream::iter(names).map(|name| async move {
             let list = store.checkpoints()?.list(store.group(), &name);
             let list = call(list, CheckpointError::kind).await;
@@ -223,10 +217,7 @@ async fn write(
         Edit::Keep => true,
         Edit::Clear if previous.is_none() => true,
         Edit::Clear => {
-            let cleared = StoredCheckpoint {
-                fence,
-                position: None,
-            };
+            let cleared = StoredCheckpoint { fence, position: None };
             call(checkpoints.replace(group, &keyspace, shard, &cleared), kind).await?
         }
         Edit::Set(position) => {
@@ -234,9 +225,5 @@ async fn write(
             call(checkpoints.save(&checkpoint), kind).await? == Save::Saved
         }
     };
-    Ok(if is_written {
-        Outcome::Replaced(previous)
-    } else {
-        Outcome::Blocked(fence)
-    })
+    Ok(if is_written { Outcome::Replaced(previous) } else { Outcome::Blocked(fence) })
 }

@@ -64,10 +64,7 @@ impl Node {
     /// }
     /// ```
     pub async fn leader_of(&self, election: &str) -> Result<Option<Owner>> {
-        leader(&self.placement().store, election, || {
-            self.members().current()
-        })
-        .await
+        leader(&self.placement().store, election, || self.members().current()).await
     }
 
     /// Returns the owner of a shard or item, even if that owner is draining it. Returns `None` if
@@ -90,10 +87,7 @@ impl Node {
         keyspace: impl Into<Keyspace>,
         key: impl AsRef<[u8]>,
     ) -> Result<Option<Owner>> {
-        owner(&self.placement().store, keyspace.into(), move |it| {
-            route(it, key)
-        })
-        .await
+        owner(&self.placement().store, keyspace.into(), move |it| route(it, key)).await
     }
 }
 
@@ -119,10 +113,7 @@ impl Operator {
         keyspace: impl Into<Keyspace>,
         key: impl AsRef<[u8]>,
     ) -> Result<Option<Owner>> {
-        owner(&self.placement().store, keyspace.into(), move |it| {
-            route(it, key)
-        })
-        .await
+        owner(&self.placement().store, keyspace.into(), move |it| route(it, key)).await
     }
 }
 
@@ -141,9 +132,7 @@ async fn leader(
         snapshot => snapshot?.members,
     };
     // Match the instance, because a restarted process may have the same name but a new address.
-    let member = members
-        .iter()
-        .rfind(|it| it.id == holder.owner && it.instance == holder.instance);
+    let member = members.iter().rfind(|it| it.id == holder.owner && it.instance == holder.instance);
     Ok(Some(Owner {
         unconfirmed: holder.unconfirmed,
         ..Owner::new(holder.owner, holder.token, member, None)
@@ -171,9 +160,7 @@ async fn owner(
     };
     Ok(slot.and_then(|slot| {
         let (id, incarnation) = document.owner(slot)?;
-        let member = snapshot
-            .live()
-            .find(|it| it.id == *id && it.incarnation == *incarnation)?;
+        let member = snapshot.live().find(|it| it.id == *id && it.incarnation == *incarnation)?;
         let mut token = FencingToken::from(document.slots[usize::from(slot.get())].token()?);
         if document.layout == Layout::Dense {
             // A member that reclaimed its shard uses its incarnation as its token (S5).
@@ -185,9 +172,7 @@ async fn owner(
 
 fn route(document: &Document, key: impl AsRef<[u8]>) -> Option<Work> {
     if document.is_item_set() {
-        return Some(Work::Item(
-            std::str::from_utf8(key.as_ref()).ok()?.to_owned(),
-        ));
+        return Some(Work::Item(std::str::from_utf8(key.as_ref()).ok()?.to_owned()));
     }
     let count = NonZeroU16::new(document.slots.len().try_into().ok()?)?;
     Some(document.routing.shard_of(key, count).into())

@@ -53,19 +53,12 @@ impl Placement {
             let mut after = before.clone();
             change.apply_to(&mut after)?;
             let snapshot = Arc::new(self.store.snapshot().await?);
-            let served: BTreeSet<_> = snapshot
-                .live()
-                .flat_map(|it| &it.profile.keyspaces)
-                .collect();
+            let served: BTreeSet<_> =
+                snapshot.live().flat_map(|it| &it.profile.keyspaces).collect();
             let mut all = BTreeMap::new();
             for keyspace in served {
                 if let Some(document) = &self.store.find_document(keyspace).await? {
-                    let preview = Preview {
-                        keyspace,
-                        document,
-                        snapshot: &snapshot,
-                        strategy,
-                    };
+                    let preview = Preview { keyspace, document, snapshot: &snapshot, strategy };
                     all.insert(keyspace.clone(), moves(&preview, &before, &after));
                 }
             }

@@ -72,10 +72,7 @@ impl Placement {
             };
             let (edit, mut overwrite) = (Edit::from(position), Overwrite::default());
             for batch in all.chunks(BATCH) {
-                overwrite.pending = batch
-                    .iter()
-                    .map(|work| (work.clone(), edit.clone()))
-                    .collect();
+                overwrite.pending = batch.iter().map(|work| (work.clone(), edit.clone())).collect();
                 let mut retries = store.retries();
                 loop {
                     attempt(store, keyspace, &mut overwrite).await?;
@@ -106,12 +103,7 @@ async fn attempt(store: &Store, keyspace: &Keyspace, overwrite: &mut Overwrite) 
         return overwrite.attempt(store, keyspace, fence).await;
     }
     check_planner(store, keyspace, &snapshot).await?;
-    let mut restart = Restart {
-        keyspace: keyspace.clone(),
-        fence,
-        slots,
-        is_due: false,
-    };
+    let mut restart = Restart { keyspace: keyspace.clone(), fence, slots, is_due: false };
     request(store, &restart, &grants).await?;
     // Restart the owners even after a failure, because some may already be fenced off.
     let written = overwrite.attempt(store, keyspace, fence).await;
@@ -122,14 +114,11 @@ async fn attempt(store: &Store, keyspace: &Keyspace, overwrite: &mut Overwrite) 
 /// Returns the token of each slot that has a live owner and isn't being revoked. The planner
 /// regrants all other slots anyway.
 fn live_grants(document: &Document, snapshot: &Snapshot) -> BTreeMap<ShardId, Epoch> {
-    let live: BTreeSet<_> = snapshot
-        .live()
-        .map(|it| (it.id.clone(), it.incarnation))
-        .collect();
+    let live: BTreeSet<_> = snapshot.live().map(|it| (it.id.clone(), it.incarnation)).collect();
     let grants = document.numbered().filter_map(|(shard, slot)| match *slot {
-        Slot::Owned { member, token } => live
-            .contains(document.member(member)?)
-            .then_some((shard, token)),
+        Slot::Owned { member, token } => {
+            live.contains(document.member(member)?).then_some((shard, token))
+        }
         Slot::Free { .. } | Slot::Revoking { .. } => None,
     });
     grants.collect()
@@ -146,10 +135,7 @@ async fn check_planner(store: &Store, keyspace: &Keyspace, snapshot: &Snapshot) 
     }
     let holder = store.holder("planner", keyspace.as_str()).await?;
     let planner = holder.filter(|holder| snapshot.live().any(|it| it.instance == holder.instance));
-    match older
-        .iter()
-        .find(|member| planner.as_ref().is_none_or(|it| it.owner == member.id))
-    {
+    match older.iter().find(|member| planner.as_ref().is_none_or(|it| it.owner == member.id)) {
         Some(member) => Err(PlacementError::OlderPlanner {
             keyspace: keyspace.clone(),
             member: member.id.clone(),

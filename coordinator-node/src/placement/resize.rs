@@ -33,9 +33,7 @@ pub enum StartPositions {
 impl StartPositions {
     fn check(&self, count: u16) -> Result<()> {
         match self {
-            _ if count == 0 => Err(PlacementError::rejected(
-                "the shard count must be at least 1",
-            )),
+            _ if count == 0 => Err(PlacementError::rejected("the shard count must be at least 1")),
             Self::Beginning | Self::Keep => Ok(()),
             Self::At(position) => check_position(position),
             Self::PerShard(all) if all.len() == usize::from(count) => {
@@ -105,9 +103,7 @@ impl Placement {
             }
             let mut retries = store.retries();
             loop {
-                overwrite
-                    .attempt(store, keyspace, placeholder.epoch)
-                    .await?;
+                overwrite.attempt(store, keyspace, placeholder.epoch).await?;
                 if overwrite.pending.is_empty() {
                     break;
                 }
@@ -124,9 +120,7 @@ impl Placement {
                 overwrite.floor,
             )
             .await?;
-            overwrite
-                .previous
-                .retain(|work, _| *work < old_count.into());
+            overwrite.previous.retain(|work, _| *work < old_count.into());
             Ok(overwrite.previous)
         })
     }
@@ -138,15 +132,11 @@ async fn close(store: &Store, keyspace: &Keyspace) -> Result<(Document, u16)> {
     let mut retries = store.retries();
     loop {
         let Some(current) = store.find_document(keyspace).await? else {
-            return Err(PlacementError::UnknownKeyspace {
-                keyspace: keyspace.clone(),
-            });
+            return Err(PlacementError::UnknownKeyspace { keyspace: keyspace.clone() });
         };
         let count = shard_count(keyspace, &current)?;
-        let owners: BTreeSet<_> = current
-            .numbered()
-            .filter_map(|(it, _)| current.owner(it).cloned())
-            .collect();
+        let owners: BTreeSet<_> =
+            current.numbered().filter_map(|(it, _)| current.owner(it).cloned()).collect();
         check_stopped(store, keyspace, &owners).await?;
         let placeholder = resize_placeholder(&current, count);
         let mut swap = store.replacement(keyspace, &placeholder, current.epoch)?;
@@ -205,10 +195,7 @@ async fn replace_placeholder(
     document: &Document,
     floor: Epoch,
 ) -> Result<Epoch> {
-    match store
-        .swap(store.replacement(keyspace, document, floor)?)
-        .await?
-    {
+    match store.swap(store.replacement(keyspace, document, floor)?).await? {
         Swapped::Stored(epoch) => Ok(epoch),
         Swapped::Conflict { .. } | Swapped::Fenced { .. } | Swapped::NotEnded(_) => {
             Err(PlacementError::unavailable(format!(

@@ -56,11 +56,7 @@ impl Store {
 
     pub(super) fn snapshot(&self) -> Precompiled<'_, Result<Snapshot>> {
         Precompiled::new(async move {
-            call(
-                self.members()?.snapshot(self.group()),
-                MembershipError::kind,
-            )
-            .await
+            call(self.members()?.snapshot(self.group()), MembershipError::kind).await
         })
     }
 
@@ -108,9 +104,7 @@ impl Store {
     /// Reads the assignment of a keyspace that must exist and be usable.
     pub(super) async fn document(&self, keyspace: &Keyspace) -> Result<Document> {
         match self.find_document(keyspace).await? {
-            None => Err(PlacementError::UnknownKeyspace {
-                keyspace: keyspace.clone(),
-            }),
+            None => Err(PlacementError::UnknownKeyspace { keyspace: keyspace.clone() }),
             Some(document) if resizing_from(&document).is_some() => Err(PlacementError::rejected(
                 format!("cannot use `{keyspace}`: {RESIZE_UNFINISHED}"),
             )),
@@ -127,16 +121,9 @@ impl Store {
         floor: Epoch,
     ) -> Result<Swap> {
         let bytes = document.encode().map_err(PlacementError::rejected)?;
-        let mut swap = Swap::new(
-            self.group().clone(),
-            keyspace.clone(),
-            document.planner,
-            bytes,
-        );
+        let mut swap = Swap::new(self.group().clone(), keyspace.clone(), document.planner, bytes);
         swap.expected = Some(document.epoch);
-        swap.floor = Some(Epoch::new(
-            floor.max(document.epoch).get().saturating_add(1),
-        ));
+        swap.floor = Some(Epoch::new(floor.max(document.epoch).get().saturating_add(1)));
         Ok(swap)
     }
 
@@ -176,12 +163,8 @@ impl Store {
             if before.as_ref() == Some(&after) {
                 return Ok(false);
             }
-            let mut swap = Swap::new(
-                group.clone(),
-                keyspace.clone(),
-                control_store::TOKEN,
-                after.encode(),
-            );
+            let mut swap =
+                Swap::new(group.clone(), keyspace.clone(), control_store::TOKEN, after.encode());
             swap.expected = stored.map(|stored| stored.epoch);
             if let Swapped::Stored(_) = self.swap(swap).await? {
                 return Ok(true);
@@ -199,11 +182,7 @@ impl Store {
     }
 
     async fn load(&self, group: &Group, keyspace: &Keyspace) -> Result<Option<StoredDocument>> {
-        call(
-            self.assignments()?.load(group, keyspace),
-            AssignmentError::kind,
-        )
-        .await
+        call(self.assignments()?.load(group, keyspace), AssignmentError::kind).await
     }
 }
 
@@ -236,9 +215,7 @@ pub(super) async fn call<T, E: Error + Send + Sync + 'static>(
             Err(PlacementError::rejected(error))
         }
         Ok(Err(error)) => Err(PlacementError::unavailable(error)),
-        Err(why) => Err(PlacementError::unavailable(format!(
-            "store request failed: {why}"
-        ))),
+        Err(why) => Err(PlacementError::unavailable(format!("store request failed: {why}"))),
     }
 }
 
@@ -271,12 +248,9 @@ fn part<T>(found: Option<T>, part: &'static str) -> Result<T> {
 
 fn decode(stored: Option<&StoredDocument>) -> Result<ControlRecord> {
     let record = stored.map(|stored| ControlRecord::decode(&stored.document));
-    record
-        .transpose()
-        .map(Option::unwrap_or_default)
-        .map_err(|error| {
-            PlacementError::rejected(format!(
-                "cannot read the operator controls ({error}); upgrade this program or clear them"
-            ))
-        })
+    record.transpose().map(Option::unwrap_or_default).map_err(|error| {
+        PlacementError::rejected(format!(
+            "cannot read the operator controls ({error}); upgrade this program or clear them"
+        ))
+    })
 }

@@ -65,29 +65,15 @@ impl ActiveWork {
         drain_timeout: Duration,
     ) -> WorkTicket {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
-        self.entries.lock().insert(
-            id,
-            Entry {
-                kind,
-                name: name.into(),
-                drain_timeout,
-                failure: None,
-            },
-        );
-        WorkTicket {
-            id,
-            entries: self.entries.clone(),
-            ended: self.ended.clone(),
-        }
+        self.entries
+            .lock()
+            .insert(id, Entry { kind, name: name.into(), drain_timeout, failure: None });
+        WorkTicket { id, entries: self.entries.clone(), ended: self.ended.clone() }
     }
 
     /// Returns the names of all running work.
     pub(crate) fn names(&self) -> Vec<String> {
-        self.entries
-            .lock()
-            .values()
-            .map(|entry| entry.name.clone())
-            .collect()
+        self.entries.lock().values().map(|entry| entry.name.clone()).collect()
     }
 
     /// Returns the shards whose work has failed and not yet recovered.
@@ -103,12 +89,7 @@ impl ActiveWork {
 
     /// Returns the longest drain timeout of any running work.
     pub(crate) fn max_drain_timeout(&self) -> Duration {
-        self.entries
-            .lock()
-            .values()
-            .map(|entry| entry.drain_timeout)
-            .max()
-            .unwrap_or_default()
+        self.entries.lock().values().map(|entry| entry.drain_timeout).max().unwrap_or_default()
     }
 
     /// Returns a token that is canceled when draining ends. If the token is not yet canceled when

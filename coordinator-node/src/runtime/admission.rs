@@ -105,9 +105,8 @@ impl Admission {
             Err(CheckpointError::Rejected { .. }) => self.refusal(),
             Err(error) => return Err(error),
         };
-        self.state.lock().finding = refusal
-            .clone()
-            .map_or(Finding::Open { after }, Finding::Closed);
+        self.state.lock().finding =
+            refusal.clone().map_or(Finding::Open { after }, Finding::Closed);
         Ok(refusal)
     }
 
@@ -120,11 +119,7 @@ impl Admission {
         token: FencingToken,
     ) -> Result<(), LockError> {
         // A lease must not depend on the availability of a second store.
-        if self
-            .store
-            .as_ref()
-            .is_none_or(|it| it.store() != locks.store())
-        {
+        if self.store.as_ref().is_none_or(|it| it.store() != locks.store()) {
             return Ok(());
         }
         match self.read().await {

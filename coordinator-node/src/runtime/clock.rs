@@ -43,15 +43,9 @@ struct LastReading {
 
 impl SystemClock {
     pub(crate) fn new() -> Self {
-        let last = LastReading {
-            base: Duration::ZERO,
-            wall: SystemTime::now(),
-            lead: Duration::ZERO,
-        };
-        Self {
-            origin: Base::now(),
-            last: Mutex::new(last),
-        }
+        let last =
+            LastReading { base: Duration::ZERO, wall: SystemTime::now(), lead: Duration::ZERO };
+        Self { origin: Base::now(), last: Mutex::new(last) }
     }
 }
 
@@ -71,9 +65,7 @@ impl Clock for SystemClock {
     fn wall_millis(&self) -> u64 {
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         // This only fails if the wall clock is set before 1970.
-        wall.map_or(0, |duration| {
-            u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-        })
+        wall.map_or(0, |duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
@@ -85,11 +77,7 @@ impl LastReading {
         let wall_passed = wall.duration_since(self.wall).unwrap_or(Duration::ZERO);
         let ahead = wall_passed.saturating_sub(passed);
         let noise = NOISE.max(passed / coordinator_core::trust::RATE);
-        let lead = if ahead > noise {
-            self.lead + ahead
-        } else {
-            self.lead
-        };
+        let lead = if ahead > noise { self.lead + ahead } else { self.lead };
         Self { base, wall, lead }
     }
 }
@@ -125,11 +113,8 @@ mod tests {
         last.next(Duration::from_millis(base_ms), wall)
     }
 
-    const START: LastReading = LastReading {
-        base: Duration::ZERO,
-        wall: SystemTime::UNIX_EPOCH,
-        lead: Duration::ZERO,
-    };
+    const START: LastReading =
+        LastReading { base: Duration::ZERO, wall: SystemTime::UNIX_EPOCH, lead: Duration::ZERO };
 
     #[test]
     fn a_suspension_that_only_the_wall_clock_saw_is_counted() {

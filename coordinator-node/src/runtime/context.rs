@@ -220,11 +220,7 @@ impl Context {
     /// Returns how long to keep renewing a lease whose work has `timeout` to drain (W1, W11).
     pub(crate) fn drain_limit(&self, timeout: Duration) -> Duration {
         const TEN_YEARS: Duration = Duration::from_hours(10 * 365 * 24);
-        if self.holds_leases {
-            TEN_YEARS
-        } else {
-            timeout
-        }
+        if self.holds_leases { TEN_YEARS } else { timeout }
     }
 
     /// Returns the time until the drain deadline, if draining has begun.
@@ -270,10 +266,7 @@ impl Context {
         task: impl Future<Output = ()> + Send + 'static,
     ) -> DropGuard {
         let end = self.stopping.child_token();
-        drop(
-            self.tasks
-                .spawn(end.clone().run_until_cancelled_owned(task)),
-        );
+        drop(self.tasks.spawn(end.clone().run_until_cancelled_owned(task)));
         end.drop_guard()
     }
 
@@ -307,9 +300,7 @@ impl Context {
         keyspace: &Keyspace,
         sent_at: Moment,
     ) -> Result<Option<StoredDocument>, AssignmentError> {
-        let loaded = self
-            .response(sent_at, portable(store.load(&self.group, keyspace)))
-            .await;
+        let loaded = self.response(sent_at, portable(store.load(&self.group, keyspace))).await;
         loaded.unwrap_or_else(|why| Err(AssignmentError::unavailable("load", keyspace, why)))
     }
 
@@ -354,10 +345,7 @@ impl Context {
         }
         let found = guarantees(&self.backend);
         let given = |guarantee: &Guarantee| found.iter().all(|part| part.has(*guarantee));
-        self.required
-            .iter()
-            .find(|guarantee| !given(guarantee))
-            .copied()
+        self.required.iter().find(|guarantee| !given(guarantee)).copied()
     }
 
     /// Returns a new random generator for one state machine or driver.
@@ -383,8 +371,5 @@ pub(crate) fn guarantees(backend: &Backend) -> Vec<Guarantees> {
     let members = backend.members.as_ref().map(|part| part.guarantees());
     let assignments = backend.assignments.as_ref().map(|part| part.guarantees());
     let checkpoints = backend.checkpoints.as_ref().map(|part| part.guarantees());
-    [locks, members, assignments, checkpoints]
-        .into_iter()
-        .flatten()
-        .collect()
+    [locks, members, assignments, checkpoints].into_iter().flatten().collect()
 }

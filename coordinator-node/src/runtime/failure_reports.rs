@@ -115,12 +115,9 @@ impl FailureReports {
         store: &'f dyn CheckpointStore,
         group: &'f Group,
     ) -> Precompiled<'f, Result<Self, CheckpointError>> {
-        Precompiled::new(async move {
-            Pages::new(store, group, KEYSPACE)
-                .read_all()
-                .await
-                .map(Self)
-        })
+        Precompiled::new(
+            async move { Pages::new(store, group, KEYSPACE).read_all().await.map(Self) },
+        )
     }
 
     pub(crate) fn all(&self) -> Vec<FailureReport> {

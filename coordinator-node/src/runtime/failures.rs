@@ -104,10 +104,7 @@ impl Failures {
             let expiring = entries.iter().position(|entry| entry.expires_at.is_some());
             entries.remove(expiring.unwrap_or(0));
         }
-        entries.push(Entry {
-            failure: FailedWork { name, error },
-            expires_at,
-        });
+        entries.push(Entry { failure: FailedWork { name, error }, expires_at });
     }
 
     /// Starts the expiry timer for this work's failure. Removing the failure immediately would hide
@@ -121,9 +118,7 @@ impl Failures {
 
     /// Removes a failure that has been resolved.
     pub(crate) fn remove(&self, name: &str) {
-        self.entries
-            .lock()
-            .retain(|entry| entry.failure.name != name);
+        self.entries.lock().retain(|entry| entry.failure.name != name);
     }
 
     pub(crate) fn current(&self) -> Vec<FailedWork> {
@@ -136,11 +131,7 @@ impl Failures {
     /// Returns a reporter to embed in a guard. The reporter detects panics in the task that holds
     /// the guard.
     pub(crate) fn on_panic(self: &Arc<Self>, name: String, listed: Listed) -> PanicReporter {
-        PanicReporter {
-            failures: self.clone(),
-            name,
-            listed,
-        }
+        PanicReporter { failures: self.clone(), name, listed }
     }
 }
 
@@ -168,6 +159,5 @@ impl std::fmt::Debug for PanicReporter {
 
 pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-    text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "no message".into())
+    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".into())
 }

@@ -11,13 +11,9 @@ pub(crate) fn split(line: &str) -> impl Iterator<Item = String> {
 }
 
 fn escape(text: &str) -> String {
-    text.replace('%', "%25")
-        .replace('\t', "%09")
-        .replace('\n', "%0A")
+    text.replace('%', "%25").replace('\t', "%09").replace('\n', "%0A")
 }
 
 fn unescape(text: &str) -> String {
-    text.replace("%0A", "\n")
-        .replace("%09", "\t")
-        .replace("%25", "%")
+    text.replace("%0A", "\n").replace("%09", "\t").replace("%25", "%")
 }

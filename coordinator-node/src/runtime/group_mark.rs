@@ -21,13 +21,8 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    const KNOWN: [Self; 5] = [
-        Self::Open,
-        Self::Moving,
-        Self::Moved,
-        Self::Importing,
-        Self::Imported,
-    ];
+    const KNOWN: [Self; 5] =
+        [Self::Open, Self::Moving, Self::Moved, Self::Importing, Self::Imported];
 
     pub(crate) fn as_str(self) -> &'static str {
         match self {
@@ -77,10 +72,7 @@ impl Mark {
     #[cfg(feature = "export")]
     pub(crate) fn encode(&self) -> Position {
         let phase = self.phase.as_str();
-        Position::new(format!(
-            "{phase} {} {} {}",
-            self.id, self.copy, self.location
-        ))
+        Position::new(format!("{phase} {} {} {}", self.id, self.copy, self.location))
     }
 
     /// Returns why processes must not work in the group, if it is closed.

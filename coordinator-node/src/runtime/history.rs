@@ -26,11 +26,8 @@ pub(crate) const KEYSPACE_PREFIX: &str = "coordinator:history:";
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Each ledger's entry kind and size limit in bytes.
-const LEDGERS: [(&str, usize); 3] = [
-    ("election", 16 * 1024),
-    ("lock", 16 * 1024),
-    ("shards", MAX_PAGE_BYTES),
-];
+const LEDGERS: [(&str, usize); 3] =
+    [("election", 16 * 1024), ("lock", 16 * 1024), ("shards", MAX_PAGE_BYTES)];
 const SHARD: ShardId = ShardId::new(0);
 /// Maximum number of unwritten entries per kind. The oldest are dropped first.
 const MAX_QUEUED: usize = 1_024;
@@ -160,10 +157,7 @@ pub(crate) fn read<'f>(
 /// Fills in each grant's cause from the previous term's last entry, since a new holder can't know
 /// why the lease was free.
 fn explain_grants(entries: &mut [HistoryEntry]) {
-    let mut leases: Vec<_> = entries
-        .iter_mut()
-        .filter(|it| it.shards.is_empty())
-        .collect();
+    let mut leases: Vec<_> = entries.iter_mut().filter(|it| it.shards.is_empty()).collect();
     leases.sort_by_key(|entry| entry.token);
     let mut ends = BTreeMap::new();
     for entry in leases {

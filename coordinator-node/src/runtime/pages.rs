@@ -32,11 +32,7 @@ pub(crate) struct Pages<'a> {
 
 impl<'a> Pages<'a> {
     pub(crate) fn new(store: &'a dyn CheckpointStore, group: &'a Group, keyspace: &str) -> Self {
-        Self {
-            store,
-            group,
-            keyspace: keyspace.into(),
-        }
+        Self { store, group, keyspace: keyspace.into() }
     }
 
     /// Reads every page in one request.
@@ -64,8 +60,6 @@ impl<'a> Pages<'a> {
             fence: FencingToken::new(old.0.fence.get() + 1),
             position: Some(Position::new(text)),
         };
-        self.store
-            .replace(self.group, &self.keyspace, id, &new)
-            .await
+        self.store.replace(self.group, &self.keyspace, id, &new).await
     }
 }

@@ -31,11 +31,7 @@ struct State {
 
 impl Quarantine {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self {
-            clock,
-            state: Mutex::default(),
-            recorded: Notify::new(),
-        }
+        Self { clock, state: Mutex::default(), recorded: Notify::new() }
     }
 
     /// Records that the store is quarantined (I2). Returns `true` if the caller must start
@@ -82,11 +78,7 @@ impl Quarantine {
             }
             match call_within(POLL_TIMEOUT, store.store_status()).await {
                 Ok(Ok(status)) => {
-                    self.record(
-                        status
-                            .quarantine
-                            .map_or(Duration::ZERO, |it| it.ends_within),
-                    );
+                    self.record(status.quarantine.map_or(Duration::ZERO, |it| it.ends_within));
                 }
                 Ok(Err(error)) => is_supported = error.kind() != ErrorKind::Rejected,
                 Err(_) => {}

@@ -99,11 +99,7 @@ impl Recoveries {
             all: self.clone(),
             id: state.next_id,
             name,
-            progress: Mutex::new(Progress {
-                has_started,
-                campaign,
-                failing_since: None,
-            }),
+            progress: Mutex::new(Progress { has_started, campaign, failing_since: None }),
         }
     }
 
@@ -224,10 +220,7 @@ impl Recovery {
         let (name, cause) = (&self.name, cause_of(error));
         let is_vote = error.source().is_some_and(<dyn Error>::is::<VoteFailed>);
         let error = excerpt(&with_causes(error)).into_owned();
-        let failure = FailedWork {
-            name: name.clone(),
-            error: error.clone(),
-        };
+        let failure = FailedWork { name: name.clone(), error: error.clone() };
         let is_news = self.all.report(self.id, Reported { failure, cause });
         match (is_news, is_vote) {
             (true, true) => warn!(%name, %error, "vote failed; retrying until it succeeds"),

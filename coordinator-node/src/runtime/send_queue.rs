@@ -119,11 +119,7 @@ mod tests {
     #[async_trait]
     impl ClusterBus for SlowBus {
         async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
-            let permit = self
-                .permits
-                .acquire()
-                .await
-                .expect("semaphore is never closed");
+            let permit = self.permits.acquire().await.expect("semaphore is never closed");
             permit.forget();
             let payloads = batch.iter().map(|frame| frame.payload.clone());
             self.taken.lock().expect("mutex poisoned").extend(payloads);
@@ -136,14 +132,8 @@ mod tests {
     }
 
     fn send_queue() -> (Arc<SlowBus>, SendQueue) {
-        let bus = Arc::new(SlowBus {
-            permits: Semaphore::new(0),
-            taken: Mutex::default(),
-        });
-        (
-            bus.clone(),
-            SendQueue::new(bus, CAPACITY, Duration::from_secs(1)),
-        )
+        let bus = Arc::new(SlowBus { permits: Semaphore::new(0), taken: Mutex::default() });
+        (bus.clone(), SendQueue::new(bus, CAPACITY, Duration::from_secs(1)))
     }
 
     fn send(send_queue: &mut SendQueue, payload: impl Into<Bytes>) {

@@ -55,16 +55,10 @@ impl<K: Ord + Clone, T: Clone> SharedReads<K, T> {
         let mut subjects = self.0.lock();
         let entry = subjects.entry(key.clone()).or_default();
         let subject = entry.upgrade().unwrap_or_else(|| {
-            Arc::new(Subject {
-                started: AtomicU64::new(0),
-                latest: tokio::sync::Mutex::new(None),
-            })
+            Arc::new(Subject { started: AtomicU64::new(0), latest: tokio::sync::Mutex::new(None) })
         });
         *entry = Arc::downgrade(&subject);
-        Caller {
-            subject,
-            _cleanup: Cleanup { reads: self, key },
-        }
+        Caller { subject, _cleanup: Cleanup { reads: self, key } }
     }
 }
 
@@ -82,10 +76,7 @@ struct Cleanup<'a, K: Ord, T> {
 impl<K: Ord, T> Drop for Cleanup<'_, K, T> {
     fn drop(&mut self) {
         let mut subjects = self.reads.0.lock();
-        if subjects
-            .get(&self.key)
-            .is_some_and(|it| it.strong_count() == 0)
-        {
+        if subjects.get(&self.key).is_some_and(|it| it.strong_count() == 0) {
             subjects.remove(&self.key);
         }
     }
@@ -121,9 +112,6 @@ mod tests {
         let reads = SharedReads::new();
         let mut stuck = Box::pin(reads.run("a", SECOND, pending::<Result<u8, ()>>()));
         assert!(stuck.as_mut().now_or_never().is_none());
-        assert_eq!(
-            reads.run("a", SECOND, async { Ok::<_, ()>(1) }).await,
-            Ok(1)
-        );
+        assert_eq!(reads.run("a", SECOND, async { Ok::<_, ()>(1) }).await, Ok(1));
     }
 }

@@ -40,11 +40,7 @@ pub(crate) struct Tasks {
 
 impl Tasks {
     pub(crate) fn new(executor: Arc<dyn Executor>, failures: Arc<Failures>) -> Self {
-        Self {
-            executor,
-            tracker: TaskTracker::new(),
-            failures,
-        }
+        Self { executor, tracker: TaskTracker::new(), failures }
     }
 
     /// Spawns a future. Dropping the handle detaches the task, and [`Handle::abort`] cancels it.
@@ -67,8 +63,7 @@ impl Tasks {
                 failures.report("background task", &error, Listed::UntilRestart);
             }
         };
-        self.executor
-            .spawn(Box::pin(self.tracker.track_future(task)));
+        self.executor.spawn(Box::pin(self.tracker.track_future(task)));
         Handle { cancel, done }
     }
 

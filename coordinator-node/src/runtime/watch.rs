@@ -59,10 +59,7 @@ impl<T> Sender<T> {
 
     /// Returns a receiver that has seen the current value.
     pub(crate) fn subscribe(&self) -> Receiver<T> {
-        Receiver {
-            seen: self.0.version.load(Ordering::Acquire),
-            shared: self.0.clone(),
-        }
+        Receiver { seen: self.0.version.load(Ordering::Acquire), shared: self.0.clone() }
     }
 
     pub(crate) fn borrow(&self) -> Ref<'_, T> {
@@ -167,10 +164,7 @@ impl<T> Receiver<T> {
 
 impl<T> Clone for Receiver<T> {
     fn clone(&self) -> Self {
-        Self {
-            shared: self.shared.clone(),
-            seen: self.seen,
-        }
+        Self { shared: self.shared.clone(), seen: self.seen }
     }
 }
 

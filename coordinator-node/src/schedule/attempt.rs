@@ -94,11 +94,8 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
     work: impl FnOnce(ScheduledRun) -> Fut,
 ) -> (Ending, Fitness) {
     let settings = &scheduler.definition.settings;
-    let lease = if settings.finish_timeout.is_zero() {
-        term.child()
-    } else {
-        term.child_with_own_drain()
-    };
+    let lease =
+        if settings.finish_timeout.is_zero() { term.child() } else { term.child_with_own_drain() };
     let flags = Arc::<Mutex<Flags>>::default();
     let run = ScheduledRun {
         name: scheduler.definition.run_name().to_owned(),
@@ -142,9 +139,7 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
         }
     } else {
         // The work may notice that the lease is lost, and return, before it is canceled.
-        let is_lost = term
-            .token()
-            .is_err_and(|it| it.cause != LostCause::Unconfirmed);
+        let is_lost = term.token().is_err_and(|it| it.cause != LostCause::Unconfirmed);
         ending_of(error, &flags, is_lost || lease.was_drain_observed())
     };
     ending.output = (flags.output).filter(|_| ending.outcome != Outcome::Succeeded);
@@ -153,10 +148,9 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
 
 fn ending_of(error: Option<String>, flags: &Flags, was_stopped: bool) -> Ending {
     match error {
-        Some(error) if flags.fitness == Fitness::Declined => Ending {
-            declined: true,
-            ..Ending::new(Outcome::Failed, error)
-        },
+        Some(error) if flags.fitness == Fitness::Declined => {
+            Ending { declined: true, ..Ending::new(Outcome::Failed, error) }
+        }
         error if flags.interrupted || was_stopped => Ending {
             is_error: error.is_some(),
             ..Ending::new(

@@ -130,9 +130,7 @@ impl Calendar {
 
     fn next_after_second(&self, second: i64) -> Option<Timestamp> {
         let rules = self.rules.iter();
-        rules
-            .filter_map(|rule| rule.next_after(second, &self.zone))
-            .min()
+        rules.filter_map(|rule| rule.next_after(second, &self.zone)).min()
     }
 }
 
@@ -146,9 +144,7 @@ impl Rule {
         };
         match rule.next_after(since, zone) {
             Some(_) => Ok(rule),
-            None => Err(CalendarError::NeverDue {
-                expression: excerpt(expression).to_string(),
-            }),
+            None => Err(CalendarError::NeverDue { expression: excerpt(expression).to_string() }),
         }
     }
 
@@ -213,22 +209,10 @@ mod tests {
         let at = |text: &str| text.parse::<Timestamp>().unwrap();
         let first = at("2001-02-03T04:05:06Z");
         for (expression, now, expected) in [
-            (
-                "* * * * * *",
-                "2027-06-01T12:00:00.9Z",
-                at("2027-06-01T12:00Z"),
-            ),
-            (
-                "@every 90m",
-                "2027-06-01T02:59:59Z",
-                at("2027-06-01T01:30Z"),
-            ),
+            ("* * * * * *", "2027-06-01T12:00:00.9Z", at("2027-06-01T12:00Z")),
+            ("@every 90m", "2027-06-01T02:59:59Z", at("2027-06-01T01:30Z")),
             ("@daily", "2027-06-01T00:00Z", at("2027-06-01T00:00Z")),
-            (
-                "0 0 0 1 1 * 2010",
-                "2027-06-01T00:00Z",
-                at("2010-01-01T00:00Z"),
-            ),
+            ("0 0 0 1 1 * 2010", "2027-06-01T00:00Z", at("2010-01-01T00:00Z")),
             ("@daily", "2001-02-03T23:59:59.9Z", first),
             ("@daily", "1999-01-01T00:00Z", first),
         ] {

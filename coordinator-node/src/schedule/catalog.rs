@@ -134,8 +134,7 @@ impl Requests {
 
     /// Returns the time of the request that ended a pause, if it came after `old`.
     pub(crate) fn resumed_since(&self, old: &Self) -> Option<Timestamp> {
-        self.resume
-            .filter(|_| self.resume > old.resume && self.pause > old.resume)
+        self.resume.filter(|_| self.resume > old.resume && self.pause > old.resume)
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -189,9 +188,8 @@ impl<R: Row> Table<R> {
         for bucket in 0..BUCKETS {
             let shard = ShardId::new(bucket.into());
             let old = self.stored.remove(&shard).unwrap_or_default();
-            let rows: BTreeMap<_, _> = (self.rows)
-                .extract_if(.., |name, _| bucket_of(name) == bucket)
-                .collect();
+            let rows: BTreeMap<_, _> =
+                (self.rows).extract_if(.., |name, _| bucket_of(name) == bucket).collect();
             if rows == Self::parse(&old) {
                 continue;
             }

@@ -21,9 +21,7 @@ impl Concurrency {
 
     pub(super) fn try_acquire(&self) -> Option<RunPermit> {
         let permit = self.0.clone().map(Semaphore::try_acquire_owned);
-        Some(RunPermit {
-            _permit: permit.transpose().ok()?,
-        })
+        Some(RunPermit { _permit: permit.transpose().ok()? })
     }
 
     /// Serves its callers in order.

@@ -202,10 +202,8 @@ impl ScheduleControl {
                 report.mark_removed(self.row().await?);
             } else if report.spread {
                 let origin = self.origin().await?.map(|it| (self.name.clone(), it));
-                let (reports, origins) = (
-                    std::slice::from_mut(&mut report),
-                    origin.into_iter().collect(),
-                );
+                let (reports, origins) =
+                    (std::slice::from_mut(&mut report), origin.into_iter().collect());
                 mark_retired(&self.context, reports, &origins).await?;
             }
             Ok(report)
@@ -246,8 +244,7 @@ impl ScheduleControl {
         let Some(run) = last.filter(|it| it.outcome == RunOutcome::Running) else {
             return Ok(None);
         };
-        self.request(|requests, _| requests.cancel = run.began)
-            .await?;
+        self.request(|requests, _| requests.cancel = run.began).await?;
         Ok(Some(run.due))
     }
 
@@ -274,8 +271,7 @@ impl ScheduleControl {
     /// keeping the history. A run that started early because of a wrong clock will run again when
     /// it is due.
     pub async fn reset(&self) -> Result<(), ScheduleError> {
-        self.request(|requests, now| requests.reset = Some(stamp(requests.reset, now)))
-            .await
+        self.request(|requests, now| requests.reset = Some(stamp(requests.reset, now))).await
     }
 
     /// Deletes the schedule and its history. Stop the schedule on every member first: this fails
@@ -288,12 +284,7 @@ impl ScheduleControl {
         Precompiled::new(async move {
             loop {
                 let fence = self.read().await?.1;
-                if let Some(Holder {
-                    owner: leader,
-                    unconfirmed,
-                    ..
-                }) = self.leader().await?
-                {
+                if let Some(Holder { owner: leader, unconfirmed, .. }) = self.leader().await? {
                     if unconfirmed {
                         // The lease is renewed or expires within one TTL (Y8).
                         sleep(CONFIRM_INTERVAL).await;
@@ -306,20 +297,13 @@ impl ScheduleControl {
                     break;
                 }
             }
-            self.edit::<Listing, _>(|rows| rows.remove(&self.name))
-                .await?;
+            self.edit::<Listing, _>(|rows| rows.remove(&self.name)).await?;
             let now = self.view().await?.now;
-            self.edit::<Origin, _>(|rows| forget_origin(rows, &self.name, now))
-                .await?;
+            self.edit::<Origin, _>(|rows| forget_origin(rows, &self.name, now)).await?;
             self.edit::<Requests, _>(|rows| {
-                let removal = |remove| Requests {
-                    remove,
-                    ..Requests::default()
-                };
+                let removal = |remove| Requests { remove, ..Requests::default() };
                 rows.retain(|_, row| {
-                    let is_recent = row
-                        .remove
-                        .is_some_and(|at| now < later(at, REMOVAL_RETENTION));
+                    let is_recent = row.remove.is_some_and(|at| now < later(at, REMOVAL_RETENTION));
                     is_recent || *row != removal(row.remove)
                 });
                 rows.insert(self.name.clone(), removal(Some(now)));
@@ -331,13 +315,9 @@ impl ScheduleControl {
     /// Returns `false` if a new leader has loaded the record since it had this fence.
     async fn clear_record(&self, fence: FencingToken) -> Result<bool, ScheduleError> {
         let (store, group) = (parts(&self.context)?.0, &self.context.group);
-        let cleared = StoredCheckpoint {
-            fence: FencingToken::new(fence.get() + 1),
-            position: None,
-        };
-        let replaced = store
-            .replace(group, &self.keyspace(), SHARD, &cleared)
-            .await;
+        let cleared =
+            StoredCheckpoint { fence: FencingToken::new(fence.get() + 1), position: None };
+        let replaced = store.replace(group, &self.keyspace(), SHARD, &cleared).await;
         replaced.map_err(store_error)
     }
 
@@ -404,9 +384,7 @@ impl ScheduleControl {
             stored
                 .map_err(store_error)?
                 .and_then(|stored| Some((Record::decode(&stored.position?).ok()?, stored.fence)))
-                .ok_or_else(|| ScheduleError::NotFound {
-                    name: excerpt(&self.name).into_owned(),
-                })
+                .ok_or_else(|| ScheduleError::NotFound { name: excerpt(&self.name).into_owned() })
         })
     }
 

@@ -45,10 +45,7 @@ impl Known {
                 return stored.ledger.revision < self.confirmed;
             } else if let Some(created) = stored.ledger.created
                 && stored.ledger.created > known.ledger.created
-                && self
-                    .predecessor
-                    .as_ref()
-                    .is_none_or(|(at, _)| *at != created)
+                && self.predecessor.as_ref().is_none_or(|(at, _)| *at != created)
             {
                 self.predecessor = Some((created, close_history(name, known, created)));
             }

@@ -122,13 +122,7 @@ pub(super) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn new(definition: &'a Definition, record: Record) -> Self {
-        Self {
-            definition,
-            record,
-            busy_until: None,
-            warnings: Vec::new(),
-            failures: Vec::new(),
-        }
+        Self { definition, record, busy_until: None, warnings: Vec::new(), failures: Vec::new() }
     }
 
     /// Applies operators' requests and records the due times that won't run (J4). Returns the
@@ -149,13 +143,7 @@ impl<'a> Plan<'a> {
         if first.is_some() {
             self.drop_retry(SUPERSEDED);
         }
-        first.or_else(|| {
-            self.record
-                .ledger
-                .retry
-                .clone()
-                .filter(|it| it.not_before <= now)
-        })
+        first.or_else(|| self.record.ledger.retry.clone().filter(|it| it.not_before <= now))
     }
 
     /// Returns when [`Self::advance`] should be called next.
@@ -274,17 +262,11 @@ impl<'a> Plan<'a> {
         let limit = self.definition.settings.skip_after;
         let mut spent = self.record.ledger.spent.iter();
         if spent.any(|(start, end)| *start < due && due <= *end) {
-            self.skip(
-                due,
-                "it already ran early because of a wrong clock or outdated tzdata",
-            );
+            self.skip(due, "it already ran early because of a wrong clock or outdated tzdata");
         } else if self.definition.is_too_late(due, now) {
             let reason = format!("more than {limit:?} overdue; {reason}");
             self.skip(due, &reason);
-            self.report(Entry {
-                detail: Some(reason),
-                ..Entry::new(due, Outcome::Skipped)
-            });
+            self.report(Entry { detail: Some(reason), ..Entry::new(due, Outcome::Skipped) });
             self.record.ledger.last_outcome = Some(Outcome::Skipped);
         }
     }
@@ -333,22 +315,15 @@ impl<'a> Plan<'a> {
                     && last.last_due() < entry.due =>
             {
                 last.through = Some(entry.last_due());
-                last.count = last
-                    .count
-                    .zip(entry.count)
-                    .map(|(a, b)| a.saturating_add(b));
+                last.count = last.count.zip(entry.count).map(|(a, b)| a.saturating_add(b));
             }
             _ => runs.push(entry),
         }
         let skipped = runs.last().filter(|run| run.outcome == Outcome::Skipped);
-        let ranges = [
-            self.record.ledger.longest_skip,
-            skipped.map(|run| (run.due, run.last_due())),
-        ];
-        self.record.ledger.longest_skip = ranges
-            .into_iter()
-            .flatten()
-            .max_by_key(|(first, last)| last.duration_since(*first));
+        let ranges =
+            [self.record.ledger.longest_skip, skipped.map(|run| (run.due, run.last_due()))];
+        self.record.ledger.longest_skip =
+            ranges.into_iter().flatten().max_by_key(|(first, last)| last.duration_since(*first));
     }
 
     fn move_to(&mut self, after: Timestamp) {

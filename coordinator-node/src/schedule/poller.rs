@@ -95,12 +95,7 @@ impl Reading {
             }
         };
         let ((time, received), requests) = futures_util::future::try_join(time, requests).await?;
-        Ok(Self {
-            time,
-            received,
-            requests,
-            version,
-        })
+        Ok(Self { time, received, requests, version })
     }
 
     pub(crate) fn view(&self, name: &str) -> View {
@@ -180,11 +175,7 @@ impl Poller {
         subscribers.task.get_or_insert_with(|| {
             context.spawn_until_dropped(self.clone().run(context.clone(), store.clone()))
         });
-        Subscription {
-            poller: self.clone(),
-            name: name.to_owned(),
-            pauses: Mutex::default(),
-        }
+        Subscription { poller: self.clone(), name: name.to_owned(), pauses: Mutex::default() }
     }
 
     async fn run(self: Arc<Self>, context: Arc<Context>, store: Arc<dyn CheckpointStore>) {
@@ -203,8 +194,7 @@ impl Poller {
                     recovery.succeeded();
                     warn_about_skew(&context, &reading, &mut is_skewed);
                     self.publish(poll, previous.insert(Arc::new(reading)).clone());
-                    self.update_catalog(&context, &*store, &mut is_unlisted)
-                        .await;
+                    self.update_catalog(&context, &*store, &mut is_unlisted).await;
                     backoff.reset();
                     self.wait_for_next_poll(change).await;
                     continue;
@@ -305,10 +295,7 @@ impl Subscription {
     /// Returns a view that was read after this call. Concurrent calls share one poll.
     pub(crate) async fn fresh(&self, context: &Context, store: &dyn CheckpointStore) -> View {
         let group = &context.group;
-        if store
-            .list_version(group, &Requests::KEYSPACE.into())
-            .is_some()
-        {
+        if store.list_version(group, &Requests::KEYSPACE.into()).is_some() {
             // The store reports changes, but possibly late. Checking our own row is cheaper than a
             // listing for each run that starts.
             let row = Table::<Requests>::read_row(store, group, &self.name);

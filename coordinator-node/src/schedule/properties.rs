@@ -61,11 +61,7 @@ pub(crate) fn record(input: &[u8]) -> Option<()> {
     let definition = Definition {
         name: "job".into(),
         calendar: Calendar::new("@every 2s", "UTC").unwrap(),
-        settings: Settings {
-            retries: 2,
-            retry_interrupted: true,
-            ..Settings::default()
-        },
+        settings: Settings { retries: 2, retry_interrupted: true, ..Settings::default() },
         member: "a".into(),
         instance: "a".into(),
         ttl: Duration::from_secs(10),

@@ -95,17 +95,10 @@ impl Outlook {
         let again = later(self.now, self.recheck_delay(refusal, intervals));
         let soon = Some(self.deadline.map_or(again, |at| at.min(again)));
         let Work::Nothing(early) = self.work else {
-            return Wakeup {
-                deadline: soon,
-                early: None,
-            };
+            return Wakeup { deadline: soon, early: None };
         };
         Wakeup {
-            deadline: if self.is_contested {
-                soon
-            } else {
-                self.deadline
-            },
+            deadline: if self.is_contested { soon } else { self.deadline },
             early: match self.next_step() {
                 Step::Wait => early,
                 _ => early.map(|early| EarlyStart { at: again, ..early }),
@@ -139,13 +132,7 @@ mod tests {
     }
 
     fn outlook(work: Work, capacity: Capacity) -> Outlook {
-        Outlook {
-            now: second(0),
-            work,
-            deadline: Some(second(100)),
-            capacity,
-            is_contested: false,
-        }
+        Outlook { now: second(0), work, deadline: Some(second(100)), capacity, is_contested: false }
     }
 
     fn wakeup(outlook: &Outlook, refusal: Option<Refusal>) -> (i64, Option<i64>) {

@@ -139,10 +139,7 @@ impl Record {
         if record.is_legacy()
             && let Some(last) = &record.last
         {
-            record.ledger = Ledger {
-                doubt: record.ledger.doubt,
-                ..last.to_ledger()
-            };
+            record.ledger = Ledger { doubt: record.ledger.doubt, ..last.to_ledger() };
         }
         Ok(record)
     }
@@ -195,10 +192,8 @@ impl LastAttempt {
         };
         Ledger {
             // The attempt may itself have been a retry, so it can't be retried safely.
-            running: (outcome == Outcome::Running).then(|| Attempt {
-                retries_used: u32::MAX,
-                ..Attempt::first(self.due, false)
-            }),
+            running: (outcome == Outcome::Running)
+                .then(|| Attempt { retries_used: u32::MAX, ..Attempt::first(self.due, false) }),
             last_success: self.ended.filter(|_| outcome == Outcome::Succeeded),
             last_outcome: self.ended.map(|_| outcome),
             runs: vec![Entry {
@@ -216,22 +211,11 @@ impl LastAttempt {
 
 impl Attempt {
     pub(super) fn first(due: Timestamp, manual: bool) -> Self {
-        Self {
-            due,
-            manual,
-            number: 1,
-            retries_used: 0,
-            not_before: due,
-            declined_by: Vec::new(),
-        }
+        Self { due, manual, number: 1, retries_used: 0, not_before: due, declined_by: Vec::new() }
     }
 
     pub(super) fn entry(&self, outcome: Outcome) -> Entry {
-        Entry {
-            attempt: self.number,
-            manual: self.manual,
-            ..Entry::new(self.due, outcome)
-        }
+        Entry { attempt: self.number, manual: self.manual, ..Entry::new(self.due, outcome) }
     }
 }
 

@@ -22,9 +22,7 @@ pub(crate) enum Relocation {
 impl Relocation {
     /// Returns the position unchanged unless it is a schedule's record.
     pub(crate) fn apply(self, keyspace: &str, position: Position) -> Position {
-        let decoded = keyspace
-            .starts_with(PREFIX)
-            .then(|| Record::decode(&position));
+        let decoded = keyspace.starts_with(PREFIX).then(|| Record::decode(&position));
         let Some(Ok(old)) = decoded else {
             return position;
         };
@@ -109,10 +107,7 @@ fn combine(name: &str, copied: Record, found: Record) -> Record {
 
 /// Returns whether `record` has handled a due time, an attempt or an outcome that `other` hasn't.
 fn is_ahead(record: &Record, other: &Record) -> bool {
-    let handled = record
-        .ledger
-        .doubt
-        .map_or(record.after, |doubt| doubt.after);
+    let handled = record.ledger.doubt.map_or(record.after, |doubt| doubt.after);
     let attempt = |record: &Record| record.last.as_ref().map(|last| (last.began, last.ended));
     other.next.is_some_and(|next| next <= handled) || attempt(record) > attempt(other)
 }

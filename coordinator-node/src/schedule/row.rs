@@ -26,11 +26,7 @@ pub struct ScheduleRow {
 impl ScheduleRow {
     /// Creates a row. `cron` is an expression, as for [`Node::schedule`](crate::Node::schedule).
     pub fn new(name: impl Display, cron: impl Into<String>) -> Self {
-        Self {
-            name: name.to_string(),
-            cron: cron.into(),
-            time_zone: String::new(),
-        }
+        Self { name: name.to_string(), cron: cron.into(), time_zone: String::new() }
     }
 
     /// Sets the time zone by its IANA name. If this is unset or empty, the set's time zone applies.
@@ -41,11 +37,7 @@ impl ScheduleRow {
     }
 
     pub(super) fn time_zone_or<'a>(&'a self, default: &'a str) -> &'a str {
-        if self.time_zone.is_empty() {
-            default
-        } else {
-            &self.time_zone
-        }
+        if self.time_zone.is_empty() { default } else { &self.time_zone }
     }
 
     /// The item carries the whole row, so an edit replaces it. This is a stored format.
@@ -111,14 +103,10 @@ impl CheckedRows {
         for row in rows {
             let time_zone = row.time_zone_or(default_zone);
             let calendar = calendars.entry((&row.cron, time_zone)).or_insert_with(|| {
-                Calendar::new(&row.cron, time_zone)
-                    .map(drop)
-                    .map_err(|error| error.to_string())
+                Calendar::new(&row.cron, time_zone).map(drop).map_err(|error| error.to_string())
             });
-            let item = calendar
-                .clone()
-                .and_then(|()| row.check_lengths(set))
-                .map(|()| row.to_item());
+            let item =
+                calendar.clone().and_then(|()| row.check_lengths(set)).map(|()| row.to_item());
             let first = by_name.entry(&row.name).or_insert_with(|| item.clone());
             if *first != item {
                 *first = Err(DUPLICATE.into());

@@ -204,10 +204,7 @@ impl Scheduler {
 
     /// Reads the record without the lease.
     pub(super) async fn peek(&self) -> Result<Option<Record>, BoxError> {
-        let peek = || {
-            self.store
-                .peek(&self.node.context.group, &self.keyspace, SHARD)
-        };
+        let peek = || self.store.peek(&self.node.context.group, &self.keyspace, SHARD);
         // Until a listing has succeeded, a rejection may mean that the store doesn't support it.
         let is_fatal = || !self.views.can_list() || !self.requests.has_started();
         let stored = self.retry_unless(is_fatal, peek).await?;

@@ -181,8 +181,7 @@ impl ScheduleSet {
         F: FnOnce(ScheduledRun) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = WorkResult> + Send + 'static,
     {
-        self.run_boxed(Arc::new(move |run| Box::pin(work.clone()(run))))
-            .await
+        self.run_boxed(Arc::new(move |run| Box::pin(work.clone()(run)))).await
     }
 
     /// Like [`Self::run`], for work with its own error type, such as `anyhow::Error`. If the work is a
@@ -201,9 +200,7 @@ impl ScheduleSet {
         let stored = StoredSet::new(context.clone(), self.template.name.clone());
         let checked = std::future::ready(self.check().map_err(RunError::from));
         let failures = &context.failures;
-        failures
-            .supervise(stored.label(), Listed::UntilRestart, checked)
-            .await?;
+        failures.supervise(stored.label(), Listed::UntilRestart, checked).await?;
 
         // An idle schedule has no state that would be worth waiting for a member's restart.
         let config = ItemConfig::new(stored.item_set())
@@ -248,8 +245,6 @@ impl ScheduleSet {
 
 impl fmt::Debug for ScheduleSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ScheduleSet")
-            .field("name", &self.template.name)
-            .finish_non_exhaustive()
+        f.debug_struct("ScheduleSet").field("name", &self.template.name).finish_non_exhaustive()
     }
 }

@@ -67,9 +67,7 @@ impl Settings {
             return Err(text.into());
         }
         if self.timeout == Some(Duration::ZERO) {
-            return Err(
-                "the timeout must be greater than zero; leave it unset for no limit".into(),
-            );
+            return Err("the timeout must be greater than zero; leave it unset for no limit".into());
         }
         if !(1..=MAX_KEPT_RUNS).contains(&self.keep_runs) {
             return Err(format!(
@@ -87,10 +85,6 @@ impl Settings {
 
     /// Returns how many times an interrupted run may be retried.
     pub(super) fn interrupted_retries(&self) -> u32 {
-        if self.retry_interrupted {
-            self.retries.max(1)
-        } else {
-            0
-        }
+        if self.retry_interrupted { self.retries.max(1) } else { 0 }
     }
 }

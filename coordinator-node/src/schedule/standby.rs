@@ -173,11 +173,7 @@ impl<'a> Standby<'a> {
             let refusal = match step {
                 Step::Compete | Step::HoldEarly => match Box::pin(self.try_campaign()).await? {
                     Ok(leadership) => {
-                        let tenure = Tenure::OneAttempt {
-                            permit,
-                            slot,
-                            run_permit,
-                        };
+                        let tenure = Tenure::OneAttempt { permit, slot, run_permit };
                         return Ok(Some((leadership, tenure)));
                     }
                     Err(refusal) => Some(refusal),
@@ -232,13 +228,7 @@ impl<'a> Standby<'a> {
             Some(_) => (Work::StartRun, next_due()),
             None => (Work::UpdateRecord, next_due()),
         };
-        Outlook {
-            now: view.now,
-            work,
-            deadline,
-            capacity,
-            is_contested,
-        }
+        Outlook { now: view.now, work, deadline, capacity, is_contested }
     }
 
     /// Returns whether the former owner of an edited row could still store its own expression. It
@@ -248,8 +238,7 @@ impl<'a> Standby<'a> {
         if definition.settings.in_set && stored.is_some_and(|it| !definition.matches(it)) {
             self.mismatch_seen = Some(Instant::now());
         }
-        self.mismatch_seen
-            .is_some_and(|at| at.elapsed() < definition.ttl)
+        self.mismatch_seen.is_some_and(|at| at.elapsed() < definition.ttl)
     }
 
     /// Waits for the deadline or a change. Returns sooner, with a slot, if one is free after the
@@ -326,10 +315,7 @@ impl<'a> Standby<'a> {
             let next = stored.and_then(|stored| stored.next);
             let start = next.map_or(view.now, |due| scheduler.definition.start_time(due));
             let start = start.clamp(view.now, later(view.now, FOLLOW_INTERVAL));
-            scheduler
-                .views
-                .wait(Some(later(start, interval)), &view)
-                .await;
+            scheduler.views.wait(Some(later(start, interval)), &view).await;
         }
         pending().await
     }
@@ -350,10 +336,8 @@ impl<'a> Standby<'a> {
         let Some(rival) = self.owner_of(stored).await else {
             return false;
         };
-        let (calendar, theirs) = (
-            &definition.calendar,
-            (stored.cron.clone(), stored.time_zone.clone()),
-        );
+        let (calendar, theirs) =
+            (&definition.calendar, (stored.cron.clone(), stored.time_zone.clone()));
         let text = format!(
             "schedule `{}` is `{}` ({}) here but `{}` ({}) on {rival}, whose version applies for \
              now; use the same expression on every member, or different names",
@@ -387,10 +371,7 @@ impl<'a> Standby<'a> {
         }
         let key = Key::scoped(&context.group, "election", scheduler.keyspace.as_str());
         let holder = context.backend.locks.as_ref()?.holder(&key);
-        let holder = call_within(request_timeout(context), holder)
-            .await
-            .ok()?
-            .ok()??;
+        let holder = call_within(request_timeout(context), holder).await.ok()?.ok()??;
         (is_duplicate || holder.owner != context.member_id).then_some(holder.owner)
     }
 }

@@ -112,10 +112,7 @@ impl<'a> Term<'a> {
             let status = status_of(&plan);
             if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
                 *permit = None;
-                debug!(
-                    "schedule `{}` holds its lease and {status}",
-                    scheduler.definition.name
-                );
+                debug!("schedule `{}` holds its lease and {status}", scheduler.definition.name);
             } else if status != announced {
                 info!("schedule `{}` {status}", scheduler.definition.name);
                 announced = status;
@@ -242,10 +239,8 @@ impl<'a> Term<'a> {
         let ended = later(began.0, took);
         plan.finish(ending, Some(ended));
 
-        let (failures, name) = (
-            &self.scheduler.node.context.failures,
-            self.scheduler.election.name(),
-        );
+        let (failures, name) =
+            (&self.scheduler.node.context.failures, self.scheduler.election.name());
         let Some(detail) = &ending.detail else {
             failures.restarted(&name);
             return info!("{label} succeeded in {took:?}");
@@ -253,11 +248,7 @@ impl<'a> Term<'a> {
         // Other members take the later runs, so this one may never see the failure clear.
         let moves_on =
             self.scheduler.definition.settings.spread || self.fitness != Some(Fitness::Fit);
-        let listed = if moves_on {
-            Listed::Briefly
-        } else {
-            Listed::UntilRestart
-        };
+        let listed = if moves_on { Listed::Briefly } else { Listed::UntilRestart };
         failures.list(&name, detail, listed);
         let then = match &plan.record.ledger.retry {
             Some(_) if ending.declined => "; another member will try, if there is one".to_owned(),
@@ -309,17 +300,10 @@ async fn release_permit(tenure: &mut Tenure<'_>) -> Infallible {
 }
 
 fn label(name: &str, attempt: &Attempt) -> String {
-    let run = if attempt.manual {
-        "manual run requested"
-    } else {
-        "run due"
-    };
+    let run = if attempt.manual { "manual run requested" } else { "run due" };
     match attempt.number {
         1 => format!("schedule `{name}`: {run} at {}", attempt.due),
-        number => format!(
-            "schedule `{name}`: attempt {number} of the {run} at {}",
-            attempt.due
-        ),
+        number => format!("schedule `{name}`: attempt {number} of the {run} at {}", attempt.due),
     }
 }
 

@@ -26,12 +26,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) fn new(scheduler: &'a Scheduler, lease: &'a LeaseState) -> Self {
-        Self {
-            scheduler,
-            lease,
-            saves: 0,
-            stored: None,
-        }
+        Self { scheduler, lease, saves: 0, stored: None }
     }
 
     pub(super) fn token(&self) -> FencingToken {
@@ -109,12 +104,7 @@ impl<'a> Writer<'a> {
     }
 
     fn revise(&mut self, record: &mut Record) -> Result<Checkpoint, BoxError> {
-        let Scheduler {
-            node,
-            keyspace,
-            definition,
-            ..
-        } = self.scheduler;
+        let Scheduler { node, keyspace, definition, .. } = self.scheduler;
         self.describe(record);
         record.ledger.revision = self.next_revision();
         record.ledger.writer.clear();
@@ -129,10 +119,7 @@ impl<'a> Writer<'a> {
 
     fn next_revision(&mut self) -> Revision {
         self.saves += 1;
-        Revision {
-            token: self.token().get(),
-            save: self.saves,
-        }
+        Revision { token: self.token().get(), save: self.saves }
     }
 
     async fn write(&mut self, checkpoint: &Checkpoint, record: &Record) -> WorkResult {

@@ -49,15 +49,12 @@ impl OwnedShard {
     {
         let position = outcome(&self.lease, spawn_claim(self.lease.clone()).await)?;
         let parse = |position: Position| {
-            position
-                .as_str()
-                .parse::<P>()
-                .map_err(|error| SaveError::Malformed {
-                    keyspace: self.lease.checkpoint_keyspace.clone(),
-                    shard: self.lease.checkpoint_shard,
-                    found: position.as_str().chars().take(120).collect(),
-                    source: error.into(),
-                })
+            position.as_str().parse::<P>().map_err(|error| SaveError::Malformed {
+                keyspace: self.lease.checkpoint_keyspace.clone(),
+                shard: self.lease.checkpoint_shard,
+                found: position.as_str().chars().take(120).collect(),
+                source: error.into(),
+            })
         };
         position.map(parse).transpose()
     }
@@ -86,11 +83,8 @@ impl OwnedShard {
 // These two aren't generic or async, so that the application's crate doesn't compile the tasks.
 
 fn spawn_claim(lease: Arc<ShardLease>) -> Handle<Result<Option<Position>, SaveError>> {
-    let purpose = if lease.claimed.load(Ordering::Acquire) {
-        Purpose::Progress
-    } else {
-        Purpose::Startup
-    };
+    let purpose =
+        if lease.claimed.load(Ordering::Acquire) { Purpose::Progress } else { Purpose::Startup };
     let tasks = lease.served.context.tasks.clone();
     tasks.spawn(async move { claim(&lease, purpose).await })
 }
@@ -149,14 +143,8 @@ async fn claim(lease: &Arc<ShardLease>, purpose: Purpose) -> Result<Option<Posit
     let store = store(lease)?;
     let context = &lease.served.context;
     let token = FencingToken::from(lease.token);
-    let load = || {
-        store.load(
-            &context.group,
-            &lease.checkpoint_keyspace,
-            lease.checkpoint_shard,
-            token,
-        )
-    };
+    let load =
+        || store.load(&context.group, &lease.checkpoint_keyspace, lease.checkpoint_shard, token);
     match retry(lease, "load", purpose, load).await? {
         Load::Loaded(position) => {
             lease.claimed.store(true, Ordering::Release);
@@ -188,10 +176,7 @@ async fn save(lease: &Arc<ShardLease>, number: u64, position: Position) -> Resul
         Save::Fenced { by: None } => {
             lease.claimed.store(false, Ordering::Release);
             count_outcome(lease, "save", "refused");
-            Err(rejected(
-                lease,
-                "the store has lost this node's claim on the shard".into(),
-            ))
+            Err(rejected(lease, "the store has lost this node's claim on the shard".into()))
         }
     }
 }
@@ -335,17 +320,11 @@ fn rejected(lease: &ShardLease, source: BoxError) -> SaveError {
 
 fn store(lease: &ShardLease) -> Result<Arc<dyn CheckpointStore>, SaveError> {
     let checkpoints = lease.served.context.backend.checkpoints.clone();
-    checkpoints.ok_or_else(|| SaveError::MissingPart {
-        keyspace: lease.served.keyspace.clone(),
-    })
+    checkpoints.ok_or_else(|| SaveError::MissingPart { keyspace: lease.served.keyspace.clone() })
 }
 
 fn count_outcome(lease: &ShardLease, operation: &str, outcome: &str) {
     let keyspace = lease.served.keyspace.as_str();
-    let labels = [
-        ("keyspace", keyspace),
-        ("operation", operation),
-        ("outcome", outcome),
-    ];
+    let labels = [("keyspace", keyspace), ("operation", operation), ("outcome", outcome)];
     telemetry::count(telemetry::CHECKPOINTS, 1, &labels);
 }

@@ -98,11 +98,7 @@ struct Failure {
 impl Failure {
     fn is_over(&self, now: Moment) -> bool {
         let is_owned = self.lease.upgrade().is_some_and(|it| it.lease().is_ok());
-        let kept_for = if is_owned {
-            RECOVERED_AFTER
-        } else {
-            REMEMBERED_FOR
-        };
+        let kept_for = if is_owned { RECOVERED_AFTER } else { REMEMBERED_FOR };
         now >= self.restart_at + kept_for
     }
 }
@@ -305,11 +301,7 @@ impl FailingWork {
         let (mut reports, mut bytes) = (BTreeMap::new(), 0);
         for (work, failure) in &*failures {
             let has_room = reports.len() < MAX_ERRORS || reports.contains_key(&*failure.error);
-            let error = if has_room {
-                &failure.error
-            } else {
-                OTHER_ERRORS
-            };
+            let error = if has_room { &failure.error } else { OTHER_ERRORS };
             let report = reports.entry(error).or_insert_with(|| FailureReport {
                 instance: self.context.instance,
                 member: self.context.member_id.clone(),

@@ -105,12 +105,7 @@ macro_rules! guard {
             fn of(lease: Arc<ShardLease>, state: Arc<LeaseState>) -> (Self, CancellationToken) {
                 let dropped = CancellationToken::new();
                 let alive = dropped.clone().drop_guard();
-                let guard = Self {
-                    lease,
-                    state,
-                    _alive: alive,
-                    _panic_reporter: None,
-                };
+                let guard = Self { lease, state, _alive: alive, _panic_reporter: None };
                 (guard, dropped)
             }
         }

@@ -47,10 +47,7 @@ enum Kind {
     /// Like `Polled`, but so cheap that every member may call it.
     Local(Arc<Fetch>),
     /// Like `Polled`, but items that have the same key are versions of one another.
-    #[cfg_attr(
-        not(feature = "schedule"),
-        expect(dead_code, reason = "for schedule sets")
-    )]
+    #[cfg_attr(not(feature = "schedule"), expect(dead_code, reason = "for schedule sets"))]
     Keyed(Arc<dyn Fn() -> Arc<Fetch> + Send + Sync>, ItemKey),
 }
 
@@ -320,9 +317,7 @@ impl Reader {
 
     /// Adds a problem to the health report, and logs it unless it is a repeat.
     fn report(&mut self, error: String) {
-        self.context
-            .failures
-            .list(&self.name, &error, Listed::UntilRestart);
+        self.context.failures.list(&self.name, &error, Listed::UntilRestart);
         if self.last_problem.as_ref() != Some(&error) {
             warn!(name = %self.name, %error, "item source error");
         }

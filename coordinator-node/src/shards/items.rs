@@ -40,10 +40,7 @@ impl Node {
     /// # }
     /// ```
     pub fn items(&self, config: impl Into<ItemConfig>, source: impl Into<ItemSource>) -> Items {
-        Items {
-            node: self.inner.clone(),
-            config: config.into().into_keyspace(source.into()),
-        }
+        Items { node: self.inner.clone(), config: config.into().into_keyspace(source.into()) }
     }
 }
 
@@ -69,10 +66,7 @@ impl Items {
         Fut: Future<Output = WorkResult> + Send + 'static,
     {
         let layout = self.config.fixed_layout();
-        run(&self.node, self.config, layout, move |item| {
-            work.clone()(item)
-        })
-        .await
+        run(&self.node, self.config, layout, move |item| work.clone()(item)).await
     }
 
     /// Like [`Self::run`], for work with its own error type, which is boxed as the source of

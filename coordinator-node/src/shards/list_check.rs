@@ -36,21 +36,14 @@ impl Digest {
         names.fold(Self::default(), |digest, name| {
             let mut hasher = DefaultHasher::new();
             hasher.write(name.as_ref().as_bytes());
-            Self {
-                count: digest.count + 1,
-                sum: digest.sum.wrapping_add(hasher.finish()),
-            }
+            Self { count: digest.count + 1, sum: digest.sum.wrapping_add(hasher.finish()) }
         })
     }
 }
 
 impl ListCheck {
     pub(crate) fn new(source: SourceConfig, failing: Arc<FailingWork>) -> Arc<Self> {
-        Arc::new(Self {
-            source,
-            failing,
-            running: Mutex::default(),
-        })
+        Arc::new(Self { source, failing, running: Mutex::default() })
     }
 
     pub(crate) fn observe(&self, document: &Document) {

@@ -90,11 +90,7 @@ impl Router {
 
 impl std::fmt::Debug for Router {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let epoch = self
-            .document
-            .borrow()
-            .as_ref()
-            .map(|known| known.document.epoch);
+        let epoch = self.document.borrow().as_ref().map(|known| known.document.epoch);
         f.debug_struct("Router")
             .field("keyspace", &self.keyspace)
             .field("epoch", &epoch)
@@ -168,11 +164,7 @@ async fn follow_assignment(
             }
         }
         // If nothing changed, wait before listening again to avoid spinning.
-        let rest = if listening {
-            Duration::ZERO
-        } else {
-            Duration::from_millis(100)
-        };
+        let rest = if listening { Duration::ZERO } else { Duration::from_millis(100) };
         let hint = async {
             sleep(rest).await;
             backend_call::hint_or_never(store.changed(&context.group, &keyspace, known)).await;

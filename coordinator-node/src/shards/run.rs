@@ -188,13 +188,7 @@ where
     /// Runs the work once, canceling it if the shard is lost.
     async fn run_once(&self, lease: &ShardLease, guard: G) -> Result<(), BoxError> {
         let (info, keyspace) = (lease.state.lease_info(), &lease.served.keyspace);
-        let span = spans::shard(
-            &self.span,
-            info,
-            keyspace,
-            lease.shard,
-            lease.item.as_deref(),
-        );
+        let span = spans::shard(&self.span, info, keyspace, lease.shard, lease.item.as_deref());
         // Call the closure inside the future to catch panics in the call itself.
         let work = catch_panic(async { (self.work)(guard).await }).instrument(span);
         match lease.state.run(work).await {

@@ -74,8 +74,7 @@ impl State {
         };
         let is_hidden = self.hides_checkpoints && name.as_str().starts_with("checkpoint.");
         if name.is_watched() && !is_hidden {
-            self.watchers
-                .retain(|it| it.try_send((name.clone(), new.cloned())).is_ok());
+            self.watchers.retain(|it| it.try_send((name.clone(), new.cloned())).is_ok());
         }
         true
     }
@@ -110,9 +109,7 @@ impl ClocklessStore for Store {
         let mut state = self.0.lock();
         state.writes += 1;
         let entry = Entry::new(Revision(state.writes.to_string().into()), write.value);
-        Ok(state
-            .replace(name, expected, Some(&entry))
-            .then_some(entry.revision))
+        Ok(state.replace(name, expected, Some(&entry)).then_some(entry.revision))
     }
 
     async fn delete(&self, name: &RecordName, expected: &Revision) -> Result<bool, BoxError> {

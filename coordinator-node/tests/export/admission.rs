@@ -11,19 +11,11 @@ use super::fleet::{Fleet, operator};
 use crate::support::{pass, within};
 
 fn lock_only(backend: Backend) -> Backend {
-    Backend {
-        members: None,
-        bus: None,
-        ..backend
-    }
+    Backend { members: None, bus: None, ..backend }
 }
 
 async fn start(backend: Backend) -> Node {
-    Node::builder("test")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap()
+    Node::builder("test").backend(backend).start().await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -39,39 +31,18 @@ async fn a_member_that_was_suspended_during_the_move_does_nothing_until_the_mark
     let before = fleet.counts();
     link.resume();
     let lock = member.lock("report").try_acquire().await;
-    assert!(
-        matches!(lock, Err(AcquireError::Rejected { .. })),
-        "{lock:?}"
-    );
+    assert!(matches!(lock, Err(AcquireError::Rejected { .. })), "{lock:?}");
     pass(60.0).await;
     assert_eq!(fleet.counts(), before);
     let health = member.health();
-    assert!(
-        !health.is_ready()
-            && health
-                .failures
-                .iter()
-                .any(|it| it.error.contains("has moved"))
-    );
+    assert!(!health.is_ready() && health.failures.iter().any(|it| it.error.contains("has moved")));
     fleet.run(&fleet.new).await;
     fleet.audit();
 
     let before = fleet.counts();
-    operator(&fleet.old)
-        .await
-        .state()
-        .force(true)
-        .unmark()
-        .await
-        .unwrap();
+    operator(&fleet.old).await.state().force(true).unmark().await.unwrap();
     pass(60.0).await;
-    assert!(
-        fleet
-            .counts()
-            .iter()
-            .zip(&before)
-            .all(|(new, old)| new > old)
-    );
+    assert!(fleet.counts().iter().zip(&before).all(|(new, old)| new > old));
     assert_eq!(member.health().failures, []);
 }
 
@@ -80,23 +51,14 @@ async fn a_lock_only_node_that_starts_during_an_outage_checks_its_first_grant() 
     let fleet = Fleet::stopped().await;
     fleet.move_all().await.unwrap();
     let connect = || lock_only(fleet.old.connect("b"));
-    assert!(
-        Node::builder("test")
-            .backend(connect())
-            .start()
-            .await
-            .is_err()
-    );
+    assert!(Node::builder("test").backend(connect()).start().await.is_err());
     fleet.old.stop();
     let node = start(connect()).await;
     fleet.old.start();
     let error = node.lock("report").acquire().await.unwrap_err().to_string();
     assert!(error.contains("has moved"), "{error}");
     let locks = fleet.old.connect("x").locks.unwrap();
-    assert_eq!(
-        locks.holder(&"test/lock/report".into()).await.unwrap(),
-        None
-    );
+    assert_eq!(locks.holder(&"test/lock/report".into()).await.unwrap(), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,10 +83,7 @@ async fn a_refused_grant_is_not_used_while_its_release_may_still_arrive() {
     let state = operator(&fleet.old).await.state().force(true);
     state.unmark().await.unwrap();
     let outcome = within(60.0, waiter).await.unwrap();
-    assert!(
-        matches!(outcome, Err(AcquireError::Rejected { .. })),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Err(AcquireError::Rejected { .. })), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -141,12 +100,7 @@ async fn the_mark_is_read_once_even_if_the_store_rejects_the_read() {
                 Action::Forward
             }
         });
-        let node = start(if is_member {
-            backend
-        } else {
-            lock_only(backend)
-        })
-        .await;
+        let node = start(if is_member { backend } else { lock_only(backend) }).await;
         for _ in 0..5 {
             drop(node.lock("report").acquire().await.unwrap());
             pass(20.0).await;
@@ -157,15 +111,8 @@ async fn the_mark_is_read_once_even_if_the_store_rejects_the_read() {
 
 #[tokio::test(start_paused = true)]
 async fn locks_do_not_depend_on_a_separate_checkpoint_store() {
-    let (store, other) = (
-        MemoryStore::new(),
-        MemoryStore::builder().name("other").build(),
-    );
+    let (store, other) = (MemoryStore::new(), MemoryStore::builder().name("other").build());
     let checkpoints = intercept(other.connect("a"), |_| Action::Hang).checkpoints;
-    let node = start(Backend {
-        checkpoints,
-        ..store.connect("a")
-    })
-    .await;
+    let node = start(Backend { checkpoints, ..store.connect("a") }).await;
     drop(within(1.0, node.lock("report").acquire()).await.unwrap());
 }

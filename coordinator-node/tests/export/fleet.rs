@@ -28,18 +28,9 @@ pub(super) struct Fleet {
 impl Fleet {
     /// Returns a stopped fleet that has run on the old store, and has one paused schedule.
     pub(super) async fn stopped() -> Self {
-        let fleet = Self {
-            old: MemoryStore::new(),
-            new: MemoryStore::new(),
-            log: Arc::default(),
-        };
+        let fleet = Self { old: MemoryStore::new(), new: MemoryStore::new(), log: Arc::default() };
         fleet.run(&fleet.old).await;
-        operator(&fleet.old)
-            .await
-            .schedule("paused")
-            .pause()
-            .await
-            .unwrap();
+        operator(&fleet.old).await.schedule("paused").pause().await.unwrap();
         fleet.log.lock().unwrap().remove("paused").unwrap();
         fleet
     }
@@ -56,16 +47,13 @@ impl Fleet {
             Ok(())
         }));
         let (fleet, tenants) = (self.clone(), ItemConfig::from("tenants"));
-        tokio::spawn(
-            node.items(tenants, vec!["acme".to_owned()])
-                .run(async move |item| {
-                    let event = item.load::<i64>().await?.unwrap_or(0);
-                    fleet.record("item", event, item.token()?.get());
-                    item.save(event + 1).await?;
-                    item.draining().await;
-                    Ok(())
-                }),
-        );
+        tokio::spawn(node.items(tenants, vec!["acme".to_owned()]).run(async move |item| {
+            let event = item.load::<i64>().await?.unwrap_or(0);
+            fleet.record("item", event, item.token()?.get());
+            item.save(event + 1).await?;
+            item.draining().await;
+            Ok(())
+        }));
         for job in ["job", "paused"] {
             let (fleet, link) = (self.clone(), store.link(name));
             let runs = node.schedule(job, "*/10 * * * * *").run(move |run| {
@@ -83,10 +71,7 @@ impl Fleet {
         let before = self.counts();
         self.start(store, "a").await.shutdown().await.unwrap();
         let after = self.counts();
-        assert!(
-            before.iter().zip(&after).all(|(old, new)| new > old),
-            "{before:?} {after:?}"
-        );
+        assert!(before.iter().zip(&after).all(|(old, new)| new > old), "{before:?} {after:?}");
     }
 
     pub(super) fn counts(&self) -> [usize; 3] {
@@ -94,20 +79,12 @@ impl Fleet {
     }
 
     pub(super) fn done(&self, work: &str) -> Vec<(i64, u64)> {
-        self.log
-            .lock()
-            .unwrap()
-            .get(work)
-            .cloned()
-            .unwrap_or_default()
+        self.log.lock().unwrap().get(work).cloned().unwrap_or_default()
     }
 
     pub(super) fn audit(&self) {
         for events in ["shard", "item"].map(|work| self.done(work)) {
-            assert!(
-                events.is_sorted_by(|a, b| a.0 + 1 == b.0 && a.1 < b.1),
-                "{events:?}"
-            );
+            assert!(events.is_sorted_by(|a, b| a.0 + 1 == b.0 && a.1 < b.1), "{events:?}");
         }
         self.audit_schedules();
     }
@@ -126,10 +103,7 @@ impl Fleet {
 
     fn audit_schedules(&self) {
         let runs = self.done("job");
-        assert!(
-            runs.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1),
-            "{runs:?}"
-        );
+        assert!(runs.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1), "{runs:?}");
         assert_eq!(self.done("paused"), []);
     }
 
@@ -138,12 +112,7 @@ impl Fleet {
     }
 
     fn record(&self, work: &str, number: i64, token: u64) {
-        self.log
-            .lock()
-            .unwrap()
-            .entry(work.into())
-            .or_default()
-            .push((number, token));
+        self.log.lock().unwrap().entry(work.into()).or_default().push((number, token));
     }
 }
 
@@ -152,11 +121,7 @@ pub(super) async fn operator(store: &MemoryStore) -> Operator {
 }
 
 pub(super) async fn operator_on(backend: Backend) -> Operator {
-    Node::builder("test")
-        .backend(backend)
-        .operator()
-        .await
-        .unwrap()
+    Node::builder("test").backend(backend).operator().await.unwrap()
 }
 
 pub(super) async fn move_between(old: Backend, new: Backend) -> Result<Outcome, StateError> {
@@ -166,12 +131,7 @@ pub(super) async fn move_between(old: Backend, new: Backend) -> Result<Outcome, 
 
 pub(super) async fn export(store: &MemoryStore) -> String {
     let mut bytes = Vec::new();
-    operator(store)
-        .await
-        .state()
-        .export(&mut bytes)
-        .await
-        .unwrap();
+    operator(store).await.state().export(&mut bytes).await.unwrap();
     String::from_utf8(bytes).unwrap()
 }
 
@@ -209,10 +169,7 @@ pub(super) struct Breakpoint {
 impl Breakpoint {
     /// Only counts writes, because interrupting a read leaves the same state as the next write.
     pub(super) fn at_write(number: u32) -> Arc<Self> {
-        Arc::new(Self {
-            left: number.into(),
-            reached: Notify::new(),
-        })
+        Arc::new(Self { left: number.into(), reached: Notify::new() })
     }
 
     pub(super) fn connect(self: &Arc<Self>, store: &MemoryStore) -> Backend {

@@ -18,10 +18,7 @@ async fn an_import_can_be_killed_before_any_write_and_repeated() {
     for write in 0.. {
         let (fleet, stop) = (Fleet::stopped().await, Breakpoint::at_write(write));
         let file = export(&fleet.old).await;
-        if !stop
-            .interrupts(import(stop.connect(&fleet.new), &file))
-            .await
-        {
+        if !stop.interrupts(import(stop.connect(&fleet.new), &file)).await {
             assert!(write > 8, "only {write} writes");
             break;
         }
@@ -29,10 +26,7 @@ async fn an_import_can_be_killed_before_any_write_and_repeated() {
         pass(1.0).await;
         import(fleet.new.connect("b"), &file).await.unwrap();
         fleet.run(&fleet.new).await;
-        assert_eq!(
-            import(fleet.new.connect("c"), &file).await.unwrap(),
-            Outcome::AlreadyDone
-        );
+        assert_eq!(import(fleet.new.connect("c"), &file).await.unwrap(), Outcome::AlreadyDone);
         fleet.audit();
     }
 }
@@ -108,12 +102,7 @@ async fn an_export_and_a_refused_import_write_nothing() {
     };
     let fleet = Fleet::stopped().await;
     let (member, mut bytes) = (fleet.start(&fleet.old, "a").await, Vec::new());
-    operator_on(connect(&fleet.old, 0))
-        .await
-        .state()
-        .export(&mut bytes)
-        .await
-        .unwrap();
+    operator_on(connect(&fleet.old, 0)).await.state().export(&mut bytes).await.unwrap();
     let file = String::from_utf8(bytes).unwrap();
     let refuses = async |backend, file: &str, wanted: &str| {
         let error = import(backend, file).await.unwrap_err().to_string();
@@ -127,14 +116,8 @@ async fn an_export_and_a_refused_import_write_nothing() {
         (file.clone(), "can start a quarantine"),
         (file[..file.len() / 2].to_owned(), "truncated"),
         (file.replace(r#""version":1"#, r#""version":2"#), "upgrade"),
-        (
-            file.replace(r#""backup":true"#, r#""backup":false"#),
-            "checksum",
-        ),
-        (
-            file.replace(r#""position":"2""#, r#""position":"3""#),
-            "checksum",
-        ),
+        (file.replace(r#""backup":true"#, r#""backup":false"#), "checksum"),
+        (file.replace(r#""position":"2""#, r#""position":"3""#), "checksum"),
         (file.repeat(2), "after the end"),
     ] {
         refuses(connect(&fleet.new, 9999), &file, wanted).await;

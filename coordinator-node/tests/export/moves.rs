@@ -18,30 +18,14 @@ async fn a_move_carries_everything_and_closes_the_source() {
     let placement = source.placement();
     placement.cordon("b").await.unwrap();
     placement.freeze("orders").await.unwrap();
-    placement
-        .pin("orders", 0, PinTarget::member("a"))
-        .await
-        .unwrap();
-    placement
-        .pin("tenants", "7", PinTarget::label("zone", "x"))
-        .await
-        .unwrap();
+    placement.pin("orders", 0, PinTarget::member("a")).await.unwrap();
+    placement.pin("tenants", "7", PinTarget::label("zone", "x")).await.unwrap();
     // This keyspace has no assignment.
-    let (store, name) = (
-        source.backend().checkpoints.as_ref().unwrap(),
-        "expired".into(),
-    );
-    store
-        .load(source.group(), &name, ShardId::new(9), FencingToken::new(5))
-        .await
-        .unwrap();
+    let (store, name) = (source.backend().checkpoints.as_ref().unwrap(), "expired".into());
+    store.load(source.group(), &name, ShardId::new(9), FencingToken::new(5)).await.unwrap();
 
     assert!(matches!(fleet.move_all().await, Ok(Outcome::Copied(_))));
-    assert!(
-        export(&fleet.new)
-            .await
-            .contains(r#""expired","shard":9,"fence":5"#)
-    );
+    assert!(export(&fleet.new).await.contains(r#""expired","shard":9,"fence":5"#));
     let controls = operator(&fleet.new).await.placement().controls().await;
     assert_eq!(controls.unwrap(), placement.controls().await.unwrap());
     fleet.run(&fleet.new).await;
@@ -49,20 +33,11 @@ async fn a_move_carries_everything_and_closes_the_source() {
     assert_eq!(fleet.move_all().await.unwrap(), Outcome::AlreadyDone);
 
     let why = refusal(&fleet.old).await.unwrap();
-    assert!(
-        why.contains("has moved to `postgres://app") && !why.contains("hunter2"),
-        "{why}"
-    );
-    assert!(matches!(
-        source.state().unmark().await,
-        Err(StateError::NeedsForce { .. })
-    ));
+    assert!(why.contains("has moved to `postgres://app") && !why.contains("hunter2"), "{why}");
+    assert!(matches!(source.state().unmark().await, Err(StateError::NeedsForce { .. })));
     assert!(source.state().force(true).unmark().await.unwrap());
     assert_eq!(refusal(&fleet.old).await, None);
-    assert!(matches!(
-        fleet.move_all().await,
-        Err(StateError::NotEmpty { .. })
-    ));
+    assert!(matches!(fleet.move_all().await, Err(StateError::NotEmpty { .. })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -81,10 +56,7 @@ async fn a_move_can_be_killed_before_any_write_and_repeated() {
         for write in 0.. {
             let (fleet, stop) = (Fleet::stopped().await, Breakpoint::at_write(write));
             if !stop
-                .interrupts(move_between(
-                    stop.connect(&fleet.old),
-                    stop.connect(&fleet.new),
-                ))
+                .interrupts(move_between(stop.connect(&fleet.old), stop.connect(&fleet.new)))
                 .await
             {
                 assert!(write > 10, "only {write} writes");
@@ -115,10 +87,7 @@ async fn a_stalled_move_cannot_disturb_a_later_one_or_open_a_second_target() {
                 break;
             }
             if let Err(error) = fleet.move_all().await {
-                assert!(
-                    !has_same_target && error.to_string().contains("has moved"),
-                    "{error}"
-                );
+                assert!(!has_same_target && error.to_string().contains("has moved"), "{error}");
                 continue;
             }
             fleet.run(&fleet.new).await;
@@ -136,18 +105,12 @@ async fn a_stalled_move_cannot_disturb_a_later_one_or_open_a_second_target() {
 async fn a_process_that_starts_just_before_a_mark_stops_the_move() {
     for write in [0, 1] {
         let (fleet, stop) = (Fleet::stopped().await, Breakpoint::at_write(write));
-        let mut moving = Box::pin(move_between(
-            stop.connect(&fleet.old),
-            stop.connect(&fleet.new),
-        ));
+        let mut moving = Box::pin(move_between(stop.connect(&fleet.old), stop.connect(&fleet.new)));
         assert!(stop.interrupts(&mut moving).await);
         let _racer = node(if write == 0 { &fleet.old } else { &fleet.new }, "racer").await;
         let error = moving.await.unwrap_err().to_string();
         assert!(error.contains("member racer"), "{error}");
-        assert_eq!(
-            (refusal(&fleet.old).await, refusal(&fleet.new).await),
-            (None, None)
-        );
+        assert_eq!((refusal(&fleet.old).await, refusal(&fleet.new).await), (None, None));
     }
 }
 
@@ -156,33 +119,18 @@ async fn a_process_that_starts_just_before_a_mark_stops_the_move() {
 async fn a_change_to_the_source_or_a_loss_on_the_target_is_noticed() {
     for is_target in [false, true] {
         let (fleet, stop) = (Fleet::stopped().await, Breakpoint::at_write(4));
-        let mut moving = Box::pin(move_between(
-            stop.connect(&fleet.old),
-            stop.connect(&fleet.new),
-        ));
+        let mut moving = Box::pin(move_between(stop.connect(&fleet.old), stop.connect(&fleet.new)));
         assert!(stop.interrupts(&mut moving).await);
         if is_target {
             pass(1.0).await;
-            let (store, name) = (
-                fleet.new.connect("x").checkpoints.unwrap(),
-                "$item/tenants/acme".into(),
-            );
+            let (store, name) =
+                (fleet.new.connect("x").checkpoints.unwrap(), "$item/tenants/acme".into());
             store
-                .delete(
-                    &"test".into(),
-                    &name,
-                    ShardId::new(0),
-                    FencingToken::new(u64::MAX),
-                )
+                .delete(&"test".into(), &name, ShardId::new(0), FencingToken::new(u64::MAX))
                 .await
                 .unwrap();
         } else {
-            operator(&fleet.old)
-                .await
-                .placement()
-                .cordon("b")
-                .await
-                .unwrap();
+            operator(&fleet.old).await.placement().cordon("b").await.unwrap();
         }
         assert!(matches!(moving.await, Err(StateError::Unavailable { .. })));
         fleet.move_all().await.unwrap();
@@ -197,11 +145,7 @@ async fn a_holder_that_the_source_has_forgotten_stops_the_move() {
     let fleet = Fleet::stopped().await;
     let (replica, mut backend) = (fleet.old.replica(), fleet.old.connect("b"));
     (backend.members, backend.bus) = (None, None);
-    let holder = builder(&fleet.old, "b")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
+    let holder = builder(&fleet.old, "b").backend(backend).start().await.unwrap();
     let _guard = holder.lock("report").acquire().await.unwrap();
     fleet.old.fail_over(replica);
     let error = fleet.move_all().await.unwrap_err().to_string();
@@ -221,10 +165,8 @@ async fn a_released_token_that_was_ahead_of_a_faster_clock_is_still_exceeded() {
             ClaimId::new(floor.unwrap_or(1)),
             ttl,
         );
-        let (claim, locks) = (
-            claim.floor(floor.map(FencingToken::new)),
-            store.connect("x").locks.unwrap(),
-        );
+        let (claim, locks) =
+            (claim.floor(floor.map(FencingToken::new)), store.connect("x").locks.unwrap());
         let Ok(Acquisition::Granted(token)) = locks.acquire(&claim).await else {
             panic!("not granted")
         };
@@ -257,13 +199,7 @@ async fn missed_runs_are_only_unknown_if_the_source_may_have_lost_them() {
         fleet.new.forget_everything();
         fleet.move_all().await.unwrap();
         fleet.run(&fleet.new).await;
-        let runs = operator(&fleet.new)
-            .await
-            .schedule("job")
-            .report()
-            .await
-            .unwrap()
-            .runs;
+        let runs = operator(&fleet.new).await.schedule("job").report().await.unwrap().runs;
         assert_eq!(
             runs.iter().any(|it| it.outcome == RunOutcome::Unknown),
             has_lost_runs,

@@ -111,11 +111,7 @@ async fn a_replacement_can_be_killed_before_any_write_and_followed_by_any_file()
             assert_eq!(refusal(&fleet.old).await.is_some(), write > 0);
             let error = import(fleet.old.connect("x"), &first).await.unwrap_err();
             assert!(matches!(error, StateError::NotEmpty { .. }), "{error}");
-            let (file, event) = if is_same_file {
-                (first, 1)
-            } else {
-                (second, 2)
-            };
+            let (file, event) = if is_same_file { (first, 1) } else { (second, 2) };
             replace(fleet.old.connect("x"), &file).await.unwrap();
             fleet.resumes_from(&fleet.old, event).await;
         }
@@ -145,11 +141,7 @@ async fn a_holder_that_the_target_has_forgotten_stops_the_replacement() {
     for is_move in [false, true] {
         let fleet = Fleet::stopped().await;
         let file = export(&fleet.old).await;
-        let backend = Backend {
-            members: None,
-            bus: None,
-            ..fleet.new.connect("b")
-        };
+        let backend = Backend { members: None, bus: None, ..fleet.new.connect("b") };
         let holder = builder(&fleet.new, "b").backend(backend);
         let holder = holder.start().await.unwrap();
         let _guard = holder.lock("report").acquire().await.unwrap();
@@ -204,15 +196,9 @@ async fn a_checkpoint_that_changes_during_a_replacement_keeps_the_group_closed()
     let stop = Breakpoint::at_write(1);
     let mut attempt = Box::pin(replace(stop.connect(&fleet.old), &file));
     assert!(stop.interrupts(&mut attempt).await);
-    let seed = StoredCheckpoint {
-        fence: FencingToken::new(1),
-        position: Some(Position::new("7")),
-    };
+    let seed = StoredCheckpoint { fence: FencingToken::new(1), position: Some(Position::new("7")) };
     let checkpoints = fleet.old.connect("b").checkpoints.unwrap();
-    checkpoints
-        .replace(&"test".into(), &"late".into(), ShardId::new(0), &seed)
-        .await
-        .unwrap();
+    checkpoints.replace(&"test".into(), &"late".into(), ShardId::new(0), &seed).await.unwrap();
     assert!(matches!(attempt.await, Err(StateError::Unavailable { .. })));
     assert!(refusal(&fleet.old).await.is_some());
 }

@@ -17,10 +17,9 @@ async fn an_import_warns_before_it_overwrites_or_quarantines() {
     let overwriting = "will overwrite its checkpoints (orders, tenants), schedules (job, paused), \
                        pauses (paused)";
     let quarantine = "no group in this store will get a new lease for 30s";
-    for (store, wanted) in [
-        (fleet.new, vec![quarantine]),
-        (fleet.old, vec![overwriting, quarantine]),
-    ] {
+    for (store, wanted) in
+        [(fleet.new, vec![quarantine]), (fleet.old, vec![overwriting, quarantine])]
+    {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let warnings = seen.clone();
         let state = operator(&store).await.state().replace(wanted.len() > 1);
@@ -55,10 +54,7 @@ async fn an_export_warns_if_its_tokens_are_too_far_ahead_to_import() {
         if lead < Duration::from_mins(1) {
             assert_eq!(*seen, []);
         } else {
-            assert!(
-                matches!(seen[..], [Warning::TokensAhead { .. }]),
-                "{seen:?}"
-            );
+            assert!(matches!(seen[..], [Warning::TokensAhead { .. }]), "{seen:?}");
         }
     }
 }
@@ -66,9 +62,7 @@ async fn an_export_warns_if_its_tokens_are_too_far_ahead_to_import() {
 /// Z5.
 #[tokio::test(start_paused = true)]
 async fn a_plan_predicts_how_long_the_move_takes() {
-    let old = MemoryStore::builder()
-        .max_ttl(Duration::from_secs(200))
-        .build();
+    let old = MemoryStore::builder().max_ttl(Duration::from_secs(200)).build();
     let new = MemoryStore::new();
     new.step_back(Duration::from_secs(20));
     let source = operator(&old).await;

@@ -36,11 +36,7 @@ impl Fleet {
         let (store, state) = (MemoryStore::new(), Arc::<Mutex<State>>::default());
         let mut nodes = Vec::new();
         for member in MEMBERS {
-            let node = builder(&store, member)
-                .keep_history()
-                .start()
-                .await
-                .unwrap();
+            let node = builder(&store, member).keep_history().start().await.unwrap();
             let state = state.clone();
             tokio::spawn(node.items("set", numbered(items)).run(async move |item| {
                 loop {
@@ -64,11 +60,7 @@ impl Fleet {
         }
         pass(20.0).await;
         state.lock().unwrap().tokens.clear();
-        Self {
-            store,
-            state,
-            nodes,
-        }
+        Self { store, state, nodes }
     }
 
     fn fail_where(&self, fails: fn(&str, &str) -> bool) {
@@ -106,10 +98,7 @@ async fn the_work_of_broken_members_moves_to_a_healthy_one_and_stays_during_a_fr
 
     let operator = builder(&fleet.store, "operator").operator().await.unwrap();
     let last = operator.history().await.unwrap().pop().unwrap();
-    assert!(
-        last.cause.starts_with("it kept failing or stalled on "),
-        "{last:?}"
-    );
+    assert!(last.cause.starts_with("it kept failing or stalled on "), "{last:?}");
     assert!(last.items[0].starts_with("item-"), "{last:?}");
 }
 
@@ -123,11 +112,7 @@ async fn a_shared_outage_moves_nothing_and_is_published_until_the_work_recovers(
     assert_eq!(fleet.moves(), 0);
     let reports = fleet.reports().await;
     assert_eq!(reports.iter().map(|it| it.total).sum::<usize>(), 900);
-    assert!(
-        reports
-            .iter()
-            .any(|it| it.error.ends_with("redis://app:***@db is down"))
-    );
+    assert!(reports.iter().any(|it| it.error.ends_with("redis://app:***@db is down")));
     assert!(format!("{reports:?}").len() < 30_000);
 
     fleet.fail_where(|_, _| false);
@@ -173,10 +158,7 @@ async fn an_item_that_fails_everywhere_tries_each_member_and_then_stays() {
 async fn a_failing_shard_moves_too() {
     let (store, owner) = (MemoryStore::new(), Arc::new(Mutex::new("")));
     for member in ["broken", "healthy"] {
-        let (node, seen) = (
-            builder(&store, member).start().await.unwrap(),
-            owner.clone(),
-        );
+        let (node, seen) = (builder(&store, member).start().await.unwrap(), owner.clone());
         let sharding = node.sharding(ShardConfig::new("k", 1));
         tokio::spawn(sharding.run(async move |shard| {
             *seen.lock().unwrap() = member;

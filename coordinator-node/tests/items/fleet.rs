@@ -15,9 +15,7 @@ pub(super) fn names(names: &[&str]) -> Vec<String> {
 }
 
 pub(super) fn numbered(count: usize) -> Vec<String> {
-    (0..count)
-        .map(|number| format!("item-{number:05}"))
-        .collect()
+    (0..count).map(|number| format!("item-{number:05}")).collect()
 }
 
 #[derive(Clone)]
@@ -36,10 +34,7 @@ struct State {
 
 impl Fleet {
     pub(super) fn new() -> Self {
-        Self {
-            store: MemoryStore::new(),
-            state: Arc::default(),
-        }
+        Self { store: MemoryStore::new(), state: Arc::default() }
     }
 
     pub(super) async fn join(&self, member: &'static str, source: impl Into<ItemSource>) -> Node {
@@ -98,11 +93,7 @@ impl Fleet {
     /// A failed assertion poisons the mutex, which fails the test.
     fn start(&self, item: &str, member: &'static str, token: u64) -> Running {
         let mut state = self.state();
-        assert_eq!(
-            state.owners.insert(item.to_owned(), member),
-            None,
-            "{item} has two owners"
-        );
+        assert_eq!(state.owners.insert(item.to_owned(), member), None, "{item} has two owners");
         if let Some((last, owner)) = state.tokens.insert(item.to_owned(), (token, member)) {
             assert!(token > last || (token, member) == (last, owner));
         }
@@ -111,9 +102,7 @@ impl Fleet {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state
-            .lock()
-            .expect("an item's work failed an assertion")
+        self.state.lock().expect("an item's work failed an assertion")
     }
 }
 

@@ -13,19 +13,14 @@ use crate::support::{builder, pass};
 type Listing = Result<Vec<String>, BoxError>;
 
 fn reports(node: &Node, text: &str) -> bool {
-    node.health()
-        .failures
-        .iter()
-        .any(|it| it.error.contains(text))
+    node.health().failures.iter().any(|it| it.error.contains(text))
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_closure_is_polled_and_its_invalid_names_are_skipped() {
     let fleet = Fleet::new();
     let (list, table) = watch::channel(names(&["x", "y"]));
-    let node = fleet
-        .join("a", async move || Listing::Ok(table.borrow().clone()))
-        .await;
+    let node = fleet.join("a", async move || Listing::Ok(table.borrow().clone())).await;
     until(|| fleet.items() == ["x", "y"]).await;
     list.send_replace(names(&["z", "", "y", "z"]));
     until(|| fleet.items() == ["y", "z"]).await;
@@ -52,14 +47,8 @@ async fn the_planners_list_applies_when_members_disagree() {
 #[tokio::test(start_paused = true)]
 async fn a_broken_source_blocks_neither_failover_nor_a_healthy_members_list() {
     let broken: [(ItemSource, _); 3] = [
-        (
-            (async || Listing::Err("no table".into())).into(),
-            "no table",
-        ),
-        (
-            (async || -> Listing { panic!("bug") }).into(),
-            "panicked: bug",
-        ),
+        ((async || Listing::Err("no table".into())).into(), "no table"),
+        ((async || -> Listing { panic!("bug") }).into(), "panicked: bug"),
         (pending::<Listing>.into(), "timed out"),
     ];
     for (source, error) in broken {
@@ -221,12 +210,7 @@ async fn an_unreadable_source_is_published_until_it_recovers() {
         let read = async move || file.borrow().clone().ok_or("no such file");
         fleet.join("b", local_source(read.into())).await;
         pass(900.0).await;
-        assert!(
-            published_errors(&fleet)
-                .await
-                .concat()
-                .contains("no such file")
-        );
+        assert!(published_errors(&fleet).await.concat().contains("no such file"));
         list.send_replace(Some(numbered(4)));
         pass(30.0).await;
         assert_eq!(published_errors(&fleet).await, [""; 0]);

@@ -18,12 +18,7 @@ async fn fleet_of(members: &[&'static str]) -> Fleet {
     let fleet = Fleet::new();
     for member in members {
         let config = ItemConfig::new("set").stall_limit(LIMIT);
-        fleet.serve(
-            &node(&fleet.store, member).await,
-            member,
-            config,
-            numbered(6),
-        );
+        fleet.serve(&node(&fleet.store, member).await, member, config, numbered(6));
     }
     until(|| fleet.counts() == vec![6 / members.len(); members.len()]).await;
     fleet
@@ -85,12 +80,7 @@ async fn work_that_saves_reports_progress_or_finishes_has_not_stalled() {
         }
     }));
     pass(30.0).await;
-    let failed: Vec<_> = node
-        .health()
-        .failures
-        .into_iter()
-        .map(|it| it.name)
-        .collect();
+    let failed: Vec<_> = node.health().failures.into_iter().map(|it| it.name).collect();
     assert_eq!(failed, ["item set/hangs"]);
 }
 
@@ -99,20 +89,12 @@ async fn work_that_saves_reports_progress_or_finishes_has_not_stalled() {
 async fn a_stalled_shard_whose_guard_is_never_dropped_moves_after_an_eviction() {
     let store = MemoryStore::new();
     let config = ShardConfig::new("k", 1).stall_limit(LIMIT);
-    let mut a = node(&store, "a")
-        .await
-        .shards(config.clone())
-        .await
-        .unwrap();
+    let mut a = node(&store, "a").await.shards(config.clone()).await.unwrap();
     let stuck = a.next().await.unwrap();
     let token = stuck.token().unwrap();
     assert_eq!(within(60.0, stuck.lost()).await.cause, LostCause::Stalled);
     let mut b = node(&store, "b").await.shards(config).await.unwrap();
-    assert!(
-        tokio::time::timeout(Duration::from_secs(20), b.next())
-            .await
-            .is_err()
-    );
+    assert!(tokio::time::timeout(Duration::from_secs(20), b.next()).await.is_err());
     assert!(within(60.0, b.next()).await.unwrap().token().unwrap() > token);
 }
 
@@ -123,12 +105,7 @@ async fn an_item_that_hangs_everywhere_leaves_most_members_free_to_receive_work(
     let (list, source) = tokio::sync::watch::channel(numbered(1));
     for member in ["a", "b", "c", "d", "e", "f", "g"] {
         let config = ItemConfig::new("set").stall_limit(LIMIT);
-        fleet.serve(
-            &node(&fleet.store, member).await,
-            member,
-            config,
-            source.clone(),
-        );
+        fleet.serve(&node(&fleet.store, member).await, member, config, source.clone());
     }
     for starts in 1..=6 {
         fleet.hang(ITEM);
@@ -148,10 +125,7 @@ async fn queuing_behind_the_checkpoints_of_other_items_is_not_a_stall() {
     tokio::spawn(items.run(async |item| Ok(item.save(1).await?)));
     pass(30.0).await;
     assert_eq!(node.health().failures, []);
-    assert_eq!(
-        node.placement().checkpoints("set").await.unwrap().len(),
-        640
-    );
+    assert_eq!(node.placement().checkpoints("set").await.unwrap().len(), 640);
 }
 
 #[tokio::test(start_paused = true)]

@@ -21,11 +21,7 @@ async fn a_slow_operator_restarts_only_the_reset_shard_even_if_frozen() {
     pass(2.0).await;
     fleet.placement.freeze_all().await.unwrap();
     fleet.store.link("operator").delay(PERIOD * 2);
-    let reset = |to| {
-        fleet
-            .placement
-            .reset_checkpoints("orders", Some(1.into()), to)
-    };
+    let reset = |to| fleet.placement.reset_checkpoints("orders", Some(1.into()), to);
     let previous = reset(Some(at(5_000))).await.unwrap();
     assert!(previous[&1.into()].is_some());
     pass(1.0).await;
@@ -41,11 +37,7 @@ async fn an_owner_that_has_not_claimed_its_checkpoint_cannot_overwrite_a_reset()
     let node = node(&fleet.store, "a").await;
     let mut shards = node.shards(ShardConfig::new("orders", 1)).await.unwrap();
     let old = shards.next().await.unwrap();
-    fleet
-        .placement
-        .reset_checkpoints("orders", None, Some(at(7)))
-        .await
-        .unwrap();
+    fleet.placement.reset_checkpoints("orders", None, Some(at(7))).await.unwrap();
     assert!(matches!(old.save(99).await, Err(SaveError::Lost(_))));
     drop(old);
     assert_eq!(shards.next().await.unwrap().load().await.unwrap(), Some(7));
@@ -59,9 +51,7 @@ async fn work_resumes_wherever_the_operator_crashes() {
         Starts::count(&node, 1, Duration::from_secs(1));
         pass(2.0).await;
         fleet.store.link("operator").delay(PERIOD);
-        let reset = fleet
-            .placement
-            .reset_checkpoints("orders", None, Some(at(5_000)));
+        let reset = fleet.placement.reset_checkpoints("orders", None, Some(at(5_000)));
         let outcome = timeout(PERIOD * steps, reset).await;
         pass(30.0).await;
         let before = fleet.positions().await;
@@ -86,9 +76,7 @@ async fn a_reset_succeeds_whenever_a_handoff_interrupts_it() {
         fleet.store.link("operator").delay(PERIOD);
         let placement = fleet.placement.clone();
         let reset = tokio::spawn(async move {
-            placement
-                .reset_checkpoints("orders", None, Some(at(5_000)))
-                .await
+            placement.reset_checkpoints("orders", None, Some(at(5_000))).await
         });
         tokio::time::sleep(PERIOD * steps).await;
         a.shutdown().await.unwrap();
@@ -102,17 +90,10 @@ async fn a_reset_succeeds_whenever_a_handoff_interrupts_it() {
 #[tokio::test(start_paused = true)]
 async fn a_reset_of_several_batches_restarts_each_shard_once() {
     let fleet = Fleet::of(&[]).await;
-    let starts = Starts::count(
-        &node(&fleet.store, "a").await,
-        1_100,
-        Duration::from_hours(1),
-    );
+    let starts = Starts::count(&node(&fleet.store, "a").await, 1_100, Duration::from_hours(1));
     pass(1.0).await;
     let reset = |to| fleet.placement.reset_checkpoints("orders", None, Some(to));
-    assert_rejected(
-        reset(Position::new("x".repeat(70_000))).await,
-        "70000 bytes",
-    );
+    assert_rejected(reset(Position::new("x".repeat(70_000))).await, "70000 bytes");
     assert_eq!(reset(at(7)).await.unwrap().len(), 1_100);
     until(|| (0..1_100).all(|shard| starts.of(shard) == [0, 7])).await;
 }
@@ -126,11 +107,7 @@ async fn an_older_member_is_reported_and_blocks_resets_only_as_the_planner() {
     (join.profile.format, join.profile.weight) = (MEMBER_FORMAT, 0);
     backend.members.unwrap().join(&join).await.unwrap();
     assert_eq!(fleet.placement.ignored_by().await.unwrap(), ["old".into()]);
-    let reset = |to| {
-        fleet
-            .placement
-            .reset_checkpoints("orders", Some(0.into()), Some(at(to)))
-    };
+    let reset = |to| fleet.placement.reset_checkpoints("orders", Some(0.into()), Some(at(to)));
     reset(1).await.unwrap();
     pass(1.0).await;
 
@@ -138,10 +115,7 @@ async fn an_older_member_is_reported_and_blocks_resets_only_as_the_planner() {
     assert!(fleet.store.expire_lease(&key));
     let claim = Claim::new(key, join.id, join.instance, ClaimId::new(1), ttl);
     backend.locks.unwrap().acquire(&claim).await.unwrap();
-    assert!(matches!(
-        reset(2).await,
-        Err(PlacementError::OlderPlanner { .. })
-    ));
+    assert!(matches!(reset(2).await, Err(PlacementError::OlderPlanner { .. })));
     assert_eq!(fleet.positions().await, ["1"]);
 }
 
@@ -155,18 +129,11 @@ async fn fenced_work_is_reported_until_the_planner_restarts_it() {
     let owner = node.owner_of("orders", 0).await.unwrap().unwrap();
     let fence = FencingToken::new(owner.token.get() + 1);
     let checkpoints = fleet.store.connect("other").checkpoints.unwrap();
-    checkpoints
-        .load(&"test".into(), &"orders".into(), ShardId::new(0), fence)
-        .await
-        .unwrap();
+    checkpoints.load(&"test".into(), &"orders".into(), ShardId::new(0), fence).await.unwrap();
     pass(300.0).await;
     assert_eq!(node.health().failures[0].name, "shard orders/0");
 
-    fleet
-        .placement
-        .reset_checkpoints("orders", None, Some(at(7)))
-        .await
-        .unwrap();
+    fleet.placement.reset_checkpoints("orders", None, Some(at(7))).await.unwrap();
     until(|| starts.of(0) == [0, 7]).await;
     assert_eq!(node.health().failures, []);
 }

@@ -62,13 +62,7 @@ async fn a_new_planner_reads_the_controls_before_planning_and_then_polls() {
     fleet.join("c", |it| it).await;
     fleet.nodes[0].shutdown().await.unwrap();
     fleet.settles_at(&[0, 12, 0]).await;
-    assert!(
-        fleet
-            .log
-            .ownerships()
-            .iter()
-            .all(|it| it.member.as_str() != "c")
-    );
+    assert!(fleet.log.ownerships().iter().all(|it| it.member.as_str() != "c"));
     fleet.placement.uncordon("c").await.unwrap();
     fleet.settles_at(&[0, 6, 6]).await;
 }
@@ -94,23 +88,11 @@ async fn the_stored_format_is_stable_and_corruption_can_be_cleared() {
     let placement = fleet.placement.clone();
     placement.cordon("b").await.unwrap();
     placement.freeze("orders").await.unwrap();
-    placement
-        .pin("orders", 3, PinTarget::label("k", "v"))
-        .await
-        .unwrap();
+    placement.pin("orders", 3, PinTarget::label("k", "v")).await.unwrap();
     pass(3.0).await;
     let store = fleet.operator.backend().assignments.clone().unwrap();
-    assert_eq!(
-        store.keyspaces(&"test".into()).await.unwrap(),
-        ["orders".into()].into()
-    );
-    let load = async || {
-        store
-            .load(&GROUP.into(), &"test".into())
-            .await
-            .unwrap()
-            .unwrap()
-    };
+    assert_eq!(store.keyspaces(&"test".into()).await.unwrap(), ["orders".into()].into());
+    let load = async || store.load(&GROUP.into(), &"test".into()).await.unwrap().unwrap();
     assert_eq!(load().await.document, STORED);
     for length in 0..STORED.len() {
         let token = FencingToken::new(NUMBER_LIMIT - 1);
@@ -129,9 +111,7 @@ async fn the_stored_format_is_stable_and_corruption_can_be_cleared() {
 async fn concurrent_changes_are_all_stored() {
     let fleet = Fleet::of(&[]).await;
     fleet.store.link("operator").delay(Duration::from_millis(5));
-    try_join_all((0..20).map(|it| fleet.placement.cordon(it.to_string())))
-        .await
-        .unwrap();
+    try_join_all((0..20).map(|it| fleet.placement.cordon(it.to_string()))).await.unwrap();
     assert_eq!(fleet.placement.controls().await.unwrap().cordons.len(), 20);
 }
 
@@ -141,19 +121,13 @@ async fn full_controls_still_allow_resets_and_removals() {
     Starts::count(&node(&fleet.store, "a").await, 40, Duration::from_secs(60));
     pass(1.0).await;
     let pin = |shard: u16| {
-        fleet
-            .placement
-            .pin("orders", shard, PinTarget::label("k", "v".repeat(16_000)))
+        fleet.placement.pin("orders", shard, PinTarget::label("k", "v".repeat(16_000)))
     };
     for shard in 0..32 {
         pin(shard).await.unwrap();
     }
     assert_rejected(pin(32).await, "remove unused pins");
-    fleet
-        .placement
-        .reset_checkpoints("orders", None, None)
-        .await
-        .unwrap();
+    fleet.placement.reset_checkpoints("orders", None, None).await.unwrap();
     assert!(fleet.placement.unpin("orders", 0).await.unwrap());
 }
 
@@ -162,19 +136,9 @@ async fn completed_resets_do_not_accumulate() {
     let fleet = Fleet::of(&["a"]).await;
     let store = fleet.operator.backend().assignments.clone().unwrap();
     let size_after_reset = async || {
-        fleet
-            .placement
-            .reset_checkpoints("orders", None, None)
-            .await
-            .unwrap();
+        fleet.placement.reset_checkpoints("orders", None, None).await.unwrap();
         pass(3.0).await;
-        store
-            .load(&GROUP.into(), &"test".into())
-            .await
-            .unwrap()
-            .unwrap()
-            .document
-            .len()
+        store.load(&GROUP.into(), &"test".into()).await.unwrap().unwrap().document.len()
     };
     assert_eq!(size_after_reset().await, size_after_reset().await);
 }

@@ -27,10 +27,7 @@ async fn a_fleet_resumes_when_a_privilege_is_restored() {
             let failing = failing(node);
             // A standby sends no request until the leader's lease is due to expire.
             let election = (seconds > 20.0).then_some("election/e");
-            for name in ["membership", "assignment/orders"]
-                .into_iter()
-                .chain(election)
-            {
+            for name in ["membership", "assignment/orders"].into_iter().chain(election) {
                 assert!(failing.iter().any(|it| it == name), "{failing:?}");
             }
             let failures = node.health().failures;
@@ -65,10 +62,7 @@ async fn a_rejection_is_fatal_at_startup_and_for_single_calls() {
         ]
     };
     for result in within(0.1, started).await {
-        assert!(
-            matches!(result, Err(AcquireError::Rejected { .. })),
-            "{result:?}"
-        );
+        assert!(matches!(result, Err(AcquireError::Rejected { .. })), "{result:?}");
     }
     assert_eq!(failing(&a), [""; 0]);
 }

@@ -64,13 +64,7 @@ fn work_keeps_its_own_runtime_in_real_time() {
 #[test]
 fn starting_without_a_runtime_is_an_error() {
     let error = block_on(Node::builder("test").url("memory:").start()).unwrap_err();
-    assert!(matches!(
-        error,
-        StartError::Rejected {
-            what: "runtime",
-            ..
-        }
-    ));
+    assert!(matches!(error, StartError::Rejected { what: "runtime", .. }));
     let error = block_on(connect("sqlite:unused.db")).unwrap_err();
     assert!(error.to_string().contains("no tokio runtime"), "{error}");
 }
@@ -102,13 +96,7 @@ async fn use_locks(a: &Node) {
         assert!(held.tick(Duration::from_millis(1)).await);
         assert!(held.tick(Duration::from_millis(1)).await);
         assert!(lock.try_acquire().await?.is_none());
-        assert!(
-            held.view()
-                .lost_or_unconfirmed()
-                .boxed()
-                .now_or_never()
-                .is_none()
-        );
+        assert!(held.view().lost_or_unconfirmed().boxed().now_or_never().is_none());
         Ok(held.run(held.until_drain(async {})).await?)
     });
     work.await.unwrap().unwrap();

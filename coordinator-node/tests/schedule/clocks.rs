@@ -115,9 +115,7 @@ async fn a_schedule_that_cannot_move_back_safely_is_overdue_until_reset() {
 #[tokio::test(start_paused = true)]
 async fn a_schedule_recovers_from_a_wrong_clock_that_outlasts_its_history() {
     let fleet = Fleet::at(MIDNIGHT);
-    fleet
-        .start_with("a", |node| minutely(node).keep_runs(2), succeed)
-        .await;
+    fleet.start_with("a", |node| minutely(node).keep_runs(2), succeed).await;
     fleet.until(70.0).await;
     fleet.store.step_forward(MONTH);
     fleet.until(310.0).await;

@@ -21,10 +21,7 @@ async fn a_run_is_not_repeated_when_the_leader_and_the_store_both_forget_it() {
         fleet.until(130.0).await;
         assert_eq!(fleet.minutes(), [1, 2]);
         assert_eq!(fleet.history().await, ["1 unknown", "2 succeeded"]);
-        assert_ne!(
-            logs.count(&["may have missed the run due at 2025-01-01T00:01:00Z"]),
-            0
-        );
+        assert_ne!(logs.count(&["may have missed the run due at 2025-01-01T00:01:00Z"]), 0);
     }
 }
 
@@ -32,9 +29,7 @@ async fn a_run_is_not_repeated_when_the_leader_and_the_store_both_forget_it() {
 async fn retries_and_manual_runs_are_not_repeated_either() {
     let fleet = Fleet::at(MIDNIGHT);
     let retried = |node: &Node| minutely(node).retries(1).retry_delay(secs(5));
-    fleet
-        .start_with("a", retried, async |_| Err("no".into()))
-        .await;
+    fleet.start_with("a", retried, async |_| Err("no".into())).await;
     fleet.until(64.0).await;
     fleet.job().await.run_now().await.unwrap();
     let snapshot = fleet.store.replica();
@@ -45,10 +40,7 @@ async fn retries_and_manual_runs_are_not_repeated_either() {
     fleet.start("b", retried).await;
     fleet.until(119.0).await;
     assert_eq!(fleet.minutes(), started);
-    assert_eq!(
-        fleet.history().await,
-        ["1 failed", "1 unknown", "1 unknown"]
-    );
+    assert_eq!(fleet.history().await, ["1 failed", "1 unknown", "1 unknown"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -76,11 +68,7 @@ async fn a_run_due_around_an_empty_restart_is_started_or_reported() {
         for mode in BOTH_MODES {
             let fleet = Fleet::at(MIDNIGHT);
             let schedule = |node: &Node| {
-                if idempotent {
-                    mode(node).retry_interrupted()
-                } else {
-                    mode(node)
-                }
+                if idempotent { mode(node).retry_interrupted() } else { mode(node) }
             };
             fleet.start_with("a", schedule, succeed).await;
             fleet.until(30.0).await;
@@ -104,9 +92,7 @@ async fn an_unknown_run_is_retried_once_on_request() {
                 schedule.retry_unknown()
             };
             for name in ["a", "b"] {
-                fleet
-                    .start_with(name, schedule, async |_| Err("no".into()))
-                    .await;
+                fleet.start_with(name, schedule, async |_| Err("no".into())).await;
             }
             fleet.until(30.0).await;
             fleet.store.stop();
@@ -241,8 +227,5 @@ async fn a_newcomer_does_not_erase_the_history() {
     fleet.store.link("a").heal();
     b.shutdown().await.unwrap();
     fleet.until(250.0).await;
-    assert_eq!(
-        fleet.history().await,
-        ["1 succeeded", "2 unknown", "3 succeeded", "4 succeeded"]
-    );
+    assert_eq!(fleet.history().await, ["1 succeeded", "2 unknown", "3 succeeded", "4 succeeded"]);
 }

@@ -29,11 +29,10 @@ const JITTER: u64 = 600;
 /// J6
 #[tokio::test(start_paused = true)]
 async fn a_run_that_is_due_during_a_short_outage_starts_once() {
-    let returns: [fn(&MemoryStore); 3] = [
-        MemoryStore::start,
-        MemoryStore::forget_everything,
-        |store| store.fail_over(store.replica()),
-    ];
+    let returns: [fn(&MemoryStore); 3] =
+        [MemoryStore::start, MemoryStore::forget_everything, |store| {
+            store.fail_over(store.replica())
+        }];
     for (down, up) in [(59, 61), (56, 61), (59, 64)] {
         for come_back in returns {
             let fleet = Fleet::at(BEFORE_MIDNIGHT);
@@ -153,10 +152,7 @@ async fn stopping_the_schedule_releases_the_lease_without_delaying_the_run() {
     assert_eq!(report.leader, Some("a".into()));
     assert_eq!(report.status, ScheduleStatus::New);
     fleet.until(70.0).await;
-    assert_eq!(
-        fleet.starts(|it| (it.member, it.second)),
-        [("b".into(), 60)]
-    );
+    assert_eq!(fleet.starts(|it| (it.member, it.second)), [("b".into(), 60)]);
 }
 
 #[tokio::test(start_paused = true)]

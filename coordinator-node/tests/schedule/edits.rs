@@ -21,26 +21,17 @@ async fn history_after_edit(old: &str, new: &str) -> Vec<String> {
 /// J5
 #[tokio::test(start_paused = true)]
 async fn a_new_expression_does_not_apply_retroactively() {
-    assert_eq!(
-        history_after_edit("@daily", "* * * * *").await,
-        ["3 failed"]
-    );
+    assert_eq!(history_after_edit("@daily", "* * * * *").await, ["3 failed"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_missed_run_of_the_old_expression_is_skipped() {
-    assert_eq!(
-        history_after_edit("* * * * *", "@daily").await,
-        ["1 failed", "2 skipped"]
-    );
+    assert_eq!(history_after_edit("* * * * *", "@daily").await, ["1 failed", "2 skipped"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_missed_run_of_both_expressions_is_caught_up() {
-    assert_eq!(
-        history_after_edit("* * * * *", "*/2 * * * *").await,
-        ["1 failed", "2 failed"]
-    );
+    assert_eq!(history_after_edit("* * * * *", "*/2 * * * *").await, ["1 failed", "2 failed"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -51,18 +42,12 @@ async fn a_conflicting_expression_is_reported_and_applies_after_a_deploy() {
         let every = |cron| {
             move |node: &Node| {
                 let schedule = node.schedule("job", cron);
-                if is_spread {
-                    schedule.spread()
-                } else {
-                    schedule
-                }
+                if is_spread { schedule.spread() } else { schedule }
             }
         };
         let old = fleet.start_with("a", every("*/2 * * * *"), succeed).await;
         fleet.until(5.0).await;
-        let new = fleet
-            .start_with("b", every("1-59/2 * * * *"), succeed)
-            .await;
+        let new = fleet.start_with("b", every("1-59/2 * * * *"), succeed).await;
         fleet.until(270.0).await;
         assert_eq!(logs.count(&["but `*/2 * * * *` (UTC) on a"]), 1);
         assert_eq!(new.health().failures[0].name, "schedule/job");

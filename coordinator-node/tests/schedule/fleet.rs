@@ -57,11 +57,7 @@ impl Fleet {
 
     pub(super) async fn node(&self, name: &str) -> Node {
         let builder = Node::builder("g").member(name).ttl(self.ttl);
-        builder
-            .backend(self.faults.connect_for_schedules(name))
-            .start()
-            .await
-            .unwrap()
+        builder.backend(self.faults.connect_for_schedules(name)).start().await.unwrap()
     }
 
     /// Starts a member whose runs fail after 20 s.
@@ -111,13 +107,7 @@ impl Fleet {
     }
 
     pub(super) fn starts<T>(&self, field: impl Fn(Start) -> T) -> Vec<T> {
-        self.starts
-            .lock()
-            .unwrap()
-            .iter()
-            .cloned()
-            .map(field)
-            .collect()
+        self.starts.lock().unwrap().iter().cloned().map(field).collect()
     }
 
     /// Returns the due time of each attempt, in minutes since the origin.
@@ -147,12 +137,7 @@ impl Fleet {
         let runs = self.report().await.runs.into_iter();
         runs.map(|run| {
             let through = run.through.map(|due| format!("-{}", self.minute(due)));
-            format!(
-                "{}{} {}",
-                self.minute(run.due),
-                through.unwrap_or_default(),
-                run.outcome
-            )
+            format!("{}{} {}", self.minute(run.due), through.unwrap_or_default(), run.outcome)
         })
         .collect()
     }
@@ -161,22 +146,12 @@ impl Fleet {
     pub(super) async fn edit_record(&self, edit: impl FnOnce(&mut Value)) {
         let store = self.store.connect("editor").checkpoints.unwrap();
         let (group, keyspace) = ("g".into(), "schedule/job".into());
-        let (shard, mut stored) = store
-            .list(&group, &keyspace)
-            .await
-            .unwrap()
-            .pop_first()
-            .unwrap();
+        let (shard, mut stored) = store.list(&group, &keyspace).await.unwrap().pop_first().unwrap();
         let mut record = stored.position.unwrap().as_str().parse().unwrap();
         edit(&mut record);
         stored.position = record.to_string().parse().ok();
         stored.fence = coordinator_node::FencingToken::new(stored.fence.get() + 1);
-        assert!(
-            store
-                .replace(&group, &keyspace, shard, &stored)
-                .await
-                .unwrap()
-        );
+        assert!(store.replace(&group, &keyspace, shard, &stored).await.unwrap());
     }
 }
 

@@ -36,10 +36,7 @@ async fn a_paused_schedule_only_starts_manual_runs() {
         assert_eq!(fleet.report().await.status, ScheduleStatus::Paused);
         fleet.job().await.resume().await.unwrap();
         fleet.until(250.0).await;
-        assert_eq!(
-            fleet.history().await,
-            ["1-3 skipped", "3 succeeded", "4 succeeded"]
-        );
+        assert_eq!(fleet.history().await, ["1-3 skipped", "3 succeeded", "4 succeeded"]);
         assert_eq!(fleet.report().await.runs[0].count, Some(3));
     }
 }
@@ -71,20 +68,14 @@ async fn a_schedule_is_listed_until_it_is_removed() {
     let node = fleet.start("a", minutely).await;
     let (operator, job) = (fleet.operator().await, fleet.job().await);
     fleet.until(90.0).await;
-    assert!(matches!(
-        job.remove().await,
-        Err(ScheduleError::InUse { .. })
-    ));
+    assert!(matches!(job.remove().await, Err(ScheduleError::InUse { .. })));
     job.pause().await.unwrap();
     node.shutdown().await.unwrap();
     fleet.until(600.0).await;
     assert_eq!(operator.schedules().await.unwrap()[0].state.name, "job");
     job.remove().await.unwrap();
     assert_eq!(operator.schedules().await.unwrap(), []);
-    assert!(matches!(
-        job.pause().await,
-        Err(ScheduleError::NotFound { .. })
-    ));
+    assert!(matches!(job.pause().await, Err(ScheduleError::NotFound { .. })));
     fleet.until(610.0).await;
     fleet.start("b", minutely).await;
     fleet.until(670.0).await;
@@ -111,21 +102,9 @@ async fn the_history_is_bounded_but_remembers_the_last_success() {
         let work = move |_| {
             runs += 1;
             // Each of these characters takes six bytes in JSON.
-            async move {
-                if runs == 1 {
-                    Ok(())
-                } else {
-                    Err("\u{1}".repeat(500).into())
-                }
-            }
+            async move { if runs == 1 { Ok(()) } else { Err("\u{1}".repeat(500).into()) } }
         };
-        fleet
-            .start_with(
-                "a",
-                |node| node.schedule("job", "@every 1s").keep_runs(keep),
-                work,
-            )
-            .await;
+        fleet.start_with("a", |node| node.schedule("job", "@every 1s").keep_runs(keep), work).await;
         fleet.until(60.5).await;
         let report = fleet.report().await;
         assert_eq!(fleet.minutes().len(), 60);
@@ -139,9 +118,7 @@ async fn a_manual_run_that_an_older_leader_ignored_is_reported() {
     let fleet = Fleet::at(MIDNIGHT);
     fleet.start("a", minutely).await.shutdown().await.unwrap();
     fleet.job().await.run_now().await.unwrap();
-    fleet
-        .edit_record(|record| drop(record.as_object_mut().unwrap().remove("ledger")))
-        .await;
+    fleet.edit_record(|record| drop(record.as_object_mut().unwrap().remove("ledger"))).await;
     fleet.start("b", minutely).await;
     fleet.until(50.0).await;
     assert_eq!(fleet.history().await, ["0 unknown"]);

@@ -39,9 +39,7 @@ async fn run(seed: u64) {
         if random.random() {
             // Strike while the leader is recording a start.
             let minute = fleet.store.elapsed().as_secs() / 60 + 1;
-            fleet
-                .until(secs(minute * 60).as_secs_f64() + random.random_range(0.0..0.7))
-                .await;
+            fleet.until(secs(minute * 60).as_secs_f64() + random.random_range(0.0..0.7)).await;
         }
         match random.random_range(0..8) {
             0 => snapshot = fleet.store.replica(),
@@ -67,11 +65,7 @@ async fn start(fleet: &Fleet, name: &str, seed: u64) -> Node {
     let is_spread = [false, true, name.ends_with('1')][usize::try_from(seed % 3).unwrap()];
     let schedule = |node: &Node| {
         let schedule = minutely(node).retries(2).keep_runs(250);
-        if is_spread {
-            schedule.spread()
-        } else {
-            schedule
-        }
+        if is_spread { schedule.spread() } else { schedule }
     };
     let work = move |run: ScheduledRun| async move {
         let id = run.due.as_second().cast_unsigned() + u64::from(run.attempt);
@@ -80,11 +74,7 @@ async fn start(fleet: &Fleet, name: &str, seed: u64) -> Node {
         if random.random_bool(0.1) {
             run.decline();
         }
-        if random.random() {
-            Ok(())
-        } else {
-            Err("injected failure".into())
-        }
+        if random.random() { Ok(()) } else { Err("injected failure".into()) }
     };
     let node = fleet.start_with(name, schedule, work).await;
     fleet.store.link(name).delay(Duration::from_millis(50));
@@ -113,10 +103,7 @@ async fn disturb(fleet: &Fleet, nodes: &mut Vec<Node>, random: &mut StdRng) {
 async fn check(fleet: &Fleet, seed: u64) {
     let (runs, mut seen) = (fleet.report().await.runs, BTreeSet::new());
     for start in fleet.starts(|it| it) {
-        assert!(
-            seen.insert((start.due, start.attempt)),
-            "seed {seed}: {start:?} started twice"
-        );
+        assert!(seen.insert((start.due, start.attempt)), "seed {seed}: {start:?} started twice");
         // A rollback can erase a manual run together with its request.
         let is_manual = start.due.subsec_nanosecond() != 0;
         let is_recorded = runs.iter().any(|run| match run.outcome {
@@ -125,20 +112,14 @@ async fn check(fleet: &Fleet, seed: u64) {
             }
             _ => (run.due, run.attempt) == (start.due, start.attempt),
         });
-        assert!(
-            is_manual || is_recorded,
-            "seed {seed}: {start:?} is not in {runs:#?}"
-        );
+        assert!(is_manual || is_recorded, "seed {seed}: {start:?} is not in {runs:#?}");
     }
     let covered: Vec<_> = (runs.iter())
         .filter(|run| !run.manual && run.attempt <= 1)
         .flat_map(|run| fleet.minute(run.due)..=fleet.minute(run.through.unwrap_or(run.due)))
         .collect();
     let last = *fleet.minutes().last().unwrap();
-    assert!(
-        covered.starts_with(&(1..=last).collect::<Vec<_>>()),
-        "seed {seed}: {runs:#?}"
-    );
+    assert!(covered.starts_with(&(1..=last).collect::<Vec<_>>()), "seed {seed}: {runs:#?}");
     assert!(
         fleet.store.elapsed() < secs(last.cast_unsigned() * 60 + 90),
         "seed {seed}: the schedule stalled"

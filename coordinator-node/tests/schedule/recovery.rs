@@ -6,16 +6,8 @@ use super::fleet::{BOTH_MODES, Fleet, MIDNIGHT, secs, spread, succeed};
 use crate::support::faulty::FaultyStore;
 use crate::support::logs::Logs;
 
-const EVERYTHING: &[&str] = &[
-    "acquire",
-    "renew",
-    "release",
-    "load",
-    "save",
-    "list",
-    "replace",
-    "store_time",
-];
+const EVERYTHING: &[&str] =
+    &["acquire", "renew", "release", "load", "save", "list", "replace", "store_time"];
 
 fn reports(node: &Node, text: &str) -> bool {
     let failures = node.health().failures;
@@ -25,14 +17,8 @@ fn reports(node: &Node, text: &str) -> bool {
 /// T9
 #[tokio::test(start_paused = true)]
 async fn a_run_starts_soon_after_a_rejection_is_repaired() {
-    let sets: [&[&str]; 6] = [
-        EVERYTHING,
-        &["acquire", "renew"],
-        &["load"],
-        &["save"],
-        &["list"],
-        &["store_time"],
-    ];
+    let sets: [&[&str]; 6] =
+        [EVERYTHING, &["acquire", "renew"], &["load"], &["save"], &["list"], &["store_time"]];
     for operations in sets {
         for (is_spread, mode) in [false, true].into_iter().zip(BOTH_MODES) {
             let case = format!("{operations:?}, spread: {is_spread}");
@@ -131,9 +117,7 @@ async fn an_unreadable_record_is_only_fatal_at_startup() {
         let error = mode(&fleet.node("b").await).run(succeed).await.unwrap_err();
         assert!(error.to_string().contains("does not contain"), "{error}");
         fleet.until(80.0).await;
-        fleet
-            .edit_record(|it| it["after"] = "2025-01-01T00:00:00Z".into())
-            .await;
+        fleet.edit_record(|it| it["after"] = "2025-01-01T00:00:00Z".into()).await;
         fleet.until(84.0).await;
         assert_eq!(fleet.minutes(), [1]);
         assert_eq!(node.health().failures, []);

@@ -14,12 +14,7 @@ use crate::support::{node, pass};
 /// Starts a node when both its clock and the store's show `time`.
 async fn node_at(time: &str) -> (MemoryStore, Node) {
     let store = MemoryStore::new();
-    let now = store
-        .connect("clock")
-        .clock
-        .unwrap()
-        .wall_millis()
-        .cast_signed();
+    let now = store.connect("clock").clock.unwrap().wall_millis().cast_signed();
     let step = time.parse::<Timestamp>().unwrap().as_millisecond() - now;
     store.step_forward(Duration::from_millis(step.cast_unsigned()));
     let node = node(&store, "a").await;
@@ -36,10 +31,7 @@ async fn state(store: &MemoryStore) -> ScheduleState {
 #[tokio::test(start_paused = true)]
 async fn a_schedule_continues_after_a_panic() {
     let (store, node) = node_at("2027-01-01T00:00Z").await;
-    tokio::spawn(
-        node.schedule("job", "* * * * *")
-            .run(async |_| panic!("out of bounds")),
-    );
+    tokio::spawn(node.schedule("job", "* * * * *").run(async |_| panic!("out of bounds")));
     pass(130.0).await;
     let last = state(&store).await.last.unwrap();
     assert_eq!(last.due.to_string(), "2027-01-01T00:02:00Z");
@@ -71,9 +63,7 @@ async fn an_edited_schedule_does_not_fire_for_the_old_expression() {
     let (store, node) = node_at("2027-01-01T00:00Z").await;
     for cron in ["* * * * *", "@daily"] {
         let runs = node.schedule("job", cron).run(async |_| Ok(()));
-        timeout(Duration::from_secs(10), Box::pin(runs))
-            .await
-            .unwrap_err();
+        timeout(Duration::from_secs(10), Box::pin(runs)).await.unwrap_err();
         pass(60.0).await;
     }
     let state = state(&store).await;
@@ -84,18 +74,14 @@ async fn an_edited_schedule_does_not_fire_for_the_old_expression() {
 async fn a_step_beyond_the_fields_range_is_rejected() {
     let (_store, node) = node_at("2027-01-01T00:00Z").await;
     let runs = node.schedule("job", "*/90 * * * *").run(async |_| Ok(()));
-    let result = timeout(Duration::from_secs(10), Box::pin(runs))
-        .await
-        .unwrap();
+    let result = timeout(Duration::from_secs(10), Box::pin(runs)).await.unwrap();
     assert!(result.unwrap_err().to_string().contains("@every"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dst_gap_that_ends_at_midnight_does_not_lose_a_run() {
     let (store, node) = node_at("2027-03-28T00:59Z").await;
-    let schedule = node
-        .schedule("job", "30 23 * * 6")
-        .time_zone("America/Nuuk");
+    let schedule = node.schedule("job", "30 23 * * 6").time_zone("America/Nuuk");
     tokio::spawn(schedule.run(async |_| Ok(())));
     pass(70.0).await;
     let last = state(&store).await.last.unwrap();

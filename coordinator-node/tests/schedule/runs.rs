@@ -18,21 +18,16 @@ async fn cooperate(run: ScheduledRun) -> WorkResult {
 
 #[tokio::test(start_paused = true)]
 async fn a_run_that_stops_early_is_interrupted() {
-    for (finish_timeout, expected, took) in [
-        (0, "1 interrupted", 2),
-        (5, "1 interrupted", 7),
-        (30, "1 succeeded", 20),
-    ] {
+    for (finish_timeout, expected, took) in
+        [(0, "1 interrupted", 2), (5, "1 interrupted", 7), (30, "1 succeeded", 20)]
+    {
         let fleet = Fleet::at(MIDNIGHT);
         let schedule = |node: &Node| minutely(node).finish_timeout(secs(finish_timeout));
         let node = fleet.start_with("a", schedule, cooperate).await;
         fleet.until(62.5).await;
         node.shutdown().await.unwrap();
         assert_eq!(fleet.history().await, [expected]);
-        assert_eq!(
-            fleet.report().await.runs[0].duration().unwrap().as_secs(),
-            took
-        );
+        assert_eq!(fleet.report().await.runs[0].duration().unwrap().as_secs(), took);
     }
 }
 
@@ -83,10 +78,7 @@ async fn a_timeout_cancels_the_run_and_invalidates_its_lease() {
             .await;
         fleet.until(121.0).await;
         assert_eq!(fleet.history().await, ["1 timed_out", "2 running"]);
-        assert_eq!(
-            fleet.report().await.runs[0].duration().unwrap().as_secs(),
-            7 + grace
-        );
+        assert_eq!(fleet.report().await.runs[0].duration().unwrap().as_secs(), 7 + grace);
         let valid: Vec<_> = leases.try_iter().map(|it| it.token().is_ok()).collect();
         assert_eq!(valid, [false, true]);
     }
@@ -94,21 +86,16 @@ async fn a_timeout_cancels_the_run_and_invalidates_its_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn retries_back_off_across_a_failover_until_the_next_run() {
-    for (retries, expected) in [
-        (1, &[(60, 1), (70, 2), (120, 1)][..]),
-        (9, &[(60, 1), (70, 2), (90, 3), (120, 1)]),
-    ] {
+    for (retries, expected) in
+        [(1, &[(60, 1), (70, 2), (120, 1)][..]), (9, &[(60, 1), (70, 2), (90, 3), (120, 1)])]
+    {
         for mode in BOTH_MODES {
             let fleet = Fleet::at(MIDNIGHT);
             let schedule = |node: &Node| mode(node).retries(retries);
-            let first = fleet
-                .start_with("a", schedule, async |_| Err("no".into()))
-                .await;
+            let first = fleet.start_with("a", schedule, async |_| Err("no".into())).await;
             fleet.until(65.0).await;
             first.shutdown().await.unwrap();
-            fleet
-                .start_with("b", schedule, async |_| Err("no".into()))
-                .await;
+            fleet.start_with("b", schedule, async |_| Err("no".into())).await;
             fleet.until(125.0).await;
             assert_eq!(fleet.starts(|it| (it.second, it.attempt)), expected);
         }
@@ -117,18 +104,13 @@ async fn retries_back_off_across_a_failover_until_the_next_run() {
 
 #[tokio::test(start_paused = true)]
 async fn an_interrupted_run_is_only_retried_on_request() {
-    for (idempotent, expected) in [
-        (false, &["1 interrupted"][..]),
-        (true, &["1 interrupted", "1 succeeded"]),
-    ] {
+    for (idempotent, expected) in
+        [(false, &["1 interrupted"][..]), (true, &["1 interrupted", "1 succeeded"])]
+    {
         for mode in BOTH_MODES {
             let fleet = Fleet::at(MIDNIGHT);
             let schedule = |node: &Node| {
-                if idempotent {
-                    mode(node).retry_interrupted()
-                } else {
-                    mode(node).retries(3)
-                }
+                if idempotent { mode(node).retry_interrupted() } else { mode(node).retries(3) }
             };
             fleet.start("a", schedule).await;
             fleet.until(62.0).await;
@@ -154,16 +136,11 @@ async fn a_healthy_member_takes_over_a_declined_run() {
         fleet.start_with("b", mode, decline).await;
         fleet.start_with("c", mode, succeed).await;
         fleet.until(1230.0).await;
-        let (failed, succeeded): (Vec<_>, Vec<_>) = fleet
-            .history()
-            .await
-            .into_iter()
-            .partition(|run| run.ends_with("failed"));
+        let (failed, succeeded): (Vec<_>, Vec<_>) =
+            fleet.history().await.into_iter().partition(|run| run.ends_with("failed"));
         assert_eq!(
             succeeded,
-            (1..=20)
-                .map(|minute| format!("{minute} succeeded"))
-                .collect::<Vec<_>>()
+            (1..=20).map(|minute| format!("{minute} succeeded")).collect::<Vec<_>>()
         );
         assert!((1..=2).contains(&failed.len()), "{failed:?}");
     }
@@ -199,19 +176,12 @@ async fn jitter_delays_runs_without_skipping_any() {
     for (jitter, limit) in [(secs(10), 10), (Duration::MAX, 54)] {
         let fleet = Fleet::at(MIDNIGHT);
         fleet
-            .start_with(
-                "a",
-                |node| minutely(node).jitter(jitter).skip_after(secs(1)),
-                succeed,
-            )
+            .start_with("a", |node| minutely(node).jitter(jitter).skip_after(secs(1)), succeed)
             .await;
         fleet.until(1259.0).await;
         assert_eq!(fleet.minutes(), (1..=20).collect::<Vec<_>>());
         let delays = BTreeSet::from_iter(fleet.starts(|it| it.second % 60));
-        assert!(
-            delays.len() > 5 && delays.last() < Some(&limit),
-            "{delays:?}"
-        );
+        assert!(delays.len() > 5 && delays.last() < Some(&limit), "{delays:?}");
     }
 }
 
@@ -220,11 +190,7 @@ async fn stopping_a_schedule_lets_its_run_finish() {
     for mode in BOTH_MODES {
         let fleet = Fleet::at(MIDNIGHT);
         let node = fleet.node("a").await;
-        mode(&node)
-            .stop_when(sleep(secs(62)))
-            .run(cooperate)
-            .await
-            .unwrap();
+        mode(&node).stop_when(sleep(secs(62))).run(cooperate).await.unwrap();
         assert_eq!(fleet.history().await, ["1 succeeded"]);
         assert_eq!(fleet.report().await.leader, None);
     }

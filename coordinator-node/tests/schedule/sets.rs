@@ -133,14 +133,10 @@ async fn rows_are_added_changed_and_removed_without_repeating_a_run() {
 
 #[tokio::test(start_paused = true)]
 async fn a_row_overrides_the_time_zone_of_its_set() {
-    let rows = [
-        ("own", "1 9 * * *", Some("Asia/Tokyo".to_owned())),
-        ("default", "1 1 * * *", None),
-    ];
+    let rows =
+        [("own", "1 9 * * *", Some("Asia/Tokyo".to_owned())), ("default", "1 1 * * *", None)];
     let tenants = Tenants::new(rows);
-    tenants
-        .start("a", |set| set.time_zone("Europe/Berlin"))
-        .await;
+    tenants.start("a", |set| set.time_zone("Europe/Berlin")).await;
     tenants.fleet.until(90.0).await;
     assert_eq!(tenants.minutes("own"), [1]);
     assert_eq!(tenants.minutes("default"), [1]);
@@ -148,10 +144,7 @@ async fn a_row_overrides_the_time_zone_of_its_set() {
 
 #[tokio::test(start_paused = true)]
 async fn stopping_finishes_the_run_and_dropping_cancels_it() {
-    for (is_dropped, outcome) in [
-        (false, RunOutcome::Succeeded),
-        (true, RunOutcome::Interrupted),
-    ] {
+    for (is_dropped, outcome) in [(false, RunOutcome::Succeeded), (true, RunOutcome::Interrupted)] {
         let tenants = Tenants::new([("acme", MINUTELY)]);
         let node = tenants.fleet.node("a").await;
         let set = tenants.set(&node, "reports").stop_when(sleep(secs(62)));
@@ -259,10 +252,7 @@ async fn deleting_a_paused_schedule_is_logged_once() {
     tenants.list(&[]);
     tenants.fleet.until(60.0).await;
     assert_eq!(tenants.statuses().await, []);
-    let warning = [
-        "deleted 2 schedules, of which 1 had been paused",
-        "reports/acme",
-    ];
+    let warning = ["deleted 2 schedules, of which 1 had been paused", "reports/acme"];
     assert_eq!(logs.count(&warning), 1);
 }
 
@@ -319,18 +309,11 @@ async fn a_restart_neither_shortens_nor_extends_the_time_that_a_row_is_kept() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_rows_are_published_until_they_are_repaired_or_removed() {
-    let tenants = Tenants::new([
-        ("acme", "61 * * * *"),
-        ("nul\0", MINUTELY),
-        ("ok", MINUTELY),
-    ]);
+    let tenants = Tenants::new([("acme", "61 * * * *"), ("nul\0", MINUTELY), ("ok", MINUTELY)]);
     let node = tenants.start("a", |set| set).await;
     // Reports of failed work expire after ten minutes.
     tenants.fleet.until(700.0).await;
-    assert_eq!(
-        Vec::from_iter(tenants.invalid().await),
-        ["a: acme", "a: nul "]
-    );
+    assert_eq!(Vec::from_iter(tenants.invalid().await), ["a: acme", "a: nul "]);
     assert!(node.health().failures[0].error.contains("`acme` won't run"));
     tenants.list(&[("acme", MINUTELY), ("nul\0", MINUTELY)]);
     tenants.fleet.until(710.0).await;

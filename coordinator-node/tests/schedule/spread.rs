@@ -36,25 +36,13 @@ async fn idle_writes(schedules: usize) -> usize {
             counters[usize::from(is_lease)].fetch_add(1, Ordering::Relaxed);
         })
         .build();
-    let node = Node::builder("g")
-        .backend(store.connect("a"))
-        .start()
-        .await
-        .unwrap();
+    let node = Node::builder("g").backend(store.connect("a")).start().await.unwrap();
     for name in 0..schedules {
-        tokio::spawn(
-            node.schedule(name.to_string(), "@daily")
-                .spread()
-                .run(succeed),
-        );
+        tokio::spawn(node.schedule(name.to_string(), "@daily").spread().run(succeed));
     }
     // Let the store delete the leases that were taken to create the records.
     sleep(secs(200)).await;
-    let operator = Node::builder("g")
-        .backend(store.connect("operator"))
-        .operator()
-        .await
-        .unwrap();
+    let operator = Node::builder("g").backend(store.connect("operator")).operator().await.unwrap();
     assert_eq!(operator.schedules().await.unwrap().len(), schedules);
     writes.store(0, Ordering::Relaxed);
     leases.store(0, Ordering::Relaxed);
@@ -75,10 +63,7 @@ async fn a_burst_of_due_runs_starts_in_batches() {
     let fleet = Fleet::at(MIDNIGHT);
     let (node, started) = (fleet.node("a").await, Arc::new(AtomicUsize::new(0)));
     for name in 0..40 {
-        let (schedule, started) = (
-            node.schedule(name.to_string(), "* * * * *"),
-            started.clone(),
-        );
+        let (schedule, started) = (node.schedule(name.to_string(), "* * * * *"), started.clone());
         tokio::spawn(schedule.spread().run(move |run| {
             started.fetch_add(1, Ordering::Relaxed);
             succeed(run)
@@ -109,25 +94,16 @@ async fn a_burst_does_not_starve_a_more_frequent_schedule() {
     let fleet = behind_a_burst("1 0 * * *", "@every 5s").await;
     let history = fleet.history().await;
     assert!(history.len() >= 19, "{history:?}");
-    assert!(
-        history.iter().all(|it| !it.contains("skipped")),
-        "{history:?}"
-    );
+    assert!(history.iter().all(|it| !it.contains("skipped")), "{history:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn runs_that_are_skipped_in_a_burst_blame_the_load() {
     let fleet = behind_a_burst("@every 6s", "@every 5s").await;
-    let reasons: Vec<_> = (fleet.report().await.runs.into_iter())
-        .filter_map(|run| run.detail)
-        .collect();
+    let reasons: Vec<_> =
+        (fleet.report().await.runs.into_iter()).filter_map(|run| run.detail).collect();
     assert!(!reasons.is_empty());
-    assert!(
-        reasons
-            .iter()
-            .all(|it| it.contains("busy starting other runs")),
-        "{reasons:?}"
-    );
+    assert!(reasons.iter().all(|it| it.contains("busy starting other runs")), "{reasons:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -136,14 +112,10 @@ async fn the_last_failure_outlives_the_history_and_a_new_description_shows_befor
     let mut results =
         std::iter::once(Err("disk full".into())).chain(std::iter::repeat_with(|| Ok(())));
     let work = move |_| std::future::ready(results.next().unwrap());
-    let old = fleet
-        .start_with("a", |it| spread(it).keep_runs(2), work)
-        .await;
+    let old = fleet.start_with("a", |it| spread(it).keep_runs(2), work).await;
     fleet.until(305.0).await;
     old.shutdown().await.unwrap();
-    fleet
-        .start("b", |it| spread(it).keep_runs(2).description("Backs up"))
-        .await;
+    fleet.start("b", |it| spread(it).keep_runs(2).description("Backs up")).await;
     fleet.until(310.0).await;
     assert_eq!(fleet.history().await, ["4 succeeded", "5 succeeded"]);
     let report = fleet.report().await;

@@ -28,20 +28,11 @@ impl Executor for Counting {
 #[tokio::test(start_paused = true)]
 async fn an_idle_schedule_only_wakes_to_renew_and_still_notices_requests() {
     let (store, polls) = (MemoryStore::new(), Arc::new(AtomicU32::new(0)));
-    let backend = Backend {
-        executor: Some(Arc::new(Counting(polls.clone()))),
-        ..store.connect("a")
-    };
-    let a = Node::builder("test")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
+    let backend =
+        Backend { executor: Some(Arc::new(Counting(polls.clone()))), ..store.connect("a") };
+    let a = Node::builder("test").backend(backend).start().await.unwrap();
     let (send, mut runs) = mpsc::unbounded_channel();
-    tokio::spawn(
-        a.schedule("s", "@daily")
-            .run_cloned(async move |run| Ok(send.send(run.manual)?)),
-    );
+    tokio::spawn(a.schedule("s", "@daily").run_cloned(async move |run| Ok(send.send(run.manual)?)));
     pass(70.0).await;
     polls.store(0, Ordering::Relaxed);
     pass(100.0).await;

@@ -87,10 +87,7 @@ async fn a_burst_of_single_attempts_shares_its_reads_and_fills_every_slot() {
         let permits = try_join_all(attempts).await.unwrap();
         assert_eq!(permits.iter().flatten().count(), 100);
         let (acquires, reads) = counts.take();
-        assert!(
-            acquires <= max_acquires,
-            "{acquires} acquires on {nodes} nodes"
-        );
+        assert!(acquires <= max_acquires, "{acquires} acquires on {nodes} nodes");
         assert!(reads <= 5 * nodes, "{reads} reads on {nodes} nodes");
     }
 }

@@ -40,10 +40,7 @@ impl LockBackend for Minimal {
         if self.1.fails_first_slot.load(Relaxed) && slot == Some(0) {
             return Err(LockError::unavailable("acquire", &claim.key, "timed out"));
         }
-        if slot
-            .zip(self.1.only_unblocked_slot)
-            .is_some_and(|(slot, free)| slot != free)
-        {
+        if slot.zip(self.1.only_unblocked_slot).is_some_and(|(slot, free)| slot != free) {
             let sessions = async { Vec::new() };
             let (blocked, _) = BlockedRows::new("").wait((), Duration::from_secs(60), sessions);
             return Err(LockError::unavailable("acquire", &claim.key, blocked));
@@ -84,12 +81,7 @@ async fn node(store: &MemoryStore, name: &str) -> Node {
 async fn probed(store: &MemoryStore, name: &str, probe: &Arc<Probe>) -> Node {
     let mut backend = store.connect(name);
     backend.locks = Some(Arc::new(Minimal(backend.locks.unwrap(), probe.clone())));
-    Node::builder("test")
-        .member(name)
-        .backend(backend)
-        .start()
-        .await
-        .unwrap()
+    Node::builder("test").member(name).backend(backend).start().await.unwrap()
 }
 
 async fn job() -> WorkResult {
@@ -108,15 +100,9 @@ async fn looping_holders_do_not_starve_a_slower_process() {
         waiting(async move { while semaphore.run(|_| job()).await.is_ok() {} }).await;
         waiting(async move { while write.run(|_| job()).await.is_ok() {} }).await;
     }
-    within(4.0, b.semaphore("s", 1).run(|_| job()))
-        .await
-        .unwrap();
-    within(4.0, b.rw_lock("rw").write().run(|_| job()))
-        .await
-        .unwrap();
-    within(4.0, b.rw_lock("rw").read().run(|_| job()))
-        .await
-        .unwrap();
+    within(4.0, b.semaphore("s", 1).run(|_| job())).await.unwrap();
+    within(4.0, b.rw_lock("rw").write().run(|_| job())).await.unwrap();
+    within(4.0, b.rw_lock("rw").read().run(|_| job())).await.unwrap();
 }
 
 /// Q4.
@@ -171,9 +157,7 @@ async fn a_burst_of_local_waiters_does_not_race_for_every_slot() {
     let (store, probe) = (MemoryStore::new(), Arc::default());
     let semaphore = probed(&store, "a", &probe).await.semaphore("s", 50);
     store.link("a").delay(Duration::from_millis(1));
-    let _permits = try_join_all((0..50).map(|_| semaphore.acquire()))
-        .await
-        .unwrap();
+    let _permits = try_join_all((0..50).map(|_| semaphore.acquire())).await.unwrap();
     assert_eq!(probe.acquires.load(Relaxed), 50);
 }
 
@@ -199,10 +183,7 @@ async fn a_failing_slot_does_not_hide_the_free_ones() {
 /// F3.
 #[tokio::test(start_paused = true)]
 async fn blocked_slots_do_not_hide_the_last_free_one() {
-    let probe = Arc::new(Probe {
-        only_unblocked_slot: Some(4),
-        ..Probe::default()
-    });
+    let probe = Arc::new(Probe { only_unblocked_slot: Some(4), ..Probe::default() });
     let node = probed(&MemoryStore::new(), "a", &probe).await;
     let permit = node.semaphore("s", 5).try_acquire().await.unwrap();
     assert_eq!(permit.unwrap().slot(), 4);
@@ -240,12 +221,7 @@ async fn a_waiter_that_loses_its_ticket_takes_another() {
     let _held = a.semaphore("s", 1).acquire().await.unwrap();
     waiting(a.semaphore("s", 1).acquire()).await;
     waiting(b.semaphore("s", 1).acquire()).await;
-    let ticket = async || {
-        leases(&store)
-            .await
-            .into_iter()
-            .find(|(_, it)| it.member == *b.id())
-    };
+    let ticket = async || leases(&store).await.into_iter().find(|(_, it)| it.member == *b.id());
     assert!(store.expire_lease(ticket().await.unwrap().0));
     pass(10.0).await;
     assert!(ticket().await.is_some());

@@ -14,11 +14,7 @@ use crate::support::{pass, within};
 async fn opposite_orders_and_repeated_names_do_not_deadlock() {
     let (store, a, b) = two_nodes().await;
     let both = [a.locks(["x", "y", "x"]), b.locks(["y", "x"])];
-    let runs = both
-        .iter()
-        .cycle()
-        .take(10)
-        .map(|it| it.run(async |_| Ok(())));
+    let runs = both.iter().cycle().take(10).map(|it| it.run(async |_| Ok(())));
     within(1.0, try_join_all(runs)).await.unwrap();
     assert_eq!(leases(&store).await, []);
 }
@@ -34,14 +30,8 @@ async fn try_acquire_takes_all_the_plain_locks_or_none() {
     let held = a.locks(["y", "x"]).try_acquire().await.unwrap().unwrap();
     assert!(held.token_of("y").unwrap() > token);
     assert_eq!(held.view().lease().unwrap().key.as_str(), "test/lock/x");
-    assert_eq!(
-        held.view_of("y").unwrap().lease().unwrap().key.as_str(),
-        "test/lock/y"
-    );
-    assert!(matches!(
-        held.token_of("z"),
-        Err(NotHeldError::UnknownName { .. })
-    ));
+    assert_eq!(held.view_of("y").unwrap().lease().unwrap().key.as_str(), "test/lock/y");
+    assert!(matches!(held.token_of("z"), Err(NotHeldError::UnknownName { .. })));
     held.release().await.unwrap();
     assert_eq!(leases(&store).await, []);
 }
@@ -54,10 +44,7 @@ async fn losing_any_lock_cancels_the_work_and_frees_the_rest() {
         let run = waiting(a.locks(["x", "y", "z"]).run(|_| pending::<WorkResult>())).await;
         assert!(store.expire_lease(key));
         let error = within(4.0, run).await.unwrap().unwrap_err();
-        assert!(
-            matches!(&error, RunError::Lost(lost) if lost.key.as_str() == key),
-            "{error}"
-        );
+        assert!(matches!(&error, RunError::Lost(lost) if lost.key.as_str() == key), "{error}");
         pass(0.1).await;
         assert_eq!(leases(&store).await, []);
     }

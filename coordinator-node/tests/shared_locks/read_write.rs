@@ -82,9 +82,7 @@ async fn a_writer_that_lost_the_gate_checks_for_readers_again() {
     let first = a.rw_lock("index").read().acquire().await.unwrap();
     let writer = waiting(b.rw_lock("index").write().acquire()).await;
     store.link("b").cut();
-    let second = within(15.0, a.rw_lock("index").read().acquire())
-        .await
-        .unwrap();
+    let second = within(15.0, a.rw_lock("index").read().acquire()).await.unwrap();
     drop(first);
     store.link("b").heal();
     pass(30.0).await;

@@ -59,10 +59,7 @@ async fn a_different_limit_is_rejected_until_the_permits_are_released() {
 #[tokio::test(start_paused = true)]
 async fn a_limit_can_change_while_permits_are_held() {
     let (_store, a, b) = two_nodes().await;
-    let (old, higher) = (
-        a.semaphore("gpu", 2),
-        b.semaphore("gpu", 3).allow_other_limits(),
-    );
+    let (old, higher) = (a.semaphore("gpu", 2), b.semaphore("gpu", 3).allow_other_limits());
     let first = old.acquire().await.unwrap();
     let second = higher.acquire().await.unwrap();
     let _third = higher.acquire().await.unwrap();
@@ -80,10 +77,7 @@ async fn a_limit_can_change_while_permits_are_held() {
 #[tokio::test(start_paused = true)]
 async fn a_waiter_with_a_lower_limit_does_not_hold_up_a_higher_one() {
     let (_store, a, b) = two_nodes().await;
-    let (old, higher) = (
-        a.semaphore("gpu", 1),
-        b.semaphore("gpu", 2).allow_other_limits(),
-    );
+    let (old, higher) = (a.semaphore("gpu", 1), b.semaphore("gpu", 2).allow_other_limits());
     let _held = old.acquire().await.unwrap();
     let _standby = waiting(old.acquire()).await;
     let first = within(0.1, higher.try_acquire()).await.unwrap().unwrap();

@@ -64,11 +64,7 @@ impl FaultyStore {
     pub(crate) fn connect_for_schedules(&self, name: &str) -> Backend {
         let inner = self.store.connect(name);
         let faulty = intercept_with(inner.clone(), Arc::new(self.clone()));
-        Backend {
-            locks: faulty.locks,
-            checkpoints: faulty.checkpoints,
-            ..inner
-        }
+        Backend { locks: faulty.locks, checkpoints: faulty.checkpoints, ..inner }
     }
 
     pub(crate) fn repair(&self) {

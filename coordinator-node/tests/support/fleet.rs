@@ -59,10 +59,7 @@ impl LockBackend for NeverGrants {
 
 /// Returns a backend on which the node never becomes the planner.
 pub(crate) fn unplanned(store: &MemoryStore, name: &str) -> Backend {
-    Backend {
-        locks: Some(Arc::new(NeverGrants)),
-        ..store.connect(name)
-    }
+    Backend { locks: Some(Arc::new(NeverGrants)), ..store.connect(name) }
 }
 
 /// Starts a node in group `test` that never becomes the planner.
@@ -84,39 +81,22 @@ pub(crate) enum Planned {
 
 impl Plan {
     pub(crate) fn new(store: &MemoryStore, keyspace: &str, layout: Layout) -> Self {
-        Self {
-            backend: store.connect("planner"),
-            keyspace: keyspace.into(),
-            layout,
-            epoch: None,
-        }
+        Self { backend: store.connect("planner"), keyspace: keyspace.into(), layout, epoch: None }
     }
 
     fn members(&self) -> &Arc<dyn MembershipStore> {
-        self.backend
-            .members
-            .as_ref()
-            .expect("the memory store has members")
+        self.backend.members.as_ref().expect("the memory store has members")
     }
 
     fn assignments(&self) -> &Arc<dyn AssignmentStore> {
-        self.backend
-            .assignments
-            .as_ref()
-            .expect("the memory store has assignments")
+        self.backend.assignments.as_ref().expect("the memory store has assignments")
     }
 
     /// Returns the current incarnation of each live member.
     async fn incarnations(&self) -> Vec<MemberLife> {
-        let snapshot = self
-            .members()
-            .snapshot(&Group::from("test"))
-            .await
-            .expect("store should respond");
-        snapshot
-            .live()
-            .map(|member| (member.id.clone(), member.incarnation))
-            .collect()
+        let snapshot =
+            self.members().snapshot(&Group::from("test")).await.expect("store should respond");
+        snapshot.live().map(|member| (member.id.clone(), member.incarnation)).collect()
     }
 
     /// Returns a member's current incarnation.
@@ -130,23 +110,13 @@ impl Plan {
     pub(crate) async fn swap(&mut self, slots: &[Planned], ended: Vec<MemberLife>) -> Swapped {
         let mut document = Document::new(FencingToken::new(1), self.layout, Routing::Fnv1a64);
         document.members = self.incarnations().await;
-        document.slots = slots
-            .iter()
-            .map(|store_plan| slot(&document.members, *store_plan))
-            .collect();
+        document.slots =
+            slots.iter().map(|store_plan| slot(&document.members, *store_plan)).collect();
         let bytes = document.encode().expect("document should encode");
-        let mut swap = Swap::new(
-            "test".into(),
-            self.keyspace.clone(),
-            document.planner,
-            bytes,
-        );
+        let mut swap = Swap::new("test".into(), self.keyspace.clone(), document.planner, bytes);
         swap.expected = self.epoch;
         swap.ended = ended;
-        self.assignments()
-            .swap(&swap)
-            .await
-            .expect("store should respond")
+        self.assignments().swap(&swap).await.expect("store should respond")
     }
 
     /// Stores a document, panicking on failure.
@@ -162,11 +132,8 @@ impl Plan {
 
     /// Returns a member's report for the keyspace.
     pub(crate) async fn report(&self, name: &str) -> KeyspaceReport {
-        let snapshot = self
-            .members()
-            .snapshot(&Group::from("test"))
-            .await
-            .expect("store should respond");
+        let snapshot =
+            self.members().snapshot(&Group::from("test")).await.expect("store should respond");
         let member = snapshot.live().find(|member| member.id.as_str() == name);
         let report = member.and_then(|member| member.report.get(&self.keyspace).cloned());
         report.unwrap_or_default()
@@ -192,20 +159,11 @@ fn slot(members: &[MemberLife], store_plan: Planned) -> Slot {
     };
     match store_plan {
         Planned::Free => Slot::Free { reserved: None },
-        Planned::Owned(name) => Slot::Owned {
-            member: index(name),
-            token: Epoch::new(0),
-        },
-        Planned::Still(name, token) => Slot::Owned {
-            member: index(name),
-            token,
-        },
-        Planned::Revoking(name, token) => Slot::Revoking {
-            member: index(name),
-            token,
-            since: Epoch::new(0),
-            next: None,
-        },
+        Planned::Owned(name) => Slot::Owned { member: index(name), token: Epoch::new(0) },
+        Planned::Still(name, token) => Slot::Owned { member: index(name), token },
+        Planned::Revoking(name, token) => {
+            Slot::Revoking { member: index(name), token, since: Epoch::new(0), next: None }
+        }
     }
 }
 
@@ -251,10 +209,7 @@ impl Log {
             to: None,
             trusted: Instant::now(),
         });
-        Working {
-            log: self.clone(),
-            at: ownerships.len() - 1,
-        }
+        Working { log: self.clone(), at: ownerships.len() - 1 }
     }
 
     pub(crate) fn ownerships(&self) -> Vec<Ownership> {
@@ -357,7 +312,5 @@ pub(crate) async fn until(what: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_mins(5), waited)
-        .await
-        .expect("timed out");
+    tokio::time::timeout(Duration::from_mins(5), waited).await.expect("timed out");
 }

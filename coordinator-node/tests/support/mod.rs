@@ -11,17 +11,12 @@ use coordinator_node::{Election, Leadership, Node, NodeBuilder, Term};
 
 /// Returns a builder for a node in group `test`.
 pub(crate) fn builder(store: &MemoryStore, name: &str) -> NodeBuilder {
-    Node::builder("test")
-        .member(name)
-        .backend(store.connect(name))
+    Node::builder("test").member(name).backend(store.connect(name))
 }
 
 /// Starts a node in group `test`.
 pub(crate) async fn node(store: &MemoryStore, name: &str) -> Node {
-    builder(store, name)
-        .start()
-        .await
-        .expect("node should start")
+    builder(store, name).start().await.expect("node should start")
 }
 
 /// Advances virtual time.
@@ -44,9 +39,7 @@ impl Stopwatch {
 
 /// Campaigns until elected. Panics after a timeout, so that the test fails instead of hanging.
 pub(crate) async fn lead(election: &Election) -> Leadership {
-    within(120.0, election.campaign())
-        .await
-        .expect("campaign should succeed")
+    within(120.0, election.campaign()).await.expect("campaign should succeed")
 }
 
 /// Awaits `f`, panicking if it takes longer than `seconds`.

@@ -81,9 +81,7 @@ async fn execute_on_listener(
 ) -> Result<(), StoreError> {
     let statement = format!("{command} {}", quote_identifier(channel));
     let session = connections.listening_session().await?;
-    session
-        .confirm(session.client().batch_execute(&statement))
-        .await
+    session.confirm(session.client().batch_execute(&statement)).await
 }
 
 impl PostgresBus {
@@ -101,10 +99,7 @@ impl PostgresBus {
             subscriptions.push(opened.map_err(failed)?);
         }
         let (live, ..) = self.open_live_feed(topics).await.map_err(failed)?;
-        Ok(Box::new(ChannelFeed {
-            live,
-            _subscriptions: subscriptions,
-        }))
+        Ok(Box::new(ChannelFeed { live, _subscriptions: subscriptions }))
     }
 
     /// Validates the frames and returns only the messages. Beacons are dropped because raw channels

@@ -50,10 +50,7 @@ impl BusJanitor {
             pool: connections.pool.clone(),
             payload_stored: payload_stored.clone(),
         };
-        Self {
-            payload_stored,
-            _task: connections.spawn_while_open(move |_| cleaner.clone().run()),
-        }
+        Self { payload_stored, _task: connections.spawn_while_open(move |_| cleaner.clone().run()) }
     }
 
     /// Schedules a cleanup for a newly stored payload.
@@ -91,11 +88,8 @@ impl LogCleaner {
         let retention = milliseconds(self.config.retention);
         let uses_counter = self.config.cursors == Cursors::Counter;
         let params: [&dyn PortableParam; _] = [&self.lock_key, &retention, &uses_counter];
-        let statement = if self.config.has_explicit_retention() {
-            CLEAN_LOG
-        } else {
-            CLEAN_LOG_BY_DEFAULT
-        };
+        let statement =
+            if self.config.has_explicit_retention() { CLEAN_LOG } else { CLEAN_LOG_BY_DEFAULT };
         loop {
             self.clean(statement, &params).await;
             sleep_with_jitter(interval).await;

@@ -62,12 +62,7 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn new(pool: Arc<Pool>, cursors: Cursors, runtime: Handle) -> Self {
-        Self {
-            pool,
-            cursors,
-            reads: Mutex::default(),
-            runtime,
-        }
+        Self { pool, cursors, reads: Mutex::default(), runtime }
     }
 
     /// Returns a subscription's initial state.
@@ -86,13 +81,7 @@ impl Log {
                 (parsed.position, Some(parsed.identity), parsed.at)
             }
         };
-        Ok(ReadState {
-            log_topics,
-            position,
-            identity,
-            at,
-            already_committed: None,
-        })
+        Ok(ReadState { log_topics, position, identity, at, already_committed: None })
     }
 }
 
@@ -127,9 +116,7 @@ pub(super) async fn reject_restored(connections: &Connections) -> Result<(), Con
         source: error.into(),
     })?;
     if rows.first().is_some_and(|row| row.get(0)) {
-        return Err(ConnectError::RestoredLog {
-            schema: connections.schema.as_str().to_owned(),
-        });
+        return Err(ConnectError::RestoredLog { schema: connections.schema.as_str().to_owned() });
     }
     Ok(())
 }

@@ -148,15 +148,9 @@ impl Publisher {
     /// Stores a large payload, and returns its row ID (U7).
     pub(super) async fn store_payload(&self, payload: &[u8]) -> Result<i64, StoreError> {
         let connection = self.connection().await?;
-        let stored = async {
-            connection
-                .query(&connection.store_payload, &[&payload])
-                .await
-        };
+        let stored = async { connection.query(&connection.store_payload, &[&payload]).await };
         let rows = connection.unless_silent(stored).await?;
-        let row = rows
-            .first()
-            .ok_or_else(|| StoreError::unreadable("no rows"))?;
+        let row = rows.first().ok_or_else(|| StoreError::unreadable("no rows"))?;
         Ok(row.get(0))
     }
 
@@ -164,10 +158,7 @@ impl Publisher {
     /// which would be stale by the next flush (E16).
     pub(super) async fn submit(self: &Arc<Self>, content: JobContent) -> Result<(), StoreError> {
         let (sender, mut response) = oneshot::channel();
-        self.waiting.lock().push(Job {
-            content,
-            response: sender,
-        });
+        self.waiting.lock().push(Job { content, response: sender });
         let response = tokio::select! {
             biased;
             response = &mut response => response,
@@ -379,9 +370,7 @@ impl Connection {
         let prepared = timeout(limit, Self::prepare(session, connections, started)).await;
         let timed_out =
             |_| StoreError::unavailable(format!("connection setup timed out after {limit:?}"));
-        prepared
-            .map_err(timed_out)?
-            .map_err(StoreError::unavailable)
+        prepared.map_err(timed_out)?.map_err(StoreError::unavailable)
     }
 
     async fn prepare(
@@ -396,10 +385,7 @@ impl Connection {
         let (charset, insert) = if is_pooled {
             // The charset is irrelevant because no packets are sent through a pooler. Skip `SETUP`,
             // whose setting would leak to other clients.
-            (
-                Charset::Ascii,
-                format!("{} {}", rows::INSERT, rows::DURABLY),
-            )
+            (Charset::Ascii, format!("{} {}", rows::INSERT, rows::DURABLY))
         } else {
             let rows = client.query_typed(SETUP, &[]).await.map_err(failed)?;
             let encoding = rows.first().map_or("", |row| row.get(0));
@@ -457,9 +443,7 @@ impl Connection {
         };
         sent.await.unwrap_or_else(|_| {
             self.close();
-            Err(StoreError::indeterminate(format!(
-                "no response within {limit:?}"
-            )))
+            Err(StoreError::indeterminate(format!("no response within {limit:?}")))
         })
     }
 

@@ -19,11 +19,9 @@ impl PostgresConfig {
         };
         if let Err(error) = self.take_parameters(&mut query) {
             return Err(match unquotable_query(&url).map_or(error, UrlError::from) {
-                UrlError::Value(setting, given, wanted) => ConnectError::BadSetting {
-                    setting,
-                    given: format!("`{given}`"),
-                    wanted,
-                },
+                UrlError::Value(setting, given, wanted) => {
+                    ConnectError::BadSetting { setting, given: format!("`{given}`"), wanted }
+                }
                 UrlError::Other(reason) => ConnectError::BadUrl { reason },
             });
         }
@@ -67,10 +65,8 @@ impl PostgresConfig {
             ])?;
         }
         for it in query.take_all(&["cursors"])? {
-            self.cursors = it.one_of(&[
-                ("watermark", Cursors::Watermark),
-                ("counter", Cursors::Counter),
-            ])?;
+            self.cursors =
+                it.one_of(&[("watermark", Cursors::Watermark), ("counter", Cursors::Counter)])?;
         }
         if let Some(retention) = query.take_with(&["retention"], positive_duration)? {
             (self.retention, self.retention_is_set) = (retention, true);
@@ -121,10 +117,7 @@ mod tests {
         assert_eq!(config.url, r"host='h' password='a \'b'");
         assert_eq!(config.schema, "billing");
         assert_eq!(config.connect_timeout, Duration::from_secs(30));
-        assert_eq!(
-            PostgresConfig::from_url("schema=billing")?.url,
-            "postgres://"
-        );
+        assert_eq!(PostgresConfig::from_url("schema=billing")?.url, "postgres://");
         assert_eq!(PostgresConfig::from_url("nonsense")?.url, "nonsense");
         Ok(())
     }
@@ -147,9 +140,6 @@ mod tests {
     fn an_invalid_value_error_lists_the_valid_values() {
         let error = PostgresConfig::from_url("postgres://h/db?spill=maybe").map(drop);
         let text = error.expect_err("no such policy").to_string();
-        assert_eq!(
-            text,
-            "invalid spill `maybe`: expected one of `overflow`, `always`, `never`"
-        );
+        assert_eq!(text, "invalid spill `maybe`: expected one of `overflow`, `always`, `never`");
     }
 }

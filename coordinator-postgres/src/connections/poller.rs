@@ -61,10 +61,7 @@ impl Poller {
             let shared = shared.clone();
             move || run(shared.clone(), connections.clone())
         });
-        Self {
-            shared,
-            _task: AbortOnDropHandle::new(tokio::spawn(task)),
-        }
+        Self { shared, _task: AbortOnDropHandle::new(tokio::spawn(task)) }
     }
 
     /// Returns a waiter for changes to `subject` from now on. It may be woken spuriously.

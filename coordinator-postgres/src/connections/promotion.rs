@@ -38,9 +38,7 @@ impl Connections {
 
     async fn finds_successor(&self, session: &Session) -> Option<bool> {
         let other = self.target.dial_other_primary(session).await?;
-        let rows = other
-            .query(&self.sql("select {schema}.memory()"), &[])
-            .await;
+        let rows = other.query(&self.sql("select {schema}.memory()"), &[]).await;
         let theirs: String = rows.ok()?.first()?.try_get(0).ok()?;
         let (_, ours) = self.facts().control?;
         Some(succeeds(&theirs, &ours.data))

@@ -36,20 +36,12 @@ const WARM_UP_DELAY: Duration = Duration::from_secs(1);
 /// confirmed on it has expired.
 fn options(config: &PostgresConfig) -> SessionOptions {
     let silence = config.max_ttl + PROBE_INTERVAL + PROBE_TIMEOUT;
-    SessionOptions {
-        idle: silence,
-        silence,
-        custom_plans: false,
-        read_only: config.is_read_only,
-    }
+    SessionOptions { idle: silence, silence, custom_plans: false, read_only: config.is_read_only }
 }
 
 /// Like [`options`], but without an idle timeout.
 pub(crate) fn options_without_idle_limit(config: &PostgresConfig) -> SessionOptions {
-    SessionOptions {
-        idle: Duration::ZERO,
-        ..options(config)
-    }
+    SessionOptions { idle: Duration::ZERO, ..options(config) }
 }
 
 /// Connects with startup options that override the role and database defaults. If a pooler rejects
@@ -139,8 +131,7 @@ impl SessionFactory {
         let setup = async {
             let handshake = server_info::handshake(&session, &self.target);
             let server_info = self.with_setup_timeout(handshake).await?;
-            self.with_setup_timeout(self.set_up_control(&session, server_info))
-                .await
+            self.with_setup_timeout(self.set_up_control(&session, server_info)).await
         };
         // The outage may not be over, and a pooler may have more silent server connections (T8).
         tokio::select! {
@@ -325,9 +316,7 @@ impl SessionFactory {
         ];
         if self.data_check.has_watches() {
             let watching = self.schema.watching_lock();
-            start.push(format!(
-                "select pg_catalog.pg_advisory_lock_shared({watching})"
-            ));
+            start.push(format!("select pg_catalog.pg_advisory_lock_shared({watching})"));
         }
         for channel in self.notifier.channels() {
             start.push(format!("listen {}", quote_identifier(&channel)));
@@ -377,11 +366,7 @@ impl Dialer for ListenerDialer {
         let (data_check, reconnected) = (self.0.data_check.clone(), self.0.reconnected.clone());
         let (session, notifier) = (Arc::downgrade(session), self.0.notifier.clone());
         // A session's first probe compiles the data check, which would slow down a short command.
-        let delay = if self.0.config.defers_warm_up {
-            WARM_UP_DELAY
-        } else {
-            Duration::ZERO
-        };
+        let delay = if self.0.config.defers_warm_up { WARM_UP_DELAY } else { Duration::ZERO };
         tokio::spawn(probe(session, notifier, data_check, reconnected, delay));
     }
 

@@ -20,10 +20,7 @@ struct Write {
 
 impl Writes {
     pub(super) fn record(&mut self, identity: &str, position: Option<i64>) {
-        let mut write = Write {
-            position,
-            acknowledged_at: Instant::now(),
-        };
+        let mut write = Write { position, acknowledged_at: Instant::now() };
         if let Some(last) = self.0.get_mut(identity) {
             // Concurrent requests can be recorded out of order.
             write.position = position.and(position.max(last.position));
@@ -35,17 +32,13 @@ impl Writes {
 
     /// Returns the identities and positions of the writes that can still back a trust window.
     pub(super) fn recent(&mut self, max_ttl: Duration) -> (Vec<String>, Vec<Option<i64>>) {
-        self.0
-            .retain(|_, it| it.acknowledged_at.elapsed() < max_ttl);
+        self.0.retain(|_, it| it.acknowledged_at.elapsed() < max_ttl);
         let writes = self.0.iter();
-        writes
-            .map(|(identity, it)| (identity.clone(), it.position))
-            .unzip()
+        writes.map(|(identity, it)| (identity.clone(), it.position)).unzip()
     }
 
     /// Forgets the writes under earlier identities that a check sent at `sent_at` has covered.
     pub(super) fn checked(&mut self, current: &str, sent_at: Instant) {
-        self.0
-            .retain(|identity, it| identity == current || it.acknowledged_at >= sent_at);
+        self.0.retain(|identity, it| identity == current || it.acknowledged_at >= sent_at);
     }
 }

@@ -30,10 +30,7 @@ pub(super) struct Horizon {
 impl Horizon {
     pub(super) fn record(&mut self, seen: Observation) {
         if seen.generation != self.generation || seen.candidate < self.listed {
-            *self = Self {
-                generation: seen.generation,
-                ..Self::default()
-            };
+            *self = Self { generation: seen.generation, ..Self::default() };
         }
         self.highest = seen.highest;
         let Some(writers) = seen.writers else {
@@ -102,14 +99,8 @@ mod tests {
     /// C5.
     #[test]
     fn a_safe_id_is_forgotten_if_ids_may_be_drawn_again() {
-        let restarted = Observation {
-            generation: "second".to_owned(),
-            ..seen(20, &["a"])
-        };
-        let emptied = Observation {
-            writers: None,
-            ..seen(3, &[])
-        };
+        let restarted = Observation { generation: "second".to_owned(), ..seen(20, &["a"]) };
+        let emptied = Observation { writers: None, ..seen(3, &[]) };
         for next in [restarted, emptied] {
             let mut horizon = Horizon::default();
             horizon.record(seen(10, &[]));

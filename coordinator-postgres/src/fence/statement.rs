@@ -97,9 +97,7 @@ impl FenceStatement {
         Ok(Self {
             lease: lease.clone(),
             sql: on_primary(&schema.sql(&sql)),
-            parameters: [cluster, database, lease.key.as_str(), &token]
-                .map(str::to_owned)
-                .into(),
+            parameters: [cluster, database, lease.key.as_str(), &token].map(str::to_owned).into(),
         })
     }
 }

@@ -170,10 +170,7 @@ impl RequestBatcher {
         let (queue, requests) = mpsc::channel(MAX_QUEUED);
         let abandoned = abandoned.map(|batcher| batcher.queue.clone());
         let task = send_all(connections.clone(), operation, requests, abandoned);
-        Self {
-            queue,
-            _task: AbortOnDropHandle::new(tokio::spawn(task)),
-        }
+        Self { queue, _task: AbortOnDropHandle::new(tokio::spawn(task)) }
     }
 
     /// Sends a request, retrying while the lease row is locked.
@@ -243,10 +240,7 @@ async fn send_all(
             continue;
         }
         if renews {
-            delays.record(
-                batch.iter().map(|(request, _)| request.id),
-                sent_at.into_std(),
-            );
+            delays.record(batch.iter().map(|(request, _)| request.id), sent_at.into_std());
         }
         // All statements lock rows in this order, to avoid deadlocks.
         batch.sort_by_key(|(request, _)| request.id);
@@ -306,9 +300,7 @@ async fn send_batch(
     let mut responses = vec![None; batch.len()];
     for row in &rows {
         let index: i64 = row.read(0)?;
-        let index = usize::try_from(index - 1)
-            .ok()
-            .and_then(|index| responses.get_mut(index));
+        let index = usize::try_from(index - 1).ok().and_then(|index| responses.get_mut(index));
         if let Some(response) = index {
             // A row that can't be decoded fails only its own request.
             *response = Some(LeaseResponse::read(row));
@@ -330,18 +322,12 @@ async fn acquire_one(connections: &Connections, request: &Request) -> Result<Vec
         &connections.waits_for_ttl(),
         &(connections.can_prove_liveness().await? && !request.survives_restarts),
     ];
-    connections
-        .call_write(ACQUIRE_ONE, &parameters, Plan::Cached)
-        .await
+    connections.call_write(ACQUIRE_ONE, &parameters, Plan::Cached).await
 }
 
 async fn release_one(connections: &Connections, request: &Request) -> Result<Vec<Row>, StoreError> {
-    let parameters: [&dyn Param; _] = [
-        &request.id,
-        &request.instance,
-        &request.token,
-        &request.successor,
-    ];
+    let parameters: [&dyn Param; _] =
+        [&request.id, &request.instance, &request.token, &request.successor];
     connections.call_prepared(RELEASE_ONE, &parameters).await
 }
 

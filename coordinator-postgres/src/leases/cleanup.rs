@@ -66,9 +66,7 @@ async fn round(connections: &Connections, interval: Duration) -> Result<(), Stor
             break;
         }
         let mut rows = connections.pool.rows(SWEEP, &[&lock_key, &every]).await?;
-        row = rows
-            .pop()
-            .ok_or_else(|| StoreError::unreadable("no rows"))?;
+        row = rows.pop().ok_or_else(|| StoreError::unreadable("no rows"))?;
     }
     if shortened > 0 {
         warn_about_clock_step(&connections.schema, None, shortened);

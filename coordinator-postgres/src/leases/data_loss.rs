@@ -65,11 +65,7 @@ async fn poll(connections: Arc<Connections>) {
 
 async fn verify_promise(connections: Arc<Connections>) {
     let mut is_lossless = connections.data_check.is_lossless.subscribe();
-    while is_lossless
-        .wait_for(|is_lossless| *is_lossless)
-        .await
-        .is_ok()
-    {
+    while is_lossless.wait_for(|is_lossless| *is_lossless).await.is_ok() {
         sleep(PROMISE_INTERVAL).await;
         // A check must be sent as soon as it is prepared, and a new session runs its own.
         let check = connections.data_check.begin().without_grant();
@@ -81,9 +77,7 @@ async fn verify_promise(connections: Arc<Connections>) {
 
 /// Returns whether the store is known to be in quarantine.
 pub(super) async fn run(connections: &Connections, check: Check<'_>) -> bool {
-    let row = connections
-        .call_row(check.statement(), &check.parameters())
-        .await;
+    let row = connections.call_row(check.statement(), &check.parameters()).await;
     match row.and_then(|row| check.finish(&row).map_err(classify)) {
         Ok(checked) => checked.is_quarantined,
         Err(error) => {

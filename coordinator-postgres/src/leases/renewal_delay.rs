@@ -21,10 +21,7 @@ pub(super) struct RenewalDelay<K> {
 
 impl<K: Ord> RenewalDelay<K> {
     pub(super) const fn new(now: Instant) -> Self {
-        Self {
-            sent_at: BTreeMap::new(),
-            pruned_at: now,
-        }
+        Self { sent_at: BTreeMap::new(), pruned_at: now }
     }
 
     /// Returns the delay for a lease. A holder that renews often, as `exec` does, stops its work
@@ -57,12 +54,9 @@ mod tests {
         let start = Instant::now();
         let mut delays = RenewalDelay::new(start);
         delays.record(["k"].into_iter(), start);
-        for (ttl, interval, expected) in [
-            (10, 1_000, 100),
-            (10, 2_333, 1_000),
-            (100, 5_000, 300),
-            (100, 7_000, 3_000),
-        ] {
+        for (ttl, interval, expected) in
+            [(10, 1_000, 100), (10, 2_333, 1_000), (100, 5_000, 300), (100, 7_000, 3_000)]
+        {
             let now = start + Duration::from_millis(interval);
             let delay = delays.of(&"k", Duration::from_secs(ttl), now);
             assert_eq!(delay.as_millis(), expected, "{ttl} s, {interval} ms");

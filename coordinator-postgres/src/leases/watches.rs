@@ -47,9 +47,7 @@ async fn unannounced_change(
     keys: &[Key],
     ids: Vec<Uuid>,
 ) -> Result<usize, StoreError> {
-    let advisory_keys = column(keys, |key| {
-        connections.schema.advisory_key("lock", key.as_str())
-    });
+    let advisory_keys = column(keys, |key| connections.schema.advisory_key("lock", key.as_str()));
     let parameters: [&dyn Param; _] = [&ids, &advisory_keys];
     let (began, mut retry, mut busy) = (Instant::now(), RowLockRetry::default(), Vec::new());
     loop {

@@ -118,11 +118,7 @@ async fn watch_next(
         // crashed before ending that process's members.
         let all_ended = connections.call_row(END_DEAD_MEMBERS, &[]).await?;
         let all_ended: bool = all_ended.read(0)?;
-        let delay = if all_ended {
-            WATCH_INTERVAL
-        } else {
-            RETRY_AFTER
-        };
+        let delay = if all_ended { WATCH_INTERVAL } else { RETRY_AFTER };
         tokio::select! {
             _ = changed => {}
             () = sleep(delay) => {}

@@ -30,9 +30,7 @@ impl<'a> FlatProfile<'a> {
     pub(super) fn of(profile: &'a Profile) -> Self {
         let entries = profile.metadata.iter();
         Self {
-            metadata: entries
-                .flat_map(|(key, value)| [key.as_str(), value])
-                .collect(),
+            metadata: entries.flat_map(|(key, value)| [key.as_str(), value]).collect(),
             zone: profile.zone.as_deref(),
             weight: i64::from(profile.weight),
             keyspaces: profile.keyspaces.iter().map(Keyspace::as_str).collect(),
@@ -119,10 +117,7 @@ fn changes(rows: &[Row], identity: Option<&str>) -> Result<Option<GroupNews>, St
     }
     Ok(Some(GroupNews {
         memory: identity.into(),
-        versions: Versions {
-            members: Version::new(number(4)?),
-            reports: Version::new(number(5)?),
-        },
+        versions: Versions { members: Version::new(number(4)?), reports: Version::new(number(5)?) },
         is_whole,
         now: number(7)?,
         first_expiry: number(8)?,
@@ -171,10 +166,7 @@ fn state(columns: &mut Columns<'_>, evicted: bool) -> Result<MemberState, StoreE
     let reason: Option<&str> = columns.take()?;
     let flaps: Option<i32> = columns.take()?;
     Ok(match state {
-        "live" => MemberState::Live {
-            expires_in: Duration::ZERO,
-            evicted,
-        },
+        "live" => MemberState::Live { expires_in: Duration::ZERO, evicted },
         "due" => MemberState::Due,
         "ended" => MemberState::Ended {
             ago: Duration::ZERO,
@@ -216,10 +208,8 @@ fn report(columns: &mut Columns<'_>) -> Result<Report, StoreError> {
     let draining: Vec<&str> = columns.take()?;
     let mut report = BTreeMap::new();
     for ((keyspace, seen), draining) in keyspaces.into_iter().zip(seen).zip(draining) {
-        let keyspace_report = KeyspaceReport {
-            seen: Epoch::new(unsigned(seen)),
-            draining: shards(draining)?,
-        };
+        let keyspace_report =
+            KeyspaceReport { seen: Epoch::new(unsigned(seen)), draining: shards(draining)? };
         report.insert(Keyspace::from(keyspace), keyspace_report);
     }
     Ok(report)
@@ -228,7 +218,5 @@ fn report(columns: &mut Columns<'_>) -> Result<Report, StoreError> {
 fn shards(text: &str) -> Result<BTreeSet<ShardId>, StoreError> {
     let numbers = text.split(',').filter(|number| !number.is_empty());
     let shards = numbers.map(str::parse::<ShardId>);
-    shards
-        .collect::<Result<_, _>>()
-        .map_err(|_| StoreError::unreadable(text))
+    shards.collect::<Result<_, _>>().map_err(|_| StoreError::unreadable(text))
 }

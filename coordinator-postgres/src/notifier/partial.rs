@@ -71,11 +71,7 @@ mod tests {
     fn fragment(sequence: u64, index: u64, count: u64, size: usize) -> Fragment {
         let (origin, instance) = (MemberId::from("a"), Instance::from_bytes([1; 16]));
         let frame = Frame::new(Topic::new("t"), origin, instance, vec![b'x'; size].into());
-        Fragment {
-            index,
-            count,
-            frame: frame.sequence(sequence),
-        }
+        Fragment { index, count, frame: frame.sequence(sequence) }
     }
 
     fn add(partials: &mut PartialMessages, fragments: &[Fragment]) -> Vec<usize> {
@@ -102,11 +98,7 @@ mod tests {
     fn both_the_size_and_the_number_of_partial_messages_are_bounded() {
         let mut partials = PartialMessages::default();
         let half = MAX_FRAGMENTED / 2;
-        let fragments = [
-            fragment(1, 1, 9, half),
-            fragment(1, 2, 9, half),
-            fragment(1, 3, 9, 1),
-        ];
+        let fragments = [fragment(1, 1, 9, half), fragment(1, 2, 9, half), fragment(1, 3, 9, 1)];
         assert!(add(&mut partials, &fragments).is_empty());
         assert!(partials.streams.is_empty());
         for number in 1..1_000 {

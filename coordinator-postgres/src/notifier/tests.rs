@@ -78,10 +78,7 @@ fn connected_is_reported_before_the_first_packet() {
 #[test]
 fn each_feed_gets_its_topics_once() {
     let (notifier, _) = notifier();
-    let (both, one) = (
-        subscribe(&notifier, &["a", "b"]),
-        subscribe(&notifier, &["a"]),
-    );
+    let (both, one) = (subscribe(&notifier, &["a", "b"]), subscribe(&notifier, &["a"]));
     deliver(&notifier, |packer| {
         packer.whole(&message("a", 1, ""));
         packer.whole(&message("c", 1, ""));
@@ -111,15 +108,9 @@ fn later_messages_wait_for_a_pending_reference() {
     });
     assert_eq!(sequences(&feed), [1, 1]);
     let requests = requests.lock().clone();
-    notifier
-        .subscribers
-        .lock()
-        .fetched(&requests[1], Some(Bytes::from_static(b"late")));
+    notifier.subscribers.lock().fetched(&requests[1], Some(Bytes::from_static(b"late")));
     assert!(sequences(&feed).is_empty());
-    notifier
-        .subscribers
-        .lock()
-        .fetched(&requests[0], Some(Bytes::from_static(b"first")));
+    notifier.subscribers.lock().fetched(&requests[0], Some(Bytes::from_static(b"first")));
     assert_eq!(sequences(&feed), [2, 3, 4, 5]);
     deliver(&notifier, |packer| packer.whole(&message("a", 6, "")));
     assert_eq!(sequences(&feed), [6]);
@@ -161,16 +152,14 @@ fn a_disconnect_discards_incomplete_messages() {
     notifier.disconnected();
     notifier.connected();
     let requests = requests.lock().clone();
-    notifier.subscribers.lock().fetched(
-        &requests[0],
-        Some(Bytes::from_static(b"of another session")),
-    );
+    notifier
+        .subscribers
+        .lock()
+        .fetched(&requests[0], Some(Bytes::from_static(b"of another session")));
     deliver(&notifier, |packer| packer.whole(&message("a", 3, "")));
     let events: Vec<_> = std::iter::from_fn(|| feed.pop()).collect();
     assert!(matches!(events.last(), Some(FeedEvent::Frame { frame, .. }) if frame.sequence == 3));
-    let frames = events
-        .iter()
-        .filter(|event| matches!(event, FeedEvent::Frame { .. }));
+    let frames = events.iter().filter(|event| matches!(event, FeedEvent::Frame { .. }));
     assert_eq!(frames.count(), 1);
 }
 

@@ -10,12 +10,7 @@ fn read(packet: &str) -> Result<Vec<Item>, PacketError> {
 
 fn message(payload: impl Into<Bytes>) -> Frame {
     let instance = Instance::from_bytes([7; 16]);
-    Frame::new(
-        Topic::new("t/x"),
-        MemberId::from("a"),
-        instance,
-        payload.into(),
-    )
+    Frame::new(Topic::new("t/x"), MemberId::from("a"), instance, payload.into())
 }
 
 fn packed(frames: &[Frame]) -> Vec<String> {
@@ -80,9 +75,7 @@ fn equal_payloads_produce_distinct_packets() {
 
 #[test]
 fn many_small_messages_share_a_packet() {
-    let frames: Vec<_> = (1..=79)
-        .map(|n| message("x".repeat(95)).sequence(n))
-        .collect();
+    let frames: Vec<_> = (1..=79).map(|n| message("x".repeat(95)).sequence(n)).collect();
     assert_eq!(packed(&frames).len(), 1);
 }
 
@@ -102,34 +95,18 @@ fn each_malformed_field_has_a_specific_error() {
     let error = |text: &str| read(text).unwrap_err();
     assert_eq!(error(""), PacketError::NotAPacket { found: None });
     assert_eq!(error("x"), PacketError::NotAPacket { found: Some('x') });
-    assert_eq!(
-        error("p2"),
-        PacketError::UnknownVersion { found: Some('2') }
-    );
+    assert_eq!(error("p2"), PacketError::UnknownVersion { found: Some('2') });
     assert_eq!(error("p1"), PacketError::Truncated { field: "number" });
     assert_eq!(error("p11;=1:x"), PacketError::NoStream);
     assert_eq!(error("p11;^1,0;=1:x"), PacketError::NoStream);
-    assert_eq!(
-        error("p11;?"),
-        PacketError::UnknownItem { found: b'?', at: 4 }
-    );
+    assert_eq!(error("p11;?"), PacketError::UnknownItem { found: b'?', at: 4 });
     assert_eq!(
         error(&format!("{start}0,1,0;1:a1:t")),
-        PacketError::OutOfRange {
-            field: "stream",
-            given: 0,
-            from: 1,
-            to: u64::MAX
-        }
+        PacketError::OutOfRange { field: "stream", given: 0, from: 1, to: u64::MAX }
     );
     assert_eq!(
         error(&format!("{start}1,1,0;0:1:t")),
-        PacketError::OutOfRange {
-            field: "origin",
-            given: 0,
-            from: 1,
-            to: 512
-        }
+        PacketError::OutOfRange { field: "origin", given: 0, from: 1, to: 512 }
     );
     assert_eq!(
         error(&format!("{start}1,1,0;1:a1:t=9:x")),
@@ -141,12 +118,7 @@ fn each_malformed_field_has_a_specific_error() {
     );
     assert_eq!(
         error(&format!("{start}1,1,0;1:a1:t#3,2;1:x")),
-        PacketError::OutOfRange {
-            field: "fragment",
-            given: 3,
-            from: 1,
-            to: 2
-        }
+        PacketError::OutOfRange { field: "fragment", given: 3, from: 1, to: 2 }
     );
 }
 

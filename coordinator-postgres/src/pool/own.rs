@@ -161,9 +161,7 @@ impl PooledSession {
     fn is_usable(&self) -> bool {
         !self.session.is_ended()
             && self.opened_at.elapsed() < MAX_LIFETIME
-            && self
-                .idle_since
-                .is_some_and(|since| since.elapsed() < IDLE_TIMEOUT)
+            && self.idle_since.is_some_and(|since| since.elapsed() < IDLE_TIMEOUT)
     }
 }
 
@@ -185,9 +183,7 @@ async fn query_prepared(
     let client = session.client();
     let (values, types): (Vec<_>, Vec<_>) = typed(params).into_iter().unzip();
     if !prepared.contains_key(statement) {
-        let new = client
-            .prepare_typed(&session.tag(statement), &types)
-            .await?;
+        let new = client.prepare_typed(&session.tag(statement), &types).await?;
         prepared.insert(statement.to_owned(), new);
     }
     client.query(&prepared[statement], &values).await
@@ -202,9 +198,7 @@ async fn query_through_pooler(
 ) -> Result<Vec<tokio_postgres::Row>, Error> {
     let client = session.client();
     client.batch_execute(BEGIN).await?;
-    let rows = client
-        .query_typed(&session.tag(statement), &typed(params))
-        .await;
+    let rows = client.query_typed(&session.tag(statement), &typed(params)).await;
     // If the query failed, this `commit` rolls back the transaction. The semicolon keeps the tag
     // out of `pg_stat_statements`.
     let committed = client.batch_execute(&session.tag("commit;")).await;

@@ -95,11 +95,7 @@ pub(super) struct Monitored<S> {
 
 impl<S> Monitored<S> {
     pub(super) const fn new(stream: S, activity: Activity) -> Self {
-        Self {
-            stream,
-            activity,
-            is_shut_down: false,
-        }
+        Self { stream, activity, is_shut_down: false }
     }
 }
 

@@ -20,10 +20,7 @@ const ACCEPTS_TLS: &[u8] = b"S";
 /// Returns the PID, or `None` if the server didn't report one.
 pub(super) async fn backend_pid(client: &Client) -> Option<i32> {
     let (token, mut written) = (client.cancel_token(), Vec::new());
-    let recorder = Recorder {
-        written: &mut written,
-        responses: ACCEPTS_TLS,
-    };
+    let recorder = Recorder { written: &mut written, responses: ACCEPTS_TLS };
     token.cancel_query_raw(recorder, NoEncryption).await.ok()?;
     let mut windows = written.windows(8);
     let pid = windows.find_map(|bytes| bytes.strip_prefix(&CANCEL_REQUEST))?;
@@ -105,10 +102,7 @@ mod tests {
             (SslMode::Require, SslNegotiation::Direct, b""),
         ] {
             let mut config = Config::new();
-            config
-                .user("me")
-                .ssl_mode(mode)
-                .ssl_negotiation(negotiation);
+            config.user("me").ssl_mode(mode).ssl_negotiation(negotiation);
             let (written, responses) = (&mut Vec::new(), &[response, GREETING].concat());
             let connects = config.connect_raw(Recorder { written, responses }, NoEncryption);
             let (client, _connection) = connects.await?;

@@ -41,11 +41,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(super) const fn new(driver: tokio_postgres::Client, id: SessionId) -> Self {
-        Self {
-            driver,
-            id,
-            label: OnceLock::new(),
-        }
+        Self { driver, id, label: OnceLock::new() }
     }
 
     /// Labels all later statements. Call this once, before preparing any.

@@ -63,9 +63,7 @@ pub(super) fn connect_error(address: &HostAddress, error: tokio_postgres::Error)
     }
     let code = server_error.code();
     // PgBouncer reports this as a protocol violation.
-    let is_full = server_error
-        .message()
-        .contains("no more connections allowed");
+    let is_full = server_error.message().contains("no more connections allowed");
     if is_full || NOT_NOW.contains(code) {
         let source = ErrorWithAdvice(error).into();
         return ConnectError::NotNow { host, source };
@@ -91,14 +89,8 @@ pub(super) fn without_database(error: ConnectError, name: &str) -> ConnectError 
         return error;
     };
     let truncated = &name[..name.floor_char_boundary(MAX_BYTES)];
-    let text = with_causes(&*source)
-        .replace(name, "***")
-        .replace(truncated, "***");
-    let source = if is_login {
-        LoginRefused::new(text).into()
-    } else {
-        text.into()
-    };
+    let text = with_causes(&*source).replace(name, "***").replace(truncated, "***");
+    let source = if is_login { LoginRefused::new(text).into() } else { text.into() };
     ConnectError::Refused { host, source }
 }
 
@@ -160,12 +152,7 @@ mod tests {
             let config: Config = format!("user=u password=p {options}").parse().unwrap();
             let error = config.connect_raw(client, NoTls).await.err().unwrap();
             let (host, name, port) = ("db".to_owned(), "db".to_owned(), 5432);
-            let address = HostAddress::Tcp {
-                host,
-                name,
-                port,
-                is_secret: false,
-            };
+            let address = HostAddress::Tcp { host, name, port, is_secret: false };
             let error = connect_error(&address, error);
             assert!(LoginRefused::find(&error).is_some(), "{error:?}");
             assert!(!error.is_transient());

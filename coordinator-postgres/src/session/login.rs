@@ -24,12 +24,7 @@ pub(super) fn credential_sources(
     provider: Option<CredentialProvider>,
     limit: Duration,
 ) -> Vec<Arc<CredentialSource>> {
-    let source = |provider| {
-        Arc::new(CredentialSource::new(
-            provider,
-            limit.min(MAX_PROVIDER_TIME),
-        ))
-    };
+    let source = |provider| Arc::new(CredentialSource::new(provider, limit.min(MAX_PROVIDER_TIME)));
     if provider.is_some() || params.config.get_password().is_some() {
         return vec![source(provider); params.host_addresses.len()];
     }
@@ -68,13 +63,10 @@ impl LoginFailure {
 
     pub(super) fn into_error(self, host: &HostAddress) -> ConnectError {
         match self {
-            Self::Refused(refused) => ConnectError::Refused {
-                host: host.to_string(),
-                source: refused.into(),
-            },
-            Self::Provider(reason) => ConnectError::CredentialProvider {
-                source: reason.into(),
-            },
+            Self::Refused(refused) => {
+                ConnectError::Refused { host: host.to_string(), source: refused.into() }
+            }
+            Self::Provider(reason) => ConnectError::CredentialProvider { source: reason.into() },
         }
     }
 }

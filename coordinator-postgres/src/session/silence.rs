@@ -147,9 +147,5 @@ async fn state_of(session: &Session, other: &Session) -> Option<State> {
     let row = rows.first()?;
     let (is_idle, age): (bool, Option<i64>) = (row.try_get(0).ok()?, row.try_get(1).ok()?);
     let age = Duration::from_micros(unsigned(age.unwrap_or_default()));
-    Some(if is_idle {
-        State::Idle(age)
-    } else {
-        State::Busy
-    })
+    Some(if is_idle { State::Idle(age) } else { State::Busy })
 }

@@ -23,10 +23,7 @@ pub(crate) enum SocketAddrs {
     #[cfg_attr(not(unix), expect(dead_code, reason = "only used on Unix"))]
     Local,
     /// A TCP socket.
-    Tcp {
-        ours: SocketAddr,
-        theirs: SocketAddr,
-    },
+    Tcp { ours: SocketAddr, theirs: SocketAddr },
 }
 
 /// The address of a server.
@@ -48,9 +45,7 @@ pub(crate) enum HostAddress {
 impl std::fmt::Display for HostAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Tcp {
-                is_secret: true, ..
-            } => f.write_str(
+            Self::Tcp { is_secret: true, .. } => f.write_str(
                 "<hidden, because this may be part of the password; in passwords and database \
                  names, encode `@` as `%40`, `/` as `%2F` and `?` as `%3F`>",
             ),
@@ -96,11 +91,7 @@ impl ConnectedSocket {
                 configure_keepalive(&stream, silence)?;
                 let (ours, theirs) = (stream.local_addr()?, stream.peer_addr()?);
                 let duplicate = SockRef::from(&stream).try_clone()?;
-                (
-                    SocketAddrs::Tcp { ours, theirs },
-                    duplicate,
-                    Either::Left(stream),
-                )
+                (SocketAddrs::Tcp { ours, theirs }, duplicate, Either::Left(stream))
             }
             #[cfg(unix)]
             HostAddress::Unix(path) => {
@@ -112,11 +103,7 @@ impl ConnectedSocket {
             HostAddress::Unix(_) => return Err(io::Error::from(io::ErrorKind::Unsupported)),
         };
         Ok(Self {
-            handle: SocketHandle {
-                addresses,
-                duplicate,
-                activity: activity.clone(),
-            },
+            handle: SocketHandle { addresses, duplicate, activity: activity.clone() },
             stream: Monitored::new(stream, activity),
         })
     }

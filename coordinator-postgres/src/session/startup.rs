@@ -50,16 +50,9 @@ pub(super) fn startup_options(
 ) -> String {
     let (idle, silence) = (options.idle.as_millis(), options.silence.as_millis());
     let keepalive = silence.div_ceil(1_000);
-    let plans = if options.custom_plans {
-        "auto"
-    } else {
-        "force_generic_plan"
-    };
-    let check = if accepts_check_interval {
-        format!("-c {CHECK_INTERVAL}=1000 ")
-    } else {
-        String::new()
-    };
+    let plans = if options.custom_plans { "auto" } else { "force_generic_plan" };
+    let check =
+        if accepts_check_interval { format!("-c {CHECK_INTERVAL}=1000 ") } else { String::new() };
     let read_only = if options.read_only { "on" } else { "off" };
     let id = id.text();
     let ours = format!(

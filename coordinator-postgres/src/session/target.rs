@@ -165,9 +165,8 @@ impl Target {
             }
             Err(errors) => {
                 let error = errors.into_values().reduce(worse_of);
-                Err(error.unwrap_or(ConnectError::BadUrl {
-                    reason: "no host is specified".to_owned(),
-                }))
+                Err(error
+                    .unwrap_or(ConnectError::BadUrl { reason: "no host is specified".to_owned() }))
             }
         }
     }
@@ -233,10 +232,7 @@ impl Target {
         activity: Activity,
     ) -> Result<Session, ConnectError> {
         let within = self.connect_timeout;
-        let timed_out = |_| ConnectError::TimedOut {
-            host: address.to_string(),
-            within,
-        };
+        let timed_out = |_| ConnectError::TimedOut { host: address.to_string(), within };
         let deadline = Instant::now() + within;
         let socket = timeout_at(deadline, self.open_socket(address, activity)).await;
         let socket = socket.map_err(timed_out)??;
@@ -285,9 +281,7 @@ impl Target {
         }
         let mut session = dialed?;
         if self.has_several_hosts() && is_standby(&session).await? {
-            return Err(ConnectError::ReadOnly {
-                host: address.to_string(),
-            });
+            return Err(ConnectError::ReadOnly { host: address.to_string() });
         }
         if options.is_some() {
             session.claim_backend().await;
@@ -426,10 +420,7 @@ mod tests {
             let error = dialed.err().unwrap();
             let text = with_causes(&error);
             assert!(text.contains("no database \"***\""), "{text}");
-            assert_eq!(
-                coordinator_backend_kit::LoginRefused::find(&error).is_some(),
-                is_login
-            );
+            assert_eq!(coordinator_backend_kit::LoginRefused::find(&error).is_some(), is_login);
         }
     }
 }

@@ -18,18 +18,14 @@ type Rustls = <MakeRustlsConnect as MakeTlsConnect<SocketStream>>::TlsConnect;
 pub(super) async fn load(settings: &TlsSettings) -> Result<ClientConfig, ConnectError> {
     match settings.clone().load().await {
         Ok(config) => config.map_err(unusable),
-        Err(error) => Err(ConnectError::Failed {
-            doing: "read the credential files",
-            source: error.into(),
-        }),
+        Err(error) => {
+            Err(ConnectError::Failed { doing: "read the credential files", source: error.into() })
+        }
     }
 }
 
 pub(super) fn unusable(error: impl Display) -> ConnectError {
-    ConnectError::Tls {
-        host: "the server".to_owned(),
-        reason: error.to_string(),
-    }
+    ConnectError::Tls { host: "the server".to_owned(), reason: error.to_string() }
 }
 
 /// Performs the handshake once the server has agreed to use TLS.

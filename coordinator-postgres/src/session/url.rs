@@ -64,9 +64,7 @@ impl ConnectionParams {
     /// Parses a connection string. Errors never quote anything before the `?`, since that part may
     /// include a password.
     pub(crate) fn read(given: &str) -> Result<Self, ConnectError> {
-        let bad = |error: UrlError| ConnectError::BadUrl {
-            reason: error.to_string(),
-        };
+        let bad = |error: UrlError| ConnectError::BadUrl { reason: error.to_string() };
         let (address, query) = split_parameters(given).map_err(bad)?;
         let location = address.map(Location::parse).transpose().map_err(bad)?;
         Self::new(location.unwrap_or_default(), query)
@@ -83,10 +81,8 @@ impl ConnectionParams {
         if let Some(password) = location.password {
             config.password(password);
         }
-        let secret_database = location
-            .database
-            .clone()
-            .filter(|it| location.is_ambiguous && it.contains('@'));
+        let secret_database =
+            location.database.clone().filter(|it| location.is_ambiguous && it.contains('@'));
         if let Some(database) = location.database {
             config.dbname(database);
         }
@@ -100,13 +96,7 @@ impl ConnectionParams {
         let uses_tcp = (host_addresses.iter()).any(|it| matches!(it, HostAddress::Tcp { .. }));
         let tls = security::take(&mut query, &mut config, uses_tcp)?;
         query.finish(&[IGNORED, POOL_PARAMETERS, dialects::IGNORED], "postgres")?;
-        Ok(Self {
-            config,
-            host_addresses,
-            secret_database,
-            password_file,
-            tls,
-        })
+        Ok(Self { config, host_addresses, secret_database, password_file, tls })
     }
 }
 
@@ -222,9 +212,8 @@ impl Location {
 
 /// Returns the local server's Unix socket if one exists, or else `localhost`.
 fn local_server(port: u16) -> HostAddress {
-    let mut sockets = SOCKET_DIRECTORIES
-        .iter()
-        .map(|directory| socket_in(Path::new(directory), port));
+    let mut sockets =
+        SOCKET_DIRECTORIES.iter().map(|directory| socket_in(Path::new(directory), port));
     match sockets.find(|socket| socket.exists()) {
         Some(socket) => HostAddress::Unix(socket),
         None => HostAddress::Tcp {
@@ -280,9 +269,7 @@ fn parse_key_value_pairs(text: &str) -> UrlResult<Query> {
     let mut pairs = Query::default();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
-        let (name, after) = rest
-            .split_once('=')
-            .ok_or("missing `=` after a parameter name")?;
+        let (name, after) = rest.split_once('=').ok_or("missing `=` after a parameter name")?;
         let after = after.trim_start();
         let is_quoted = after.starts_with('\'');
         let mut chars = after.strip_prefix('\'').unwrap_or(after).chars();
@@ -313,12 +300,7 @@ mod tests {
     use super::*;
 
     fn tcp(name: &str, port: u16) -> HostAddress {
-        HostAddress::Tcp {
-            host: name.to_owned(),
-            name: name.to_owned(),
-            port,
-            is_secret: false,
-        }
+        HostAddress::Tcp { host: name.to_owned(), name: name.to_owned(), port, is_secret: false }
     }
 
     #[test]
@@ -332,11 +314,7 @@ mod tests {
             assert_eq!(read.config.get_dbname(), Some("db"), "{given}");
             assert_eq!(read.config.get_options(), Some("-c a=b"), "{given}");
             assert_eq!(read.config.get_ssl_mode(), SslMode::Prefer, "{given}");
-            assert_eq!(
-                read.host_addresses[..2],
-                [tcp("h", 1), tcp("::1", PORT)],
-                "{given}"
-            );
+            assert_eq!(read.host_addresses[..2], [tcp("h", 1), tcp("::1", PORT)], "{given}");
             assert_eq!(read.host_addresses.len(), 3);
         }
         Ok(())
@@ -366,11 +344,7 @@ mod tests {
             ("postgres://me:a@b@h/a@b", "a@b"),
         ] {
             let read = ConnectionParams::read(url)?;
-            assert_eq!(
-                read.config.get_password(),
-                Some(password.as_bytes()),
-                "{url}"
-            );
+            assert_eq!(read.config.get_password(), Some(password.as_bytes()), "{url}");
             let hosts = &read.host_addresses[..];
             assert!(
                 matches!(hosts, [HostAddress::Tcp { host, port: PORT, .. }] if host == "h"),
@@ -379,10 +353,7 @@ mod tests {
             assert_eq!(read.config.get_dbname(), Some("a@b"), "{url}");
         }
         let read = ConnectionParams::read("postgres://h:1/db?options=a@b")?;
-        assert_eq!(
-            (read.config.get_user(), read.host_addresses),
-            (None, vec![tcp("h", 1)])
-        );
+        assert_eq!((read.config.get_user(), read.host_addresses), (None, vec![tcp("h", 1)]));
         let read = ConnectionParams::read("application_name=web host=h")?;
         assert_eq!(read.host_addresses, [tcp("h", PORT)]);
         Ok(())
@@ -390,10 +361,7 @@ mod tests {
 
     #[test]
     fn semicolon_separated_parameters_are_rejected() {
-        for text in [
-            "host=h;user=me;password=secret",
-            "postgres://h;password=secret/db",
-        ] {
+        for text in ["host=h;user=me;password=secret", "postgres://h;password=secret/db"] {
             let error = ConnectionParams::read(text).expect_err(text).to_string();
             assert!(
                 error.contains("separate parameters with spaces") && !error.contains("secret"),
@@ -411,16 +379,9 @@ mod tests {
                 "{none}"
             );
         }
-        for given in [
-            "postgres://%2Frun%2Fp:7/app",
-            "postgres:///app?host=/run/p&port=7",
-        ] {
+        for given in ["postgres://%2Frun%2Fp:7/app", "postgres:///app?host=/run/p&port=7"] {
             let socket = HostAddress::Unix("/run/p/.s.PGSQL.7".into());
-            assert_eq!(
-                ConnectionParams::read(given)?.host_addresses,
-                [socket],
-                "{given}"
-            );
+            assert_eq!(ConnectionParams::read(given)?.host_addresses, [socket], "{given}");
         }
         Ok(())
     }
@@ -464,10 +425,7 @@ mod tests {
         assert_eq!(tls_options("sslmode=no-verify")?.0, SslMode::Require);
         assert_eq!(tls_options("sslmode=disable")?.0, SslMode::Disable);
         for (wrong, expected) in [
-            (
-                "sslmode=require&sslrootcert=system",
-                "`sslmode=verify-full`",
-            ),
+            ("sslmode=require&sslrootcert=system", "`sslmode=verify-full`"),
             ("sslcert=c", "`sslkey`"),
             ("sslmode=maybe", "`verify-full`"),
             ("target_session_attrs=standby", "`read-write`"),
@@ -495,10 +453,7 @@ mod tests {
             let text = ConnectionParams::read(bad)
                 .expect_err("the connection string is invalid")
                 .to_string();
-            assert!(
-                !text.contains("secret") && !text.contains("cret@"),
-                "{text}"
-            );
+            assert!(!text.contains("secret") && !text.contains("cret@"), "{text}");
         }
     }
 

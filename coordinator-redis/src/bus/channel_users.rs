@@ -35,11 +35,7 @@ pub(super) struct ChannelSubscription {
 
 impl ChannelUsers {
     pub(super) fn new(control: SubscriptionControl, denied: DeniedChannels) -> Arc<Self> {
-        Arc::new(Self {
-            control,
-            channels: Mutex::default(),
-            denied,
-        })
+        Arc::new(Self { control, channels: Mutex::default(), denied })
     }
 
     /// Waits for the server to confirm every channel, and fails if it rejects one. Cancel safe.
@@ -54,9 +50,7 @@ impl ChannelUsers {
             usage.users += 1;
             // Retry a denied channel, so that the caller gets an up-to-date result.
             let is_denied = self.denied.lock().contains(channel);
-            usage
-                .confirmation
-                .take_if(|known| is_denied || has_failed(known));
+            usage.confirmation.take_if(|known| is_denied || has_failed(known));
             let request = || self.control.subscribe(channel.clone());
             confirmations.push(usage.confirmation.get_or_insert_with(request).clone());
         }
@@ -101,9 +95,8 @@ mod tests {
         let subscribe = |channel| users.subscribe([Bytes::from_static(channel)].into());
 
         let (first, ()) = tokio::join!(subscribe(b"a"), server.respond("+a", Ok(())));
-        let second = subscribe(b"a")
-            .now_or_never()
-            .expect("the channel should already be confirmed");
+        let second =
+            subscribe(b"a").now_or_never().expect("the channel should already be confirmed");
         drop(first.unwrap());
         assert!(subscribe(b"b").now_or_never().is_none());
         drop(second.unwrap());

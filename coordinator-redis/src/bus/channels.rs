@@ -41,10 +41,7 @@ impl MessageHandler for Queues {
 
 impl Channels {
     pub(super) fn new(runtime: Handle) -> Self {
-        Self {
-            pubsub: DialOnce::on(runtime),
-            queues: Arc::default(),
-        }
+        Self { pubsub: DialOnce::on(runtime), queues: Arc::default() }
     }
 
     /// Subscribes to raw channels and waits until the subscription is active.
@@ -67,9 +64,7 @@ impl Channels {
 /// Publishes to raw channels. Beacon frames are skipped, since other applications can't interpret
 /// them.
 pub(super) async fn publish(connections: &Connections, frames: &[Frame]) -> Result<(), BusError> {
-    let messages = frames
-        .iter()
-        .filter(|frame| frame.kind == FrameKind::Message);
+    let messages = frames.iter().filter(|frame| frame.kind == FrameKind::Message);
     let (topics, batch): (Vec<&Topic>, Vec<(Bytes, Bytes)>) = messages
         .map(|frame| (&frame.topic, (name_of(&frame.topic), frame.payload.clone())))
         .unzip();

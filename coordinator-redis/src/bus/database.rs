@@ -53,10 +53,7 @@ mod tests {
         let named = one.prepend_to(&plain);
         assert!(eleven.is_foreign(&named) && !one.is_foreign(&named));
         assert!(one.is_foreign(&eleven.prepend_to(&plain)));
-        assert!(
-            !one.is_foreign(&plain),
-            "packets from older releases have no header"
-        );
+        assert!(!one.is_foreign(&plain), "packets from older releases have no header");
         let mut unpacker = Unpacker::new(named).unwrap();
         assert_eq!(unpacker.next_frame(), Ok(Some(Packed::Whole(frame))));
         assert_eq!(unpacker.next_frame(), Ok(None));

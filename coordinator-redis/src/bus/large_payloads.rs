@@ -31,10 +31,7 @@ pub(super) async fn store(
     let command = vec!["SET".into(), key.clone(), payload.clone(), "PX".into(), ttl];
     let client = connections.client_for(payload.len()).await?;
     client.command(command).await?;
-    Ok(Reference {
-        key,
-        bytes: payload.len() as u64,
-    })
+    Ok(Reference { key, bytes: payload.len() as u64 })
 }
 
 /// Returns a callback that spawns a task for each fetch.

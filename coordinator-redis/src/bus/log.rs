@@ -189,9 +189,7 @@ impl Log {
         let tag = self.tag(topic);
         let keys = [tag.key("log", ""), tag.key("log-meta", "")];
         let client = self.connections.client_for(bytes).await?;
-        self.connections
-            .run_with(client, script, &tag, &keys, args)
-            .await
+        self.connections.run_with(client, script, &tag, &keys, args).await
     }
 }
 

@@ -66,12 +66,7 @@ impl PubSubConnection {
         let (state, states) = watch::channel(State::Up);
         let denied = DeniedChannels::default();
         let users = ChannelUsers::new(listener.control, denied.clone());
-        let task = EventTask {
-            handler,
-            barrier: barrier.clone(),
-            denied,
-            state,
-        };
+        let task = EventTask { handler, barrier: barrier.clone(), denied, state };
         tokio::spawn(task.run(listener.events));
         Ok(Self {
             client,
@@ -158,9 +153,7 @@ impl PubSubConnection {
                 StoreError::unavailable(format!("subscriber connection is down: {why}"))
             }
         };
-        lenient_timeout(RESPONSE_TIMEOUT, work)
-            .await
-            .map_err(timed_out)?
+        lenient_timeout(RESPONSE_TIMEOUT, work).await.map_err(timed_out)?
     }
 }
 
@@ -186,8 +179,7 @@ impl EventTask {
                 if self.barrier.is_marker_channel(&channel) =>
             {
                 // Report channels that were already denied to the new subscription as well.
-                self.barrier
-                    .marker_received(&channel, &payload, || self.report_denied());
+                self.barrier.marker_received(&channel, &payload, || self.report_denied());
             }
             ListenEvent::Message { channel, payload } => self.handler.message(&channel, payload),
             ListenEvent::Disconnected(why) => self.set_state(State::Down(why)),

@@ -25,11 +25,7 @@ pub(super) struct Router {
 
 impl Router {
     pub(super) fn new(fetch: Fetch, database: DatabaseHeader) -> Arc<Self> {
-        Arc::new(Self {
-            subscribers: Arc::default(),
-            fetch,
-            database,
-        })
+        Arc::new(Self { subscribers: Arc::default(), fetch, database })
     }
 }
 

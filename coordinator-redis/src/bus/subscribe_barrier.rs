@@ -52,10 +52,7 @@ impl SubscribeBarrier {
         } else {
             MarkerChannels::Shared(names.own_channel(random))
         };
-        Self {
-            markers,
-            pending: Mutex::default(),
-        }
+        Self { markers, pending: Mutex::default() }
     }
 
     /// Returns the permanently subscribed marker channel, or `None` in a cluster.
@@ -70,10 +67,9 @@ impl SubscribeBarrier {
     pub(super) fn marker_channels(&self, channels: &BTreeSet<Bytes>) -> BTreeSet<Bytes> {
         match &self.markers {
             MarkerChannels::Shared(_) => BTreeSet::new(),
-            MarkerChannels::PerTopic(suffix) => channels
-                .iter()
-                .map(|channel| Names::marker_channel(channel, suffix))
-                .collect(),
+            MarkerChannels::PerTopic(suffix) => {
+                channels.iter().map(|channel| Names::marker_channel(channel, suffix)).collect()
+            }
         }
     }
 
@@ -95,11 +91,7 @@ impl SubscribeBarrier {
         let mut pending = self.pending.lock();
         pending.last += 1;
         let number = pending.last;
-        let round = Round {
-            missing: channels.clone(),
-            on_ready,
-            done,
-        };
+        let round = Round { missing: channels.clone(), on_ready, done };
         pending.rounds.insert(number, round);
         (number, received)
     }
@@ -133,11 +125,7 @@ impl PendingRounds {
     fn finish(&mut self, number: u64, channel: &Bytes) -> Option<Round> {
         let missing = &mut self.rounds.get_mut(&number)?.missing;
         missing.remove(channel);
-        if missing.is_empty() {
-            self.rounds.remove(&number)
-        } else {
-            None
-        }
+        if missing.is_empty() { self.rounds.remove(&number) } else { None }
     }
 }
 
@@ -189,16 +177,8 @@ mod tests {
     fn a_single_server_uses_one_marker_channel() {
         let names = Names::new("ns").unwrap();
         let barrier = SubscribeBarrier::new(&names, false);
-        assert!(
-            barrier
-                .marker_channels(&channels(&names, &["a"]))
-                .is_empty()
-        );
-        assert!(
-            barrier
-                .shared_channel()
-                .is_some_and(|own| barrier.is_marker_channel(own))
-        );
+        assert!(barrier.marker_channels(&channels(&names, &["a"])).is_empty());
+        assert!(barrier.shared_channel().is_some_and(|own| barrier.is_marker_channel(own)));
     }
 
     /// A duplicate marker must not count toward another channel.
@@ -209,10 +189,7 @@ mod tests {
         let marker_channels = barrier.marker_channels(&channels(&names, &["a", "b"]));
         let (count, on_ready) = counted();
         let (number, mut received) = barrier.add(&marker_channels, on_ready);
-        let (first, last) = (
-            marker_channels.first().unwrap(),
-            marker_channels.last().unwrap(),
-        );
+        let (first, last) = (marker_channels.first().unwrap(), marker_channels.last().unwrap());
         barrier.marker_received(first, &marker(number), || {});
         barrier.marker_received(first, &marker(number), || {});
         assert_eq!(count.load(Ordering::Relaxed), 0);
@@ -233,9 +210,6 @@ mod tests {
         barrier.clear();
         barrier.marker_received(own.first().unwrap(), &marker(number), || {});
         assert_eq!(count.load(Ordering::Relaxed), 0);
-        assert_eq!(
-            received.try_recv(),
-            Err(oneshot::error::TryRecvError::Closed)
-        );
+        assert_eq!(received.try_recv(), Err(oneshot::error::TryRecvError::Closed));
     }
 }

@@ -77,17 +77,13 @@ impl Cluster {
             refresher: Refresher::default(),
             listen_bytes,
         });
-        cluster
-            .read_slots(cluster.seeds.clone(), FIRST_RESPONSE_TIMEOUT)
-            .await?;
+        cluster.read_slots(cluster.seeds.clone(), FIRST_RESPONSE_TIMEOUT).await?;
         let refresh = |cluster: Arc<Self>| async move {
             if let Err(error) = cluster.refresh().await {
                 tracing::debug!(%error, "cannot refresh the cluster slot map");
             }
         };
-        cluster
-            .refresher
-            .start(&cluster, &closer, REFRESH_INTERVAL, refresh);
+        cluster.refresher.start(&cluster, &closer, REFRESH_INTERVAL, refresh);
         Ok(cluster)
     }
 
@@ -187,9 +183,7 @@ impl Cluster {
                 host: host.to_string(),
                 source: "timed out".into(),
             };
-            timeout(limit, ClusterView::of(&host, node.as_ref()))
-                .await
-                .map_err(timed_out)?
+            timeout(limit, ClusterView::of(&host, node.as_ref())).await.map_err(timed_out)?
         });
         let known_epoch = self.map.lock().epoch;
         let grace = |views: &[Option<Result<ClusterView, ConnectError>>]| {
@@ -198,20 +192,13 @@ impl Cluster {
             is_current.then_some(GRACE)
         };
         let (mut views, mut errors) = (Vec::new(), Vec::new());
-        for view in gather(requests.collect(), grace)
-            .await
-            .into_iter()
-            .flatten()
-        {
+        for view in gather(requests.collect(), grace).await.into_iter().flatten() {
             match view {
                 Ok(view) => views.push(view),
                 Err(error) => errors.push(error),
             }
         }
-        let best = views
-            .iter()
-            .filter(|view| view.is_healthy)
-            .max_by_key(|view| view.epoch);
+        let best = views.iter().filter(|view| view.is_healthy).max_by_key(|view| view.epoch);
         let has_changed = self.map.lock().set(best);
         if has_changed {
             self.changed.send_modify(|number| *number += 1);
@@ -256,8 +243,7 @@ impl Client for Cluster {
             return self.refresher.observe(reply);
         };
         // Send the source because the other node may not have the script cached.
-        self.follow_redirect(to, &script.by_source(&keys, &args))
-            .await
+        self.follow_redirect(to, &script.by_source(&keys, &args)).await
     }
 
     async fn publish(

@@ -55,11 +55,7 @@ pub(super) struct Dialer<C> {
 
 impl<C: Connector> Dialer<C> {
     pub(super) fn new(connector: C, kind: ServerKind, context: Arc<DialContext>) -> Self {
-        Self {
-            connector,
-            kind,
-            context,
-        }
+        Self { connector, kind, context }
     }
 
     pub(super) fn address(&self) -> String {
@@ -138,9 +134,7 @@ impl<C: Connector> Dialer<C> {
             Ok(connection)
         };
         let is_refusal = |error: &ConnectError| matches!(error, ConnectError::Refused { .. });
-        context
-            .backoff
-            .record(&host, login.run(attempt, is_refusal).await)
+        context.backoff.record(&host, login.run(attempt, is_refusal).await)
     }
 }
 

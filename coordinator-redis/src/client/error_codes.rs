@@ -11,29 +11,17 @@ use crate::store_error::{OtherMaxTtl, Redirect, denied};
 
 /// Retryable errors for which the command had no effect, as `(code or message prefix, advice)`.
 const TRANSIENT_ERRORS: [(&str, &str); 11] = [
-    (
-        "max number of clients",
-        "raise `maxclients` or close unused connections",
-    ),
+    ("max number of clients", "raise `maxclients` or close unused connections"),
     ("READONLY", "connect to the primary"),
     ("LOADING", "try again once loading has finished"),
     ("MASTERDOWN", "connect to the primary"),
-    (
-        "CLUSTERDOWN",
-        "check the nodes with `redis-cli --cluster check`",
-    ),
+    ("CLUSTERDOWN", "check the nodes with `redis-cli --cluster check`"),
     ("TRYAGAIN", "try again once the slot migration has finished"),
     ("BUSY", "wait for the script to finish, or kill it"),
-    (
-        "NOREPLICAS",
-        "start or reconnect enough replicas to satisfy `min-replicas-to-write`",
-    ),
+    ("NOREPLICAS", "start or reconnect enough replicas to satisfy `min-replicas-to-write`"),
     ("MISCONF", "check the server's disk"),
     ("OOM", "raise `maxmemory` or delete some data"),
-    (
-        "UNKILLABLE",
-        "the server is blocked until the script finishes",
-    ),
+    ("UNKILLABLE", "the server is blocked until the script finishes"),
 ];
 
 /// Message fragments of errors that abort a script and go away by themselves. They have no error
@@ -48,14 +36,8 @@ const INTERRUPTIONS: [&str; 5] = [
 
 /// Non-retryable connection errors, as `(message fragment, advice)`.
 const CONNECT_ADVICE: [(&str, &str); 3] = [
-    (
-        "protected mode",
-        "set a password with `requirepass` and add it to the URL",
-    ),
-    (
-        "DB index",
-        "use a lower database number in the URL, or raise `databases` on the server",
-    ),
+    ("protected mode", "set a password with `requirepass` and add it to the URL"),
+    ("DB index", "use a lower database number in the URL, or raise `databases` on the server"),
     (
         "unknown command SELECT",
         "remove the database number from the URL, or use `redis-sentinel://` if this is a \
@@ -83,10 +65,7 @@ pub(super) fn classify(
     }
     // Managed services may revoke a session when its token expires. Reconnect to log in again.
     if matches!(code, "WRONGPASS" | "NOAUTH") {
-        return Some((
-            StoreError::unavailable(LoginRefused::new(full_error.to_string())),
-            true,
-        ));
+        return Some((StoreError::unavailable(LoginRefused::new(full_error.to_string())), true));
     }
     if is_denial(code, detail) {
         return Some((denied(full_error.to_string()), false));
@@ -163,11 +142,7 @@ pub(super) fn connect_error(
     }
     #[cfg(feature = "_tls")]
     if let Some(advice) = super::tls::advice(&source.to_string()) {
-        return ConnectError::Tls {
-            host,
-            advice,
-            source,
-        };
+        return ConnectError::Tls { host, advice, source };
     }
     ConnectError::Unreachable { host, source }
 }
@@ -198,9 +173,7 @@ fn declined(host: String, code: &str, detail: &str) -> ConnectError {
 
 /// Builds the error for a server that is too old to support `HELLO`. Its exact version is unknown.
 pub(super) fn without_hello() -> ConnectError {
-    ConnectError::TooOld {
-        found: "5 or earlier (no `HELLO` command)".to_owned(),
-    }
+    ConnectError::TooOld { found: "5 or earlier (no `HELLO` command)".to_owned() }
 }
 
 /// Strips the echoed arguments from an "unknown command" error because `HELLO`'s arguments include
@@ -242,60 +215,20 @@ mod tests {
         let denied = "Redis is running in protected mode because protected mode is enabled and no password is set for \
                       the default user. In this mode connections are only accepted from the loopback interface. If";
         for (code, detail, is_transient, parts) in [
-            (
-                "DENIED",
-                denied,
-                false,
-                ["DENIED Redis is", "`requirepass`"],
-            ),
-            (
-                "ERR",
-                "DB index is out of range",
-                false,
-                ["DB index is", "`databases`"],
-            ),
-            (
-                "ERR",
-                "invalid DB index",
-                false,
-                ["invalid DB index", "`databases`"],
-            ),
-            (
-                "ERR",
-                "unknown command `SELECT`",
-                false,
-                ["SELECT", "`redis-sentinel://`"],
-            ),
-            (
-                "ERR",
-                "unknown command 'HELLO'",
-                false,
-                ["`HELLO`", "too old"],
-            ),
+            ("DENIED", denied, false, ["DENIED Redis is", "`requirepass`"]),
+            ("ERR", "DB index is out of range", false, ["DB index is", "`databases`"]),
+            ("ERR", "invalid DB index", false, ["invalid DB index", "`databases`"]),
+            ("ERR", "unknown command `SELECT`", false, ["SELECT", "`redis-sentinel://`"]),
+            ("ERR", "unknown command 'HELLO'", false, ["`HELLO`", "too old"]),
             (
                 "ERR",
                 "SELECT is not allowed in cluster mode",
                 false,
                 ["cluster", "`redis-cluster://`"],
             ),
-            (
-                "NOPROTO",
-                "unsupported protocol version",
-                false,
-                ["NOPROTO unsupported", "proxy"],
-            ),
-            (
-                "ERR",
-                "max number of clients reached",
-                true,
-                ["max number", "`maxclients`"],
-            ),
-            (
-                "LOADING",
-                "Redis is loading",
-                true,
-                ["LOADING", "try again"],
-            ),
+            ("NOPROTO", "unsupported protocol version", false, ["NOPROTO unsupported", "proxy"]),
+            ("ERR", "max number of clients reached", true, ["max number", "`maxclients`"]),
+            ("LOADING", "Redis is loading", true, ["LOADING", "try again"]),
         ] {
             let full_error = format!("{code} {detail}");
             let error = connect_error("h".to_owned(), code, detail, full_error.into());
@@ -308,10 +241,7 @@ mod tests {
             );
         }
         let timed_out = connect_error("h".to_owned(), "", "", "no route to host".into());
-        assert!(
-            matches!(timed_out, ConnectError::Unreachable { .. }),
-            "{timed_out:?}"
-        );
+        assert!(matches!(timed_out, ConnectError::Unreachable { .. }), "{timed_out:?}");
     }
 
     #[test]

@@ -17,11 +17,8 @@ const MESSAGE_OVERHEAD: usize = 128;
 
 /// Creates a queue that holds up to `bytes` of messages.
 pub(crate) fn event_queue(bytes: usize) -> (EventSender, EventReceiver) {
-    let shared = Arc::new(Shared {
-        max_bytes: bytes,
-        buffer: Mutex::default(),
-        changed: Notify::new(),
-    });
+    let shared =
+        Arc::new(Shared { max_bytes: bytes, buffer: Mutex::default(), changed: Notify::new() });
     (EventSender(shared.clone()), EventReceiver(shared))
 }
 
@@ -102,10 +99,7 @@ impl EventReceiver {
 impl Drop for EventReceiver {
     fn drop(&mut self) {
         let mut buffer = self.0.buffer.lock();
-        *buffer = Buffer {
-            receiver_dropped: true,
-            ..Buffer::default()
-        };
+        *buffer = Buffer { receiver_dropped: true, ..Buffer::default() };
     }
 }
 

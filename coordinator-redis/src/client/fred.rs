@@ -76,11 +76,7 @@ impl ClientFactory for FredClientFactory {
             Some(endpoint) => connect_options::from_endpoint(&self.template, endpoint, at, kind)?,
             None => connect_options::from_application(&self.template, at, kind)?,
         };
-        let options = ConnectOptions {
-            config,
-            host: at.clone(),
-            limits: self.limits,
-        };
+        let options = ConnectOptions { config, host: at.clone(), limits: self.limits };
         let dialer = Dialer::new(options, kind, self.context.clone());
         Ok(Arc::new(ServerClient::new(dialer)))
     }

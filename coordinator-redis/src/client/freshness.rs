@@ -35,9 +35,7 @@ impl Freshness {
     /// Records a query that didn't contradict the current primary.
     pub(super) fn record_query(&self, began: Instant, has_majority: bool) {
         // A single failure may only mean that an idle connection was closed.
-        let failed_before = self
-            .last_query_failed
-            .swap(!has_majority, Ordering::Relaxed);
+        let failed_before = self.last_query_failed.swap(!has_majority, Ordering::Relaxed);
         self.confirmed_at.send_modify(|at| {
             if has_majority {
                 *at = Some(began);
@@ -90,11 +88,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_query_is_due_before_replies_have_to_wait_for_it() {
-        for (age, expected) in [
-            (TTL / 5, (false, false)),
-            (TTL / 3, (true, false)),
-            (TTL / 2, (true, true)),
-        ] {
+        for (age, expected) in
+            [(TTL / 5, (false, false)), (TTL / 3, (true, false)), (TTL / 2, (true, true))]
+        {
             let freshness = confirmed_ago(age).await;
             let waits = freshness.wait(|| {}).now_or_never().is_none();
             assert_eq!((freshness.is_query_due(), waits), expected, "{age:?}");

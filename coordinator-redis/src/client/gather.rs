@@ -46,11 +46,8 @@ mod tests {
             sleep(Duration::from_secs(seconds)).await;
             seconds
         };
-        let grace = |replies: &[Option<u64>]| {
-            replies
-                .contains(&Some(10))
-                .then_some(Duration::from_secs(3))
-        };
+        let grace =
+            |replies: &[Option<u64>]| replies.contains(&Some(10)).then_some(Duration::from_secs(3));
         let started = Instant::now();
         let replies = gather([60, 1, 10, 12, 14].map(reply_after).into(), grace).await;
         assert_eq!(replies, [None, Some(1), Some(10), Some(12), None]);

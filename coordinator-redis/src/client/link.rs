@@ -60,9 +60,7 @@ impl<T: CallConnection> Link<T> {
         if !self.is_broken() {
             let (mut state, now) = (self.state.lock(), Instant::now());
             (state.silent_since, state.responded_at) = (None, now);
-            state
-                .patience
-                .record(now.saturating_duration_since(sent_at));
+            state.patience.record(now.saturating_duration_since(sent_at));
         }
     }
 

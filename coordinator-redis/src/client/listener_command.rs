@@ -30,10 +30,7 @@ pub(crate) type Confirmation = Shared<BoxFuture<'static, CommandResult>>;
 /// Returns whether the confirmation has already resolved to an error.
 pub(crate) fn has_failed(confirmation: &Confirmation) -> bool {
     // Without `unconstrained`, a task that has exhausted its coop budget would see `Pending`.
-    matches!(
-        unconstrained(confirmation.clone()).now_or_never(),
-        Some(Err(_))
-    )
+    matches!(unconstrained(confirmation.clone()).now_or_never(), Some(Err(_)))
 }
 
 /// A request to subscribe to or unsubscribe from a channel.
@@ -45,10 +42,7 @@ pub(super) struct ListenerCommand {
 }
 
 /// Creates the queue. The receiver goes to the listener task.
-pub(super) fn command_queue() -> (
-    SubscriptionControl,
-    mpsc::UnboundedReceiver<ListenerCommand>,
-) {
+pub(super) fn command_queue() -> (SubscriptionControl, mpsc::UnboundedReceiver<ListenerCommand>) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let acl_hint = None;
     (SubscriptionControl { sender, acl_hint }, receiver)
@@ -76,11 +70,7 @@ impl SubscriptionControl {
 
     fn send(&self, channel: Bytes, subscribe: bool) -> Confirmation {
         let (reply, result) = oneshot::channel();
-        let command = ListenerCommand {
-            channel: channel.clone(),
-            subscribe,
-            reply,
-        };
+        let command = ListenerCommand { channel: channel.clone(), subscribe, reply };
         // If the listener has exited, `reply` is dropped and the confirmation fails.
         self.sender.send(command).ok();
         let acl_hint = self.acl_hint.clone();

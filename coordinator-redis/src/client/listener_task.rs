@@ -239,9 +239,7 @@ impl<C: Connector> ListenerTask<C> {
         let received = || self.events.received();
         let probed = timeout_without_progress(limit, received, sink.probe(self.channels.len()));
         let timed_out = || StoreError::unavailable("liveness probe timed out");
-        self.while_forwarding(stream, probed)
-            .await?
-            .ok_or_else(timed_out)?
+        self.while_forwarding(stream, probed).await?.ok_or_else(timed_out)?
     }
 
     /// Retries denied channels. Returns an error only if the connection broke.

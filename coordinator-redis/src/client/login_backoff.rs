@@ -52,10 +52,7 @@ impl LoginBackoffs {
             Failure::Provider(_) => outcome,
             ref refusal => Err(refusal.error(host)),
         };
-        servers
-            .entry(host.to_owned())
-            .or_default()
-            .record(Some(failure));
+        servers.entry(host.to_owned()).or_default().record(Some(failure));
         outcome
     }
 }
@@ -67,9 +64,9 @@ impl Failure {
                 Some(Self::Password(LoginRefused::new(source.to_string())))
             }
             #[cfg(feature = "_tls")]
-            ConnectError::Tls { source, advice, .. } if super::tls::rejects_client(advice) => Some(
-                Self::Certificate(LoginRefused::new(source.to_string()), advice),
-            ),
+            ConnectError::Tls { source, advice, .. } if super::tls::rejects_client(advice) => {
+                Some(Self::Certificate(LoginRefused::new(source.to_string()), advice))
+            }
             ConnectError::NoCredentials { source, .. } => {
                 Some(Self::Provider(with_causes(&**source)))
             }
@@ -80,20 +77,16 @@ impl Failure {
     fn error(&self, host: &str) -> ConnectError {
         let host = host.to_owned();
         match self {
-            Self::Password(refused) => ConnectError::Refused {
-                host,
-                source: refused.clone().into(),
-            },
+            Self::Password(refused) => {
+                ConnectError::Refused { host, source: refused.clone().into() }
+            }
             #[cfg(feature = "_tls")]
-            Self::Certificate(refused, advice) => ConnectError::Tls {
-                host,
-                advice,
-                source: refused.clone().into(),
-            },
-            Self::Provider(reason) => ConnectError::NoCredentials {
-                host,
-                source: reason.clone().into(),
-            },
+            Self::Certificate(refused, advice) => {
+                ConnectError::Tls { host, advice, source: refused.clone().into() }
+            }
+            Self::Provider(reason) => {
+                ConnectError::NoCredentials { host, source: reason.clone().into() }
+            }
         }
     }
 }
@@ -122,10 +115,7 @@ mod tests {
             assert!(LoginRefused::find(&outcome.unwrap_err()).is_some());
             advance(Duration::from_millis(10)).await;
         }
-        assert!(
-            (15..=25).contains(&attempts),
-            "{attempts} attempts in a minute"
-        );
+        assert!((15..=25).contains(&attempts), "{attempts} attempts in a minute");
         assert!(backoff.admit("b").is_ok());
         advance(Duration::from_secs(4)).await;
         assert!(backoff.admit("a").is_ok());

@@ -107,12 +107,7 @@ impl PrimaryClient {
             listen_bytes,
         });
         client.set_primary(client.find_primary(None).await?);
-        client.refresher.start(
-            &client,
-            &client.factory.closer(),
-            REFRESH_INTERVAL,
-            Self::refresh,
-        );
+        client.refresher.start(&client, &client.factory.closer(), REFRESH_INTERVAL, Self::refresh);
         Ok(client)
     }
 
@@ -191,19 +186,13 @@ impl PrimaryClient {
     }
 
     fn no_primary(&self, source: impl Into<coordinator_core::BoxError>) -> ConnectError {
-        ConnectError::NoPrimary {
-            host: self.address.clone(),
-            source: source.into(),
-        }
+        ConnectError::NoPrimary { host: self.address.clone(), source: source.into() }
     }
 
     /// Verifies the current primary, and looks for a new one if necessary.
     async fn refresh(self: Arc<Self>) {
         let found = self.find_successor().await;
-        let refusal = found
-            .as_ref()
-            .err()
-            .and_then(|error| LoginRefused::find(error));
+        let refusal = found.as_ref().err().and_then(|error| LoginRefused::find(error));
         *self.refusal.lock() = refusal.cloned();
         let known = self.current_primary().map(|primary| primary.host);
         match found {
@@ -250,9 +239,7 @@ impl PrimaryClient {
 /// Returns how much longer to wait once a primary is found. No wait is needed if all earlier hosts
 /// have responded.
 fn grace(attempts: &[Option<Result<Primary, ConnectError>>]) -> Option<Duration> {
-    let first = attempts
-        .iter()
-        .position(|attempt| matches!(attempt, Some(Ok(_))))?;
+    let first = attempts.iter().position(|attempt| matches!(attempt, Some(Ok(_))))?;
     let is_decided = attempts.iter().take(first).all(Option::is_some);
     Some(if is_decided { Duration::ZERO } else { GRACE })
 }
@@ -334,15 +321,11 @@ impl Client for PrimaryClient {
             Ok(primary) => primary.publish(mode, batch).await,
             Err(error) => vec![Err(error); batch.len()],
         };
-        results
-            .into_iter()
-            .map(|result| self.refresher.observe(result))
-            .collect()
+        results.into_iter().map(|result| self.refresher.observe(result)).collect()
     }
 
     async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> PipelineResults<Value> {
-        self.refresher
-            .observe(self.primary()?.pipeline(commands).await)
+        self.refresher.observe(self.primary()?.pipeline(commands).await)
     }
 
     async fn listen(self: Arc<Self>, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {

@@ -26,9 +26,7 @@ impl PubSubMode {
     }
 
     pub(crate) fn parse(name: &str) -> Option<Self> {
-        [Self::Plain, Self::Sharded]
-            .into_iter()
-            .find(|mode| mode.name() == name)
+        [Self::Plain, Self::Sharded].into_iter().find(|mode| mode.name() == name)
     }
 
     pub(crate) fn publish_command(self) -> &'static str {

@@ -64,9 +64,8 @@ impl ClientFactory for RedisClientFactory {
     fn client(&self, at: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError> {
         let bad = |error: redis::RedisError| ConnectError::bad_url(&error.to_string());
         let (login, database) = kind.login(&self.endpoint);
-        let mut settings = RedisConnectionInfo::default()
-            .set_protocol(ProtocolVersion::RESP3)
-            .set_db(database);
+        let mut settings =
+            RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3).set_db(database);
         if let Some(user) = &login.user {
             settings = settings.set_username(user);
         }

@@ -46,9 +46,7 @@ impl SecretSources {
         let files = endpoint.map(|endpoint| endpoint.password_files.clone());
         let files = files.unwrap_or_default();
         let server = files.server.map(|it| password_file("password_file", it));
-        let sentinel = files
-            .sentinel
-            .map(|it| password_file("sentinel_password_file", it));
+        let sentinel = files.sentinel.map(|it| password_file("sentinel_password_file", it));
         let source = |provider| CredentialSource::new(provider, config.connect_timeout);
         Self {
             server: source(config.credentials.clone().or(server)),
@@ -85,9 +83,7 @@ impl SecretSources {
             })
         };
         let timed_out = |_| unavailable(host, format!("timed out after {:?}", self.timeout));
-        lenient_timeout(self.timeout, load)
-            .await
-            .map_err(timed_out)?
+        lenient_timeout(self.timeout, load).await.map_err(timed_out)?
     }
 
     pub(super) fn login(&self, kind: ServerKind) -> Login<'_> {
@@ -123,8 +119,5 @@ fn read_password(path: &Path) -> Result<String, BoxError> {
 }
 
 fn unavailable(host: &str, source: impl Into<BoxError>) -> ConnectError {
-    ConnectError::NoCredentials {
-        host: host.to_owned(),
-        source: source.into(),
-    }
+    ConnectError::NoCredentials { host: host.to_owned(), source: source.into() }
 }

@@ -45,9 +45,7 @@ impl Sentinels {
         hosts: &[Host],
         factory: &dyn ClientFactory,
     ) -> Result<Self, ConnectError> {
-        let sentinels = hosts
-            .iter()
-            .map(|host| factory.client(host, ServerKind::Sentinel));
+        let sentinels = hosts.iter().map(|host| factory.client(host, ServerKind::Sentinel));
         Ok(Self {
             name: name.to_owned(),
             all: sentinels.collect::<Result<_, _>>()?,
@@ -60,14 +58,9 @@ impl Sentinels {
     /// Returns the primary's address. A partitioned Sentinel may report a stale address, so the
     /// highest epoch wins.
     pub(super) async fn primary(&self, address: &str) -> Result<Host, ConnectError> {
-        let query = self
-            .all
-            .iter()
-            .map(|sentinel| self.query_with_timeout(sentinel.as_ref()));
-        let replies = gather(query.collect(), |replies| {
-            self.is_enough(replies).then_some(GRACE)
-        })
-        .await;
+        let query = self.all.iter().map(|sentinel| self.query_with_timeout(sentinel.as_ref()));
+        let replies =
+            gather(query.collect(), |replies| self.is_enough(replies).then_some(GRACE)).await;
         let (mut responses, mut errors) = (Vec::new(), Vec::new());
         for (reply, last_failed) in replies.into_iter().zip(&self.last_failed) {
             last_failed.store(matches!(reply, Some(Err(_))), Ordering::Relaxed);
@@ -79,10 +72,8 @@ impl Sentinels {
         }
         let has_majority = responses.len() * 2 > self.all.len();
         self.has_majority.store(has_majority, Ordering::Relaxed);
-        let no_primary = |source: BoxError| ConnectError::NoPrimary {
-            host: address.to_owned(),
-            source,
-        };
+        let no_primary =
+            |source: BoxError| ConnectError::NoPrimary { host: address.to_owned(), source };
         let latest_epoch = self.latest_epoch.load(Ordering::Relaxed);
         match latest(&responses, latest_epoch, self.all.len()) {
             Some(response) => {
@@ -90,9 +81,9 @@ impl Sentinels {
                 Ok(response.primary.clone())
             }
             None if responses.is_empty() => Err(combined_error(errors, no_primary)),
-            None => Err(no_primary(
-                "the reachable Sentinels haven't seen the latest failover".into(),
-            )),
+            None => {
+                Err(no_primary("the reachable Sentinels haven't seen the latest failover".into()))
+            }
         }
     }
 
@@ -170,11 +161,7 @@ impl Sentinels {
 fn failed(sentinel: &dyn Client, error: StoreError) -> ConnectError {
     let host = sentinel.address();
     if error.to_string().contains("unknown command") {
-        return ConnectError::OtherKind {
-            host,
-            found: "not a Sentinel",
-            wanted: "redis://",
-        };
+        return ConnectError::OtherKind { host, found: "not a Sentinel", wanted: "redis://" };
     }
     unusable(&host, error)
 }
@@ -238,10 +225,7 @@ mod tests {
             let (delay, epoch) = *self.0.lock();
             sleep(delay.ok_or_else(|| StoreError::unavailable("unreachable"))?).await;
             let pair = |name: &'static str| {
-                Ok(Value::Array(vec![
-                    Value::Bytes(name.into()),
-                    Value::Int(epoch),
-                ]))
+                Ok(Value::Array(vec![Value::Bytes(name.into()), Value::Int(epoch)]))
             };
             Ok(vec![pair("h"), pair("config-epoch")])
         }
@@ -268,10 +252,7 @@ mod tests {
         *far.lock() = (Some(GRACE * 3), 2);
         sentinels.primary("").await.unwrap();
         for _ in 0..3 {
-            assert_eq!(
-                sentinels.primary("").await.unwrap(),
-                Host::Tcp("h".to_owned(), 2)
-            );
+            assert_eq!(sentinels.primary("").await.unwrap(), Host::Tcp("h".to_owned(), 2));
         }
     }
 

@@ -43,11 +43,7 @@ enum Transfer {
 impl Transfer {
     fn of(words: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
         let sizes = words.into_iter().map(|word| word.as_ref().len());
-        if sizes.sum::<usize>() > MAX_QUICK_BYTES {
-            Self::Bulk
-        } else {
-            Self::Quick
-        }
+        if sizes.sum::<usize>() > MAX_QUICK_BYTES { Self::Bulk } else { Self::Quick }
     }
 }
 
@@ -209,10 +205,7 @@ impl<C: Connector> Server<C> {
     fn replace(&self, old: &SharedLink<C>, new: Option<SharedLink<C>>) {
         if new.is_some() {
             let host = self.dialer.address();
-            tracing::warn!(
-                host,
-                "a connection to Redis stopped responding; replaced it"
-            );
+            tracing::warn!(host, "a connection to Redis stopped responding; replaced it");
             self.dialer.report_silence();
         }
         let mut shared = self.shared.lock();
@@ -276,12 +269,8 @@ impl<C: Connector> Client for ServerClient<C> {
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
         let (command, sent_at) = (script.by_hash(&keys, &args), Instant::now());
-        if let Some(reply) = self
-            .call(
-                Transfer::of(&args),
-                |to| async move { to.eval(command).await },
-            )
-            .await?
+        if let Some(reply) =
+            self.call(Transfer::of(&args), |to| async move { to.eval(command).await }).await?
         {
             return Ok(reply);
         }
@@ -309,8 +298,7 @@ impl<C: Connector> Client for ServerClient<C> {
         } else {
             Transfer::of(commands.iter().flatten())
         };
-        self.call(transfer, |to| async move { to.pipeline(commands).await })
-            .await
+        self.call(transfer, |to| async move { to.pipeline(commands).await }).await
     }
 
     async fn listen(self: Arc<Self>, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {

@@ -29,27 +29,17 @@ pub(crate) struct StoreClient {
 
 impl StoreClient {
     pub(crate) fn new(client: Arc<dyn Client>, acl_hint: Arc<str>) -> Self {
-        Self {
-            client,
-            acl_hint,
-            dry_run: None,
-        }
+        Self { client, acl_hint, dry_run: None }
     }
 
     /// Returns a client that skips the writes of scripts that read, and rejects all other scripts.
     pub(crate) fn read_only(&self, command: EvalCommand) -> Self {
-        Self {
-            dry_run: Some(command),
-            ..self.clone()
-        }
+        Self { dry_run: Some(command), ..self.clone() }
     }
 
     /// Wraps another client in the same way as this one.
     pub(crate) fn wrap(&self, client: Arc<dyn Client>) -> Self {
-        Self {
-            client,
-            ..self.clone()
-        }
+        Self { client, ..self.clone() }
     }
 
     pub(crate) fn address(&self) -> String {

@@ -149,13 +149,8 @@ fn request(
     let id = entry.server_id?;
     let server = servers.get(&id).filter(|server| server.is_connected)?;
     let connection = server.connection.as_ref()?;
-    let (result, channel) = (
-        connection.control.subscribe(channel.clone()),
-        channel.clone(),
-    );
-    Some(Box::pin(async move {
-        Completion::Subscribed(id, attempt, channel, result.await)
-    }))
+    let (result, channel) = (connection.control.subscribe(channel.clone()), channel.clone());
+    Some(Box::pin(async move { Completion::Subscribed(id, attempt, channel, result.await) }))
 }
 
 /// One server's events. `None` means that its listener has exited.
@@ -279,9 +274,7 @@ impl SubscriptionRouter {
     fn forget_server(&mut self, id: ServerId) {
         self.servers.remove(&id);
         let entries = self.channels.values_mut();
-        entries
-            .filter(|entry| entry.server_id == Some(id))
-            .for_each(ChannelState::reset);
+        entries.filter(|entry| entry.server_id == Some(id)).for_each(ChannelState::reset);
     }
 
     fn note_denied(&mut self, id: ServerId, channel: Bytes, why: Arc<str>, source: Denial) {
@@ -318,15 +311,13 @@ impl SubscriptionRouter {
             if entry.is_denied()
                 && let Some(attempt) = entry.completed_attempt()
             {
-                self.in_flight
-                    .extend(request(&self.servers, &channel, entry, attempt));
+                self.in_flight.extend(request(&self.servers, &channel, entry, attempt));
             }
             return;
         }
         if let Some(entry) = self.channels.remove(&channel) {
             if entry.is_denied() {
-                self.event_sender
-                    .send(ListenEvent::Allowed(channel.clone()));
+                self.event_sender.send(ListenEvent::Allowed(channel.clone()));
             }
             self.unsubscribe(entry.server_id, channel);
         }
@@ -341,8 +332,7 @@ impl SubscriptionRouter {
             if entry.denial == Denial::OnRequest
                 && let Some(attempt) = entry.completed_attempt()
             {
-                self.in_flight
-                    .extend(request(&self.servers, channel, entry, attempt));
+                self.in_flight.extend(request(&self.servers, channel, entry, attempt));
             }
         }
     }
@@ -364,10 +354,7 @@ impl SubscriptionRouter {
                 {
                     let (open, closed) = oneshot::channel();
                     let control = listener.control.clone();
-                    server.connection = Some(OpenConnection {
-                        control,
-                        _open: open,
-                    });
+                    server.connection = Some(OpenConnection { control, _open: open });
                     server.is_connected = true;
                     self.events.push(event_stream(id, listener, closed));
                 }
@@ -508,9 +495,7 @@ impl SubscriptionRouter {
             self.unsubscribe(was, channel);
         }
         if is_lost {
-            self.handle_failure(&StoreError::unavailable(
-                "no server is available for the channel",
-            ));
+            self.handle_failure(&StoreError::unavailable("no server is available for the channel"));
         }
     }
 

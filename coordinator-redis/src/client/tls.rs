@@ -27,10 +27,7 @@ impl TlsSource {
                 "`tls_verify=none`: anyone on the network path can impersonate the Redis server"
             );
         }
-        Self {
-            options,
-            fixed_verifier: OnceLock::new(),
-        }
+        Self { options, fixed_verifier: OnceLock::new() }
     }
 
     /// Builds a configuration from the current files. Performs blocking I/O.
@@ -70,10 +67,7 @@ const CERTIFICATE_REJECTED: &str =
 /// TLS error fragments and the advice for each; the first match wins. The client libraries expose
 /// these errors only as strings, sometimes in `Debug` format.
 const ADVICE: [(&[&str], &str); 10] = [
-    (
-        &["CertificateRequired", "certificate required"],
-        CERTIFICATE_REQUIRED,
-    ),
+    (&["CertificateRequired", "certificate required"], CERTIFICATE_REQUIRED),
     (
         &[
             "UnknownCA",

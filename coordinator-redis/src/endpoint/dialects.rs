@@ -49,12 +49,8 @@ pub(super) const ALIASES: &[(&str, &str)] = &[
 pub(super) const SWITCHES: &[&str] = &["ssl", "tls"];
 
 /// Parameters that correspond to `tls_verify`.
-pub(super) const VERIFICATION: &[&str] = &[
-    "ssl_cert_reqs",
-    "ssl_check_hostname",
-    "skip_verify",
-    "insecure",
-];
+pub(super) const VERIFICATION: &[&str] =
+    &["ssl_cert_reqs", "ssl_check_hostname", "skip_verify", "insecure"];
 
 /// Translates one of [`VERIFICATION`]. `false` never changes what another parameter asks for.
 pub(super) fn verification(parameter: &Parameter) -> UrlResult<Option<TlsMode>> {

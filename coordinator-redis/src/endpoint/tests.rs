@@ -47,20 +47,13 @@ fn server_urls_are_parsed() {
 #[test]
 fn a_username_alone_gets_an_empty_password() {
     for url in ["redis://me@h", "redis://h?user=me"] {
-        assert_eq!(
-            Endpoint::parse(url).unwrap().login,
-            login(Some("me"), Some(""))
-        );
+        assert_eq!(Endpoint::parse(url).unwrap().login, login(Some("me"), Some("")));
     }
 }
 
 #[test]
 fn parameters_fill_in_missing_credentials() {
-    for url in [
-        "redis://me@h?pass=x",
-        "redis://:x@h?user=me",
-        "redis://me:x@h?user=other&pass=y",
-    ] {
+    for url in ["redis://me@h?pass=x", "redis://:x@h?user=me", "redis://me:x@h?user=other&pass=y"] {
         let parsed = Endpoint::parse(url).unwrap();
         assert_eq!(parsed.login, login(Some("me"), Some("x")), "{url}");
     }
@@ -89,10 +82,8 @@ fn tls_parameters_are_parsed_and_validated() {
 fn sentinel_and_cluster_urls_are_parsed() {
     let url = "redis-sentinel://:s@a,b:1/main/2?sentinel_user=u&sentinel_password=%20";
     let parsed = Endpoint::parse(url).unwrap();
-    let topology = Topology::Sentinel {
-        name: "main".to_owned(),
-        login: login(Some("u"), Some(" ")),
-    };
+    let topology =
+        Topology::Sentinel { name: "main".to_owned(), login: login(Some("u"), Some(" ")) };
     assert_eq!(parsed.topology, topology);
     assert_eq!(parsed.hosts, [tcp("a", 26379), tcp("b", 1)]);
     assert_eq!((parsed.login, parsed.database), (login(None, Some("s")), 2));
@@ -123,29 +114,13 @@ fn the_parameters_of_other_clients_never_weaken_tls() {
     for (theirs, ours) in [
         ("redis://h?ssl=True&socket_timeout=5", "rediss://h"),
         ("redis-cluster://h?tls=1", "rediss-cluster://h"),
-        (
-            "rediss://h?ssl=false&ssl_check_hostname=false",
-            "rediss://h",
-        ),
+        ("rediss://h?ssl=false&ssl_check_hostname=false", "rediss://h"),
         ("rediss://h?ssl_cert_reqs=CERT_REQUIRED", "rediss://h"),
-        (
-            "rediss://h?ssl_cert_reqs=none",
-            "rediss://h?tls_verify=none",
-        ),
-        (
-            "rediss://h?ssl_ca_certs=a&ssl_certfile=c&ssl_keyfile=k",
-            "rediss://h?ca=a&cert=c&key=k",
-        ),
-        (
-            "redis://h?username=u&password=p&database=1",
-            "redis://u:p@h/1",
-        ),
+        ("rediss://h?ssl_cert_reqs=none", "rediss://h?tls_verify=none"),
+        ("rediss://h?ssl_ca_certs=a&ssl_certfile=c&ssl_keyfile=k", "rediss://h?ca=a&cert=c&key=k"),
+        ("redis://h?username=u&password=p&database=1", "redis://u:p@h/1"),
     ] {
-        assert_eq!(
-            Endpoint::parse(theirs).unwrap(),
-            Endpoint::parse(ours).unwrap(),
-            "{theirs}"
-        );
+        assert_eq!(Endpoint::parse(theirs).unwrap(), Endpoint::parse(ours).unwrap(), "{theirs}");
     }
     for wrong in [
         "redis://h?ssl=ture",

@@ -160,10 +160,7 @@ impl Drop for WaiterGuard {
         let lease_keys = self.lease_keys.clone();
         // If the runtime has shut down, the store removes the waiter at its deadline.
         self.connections.runtime.spawn(async move {
-            if let Err(error) = lease_keys
-                .run(&connections, &CANCEL_WAIT, vec![ticket])
-                .await
-            {
+            if let Err(error) = lease_keys.run(&connections, &CANCEL_WAIT, vec![ticket]).await {
                 tracing::debug!(?error, "cannot leave the wait queue; the entry will expire");
             }
         });

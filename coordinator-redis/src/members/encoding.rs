@@ -70,9 +70,7 @@ fn read_profile(text: &[u8]) -> Result<Profile, StoreError> {
         return Err(unreadable(text));
     }
     let keyspaces: usize = number(keyspaces)?;
-    let (keyspaces, metadata) = rest
-        .split_at_checked(keyspaces)
-        .ok_or_else(|| unreadable(text))?;
+    let (keyspaces, metadata) = rest.split_at_checked(keyspaces).ok_or_else(|| unreadable(text))?;
     let mut profile = Profile::new();
     profile.weight = number(weight)?;
     profile.format = number(format)?;
@@ -91,10 +89,8 @@ fn read_report(text: &[u8]) -> Result<Report, StoreError> {
     let fields = parse_netstrings(text).ok_or_else(|| unreadable(text))?;
     let mut report = Report::new();
     for [keyspace, seen, draining] in fields.as_chunks().0 {
-        let reported = KeyspaceReport {
-            seen: Epoch::new(number(seen)?),
-            draining: read_shards(draining)?,
-        };
+        let reported =
+            KeyspaceReport { seen: Epoch::new(number(seen)?), draining: read_shards(draining)? };
         report.insert(Keyspace::from(utf8(keyspace)?), reported);
     }
     Ok(report)
@@ -102,10 +98,7 @@ fn read_report(text: &[u8]) -> Result<Report, StoreError> {
 
 fn read_shards(text: &[u8]) -> Result<BTreeSet<ShardId>, StoreError> {
     let shards = text.split(|byte| *byte == b',');
-    shards
-        .filter(|shard| !shard.is_empty())
-        .map(|shard| number(shard).map(ShardId::new))
-        .collect()
+    shards.filter(|shard| !shard.is_empty()).map(|shard| number(shard).map(ShardId::new)).collect()
 }
 
 /// The raw data for one incarnation, gathered from several keys. Times are in microseconds on the
@@ -125,9 +118,8 @@ impl Parts<'_> {
     /// for `KnownMembers` to fill in.
     fn member(&self) -> Result<(Member, u64), StoreError> {
         let incarnation_id = utf8(self.incarnation_id)?;
-        let (incarnation, id) = incarnation_id
-            .split_once(':')
-            .ok_or_else(|| unreadable(self.incarnation_id))?;
+        let (incarnation, id) =
+            incarnation_id.split_once(':').ok_or_else(|| unreadable(self.incarnation_id))?;
         let record: Vec<&str> = utf8(self.record)?.split(' ').collect();
         let [instance, fixed, evicted, beat, ttl, ended, reason, flaps] = record.as_slice() else {
             return Err(unreadable(self.record));
@@ -148,10 +140,7 @@ impl Parts<'_> {
         } else if self.expires <= self.now {
             MemberState::Due
         } else {
-            MemberState::Live {
-                expires_in: Duration::ZERO,
-                evicted: *evicted == "1",
-            }
+            MemberState::Live { expires_in: Duration::ZERO, evicted: *evicted == "1" }
         };
         member.profile = read_profile(self.profile)?;
         member.report = read_report(self.report)?;
@@ -199,23 +188,12 @@ fn text_of<'a>(
     reported: &BTreeMap<&[u8], &'a Value>,
     incarnation_id: &[u8],
 ) -> Result<&'a [u8], StoreError> {
-    reported
-        .get(incarnation_id)
-        .map_or(Ok(&[]), |text| text.bytes().map(AsRef::as_ref))
+    reported.get(incarnation_id).map_or(Ok(&[]), |text| text.bytes().map(AsRef::as_ref))
 }
 
 /// Parses a group update built by `lua/lib/group_update.lua`.
 pub(crate) fn parse_update(reply: &Value) -> Result<GroupNews, StoreError> {
-    let [
-        now,
-        identity,
-        members,
-        reports,
-        first_expiry,
-        unended,
-        kind,
-        entries,
-    ] = reply.list()?
+    let [now, identity, members, reports, first_expiry, unended, kind, entries] = reply.list()?
     else {
         return Err(StoreError::unreadable("incomplete group update"));
     };

@@ -29,10 +29,7 @@ impl Notifier {
         // Override the umask so that processes running as other users can wake this one.
         std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o622))?;
         // Open for both reading and writing, so neither `open` blocks waiting for a peer.
-        let writer = std::fs::File::options()
-            .read(true)
-            .write(true)
-            .open(&path)?;
+        let writer = std::fs::File::options().read(true).write(true).open(&path)?;
         let mut reader = std::fs::File::open(&path)?;
         thread::Builder::new().spawn(move || {
             let mut channels = [[0; 8]; MAX_CHANNELS];
@@ -49,10 +46,7 @@ impl Notifier {
                 }
             }
         })?;
-        Ok(Self {
-            folder: folder.to_owned(),
-            _writer: writer,
-        })
+        Ok(Self { folder: folder.to_owned(), _writer: writer })
     }
 
     pub(crate) fn notify(&self, channels: &BTreeSet<u64>) -> io::Result<()> {

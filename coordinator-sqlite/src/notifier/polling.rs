@@ -42,11 +42,7 @@ impl Notifier {
                 seen = current;
             }
         })?;
-        Ok(Self {
-            counter,
-            waiters,
-            poller: Some((stop, thread)),
-        })
+        Ok(Self { counter, waiters, poller: Some((stop, thread)) })
     }
 
     pub(crate) fn notify(&self, channels: &BTreeSet<u64>) -> io::Result<()> {

@@ -33,12 +33,7 @@ async fn leases_and_members_ignore_the_wall_clock() {
 
         let contender = open(folder.path()).await;
         assert_held_for_at_most_a_ttl(&contender).await;
-        let snapshot = contender
-            .members
-            .unwrap()
-            .snapshot(&join.group)
-            .await
-            .unwrap();
+        let snapshot = contender.members.unwrap().snapshot(&join.group).await.unwrap();
         let state = &snapshot.members[0].state;
         assert!(
             matches!(state, MemberState::Live { expires_in, .. } if *expires_in <= TTL),
@@ -103,10 +98,7 @@ async fn a_process_whose_wall_clock_is_ahead_deletes_no_new_messages() {
     let anchor = r#"read boot time < db-run/clock; echo "$boot $((time - 3600))" > db-run/clock"#;
     crate::shell(folder.path(), anchor);
     open(folder.path()).await;
-    assert_eq!(
-        query::<u32>(folder.path(), "SELECT count(*) FROM message"),
-        1
-    );
+    assert_eq!(query::<u32>(folder.path(), "SELECT count(*) FROM message"), 1);
 }
 
 /// I4.

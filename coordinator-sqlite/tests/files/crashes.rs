@@ -21,18 +21,11 @@ const URL: &str = "COORDINATOR_TEST_HOLDER_URL";
 const WITHHOLD: &str = "COORDINATOR_TEST_HOLDER_WITHHOLDS";
 
 fn url(folder: &Path, query: &str) -> String {
-    format!(
-        "sqlite:{}/db?max_ttl_seconds=3600&{query}",
-        folder.display()
-    )
+    format!("sqlite:{}/db?max_ttl_seconds=3600&{query}", folder.display())
 }
 
 async fn connect(url: &str) -> Backend {
-    SqliteConfig::from_url(url)
-        .unwrap()
-        .connect()
-        .await
-        .unwrap()
+    SqliteConfig::from_url(url).unwrap().connect().await.unwrap()
 }
 
 fn long_claim(owner: u128) -> Claim {
@@ -156,18 +149,9 @@ async fn a_kill_ends_the_membership_and_wakes_its_observers() {
     let backend = connect(&url(folder.path(), "")).await;
     let (members, group) = (backend.members.as_ref().unwrap(), "g".into());
     let known = members.snapshot(&group).await.unwrap().versions;
-    kill_during(holder, members.changed(&group, known))
-        .await
-        .unwrap();
+    kill_during(holder, members.changed(&group, known)).await.unwrap();
     let state = member_state(&backend).await;
-    assert!(matches!(
-        state,
-        MemberState::Ended {
-            reason: EndReason::Died,
-            flaps: 1,
-            ..
-        }
-    ));
+    assert!(matches!(state, MemberState::Ended { reason: EndReason::Died, flaps: 1, .. }));
 }
 
 /// R6, R7.
@@ -186,9 +170,7 @@ async fn a_holder_can_opt_out_for_leases_and_for_memberships() {
 #[tokio::test]
 async fn a_process_that_withholds_proofs_is_never_declared_dead() {
     let folder = new_folder();
-    drop(Holder::spawn(
-        Holder::command(folder.path(), "").env(WITHHOLD, "1"),
-    ));
+    drop(Holder::spawn(Holder::command(folder.path(), "").env(WITHHOLD, "1")));
     let backend = connect(&url(folder.path(), "")).await;
     assert!(!is_granted(&backend, 2).await && is_member_live(&backend).await);
 }
@@ -209,10 +191,9 @@ async fn a_wait_out_claim_waits_even_after_others_have_seen_the_death() {
 /// R5.
 #[tokio::test]
 async fn a_deleted_or_replaced_file_is_not_a_death() {
-    for damage in [
-        "rm db-run/alive-*",
-        "for file in db-run/alive-*; do cp $file copy && mv copy $file; done",
-    ] {
+    for damage in
+        ["rm db-run/alive-*", "for file in db-run/alive-*; do cp $file copy && mv copy $file; done"]
+    {
         let folder = new_folder();
         let _holder = Holder::start(folder.path(), "");
         let backend = connect(&url(folder.path(), "")).await;
@@ -225,19 +206,14 @@ async fn a_deleted_or_replaced_file_is_not_a_death() {
 /// R5.
 #[tokio::test]
 async fn dropping_the_backend_is_not_a_death_even_if_the_folder_was_moved_meanwhile() {
-    for (before, after) in [
-        ("true", "true"),
-        ("mv db-run away", "mv away/alive-* db-run"),
-    ] {
+    for (before, after) in [("true", "true"), ("mv db-run away", "mv away/alive-* db-run")] {
         let folder = new_folder();
         let url = url(folder.path(), "");
         let other = connect(&url).await;
         let (path, own_url) = (folder.path().to_owned(), url.clone());
         // Shutting down the runtime drops every task that references the backend.
         let holder = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_time()
-                .build();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
             runtime.unwrap().block_on(async {
                 let backend = connect(&own_url).await;
                 assert!(is_granted(&backend, 1).await);
@@ -248,10 +224,7 @@ async fn dropping_the_backend_is_not_a_death_even_if_the_folder_was_moved_meanwh
         fs::create_dir_all(folder.path().join("db-run")).unwrap();
         shell(folder.path(), after);
         let locks = other.locks.as_ref().unwrap();
-        assert!(
-            locks.holder(&"k".into()).await.unwrap().is_some(),
-            "{before}"
-        );
+        assert!(locks.holder(&"k".into()).await.unwrap().is_some(), "{before}");
     }
 }
 
@@ -262,25 +235,14 @@ async fn a_request_from_a_second_process_withdraws_the_proof() {
         let folder = new_folder();
         let holder = Holder::start(folder.path(), "");
         let backend = connect(&url(folder.path(), "")).await;
-        let (locks, members) = (
-            backend.locks.as_ref().unwrap(),
-            backend.members.as_ref().unwrap(),
-        );
+        let (locks, members) = (backend.locks.as_ref().unwrap(), backend.members.as_ref().unwrap());
         if is_repeated {
             assert!(is_granted(&backend, 1).await);
             join(&backend).await;
         } else {
             let token = locks.holder(&"k".into()).await.unwrap().unwrap().token;
-            assert_eq!(
-                locks.renew(&long_claim(1), token).await.unwrap(),
-                Renewal::Renewed
-            );
-            let member = members
-                .snapshot(&"g".into())
-                .await
-                .unwrap()
-                .members
-                .remove(0);
+            assert_eq!(locks.renew(&long_claim(1), token).await.unwrap(), Renewal::Renewed);
+            let member = members.snapshot(&"g".into()).await.unwrap().members.remove(0);
             let beat = Heartbeat::new("g".into(), member.id, member.incarnation, 1, TTL);
             members.heartbeat(&beat).await.unwrap();
         }

@@ -30,10 +30,7 @@ fn new_folder() -> TempDir {
 }
 
 async fn open(folder: &Path) -> Backend {
-    SqliteConfig::new(folder.join("db"))
-        .connect()
-        .await
-        .unwrap()
+    SqliteConfig::new(folder.join("db")).connect().await.unwrap()
 }
 
 fn claim(owner: u128) -> Claim {
@@ -53,10 +50,7 @@ async fn take(backend: &Backend) -> FencingToken {
 }
 
 fn shell(folder: &Path, line: &str) {
-    let status = Command::new("sh")
-        .args(["-c", line])
-        .current_dir(folder)
-        .status();
+    let status = Command::new("sh").args(["-c", line]).current_dir(folder).status();
     assert!(status.unwrap().success(), "{line}");
 }
 
@@ -103,20 +97,12 @@ fn shift_records(folder: &Path, seconds: i64, is_older_version: bool) {
         let time: i64 = digits.parse().ok()?;
         // Tokens are in milliseconds, and expiries in nanoseconds.
         let units = [1_000, 1_000_000_000];
-        let unit = units
-            .into_iter()
-            .find(|it| (time / it - now).abs() < 3_600)?;
+        let unit = units.into_iter().find(|it| (time / it - now).abs() < 3_600)?;
         Some((time + seconds * unit).to_string())
     };
     for (name, value) in rows {
-        let value = if is_older_version {
-            value.replace("\"clock\"", "\"none\"")
-        } else {
-            value
-        };
-        let runs = value
-            .as_bytes()
-            .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
+        let value = if is_older_version { value.replace("\"clock\"", "\"none\"") } else { value };
+        let runs = value.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
         let runs = runs.map(|run| str::from_utf8(run).unwrap());
         let value: String = runs.map(|run| shift(run).unwrap_or(run.into())).collect();
         let sql = "UPDATE record SET value = ?, revision = revision + ? WHERE name = ?";
@@ -129,14 +115,7 @@ fn shift_records(folder: &Path, seconds: i64, is_older_version: bool) {
 /// holder's help.
 #[tokio::test]
 async fn replacing_the_file_blocks_new_leases_but_not_renewals() {
-    for loss in [
-        "rm db",
-        "rm db db-journal",
-        ": > db",
-        "cp old db",
-        "mv old db",
-        "cp other db",
-    ] {
+    for loss in ["rm db", "rm db db-journal", ": > db", "cp old db", "mv old db", "cp other db"] {
         let folder = new_folder();
         let holder = open(folder.path()).await;
         shell(folder.path(), "cp db old");
@@ -145,10 +124,7 @@ async fn replacing_the_file_blocks_new_leases_but_not_renewals() {
         other.connect().await.unwrap();
         shell(folder.path(), loss);
         let response = acquire(&open(folder.path()).await, 2).await;
-        assert!(
-            matches!(response, Err(LockError::Quarantined { .. })),
-            "{loss}: {response:?}"
-        );
+        assert!(matches!(response, Err(LockError::Quarantined { .. })), "{loss}: {response:?}");
         let renewal = holder.locks.unwrap().renew(&claim(1), token).await;
         assert_eq!(renewal.unwrap(), Renewal::Renewed, "{loss}");
     }
@@ -170,8 +146,7 @@ async fn no_page_from_before_a_restore_is_used() {
         let _newcomer = open(folder.path()).await;
         let generation = || -> i64 {
             let sql = Connection::open(folder.path().join("db")).unwrap();
-            sql.query_row("SELECT generation FROM state", (), |row| row.get(0))
-                .unwrap()
+            sql.query_row("SELECT generation FROM state", (), |row| row.get(0)).unwrap()
         };
         let of_newcomer = generation();
         locks.renew(&claim(1), token).await.unwrap();
@@ -186,19 +161,14 @@ async fn a_feed_reports_messages_that_were_gone_before_it_read_them() {
         let bus = open(folder.path()).await.bus.unwrap();
         let mut feed = bus.subscribe(&[Topic::new("t")], Start::Now).await.unwrap();
         // Publish more messages than a feed can read ahead.
-        let frame = Frame::new(
-            Topic::new("t"),
-            "m".into(),
-            claim(1).instance,
-            vec![0; 300_000].into(),
-        );
+        let frame =
+            Frame::new(Topic::new("t"), "m".into(), claim(1).instance, vec![0; 300_000].into());
         bus.publish(&vec![frame; 4]).await.unwrap();
         let lock = File::open(folder.path().join("db-run/lock")).unwrap();
         lock.lock().unwrap();
         if cause == GapCause::Retention {
             let sql = Connection::open(folder.path().join("db")).unwrap();
-            sql.execute_batch("UPDATE message SET written = written - 90")
-                .unwrap();
+            sql.execute_batch("UPDATE message SET written = written - 90").unwrap();
         } else {
             shell(folder.path(), "rm db");
         }
@@ -212,10 +182,7 @@ async fn a_feed_reports_messages_that_were_gone_before_it_read_them() {
                 }
             }
         };
-        assert_eq!(
-            tokio::time::timeout(Duration::from_secs(30), gap).await,
-            Ok(cause)
-        );
+        assert_eq!(tokio::time::timeout(Duration::from_secs(30), gap).await, Ok(cause));
     }
 }
 
@@ -228,10 +195,7 @@ async fn an_undetected_holder_starts_the_quarantine() {
     let newcomer = open(folder.path()).await;
     let renewal = holder.locks.unwrap().renew(&claim(1), token).await;
     assert_eq!(renewal.unwrap(), Renewal::Renewed);
-    assert!(matches!(
-        acquire(&newcomer, 2).await,
-        Ok(Acquisition::HeldBy(_))
-    ));
+    assert!(matches!(acquire(&newcomer, 2).await, Ok(Acquisition::HeldBy(_))));
 }
 
 /// I5.
@@ -239,17 +203,11 @@ async fn an_undetected_holder_starts_the_quarantine() {
 async fn processes_that_start_together_on_a_new_file_or_a_copy_need_not_wait() {
     let folder = new_folder();
     let (one, other) = tokio::join!(open(folder.path()), open(folder.path()));
-    shell(
-        folder.path(),
-        "mkdir copy link; cp db copy; ln -s ../db link",
-    );
+    shell(folder.path(), "mkdir copy link; cp db copy; ln -s ../db link");
     take(&one).await;
     take(&open(&folder.path().join("copy")).await).await;
     for contender in [other, open(&folder.path().join("link")).await] {
-        assert!(matches!(
-            acquire(&contender, 2).await,
-            Ok(Acquisition::HeldBy(_))
-        ));
+        assert!(matches!(acquire(&contender, 2).await, Ok(Acquisition::HeldBy(_))));
     }
 }
 
@@ -260,10 +218,7 @@ async fn a_lock_timeout_reports_the_blocking_process() {
     let lock = File::open(folder.path().join("db-run/lock")).unwrap();
     lock.lock().unwrap();
     let error = acquire(&backend, 1).await.unwrap_err().to_string();
-    assert!(
-        error.contains(&format!("process {}", std::process::id())),
-        "{error}"
-    );
+    assert!(error.contains(&format!("process {}", std::process::id())), "{error}");
     assert!(error.contains("slow disk"), "{error}");
     lock.unlock().unwrap();
     take(&backend).await;
@@ -294,14 +249,8 @@ async fn invalid_urls_and_files_are_rejected_with_advice() {
     let folder = new_folder();
     open(folder.path()).await;
     shell(folder.path(), "cp db newer; echo some notes > text");
-    for (name, sql) in [
-        ("newer", "PRAGMA user_version = 2"),
-        ("shop", "CREATE TABLE t (a)"),
-    ] {
-        Connection::open(folder.path().join(name))
-            .unwrap()
-            .execute_batch(sql)
-            .unwrap();
+    for (name, sql) in [("newer", "PRAGMA user_version = 2"), ("shop", "CREATE TABLE t (a)")] {
+        Connection::open(folder.path().join(name)).unwrap().execute_batch(sql).unwrap();
     }
     for (url, advice) in [
         ("", "needs a file path"),
@@ -321,15 +270,9 @@ async fn invalid_urls_and_files_are_rejected_with_advice() {
         let url = format!("sqlite:{url}").replace('~', folder.path().to_str().unwrap());
         let connected = async { SqliteConfig::from_url(&url)?.connect().await };
         let error = connected.await.unwrap_err();
-        assert!(
-            error.to_string().contains(advice) && !error.is_transient(),
-            "{url}: {error}"
-        );
+        assert!(error.to_string().contains(advice) && !error.is_transient(), "{url}: {error}");
     }
-    assert_eq!(
-        fs::read(folder.path().join("text")).unwrap(),
-        b"some notes\n"
-    );
+    assert_eq!(fs::read(folder.path().join("text")).unwrap(), b"some notes\n");
 }
 
 /// Re-executes itself with a small private file system.
@@ -356,13 +299,7 @@ async fn a_full_disk_loses_nothing() {
     let backend = open(disk).await;
     let (token, store) = (take(&backend).await, backend.checkpoints.as_ref().unwrap());
     let at = |text: &str| {
-        Checkpoint::new(
-            "g".into(),
-            "k".into(),
-            ShardId::new(0),
-            token,
-            Position::new(text),
-        )
+        Checkpoint::new("g".into(), "k".into(), ShardId::new(0), token, Position::new(text))
     };
     let (small, large) = (at("small"), at(&"x".repeat(60_000)).number(2));
     let load = || store.load(&small.group, &small.keyspace, small.shard, token);
@@ -372,21 +309,10 @@ async fn a_full_disk_loses_nothing() {
     fs::write(disk.join("filler"), vec![0; 2 << 20]).unwrap_err();
     let error = store.save(&large).await.unwrap_err().to_string();
     assert!(error.contains("free up disk space"), "{error}");
-    assert_eq!(
-        load().await.unwrap(),
-        Load::Loaded(Some(small.position.clone()))
-    );
-    let renewal = backend
-        .locks
-        .as_ref()
-        .unwrap()
-        .renew(&claim(1), token)
-        .await;
+    assert_eq!(load().await.unwrap(), Load::Loaded(Some(small.position.clone())));
+    let renewal = backend.locks.as_ref().unwrap().renew(&claim(1), token).await;
     assert_eq!(renewal.unwrap(), Renewal::Renewed);
-    assert!(matches!(
-        acquire(&open(disk).await, 2).await,
-        Ok(Acquisition::HeldBy(_))
-    ));
+    assert!(matches!(acquire(&open(disk).await, 2).await, Ok(Acquisition::HeldBy(_))));
 
     fs::remove_file(disk.join("filler")).unwrap();
     assert_eq!(store.save(&large).await.unwrap(), Save::Saved);
@@ -397,12 +323,8 @@ async fn a_full_disk_loses_nothing() {
     let insert = "INSERT INTO message VALUES (NULL, 0, 't', zeroblob(500))";
     while sql.execute(insert, ()).is_ok() {}
     let backend = open(disk).await;
-    let frames = [Frame::new(
-        Topic::new("t"),
-        "m".into(),
-        claim(1).instance,
-        vec![0; 100_000].into(),
-    )];
+    let frames =
+        [Frame::new(Topic::new("t"), "m".into(), claim(1).instance, vec![0; 100_000].into())];
     for _ in 0..100 {
         acquire(&backend, 2).await.unwrap();
     }
@@ -427,10 +349,7 @@ async fn a_running_process_notices_a_restore_of_the_whole_folder() {
     shell(folder.path(), "cp db old; cp db-run/lock mark");
     take(&backend).await;
     shell(folder.path(), "cp old db; cp mark db-run/lock");
-    assert!(matches!(
-        acquire(&backend, 2).await,
-        Err(LockError::Quarantined { .. })
-    ));
+    assert!(matches!(acquire(&backend, 2).await, Err(LockError::Quarantined { .. })));
 }
 
 #[tokio::test]

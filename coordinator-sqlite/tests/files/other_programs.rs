@@ -31,19 +31,12 @@ async fn processes_start_on_a_file_in_wal_mode_and_switch_it_back() {
     drop(other_program);
     drop(lock);
     assert_eq!(renew().await, Renewal::Renewed);
-    assert_eq!(
-        query::<String>(folder.path(), "PRAGMA journal_mode"),
-        "delete"
-    );
+    assert_eq!(query::<String>(folder.path(), "PRAGMA journal_mode"), "delete");
 }
 
 #[tokio::test]
 async fn an_applications_database_without_tables_is_left_alone() {
-    for sql in [
-        "PRAGMA journal_mode = WAL",
-        "VACUUM",
-        "CREATE TABLE t (a); DROP TABLE t",
-    ] {
+    for sql in ["PRAGMA journal_mode = WAL", "VACUUM", "CREATE TABLE t (a); DROP TABLE t"] {
         let folder = new_folder();
         let path = folder.path().join("db");
         execute(folder.path(), sql);

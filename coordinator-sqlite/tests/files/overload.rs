@@ -20,10 +20,7 @@ async fn a_renewal_overtakes_a_flood_of_acquisitions() {
     }
     let first = flood.join_next().await.unwrap().unwrap();
     assert!(matches!(first, Ok(Acquisition::Granted(_))), "{first:?}");
-    assert_eq!(
-        locks.renew(&claim(1), token).await.unwrap(),
-        Renewal::Renewed
-    );
+    assert_eq!(locks.renew(&claim(1), token).await.unwrap(), Renewal::Renewed);
     let completed = std::iter::from_fn(|| flood.try_join_next()).count();
     assert!(completed < FLOOD / 2, "{completed} acquisitions went first");
 }

@@ -14,19 +14,13 @@ use crate::{acquire, claim, execute, new_folder, open, shell, take};
 /// help.
 async fn assert_detected(folder: &Path, holder: Backend, token: FencingToken, loss: &str) {
     let response = acquire(&open(folder).await, 2).await;
-    assert!(
-        matches!(response, Err(LockError::Quarantined { .. })),
-        "{loss}: {response:?}"
-    );
+    assert!(matches!(response, Err(LockError::Quarantined { .. })), "{loss}: {response:?}");
     let renewal = holder.locks.unwrap().renew(&claim(1), token).await;
     assert_eq!(renewal.unwrap(), Renewal::Renewed, "{loss}");
 }
 
 /// I1, I5.
-#[cfg(all(
-    target_os = "linux",
-    any(target_arch = "x86_64", target_arch = "aarch64")
-))]
+#[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
 #[tokio::test]
 async fn replacing_the_run_folder_too_starts_a_quarantine() {
     for loss in [
@@ -148,10 +142,7 @@ async fn a_second_name_for_the_file_is_refused_and_the_first_keeps_working() {
 
     let link = SqliteConfig::new(folder.path().join("link"));
     let error = link.connect().await.unwrap_err();
-    assert!(
-        error.to_string().contains("hard link") && !error.is_transient(),
-        "{error}"
-    );
+    assert!(error.to_string().contains("hard link") && !error.is_transient(), "{error}");
     let locks = open(folder.path()).await.locks.unwrap();
     assert!(locks.store_status().await.unwrap().quarantine.is_none());
     let renewal = holder.locks.unwrap().renew(&claim(1), token).await;

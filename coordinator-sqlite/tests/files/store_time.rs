@@ -12,12 +12,7 @@ async fn time(backend: &Backend) -> StoreTime {
 }
 
 fn now() -> u64 {
-    UNIX_EPOCH
-        .elapsed()
-        .unwrap()
-        .as_millis()
-        .try_into()
-        .unwrap()
+    UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap()
 }
 
 #[tokio::test]

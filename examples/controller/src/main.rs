@@ -25,9 +25,7 @@ struct Context {
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
-        .init();
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let url = env::var("COORDINATOR_URL").unwrap_or_else(|_| "kubernetes:".into());
     // If you already have a `kube::Client`, use `KubernetesBackend::with_client`.
     let backend = KubernetesBackend::connect(KubernetesConfig::from_url(&url)?).await?;
@@ -38,10 +36,7 @@ async fn main() -> anyhow::Result<()> {
         .start()
         .await?;
     println!("campaigning as {}", node.id());
-    let led = node
-        .election("controller")
-        .run(|term| lead(term, maps.clone()))
-        .await;
+    let led = node.election("controller").run(|term| lead(term, maps.clone())).await;
     node.shutdown().await?;
     Ok(led?)
 }
@@ -51,15 +46,13 @@ async fn lead(term: Leadership, maps: Api<ConfigMap>) -> WorkResult {
     let token = term.token()?.get();
     println!("leading with token {token}");
     let retry = |_, _: &_, _| Action::requeue(Duration::from_secs(5));
-    let controller = Controller::new(
-        maps.clone(),
-        watcher::Config::default().labels("example.com/count"),
-    )
-    .run(reconcile, retry, Arc::new(Context { maps, token }))
-    .for_each(async |outcome| match outcome {
-        Ok((map, _)) => println!("reconciled {}", map.name),
-        Err(error) => println!("cannot reconcile: {:#}", anyhow::Error::new(error)),
-    });
+    let controller =
+        Controller::new(maps.clone(), watcher::Config::default().labels("example.com/count"))
+            .run(reconcile, retry, Arc::new(Context { maps, token }))
+            .for_each(async |outcome| match outcome {
+                Ok((map, _)) => println!("reconciled {}", map.name),
+                Err(error) => println!("cannot reconcile: {:#}", anyhow::Error::new(error)),
+            });
     match term.until_drain(Box::pin(controller)).await {
         Some(()) => Err("the controller stopped unexpectedly".into()),
         None => Ok(()),
@@ -75,17 +68,11 @@ async fn reconcile(map: Arc<ConfigMap>, context: Arc<Context>) -> kube::Result<A
     }
     let mut wanted = ConfigMap::clone(&map);
     wanted.annotations_mut().extend([
-        (
-            KEYS.to_owned(),
-            map.data.iter().flatten().count().to_string(),
-        ),
+        (KEYS.to_owned(), map.data.iter().flatten().count().to_string()),
         (FENCE.to_owned(), context.token.to_string()),
     ]);
     if wanted != *map {
-        context
-            .maps
-            .replace(&map.name_any(), &PostParams::default(), &wanted)
-            .await?;
+        context.maps.replace(&map.name_any(), &PostParams::default(), &wanted).await?;
     }
     Ok(Action::await_change())
 }

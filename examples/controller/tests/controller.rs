@@ -46,12 +46,8 @@ mod heavy {
 fn deploy(server: &Kubernetes) -> Result<PathBuf> {
     server.request("POST", "/api/v1/namespaces", "metadata: {name: example}")?;
     for object in include_str!("../kubernetes.yaml").split("---\n") {
-        let field = |name: &'static str| {
-            object
-                .lines()
-                .find_map(|it| it.strip_prefix(name))
-                .context(name)
-        };
+        let field =
+            |name: &'static str| object.lines().find_map(|it| it.strip_prefix(name)).context(name);
         let (version, kind) = (field("apiVersion: ")?, field("kind: ")?.to_lowercase());
         let root = if version == "v1" { "api" } else { "apis" };
         server.request(
@@ -60,23 +56,15 @@ fn deploy(server: &Kubernetes) -> Result<PathBuf> {
             object,
         )?;
     }
-    let issued = server.request(
-        "POST",
-        &format!("{CORE}/serviceaccounts/key-counter/token"),
-        "spec: {}",
-    )?;
+    let issued =
+        server.request("POST", &format!("{CORE}/serviceaccounts/key-counter/token"), "spec: {}")?;
     let token = &serde_json::from_str::<Value>(&issued)?["status"]["token"];
     Ok(server.write_kubeconfig("example", "example", &format!("token: {token}"))?)
 }
 
 fn replica(kubeconfig: &Path) -> Result<Program> {
-    let url = format!(
-        "kubernetes:?trust_empty_store=true&kubeconfig={}",
-        kubeconfig.display()
-    );
-    Ok(Program::start(
-        Command::new(env!("CARGO_BIN_EXE_key-counter")).env("COORDINATOR_URL", url),
-    )?)
+    let url = format!("kubernetes:?trust_empty_store=true&kubeconfig={}", kubeconfig.display());
+    Ok(Program::start(Command::new(env!("CARGO_BIN_EXE_key-counter")).env("COORDINATOR_URL", url))?)
 }
 
 /// Creates a ConfigMap, and returns its annotations once `replica` has reconciled it.

@@ -35,12 +35,7 @@ pub(crate) struct Chaos<F> {
 
 impl<F: Fleet> Chaos<F> {
     pub(crate) fn new(world: World, fleet: F, seed: u64) -> Self {
-        Self {
-            world,
-            fleet,
-            random: StdRng::seed_from_u64(seed),
-            repairs: Vec::new(),
-        }
+        Self { world, fleet, random: StdRng::seed_from_u64(seed), repairs: Vec::new() }
     }
 
     /// Injects and repairs the faults on schedule, then returns the fleet.
@@ -84,10 +79,8 @@ impl<F: Fleet> Chaos<F> {
         let hit = self.hit(fault, &name);
         self.count(fault, hit);
         let (action, needs_repair) = describe(fault);
-        let (shards, events) = (
-            counted(hit.shards, "shard"),
-            counted(hit.unsaved, "unsaved event"),
-        );
+        let (shards, events) =
+            (counted(hit.shards, "shard"), counted(hit.unsaved, "unsaved event"));
         let text = format!("{name} {action}: {shards}, {events}");
         self.world.log(Tone::Bad, text);
         if needs_repair {
@@ -137,11 +130,7 @@ impl<F: Fleet> Chaos<F> {
             let works = |name: &&String| wanted(record.observer.at_work(name)) > 0;
             live.iter().filter(works).cloned().collect()
         };
-        (
-            with(|hit| hit.unsaved),
-            with(|hit| hit.shards),
-            live.clone(),
-        )
+        (with(|hit| hit.unsaved), with(|hit| hit.shards), live.clone())
     }
 
     fn hit(&mut self, fault: Fault, name: &str) -> Hit {

@@ -18,11 +18,7 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     pub(crate) fn new(backend: Backend) -> Self {
-        Self {
-            backend,
-            group: GROUP.into(),
-            keyspace: KEYSPACE.into(),
-        }
+        Self { backend, group: GROUP.into(), keyspace: KEYSPACE.into() }
     }
 
     async fn ledger(&self, shard: ShardId) -> anyhow::Result<Ledger> {
@@ -30,10 +26,7 @@ impl Checkpoints {
         let store = store.context("the backend does not support checkpoints")?;
         // Claim with the highest possible token to fence out any further writes.
         let token = FencingToken::new(NUMBER_LIMIT - 1);
-        match store
-            .load(&self.group, &self.keyspace, shard, token)
-            .await?
-        {
+        match store.load(&self.group, &self.keyspace, shard, token).await? {
             Load::Loaded(None) => Ok(Ledger::new()),
             Load::Loaded(Some(position)) => Ok(position.as_str().parse()?),
             Load::Fenced { by } => anyhow::bail!("shard {shard} is fenced by {by}"),

@@ -26,10 +26,7 @@ fn heavy_dependencies(flags: &[&str]) -> Vec<&'static str> {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
     let tree = String::from_utf8(output.stdout).unwrap();
-    let is_built = |name: &&str| {
-        tree.lines()
-            .any(|line| line.split(' ').next() == Some(name))
-    };
+    let is_built = |name: &&str| tree.lines().any(|line| line.split(' ').next() == Some(name));
     HEAVY.into_iter().filter(is_built).collect()
 }
 

@@ -24,9 +24,8 @@ impl<'a> Failover<'a> {
             if crash.nodes[old_leader].phase != Phase::Crashed {
                 return None;
             }
-            let (takeover, (new_leader, _)) = later
-                .iter()
-                .find_map(|state| Some((state, leader(state)?)))?;
+            let (takeover, (new_leader, _)) =
+                later.iter().find_map(|state| Some((state, leader(state)?)))?;
             let start = states.partition_point(|state| state.now + TTL < crash.now);
             let end = states.partition_point(|state| state.now <= takeover.now + TTL);
             Some(Self {

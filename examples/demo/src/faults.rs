@@ -66,11 +66,7 @@ pub(crate) fn schedule(
     let mut target = |fault: Fault| {
         let again = seen.contains(&fault);
         seen.push(fault);
-        if again {
-            Target::Planner
-        } else {
-            Target::Worker
-        }
+        if again { Target::Planner } else { Target::Worker }
     };
     let slots = u32::try_from(faults.len()).unwrap_or(u32::MAX).max(1);
     let slot = duration.mul_f64(0.75) / slots;
@@ -123,9 +119,7 @@ mod tests {
     #[test]
     fn outages_outlast_the_lease() {
         for seed in 0..200 {
-            let outage = schedule(seed, &Fault::ALL, DURATION, TTL)
-                .into_iter()
-                .map(|p| p.outage);
+            let outage = schedule(seed, &Fault::ALL, DURATION, TTL).into_iter().map(|p| p.outage);
             assert!(outage.min().unwrap() > TTL);
         }
     }

@@ -36,12 +36,7 @@ enum InputError {
     #[error(transparent)]
     Table(#[from] TableError),
     #[error("line {line}, column `{column}`: found `{found}`, expected {allowed}")]
-    Field {
-        line: u64,
-        column: &'static str,
-        found: String,
-        allowed: String,
-    },
+    Field { line: u64, column: &'static str, found: String, allowed: String },
     #[error(
         "found no commits; expected the header `{}` followed by one line per commit",
         COLUMNS.join(",")
@@ -114,13 +109,7 @@ mod tests {
     const TABLE: &str = "seq,author,files,insertions,deletions\n7,Zoë,3,205,1\n8,dev-2,1,0,4\n";
 
     fn event(seq: u64, author: &str, [files, insertions, deletions]: [u64; 3]) -> Event {
-        Event {
-            seq,
-            author: author.into(),
-            files,
-            insertions,
-            deletions,
-        }
+        Event { seq, author: author.into(), files, insertions, deletions }
     }
 
     /// Returns the expected result for every encoding of [`TABLE`].
@@ -210,13 +199,7 @@ mod tests {
         let count = "an integer from 0 to 4294967295 (digits only)";
         let author = "a name of 1 to 100 bytes without control characters";
         for (rows, line, column, found, allowed) in [
-            (
-                "1,a,1,1,1\n\n2,a,1,many,1\n",
-                4,
-                "insertions",
-                "many",
-                count,
-            ),
+            ("1,a,1,1,1\n\n2,a,1,many,1\n", 4, "insertions", "many", count),
             ("1,a,1,1,1\r\n2,a,1.000,1,1\r\n", 3, "files", "1.000", count),
             ("1,a,\"1,000\",1,1\n", 2, "files", "1,000", count),
             ("1,a,1,1,4294967296\n", 2, "deletions", "4294967296", count),
@@ -244,11 +227,7 @@ mod tests {
 
     #[test]
     fn rejects_rows_with_the_wrong_number_of_values() {
-        for (row, count) in [
-            ("1,a,1,1", 4),
-            ("1,a, jr,1,1,1", 6),
-            ("1, \"a, jr\",1,1,1", 6),
-        ] {
+        for (row, count) in [("1,a,1,1", 4), ("1,a, jr,1,1,1", 6), ("1, \"a, jr\",1,1,1", 6)] {
             let error = row_error(row);
             let start = format!("line 2: expected 5 values, found {count} in `1,");
             assert!(error.starts_with(&start), "{error}");
@@ -260,10 +239,7 @@ mod tests {
         for end in ["2,a,1,1,1,b\n", "2,a,1,1,1,\"b\"\n"] {
             let text = format!("seq,author,files,insertions,deletions,note\n1,a,1,1,1,\"b\n{end}");
             let error = error(text);
-            assert!(
-                error.starts_with("line 2: unclosed quote in `1,a,1,1,1,\"b"),
-                "{error}"
-            );
+            assert!(error.starts_with("line 2: unclosed quote in `1,a,1,1,1,\"b"), "{error}");
         }
     }
 

@@ -96,12 +96,7 @@ impl fmt::Display for Ledger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:016x}", self.folded, self.chain)?;
         for (author, sums) in &self.authors {
-            let Totals {
-                commits,
-                files,
-                insertions,
-                deletions,
-            } = sums;
+            let Totals { commits, files, insertions, deletions } = sums;
             write!(f, "\n{commits} {files} {insertions} {deletions} {author}")?;
         }
         Ok(())
@@ -184,13 +179,7 @@ mod tests {
     use super::*;
 
     fn event(seq: u64, author: &str) -> Event {
-        Event {
-            seq,
-            author: author.into(),
-            files: 2,
-            insertions: 30,
-            deletions: 4,
-        }
+        Event { seq, author: author.into(), files: 2, insertions: 30, deletions: 4 }
     }
 
     fn folded(seqs: &[u64]) -> Ledger {
@@ -225,10 +214,7 @@ mod tests {
             ("", "line 1 of the ledger has too few fields"),
             ("3", "line 1 of the ledger has too few fields"),
             ("3 xyz", "line 1 of the ledger has an invalid number"),
-            (
-                "1 00\n1 2 3 dev",
-                "line 2 of the ledger has an invalid number",
-            ),
+            ("1 00\n1 2 3 dev", "line 2 of the ledger has an invalid number"),
             ("1 00\n1 2 3 4", "line 2 of the ledger has too few fields"),
         ] {
             let error = text.parse::<Ledger>().unwrap_err().to_string();
@@ -247,10 +233,6 @@ mod tests {
             let has = |shard: &&Vec<Event>| shard.iter().any(|event| event.author == author);
             assert_eq!(shards.iter().filter(has).count(), 1);
         }
-        assert!(
-            shards
-                .iter()
-                .all(|shard| shard.is_sorted_by_key(|event| event.seq))
-        );
+        assert!(shards.iter().all(|shard| shard.is_sorted_by_key(|event| event.seq)));
     }
 }

@@ -135,11 +135,7 @@ fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
         }
         Ended::Judged(verdict) => {
             write!(out, "{verdict}")?;
-            if verdict.is_equal() {
-                ExitCode::SUCCESS
-            } else {
-                ExitCode::from(UNEQUAL)
-            }
+            if verdict.is_equal() { ExitCode::SUCCESS } else { ExitCode::from(UNEQUAL) }
         }
     })
 }
@@ -159,11 +155,7 @@ fn unsupported(feature: &str) -> anyhow::Error {
 }
 
 fn play_in_memory(run: Run, options: &Options) -> anyhow::Result<Ended> {
-    let default_speed = if is_live(options) {
-        LIVE_SPEED
-    } else {
-        Speed::Max
-    };
+    let default_speed = if is_live(options) { LIVE_SPEED } else { Speed::Max };
     let speed = options.speed.unwrap_or(default_speed);
     // The run handles signals itself, so that the terminal is restored.
     let playing = run.play(screen(options, speed)?, speed, signal::terminate());
@@ -173,11 +165,7 @@ fn play_in_memory(run: Run, options: &Options) -> anyhow::Result<Ended> {
 /// Runs in memory, and writes a picture of the first failover to `file`.
 fn draw(run: Run, file: &Path) -> anyhow::Result<Ended> {
     let (sender, receiver) = mpsc::channel();
-    let playing = run.play(
-        Screen::recording(sender),
-        Speed::Max,
-        std::future::pending(),
-    );
+    let playing = run.play(Screen::recording(sender), Speed::Max, std::future::pending());
     let ended = virtual_time()?.block_on(playing)?;
     let states: Vec<_> = receiver.try_iter().collect();
     let failover =
@@ -189,29 +177,20 @@ fn draw(run: Run, file: &Path) -> anyhow::Result<Ended> {
 
 fn virtual_time() -> io::Result<tokio::runtime::Runtime> {
     // Everything runs on this thread in virtual time, so the same seed replays the same run.
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .start_paused(true)
-        .build()
+    tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build()
 }
 
 #[cfg(all(unix, feature = "servers"))]
 fn play_on<G: on_store::Sandbox>(run: Run, url: &str, options: &Options) -> anyhow::Result<Ended> {
     // On Linux, nodes are killed when the thread that spawned them exits, so stay on this thread.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let screen = || screen(options, Speed::Times(1.0));
     let playing = on_store::play::<G>(run, url, options, screen, signal::terminate());
     runtime.block_on(playing)
 }
 
 fn screen(options: &Options, speed: Speed) -> io::Result<Screen> {
-    if is_live(options) {
-        Screen::live(speed)
-    } else {
-        Ok(Screen::lines(speed, io::stdout()))
-    }
+    if is_live(options) { Screen::live(speed) } else { Ok(Screen::lines(speed, io::stdout())) }
 }
 
 /// Returns whether to draw the live view, which requires a capable terminal.

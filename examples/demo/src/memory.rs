@@ -50,14 +50,7 @@ struct Running {
 
 impl Tasks {
     pub(crate) fn new(world: World, store: MemoryStore, shards: NonZeroU16) -> Self {
-        Self {
-            world,
-            store,
-            shards,
-            running: BTreeMap::new(),
-            leaving: Vec::new(),
-            named: 0,
-        }
+        Self { world, store, shards, running: BTreeMap::new(), leaving: Vec::new(), named: 0 }
     }
 
     /// Returns the handle for injecting faults into a node.
@@ -99,8 +92,7 @@ impl Fleet for Tasks {
             name: name.into(),
         };
         let task = tokio::spawn(serve.run(leave.clone()));
-        self.running
-            .insert(name.to_owned(), Running { leave, task });
+        self.running.insert(name.to_owned(), Running { leave, task });
     }
 
     fn inject(&mut self, name: &str, fault: Fault) {
@@ -144,9 +136,9 @@ impl Fleet for Tasks {
             match timeout_at(deadline, task).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => self.world.violated(format!("a node panicked: {error}")),
-                Err(_) => self.world.violated(format!(
-                    "a node did not shut down within {SHUTDOWN_TIMEOUT:?}"
-                )),
+                Err(_) => self
+                    .world
+                    .violated(format!("a node did not shut down within {SHUTDOWN_TIMEOUT:?}")),
             }
         }
     }
@@ -192,9 +184,6 @@ impl Serve {
     async fn run_shards(&self, node: &Node) -> Result<(), RunError> {
         let (world, name) = (self.world.clone(), self.name.clone());
         let config = ShardConfig::new(KEYSPACE, self.shards.get()).drain_timeout(DRAIN);
-        node.run_shards(config, move |shard| {
-            work::fold(shard, world.clone(), name.clone())
-        })
-        .await
+        node.run_shards(config, move |shard| work::fold(shard, world.clone(), name.clone())).await
     }
 }

@@ -119,10 +119,9 @@ mod tests {
         document.members = names.iter().map(member_key).collect();
         let slot = |owner: char| match names.iter().position(|name| *name == owner) {
             None => Slot::Free { reserved: None },
-            Some(index) => Slot::Owned {
-                member: u16::try_from(index).unwrap(),
-                token: Epoch::new(1),
-            },
+            Some(index) => {
+                Slot::Owned { member: u16::try_from(index).unwrap(), token: Epoch::new(1) }
+            }
         };
         document.slots = owners.chars().map(slot).collect();
         document

@@ -211,9 +211,8 @@ impl Observer {
         ownership.unsaved = 0;
         let shard = &mut self.shards[ownership.shard];
         let later = shard.ownerships.iter().filter(|other| **other > id);
-        let superseded = later
-            .map(|other| self.ownerships[*other].claimed)
-            .any(|claimed| claimed.is_some());
+        let superseded =
+            later.map(|other| self.ownerships[*other].claimed).any(|claimed| claimed.is_some());
         let right = if superseded {
             // A save can be applied before the next owner claims the shard, but acknowledged
             // afterward. In that case, the new owner must have loaded the saved position.
@@ -400,10 +399,7 @@ mod tests {
         let (mut observer, _) = with_a(&trusted);
         begin_b(&mut observer, at(5));
         assert_eq!(observer.stats().overlaps, 1);
-        assert_eq!(
-            observer.violations(),
-            ["shard 0: b started while a still trusted its lease"]
-        );
+        assert_eq!(observer.violations(), ["shard 0: b started while a still trusted its lease"]);
     }
 
     /// Sets up one shard where `a` trusts its lease until 5 s and `b` starts at 7 s.
@@ -423,10 +419,7 @@ mod tests {
         assert_eq!(observer.stats().overlaps, 0);
         observer.reported(a, at(8));
         observer.reported(a, at(9));
-        assert_eq!(
-            observer.violations(),
-            ["shard 0: b started while a still trusted its lease"]
-        );
+        assert_eq!(observer.violations(), ["shard 0: b started while a still trusted its lease"]);
         assert_eq!(observer.stats().overlaps, 1);
     }
 
@@ -470,15 +463,9 @@ mod tests {
         assert_eq!(late_writes.len(), 1);
         assert_eq!(observer.late_writes(), []);
         observer.record_late_write(&late_writes[0], true);
-        assert_eq!(
-            (observer.stats().rejected, observer.violations().len()),
-            (1, 0)
-        );
+        assert_eq!((observer.stats().rejected, observer.violations().len()), (1, 0));
         observer.record_late_write(&late_writes[0], false);
-        assert_eq!(
-            observer.violations(),
-            ["shard 0: a late write from a was not rejected"]
-        );
+        assert_eq!(observer.violations(), ["shard 0: a late write from a was not rejected"]);
     }
 
     #[test]

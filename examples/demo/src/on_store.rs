@@ -112,11 +112,7 @@ async fn play_in<G: Sandbox>(
     let (began, shown) = (Instant::now(), machine_time());
     let source = Source::new(began, DURATION, run.events);
     let world = World::new(began, source, run.shards.get());
-    let setup = Setup {
-        began: shown,
-        sandbox: sandbox.name().to_owned(),
-        url: url.to_owned(),
-    };
+    let setup = Setup { began: shown, sandbox: sandbox.name().to_owned(), url: url.to_owned() };
     let recorder = Recorder::new(world.clone(), shown);
     let input = options.input.clone();
     let fleet = Processes::new(world.clone(), recorder, setup, input, run.shards);
@@ -129,18 +125,7 @@ async fn play_in<G: Sandbox>(
         faults,
         deadline: DURATION + MAX_WAIT,
     };
-    let sampler = Sampler::new(
-        world.clone(),
-        run.seed,
-        format!("on {}", G::STORE),
-        DURATION,
-    );
-    let stage = Stage {
-        world,
-        sampler,
-        screen,
-        expected: run.expected,
-        kinds,
-    };
+    let sampler = Sampler::new(world.clone(), run.seed, format!("on {}", G::STORE), DURATION);
+    let stage = Stage { world, sampler, screen, expected: run.expected, kinds };
     stage.play(director, interrupted).await
 }

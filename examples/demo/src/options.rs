@@ -53,12 +53,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", default_value = "32", value_parser = shards, allow_negative_numbers = true)]
     pub(crate) shards: NonZeroU16,
     /// Random seed for the timing and targets of faults
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 1,
-        allow_negative_numbers = true
-    )]
+    #[arg(long, value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
     pub(crate) seed: u64,
     /// CSV file of commits with the columns `seq`, `author`, `files`, `insertions` and `deletions`.
     /// Defaults to the bundled data
@@ -220,19 +215,11 @@ mod tests {
             }
         };
         assert_eq!(store(&[]), "memory");
-        for url in [
-            "postgres://h/d",
-            "redis://h:1",
-            "mysql://h/d",
-            "kubernetes:",
-        ] {
+        for url in ["postgres://h/d", "redis://h:1", "mysql://h/d", "kubernetes:"] {
             assert_eq!(store(&["--backend", url]), url);
         }
         for (flags, report) in [
-            (
-                &["--backend", "oracle://u:secret@h/d"][..],
-                "`memory:`, `postgres://",
-            ),
+            (&["--backend", "oracle://u:secret@h/d"][..], "`memory:`, `postgres://"),
             (&["--backend", "secret"], "`memory:`, `postgres://"),
             (&["--keep"], "--keep requires --backend"),
             (
@@ -259,26 +246,11 @@ mod tests {
             (["--nodes", "101"], "must be an integer from 1 to 100"),
             (["--shards", "0"], "must be an integer from 1 to 4096"),
             (["--shards", "4097"], "must be an integer from 1 to 4096"),
-            (
-                ["--speed", "0"],
-                "must be a number from 0.001 to 10000, or `max`",
-            ),
-            (
-                ["--speed", "-1"],
-                "must be a number from 0.001 to 10000, or `max`",
-            ),
-            (
-                ["--speed", "1e-300"],
-                "must be a number from 0.001 to 10000, or `max`",
-            ),
-            (
-                ["--speed", "NaN"],
-                "must be a number from 0.001 to 10000, or `max`",
-            ),
-            (
-                ["--speed", "inf"],
-                "must be a number from 0.001 to 10000, or `max`",
-            ),
+            (["--speed", "0"], "must be a number from 0.001 to 10000, or `max`"),
+            (["--speed", "-1"], "must be a number from 0.001 to 10000, or `max`"),
+            (["--speed", "1e-300"], "must be a number from 0.001 to 10000, or `max`"),
+            (["--speed", "NaN"], "must be a number from 0.001 to 10000, or `max`"),
+            (["--speed", "inf"], "must be a number from 0.001 to 10000, or `max`"),
             (["--seed", "x"], "invalid digit"),
             (["--seed", "-1"], "invalid digit"),
             (["--nodes", "-1"], "must be an integer from 1 to 100"),

@@ -76,11 +76,9 @@ impl Picture<'_> {
         };
         for Span { x, width, value } in self.spans(role) {
             let (fill, color, label) = match value {
-                (_, Some((_, token))) => (
-                    "#1a7f45",
-                    WHITE,
-                    format!("{} · token {token}", bold(15, "Leader")),
-                ),
+                (_, Some((_, token))) => {
+                    ("#1a7f45", WHITE, format!("{} · token {token}", bold(15, "Leader")))
+                }
                 (Phase::Live, None) => ("#283347", GRAY, "Follower".to_owned()),
                 (Phase::Crashed, None) => ("#47222a", RED, bold(15, "Crashed")),
                 (phase, None) => ("#1d2533", GRAY, phase.word().to_owned()),
@@ -110,13 +108,7 @@ impl Picture<'_> {
             let Some(room) = span.width.checked_sub(LABEL_WIDTH) else {
                 continue;
             };
-            text(
-                f,
-                span.x + 10,
-                y + 14,
-                WHITE,
-                &counted(span.value.len(), "shard"),
-            )?;
+            text(f, span.x + 10, y + 14, WHITE, &counted(span.value.len(), "shard"))?;
             if span.value.len() * SHARD_PITCH > room {
                 continue;
             }
@@ -136,18 +128,8 @@ impl Picture<'_> {
 
     /// Marks the three stages with headings and vertical lines.
     fn events(&self, f: &mut Formatter<'_>, bottom: usize) -> fmt::Result {
-        let Failover {
-            before,
-            crash,
-            takeover,
-            old_leader,
-            new_leader,
-            ..
-        } = self.0;
-        let (old, new) = (
-            &crash.nodes[old_leader].name,
-            &takeover.nodes[new_leader].name,
-        );
+        let Failover { before, crash, takeover, old_leader, new_leader, .. } = self.0;
+        let (old, new) = (&crash.nodes[old_leader].name, &takeover.nodes[new_leader].name);
         let delay = takeover.now.saturating_sub(crash.now).as_secs_f64();
         let sharing = format!("The fleet shares {}", counted(before.shards.len(), "shard"));
         let expiry = format!("Its lease expires within {} s", TTL.as_secs());
@@ -161,10 +143,7 @@ impl Picture<'_> {
             text(f, x + 10, 35, color, &bold(19, &heading))?;
             text(f, x + 10, 54, GRAY, &detail)?;
             if x > LEFT {
-                writeln!(
-                    f,
-                    "<path d='M{x} 18V{bottom}' stroke='{color}' stroke-width='2'/>"
-                )?;
+                writeln!(f, "<path d='M{x} 18V{bottom}' stroke='{color}' stroke-width='2'/>")?;
             }
         }
         Ok(())
@@ -172,14 +151,8 @@ impl Picture<'_> {
 
     /// Points from the old leader's lane to the new leader's.
     fn arrow(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (x0, x1) = (
-            self.x(self.0.crash.now) + 10,
-            self.x(self.0.takeover.now) - 6,
-        );
-        let (y0, y1) = (
-            lane_top(self.0.old_leader) + 38,
-            lane_top(self.0.new_leader) + 28,
-        );
+        let (x0, x1) = (self.x(self.0.crash.now) + 10, self.x(self.0.takeover.now) - 6);
+        let (y0, y1) = (lane_top(self.0.old_leader) + 38, lane_top(self.0.new_leader) + 28);
         let bend = x0.midpoint(x1);
         writeln!(
             f,

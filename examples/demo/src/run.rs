@@ -95,11 +95,8 @@ impl Run {
         let source = Source::new(began, DURATION, self.events);
         let world = World::new(began, source, self.shards.get());
         let store = MemoryStore::builder().seed(self.seed).build();
-        let watch = Watch::new(
-            world.clone(),
-            Checkpoints::new(store.connect("observer")),
-            POLL_INTERVAL,
-        );
+        let watch =
+            Watch::new(world.clone(), Checkpoints::new(store.connect("observer")), POLL_INTERVAL);
         let director = Director {
             world: world.clone(),
             fleet: Tasks::new(world.clone(), store, self.shards),
@@ -110,13 +107,7 @@ impl Run {
             deadline: DURATION + MAX_WAIT,
         };
         let sampler = Sampler::new(world.clone(), self.seed, format!("speed {speed}"), DURATION);
-        let stage = Stage {
-            world,
-            sampler,
-            screen,
-            expected: self.expected,
-            kinds,
-        };
+        let stage = Stage { world, sampler, screen, expected: self.expected, kinds };
         stage.play(director, interrupted).await
     }
 
@@ -234,10 +225,7 @@ mod extended {
     async fn the_result_is_correct_under_all_faults() {
         let (text, verdict) = play(&["--seed", "3"]).await;
         assert!(verdict.is_equal(), "{text}{verdict}");
-        assert!(
-            verdict.to_string().ends_with("verdict: equal\n"),
-            "{verdict}"
-        );
+        assert!(verdict.to_string().ends_with("verdict: equal\n"), "{verdict}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,13 +23,7 @@ pub(crate) struct Sampler {
 
 impl Sampler {
     pub(crate) fn new(world: World, seed: u64, pace: String, duration: Duration) -> Self {
-        Self {
-            world,
-            seed,
-            pace,
-            duration,
-            saved: VecDeque::new(),
-        }
+        Self { world, seed, pace, duration, saved: VecDeque::new() }
     }
 
     /// Returns a snapshot of the current state.
@@ -68,10 +62,7 @@ impl Sampler {
             log: record.log.clone(),
         };
         drop(record);
-        State {
-            rate: self.rate(now, saved),
-            ..state
-        }
+        State { rate: self.rate(now, saved), ..state }
     }
 
     #[expect(clippy::cast_precision_loss, reason = "only used for display")]
@@ -82,10 +73,6 @@ impl Sampler {
         }
         let (since, before) = self.saved[0];
         let passed = now.saturating_sub(since).as_secs_f64();
-        if passed > 0.0 {
-            (saved - before) as f64 / passed
-        } else {
-            0.0
-        }
+        if passed > 0.0 { (saved - before) as f64 / passed } else { 0.0 }
     }
 }

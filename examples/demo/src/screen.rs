@@ -47,26 +47,17 @@ struct Pace {
 impl Screen {
     /// Opens a live view. The terminal is restored on drop, and on a panic.
     pub(crate) fn live(speed: Speed) -> io::Result<Self> {
-        Ok(Self {
-            surface: Surface::Live(Terminal::open()?),
-            pace: Pace::of(speed),
-        })
+        Ok(Self { surface: Surface::Live(Terminal::open()?), pace: Pace::of(speed) })
     }
 
     /// Writes plain lines to `out`.
     pub(crate) fn lines(speed: Speed, out: impl Write + 'static) -> Self {
-        Self {
-            surface: Surface::Lines(Lines::new(Box::new(out))),
-            pace: Pace::of(speed),
-        }
+        Self { surface: Surface::Lines(Lines::new(Box::new(out))), pace: Pace::of(speed) }
     }
 
     /// Sends each snapshot to `states` instead of displaying it.
     pub(crate) fn recording(states: Sender<State>) -> Self {
-        Self {
-            surface: Surface::Recording(states),
-            pace: None,
-        }
+        Self { surface: Surface::Recording(states), pace: None }
     }
 
     /// Returns the virtual time between frames.
@@ -81,10 +72,7 @@ impl Screen {
     /// Displays the state, then blocks until real time catches up with virtual time. Blocking is
     /// safe here because virtual time doesn't advance in the meantime.
     pub(crate) fn show(&mut self, state: &State) -> io::Result<UserChoice> {
-        let wait = self
-            .pace
-            .as_ref()
-            .map_or(Duration::ZERO, |pace| pace.wait(state.now));
+        let wait = self.pace.as_ref().map_or(Duration::ZERO, |pace| pace.wait(state.now));
         match &mut self.surface {
             Surface::Live(terminal) => {
                 terminal.draw(state)?;
@@ -107,10 +95,7 @@ impl Pace {
     fn of(speed: Speed) -> Option<Self> {
         match speed {
             Speed::Max => None,
-            Speed::Times(times) => Some(Self {
-                began: Instant::now(),
-                times,
-            }),
+            Speed::Times(times) => Some(Self { began: Instant::now(), times }),
         }
     }
 
@@ -157,11 +142,7 @@ struct Lines<W> {
 
 impl<W: Write> Lines<W> {
     fn new(out: W) -> Self {
-        Self {
-            out,
-            log: 0,
-            tenths: 0,
-        }
+        Self { out, log: 0, tenths: 0 }
     }
 
     fn print(&mut self, state: &State) -> io::Result<()> {
@@ -194,10 +175,7 @@ mod tests {
     #[test]
     fn prints_log_entries_and_progress_once() {
         let mut lines = Lines::new(Vec::new());
-        let mut state = State {
-            total: 1_000,
-            ..State::default()
-        };
+        let mut state = State { total: 1_000, ..State::default() };
         state.log.push(LogLine {
             at: Duration::from_millis(1_500),
             tone: Tone::Good,
@@ -209,10 +187,7 @@ mod tests {
         lines.print(&state).unwrap();
         lines.print(&state).unwrap();
         let text = String::from_utf8(lines.out).unwrap();
-        assert_eq!(
-            text,
-            "   1.50 node-1 joined\n  20.00 250 of 1,000 events saved\n"
-        );
+        assert_eq!(text, "   1.50 node-1 joined\n  20.00 250 of 1,000 events saved\n");
     }
 
     #[test]

@@ -32,10 +32,7 @@ impl Source {
         order.sort_unstable();
         let total = order.len().max(1);
         // An `f64` has enough precision for any index, and for a few minutes in nanoseconds.
-        #[expect(
-            clippy::cast_precision_loss,
-            reason = "there are fewer than 2^52 events"
-        )]
+        #[expect(clippy::cast_precision_loss, reason = "there are fewer than 2^52 events")]
         let time = |index: usize| duration.mul_f64(index as f64 / total as f64);
         let timed = |event: Event| Timed {
             after: time(order.partition_point(|seq| *seq < event.seq)),
@@ -84,13 +81,7 @@ mod tests {
     use super::*;
 
     fn event(seq: u64) -> Event {
-        Event {
-            seq,
-            author: "a".into(),
-            files: 0,
-            insertions: 0,
-            deletions: 0,
-        }
+        Event { seq, author: "a".into(), files: 0, insertions: 0, deletions: 0 }
     }
 
     fn seqs(batch: &[Timed]) -> Vec<u64> {

@@ -30,10 +30,7 @@ impl Terminal {
             report(panic);
         }));
         terminal::enable_raw_mode()?;
-        let opened = Self {
-            shown: Vec::new(),
-            size: None,
-        };
+        let opened = Self { shown: Vec::new(), size: None };
         execute!(io::stdout(), EnterAlternateScreen, DisableLineWrap, Hide)?;
         Ok(opened)
     }
@@ -42,10 +39,7 @@ impl Terminal {
     /// row.
     pub(crate) fn draw(&mut self, state: &State) -> io::Result<()> {
         let (width, height) = terminal::size()?;
-        let size = Size {
-            width: width.into(),
-            height: height.into(),
-        };
+        let size = Size { width: width.into(), height: height.into() };
         if self.size.replace(size) != Some(size) {
             self.shown.clear();
         }

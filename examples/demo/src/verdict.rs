@@ -44,9 +44,7 @@ impl Verdict {
 
     /// Returns whether every check passed.
     pub(crate) fn is_equal(&self) -> bool {
-        self.findings
-            .iter()
-            .all(|finding| finding.right != Some(false))
+        self.findings.iter().all(|finding| finding.right != Some(false))
     }
 }
 
@@ -60,11 +58,7 @@ impl fmt::Display for Verdict {
             };
             writeln!(f, "{mark} {text}")?;
         }
-        let word = if self.is_equal() {
-            "equal"
-        } else {
-            "NOT EQUAL"
-        };
+        let word = if self.is_equal() { "equal" } else { "NOT EQUAL" };
         writeln!(f, "verdict: {word}")
     }
 }
@@ -75,9 +69,7 @@ fn checked(right: bool, text: String) -> Finding {
 }
 
 fn totals(evidence: &Evidence<'_>) -> Finding {
-    let Evidence {
-        expected, found, ..
-    } = evidence;
+    let Evidence { expected, found, .. } = evidence;
     let sums = |ledgers: &[Ledger]| {
         let authors = ledgers.iter().flat_map(|ledger| ledger.authors.values());
         let (mut commits, mut lines) = (0, 0);
@@ -193,11 +185,8 @@ fn stats(evidence: &Evidence<'_>) -> [Finding; 3] {
 fn violations(evidence: &Evidence<'_>) -> Vec<Finding> {
     const SHOWN: usize = 20;
     let violations = evidence.record.observer.violations();
-    let mut findings: Vec<Finding> = violations
-        .iter()
-        .take(SHOWN)
-        .map(|text| checked(false, text.clone()))
-        .collect();
+    let mut findings: Vec<Finding> =
+        violations.iter().take(SHOWN).map(|text| checked(false, text.clone())).collect();
     if violations.len() > SHOWN {
         let rest = violations.len() - SHOWN;
         findings.push(checked(false, format!("and {rest} more")));
@@ -263,19 +252,12 @@ mod tests {
     fn faults_must_hit_busy_nodes() {
         let mut record = Record::new(1);
         for fault in Fault::ALL {
-            let hits = Hits {
-                times: 2,
-                at_work: usize::from(fault != Fault::Pause),
-            };
+            let hits = Hits { times: 2, at_work: usize::from(fault != Fault::Pause) };
             record.faults.insert(fault, hits);
         }
         let verdict = judge(&record, &[1, 2, 3], &Fault::ALL);
         assert!(!verdict.is_equal());
-        assert!(
-            verdict
-                .to_string()
-                .contains("FAIL faults injected under load")
-        );
+        assert!(verdict.to_string().contains("FAIL faults injected under load"));
         assert!(verdict.to_string().contains("FAIL 0 late writes from"));
     }
 }

@@ -86,12 +86,8 @@ fn header(width: usize, state: &State) -> Vec<Line> {
 /// Draws a progress bar of saved (solid) and available (shaded) events.
 fn progress_line(state: &State, width: usize) -> Line {
     let label = " commits ";
-    let stats = format!(
-        " {} / {}  {:>3.0}/s ",
-        thousands(state.saved),
-        thousands(state.total),
-        state.rate
-    );
+    let stats =
+        format!(" {} / {}  {:>3.0}/s ", thousands(state.saved), thousands(state.total), state.rate);
     let room = width.saturating_sub(label.len() + stats.len());
     let saved = cells(fraction(state.saved, state.total), room);
     let released = cells(fraction(state.released, state.total), room).max(saved);

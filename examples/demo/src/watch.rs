@@ -44,13 +44,7 @@ pub(crate) struct Watch<S> {
 
 impl<S: Store> Watch<S> {
     pub(crate) fn new(world: World, store: S, interval: Duration) -> Self {
-        Self {
-            world,
-            store,
-            interval,
-            group: GROUP.into(),
-            keyspace: KEYSPACE.into(),
-        }
+        Self { world, store, interval, group: GROUP.into(), keyspace: KEYSPACE.into() }
     }
 
     /// Runs until it is canceled or fails.
@@ -119,8 +113,7 @@ impl<S: Store> Watch<S> {
         };
         record.terms.push(name.clone());
         drop(record);
-        self.world
-            .log(Tone::Plain, format!("{name} became planner"));
+        self.world.log(Tone::Plain, format!("{name} became planner"));
         Ok(())
     }
 

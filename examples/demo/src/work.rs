@@ -24,10 +24,7 @@ pub(crate) async fn fold(shard: OwnedShard, world: World, node: Arc<str>) -> Wor
     let mut ledger = shard.load().await?.unwrap_or_else(Ledger::new);
     ownership.claimed(&ledger);
     let source = world.source();
-    while let Some(batch) = shard
-        .until_drain(source.next_batch(index, ledger.folded))
-        .await
-    {
+    while let Some(batch) = shard.until_drain(source.next_batch(index, ledger.folded)).await {
         for timed in batch {
             sleep(WORK_PER_EVENT).await;
             ledger.fold(&timed.event);
@@ -54,10 +51,7 @@ impl<'a> Ownership<'a> {
         let index = usize::from(shard.id().get());
         let trust = Trust::Local(Box::new(move || view.token().is_ok()));
         let now = world.now();
-        let id = world
-            .record()
-            .observer
-            .begins(now, index, node, token, trust);
+        let id = world.record().observer.begins(now, index, node, token, trust);
         Ok(Self { world, node, id })
     }
 

@@ -48,11 +48,7 @@ pub(crate) struct Hits {
 impl World {
     /// Creates the state for a run that started at `began`.
     pub(crate) fn new(began: Instant, source: Source, shards: u16) -> Self {
-        Self {
-            began,
-            source: Arc::new(source),
-            record: Arc::new(Mutex::new(Record::new(shards))),
-        }
+        Self { began, source: Arc::new(source), record: Arc::new(Mutex::new(Record::new(shards))) }
     }
 
     /// Returns the time since the run started.
@@ -98,11 +94,7 @@ impl World {
             node.phase = phase;
             return;
         }
-        record.nodes.push(NodeState {
-            name: name.to_owned(),
-            phase,
-            saved: 0,
-        });
+        record.nodes.push(NodeState { name: name.to_owned(), phase, saved: 0 });
     }
 }
 

@@ -30,21 +30,10 @@ impl NatsBus {
             sender.send(event).ok();
             async {}
         });
-        let (client, state) = (
-            Arc::new(options.connect(url).await?),
-            ConnectionState::default(),
-        );
+        let (client, state) = (Arc::new(options.connect(url).await?), ConnectionState::default());
         tokio::spawn(report(events, Arc::downgrade(&client), state.clone()));
-        let payload_limit = client
-            .server_info()
-            .max_payload
-            .saturating_sub(MAX_FRAME_OVERHEAD);
-        Ok(Self {
-            client,
-            state,
-            prefix: safe_name(namespace),
-            payload_limit,
-        })
+        let payload_limit = client.server_info().max_payload.saturating_sub(MAX_FRAME_OVERHEAD);
+        Ok(Self { client, state, prefix: safe_name(namespace), payload_limit })
     }
 
     fn subject(&self, topic: &Topic) -> String {
@@ -53,9 +42,7 @@ impl NatsBus {
 
     async fn send(&self, batch: &[Frame]) -> Result<(), BoxError> {
         for frame in batch {
-            self.client
-                .publish(self.subject(&frame.topic), frame.to_bytes())
-                .await?;
+            self.client.publish(self.subject(&frame.topic), frame.to_bytes()).await?;
         }
         round_trip(&self.client).await
     }

@@ -51,11 +51,7 @@ impl RecordStore for NatsStore {
     async fn load(&self, name: &str) -> Result<Option<Record>, BoxError> {
         let entry = self.entry(name).await?;
         let entry = entry.filter(|entry| entry.operation == Operation::Put);
-        Ok(entry.map(
-            |kv::Entry {
-                 revision, value, ..
-             }| Record { revision, value },
-        ))
+        Ok(entry.map(|kv::Entry { revision, value, .. }| Record { revision, value }))
     }
 
     async fn swap(

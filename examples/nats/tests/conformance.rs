@@ -20,11 +20,7 @@ async fn connect(url: &str, namespace: &str) -> Backend {
     let store = NatsStore::connect(url, namespace).await.unwrap();
     let settings =
         RecordBackend::new(format!("nats:{namespace}")).max_ttl(max_ttl_for(namespace, MAX_TTL));
-    let backend = settings
-        .trust_empty_store(true)
-        .connect(store)
-        .await
-        .unwrap();
+    let backend = settings.trust_empty_store(true).connect(store).await.unwrap();
     backend.with_bus(NatsBus::connect(url, namespace).await.unwrap())
 }
 
@@ -39,9 +35,7 @@ struct Network {
 impl Faults for Network {
     async fn forget(&self, namespace: &str) -> Fault {
         let client = async_nats::connect(&self.url).await.unwrap();
-        let bucket = async_nats::jetstream::new(client)
-            .get_key_value(namespace)
-            .await;
+        let bucket = async_nats::jetstream::new(client).get_key_value(namespace).await;
         bucket.unwrap().stream.purge().await.unwrap();
         Fault::Done
     }
@@ -65,10 +59,7 @@ fn fixture() -> Fixture<Backend> {
         return Fixture::shared(async |_: &str| None)
             .expect_skips([Skip::NoPart, Skip::NoSecondProcess]);
     };
-    let network = Network {
-        url: url.clone(),
-        proxies: Arc::default(),
-    };
+    let network = Network { url: url.clone(), proxies: Arc::default() };
     let faults = network.clone();
     let connect = async move |namespace: &str| {
         let _kept_alive = &server;
@@ -105,15 +96,13 @@ async fn the_next_node_resumes_from_the_checkpoint() {
         let backend = connect(&server.url, "fleet").await;
         let node = Node::builder("g").backend(backend).start().await.unwrap();
         let (sender, mut loaded) = tokio::sync::mpsc::unbounded_channel();
-        let work = node
-            .sharding(ShardConfig::new("k", 1))
-            .run(async move |shard| {
-                let position: u64 = shard.load().await?.unwrap_or(0);
-                shard.save(position + 1).await?;
-                sender.send(position)?;
-                shard.draining().await;
-                Ok(())
-            });
+        let work = node.sharding(ShardConfig::new("k", 1)).run(async move |shard| {
+            let position: u64 = shard.load().await?.unwrap_or(0);
+            shard.save(position + 1).await?;
+            sender.send(position)?;
+            shard.draining().await;
+            Ok(())
+        });
         let (worked, ()) = tokio::join!(work, async {
             let position = tokio::time::timeout(MAX_TTL, loaded.recv()).await;
             assert_eq!(position.unwrap(), Some(expected));

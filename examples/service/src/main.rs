@@ -49,9 +49,7 @@ async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
     // Keep locks and the bus available after SIGTERM because in-flight requests still need them.
     let requests = node.hold_drain("http")?;
     let tables = sqlx::raw_sql(include_str!("tables.sql"));
-    node.lock("migration")
-        .run(async |_| Ok(tables.execute(&pool).await?))
-        .await?;
+    node.lock("migration").run(async |_| Ok(tables.execute(&pool).await?)).await?;
 
     let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:8080".into());
     let listener = TcpListener::bind(&address).await;
@@ -75,9 +73,7 @@ async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
     let cleaner = node.election("cleaner").run(|term| clean(term, &pool));
     let accounts = ShardConfig::new("accounts", SHARDS).grace_period(Duration::from_secs(15));
     let pool = pool.clone();
-    let booking = node
-        .sharding(accounts)
-        .run(async move |shard| book(shard, &pool).await);
+    let booking = node.sharding(accounts).run(async move |shard| book(shard, &pool).await);
     tokio::try_join!(http, async { Ok(tokio::try_join!(cleaner, booking)?) })?;
     Ok(())
 }
@@ -85,11 +81,7 @@ async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
 async fn readiness(State(node): State<Node>) -> (StatusCode, String) {
     let health = node.health();
     // `is_ready` would take every replica out of service at once during a database outage.
-    let status = if health.draining {
-        StatusCode::SERVICE_UNAVAILABLE
-    } else {
-        StatusCode::OK
-    };
+    let status = if health.draining { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     (status, format!("{health:#?}\n"))
 }
 
@@ -151,10 +143,7 @@ async fn book(shard: OwnedShard, pool: &PgPool) -> WorkResult {
         on conflict (account) do update set cents = balances.cents + excluded.cents";
     while shard.tick(Duration::from_secs(1)).await {
         let mut tx = pool.begin().await?;
-        sqlx::query(BOOK)
-            .bind(i32::from(shard.id().get()))
-            .execute(&mut *tx)
-            .await?;
+        sqlx::query(BOOK).bind(i32::from(shard.id().get())).execute(&mut *tx).await?;
         shard.fence(&mut tx).await?; // fails if a newer owner has taken over
         tx.commit().await?;
     }

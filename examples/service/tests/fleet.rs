@@ -31,16 +31,9 @@ impl Service {
         let output = BufReader::new(process.stdout.take().context("no output")?);
         let (sender, log) = channel();
         thread::spawn(move || {
-            output
-                .lines()
-                .map_while(Result::ok)
-                .try_for_each(|line| sender.send(line))
+            output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        let mut service = Self {
-            process,
-            log,
-            address: String::new(),
-        };
+        let mut service = Self { process, log, address: String::new() };
         service.address = service.logs("listening on ")?;
         Ok(service)
     }
@@ -97,18 +90,13 @@ async fn payments_apply_once_across_sigterm_and_shard_failures_are_reported() ->
         while exists (select from payments where booked is null) loop perform pg_sleep(0.05); end loop;
     end $$";
     tokio::time::timeout(LIMIT, sqlx::query(until_booked).execute(&pool)).await??;
-    let balances: Vec<i64> = sqlx::query_scalar("select cents from balances")
-        .fetch_all(&pool)
-        .await?;
+    let balances: Vec<i64> =
+        sqlx::query_scalar("select cents from balances").fetch_all(&pool).await?;
     assert_eq!(balances, [101; 32]);
 
     sqlx::query("drop table balances").execute(&pool).await?;
     assert!(second.logs("failures=2")?.contains("does not exist"));
-    assert!(
-        second
-            .request("GET /readyz", "200")?
-            .contains("does not exist")
-    );
+    assert!(second.request("GET /readyz", "200")?.contains("does not exist"));
     Ok(())
 }
 

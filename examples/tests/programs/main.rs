@@ -93,11 +93,7 @@ async fn write_report() -> anyhow::Result<()> {
 
 /// Runs a scheduler on the leader.
 async fn scheduler(terminated: impl Future<Output = ()> + Send + 'static) -> anyhow::Result<()> {
-    let node = Node::builder("billing")
-        .url("memory:")
-        .shutdown_on(terminated)
-        .start()
-        .await?;
+    let node = Node::builder("billing").url("memory:").shutdown_on(terminated).start().await?;
     node.election("scheduler")
         .run(async |term| {
             while term.tick(Duration::from_mins(1)).await {
@@ -122,10 +118,7 @@ async fn consume(node: Node) -> Result<(), RunError> {
                     Incoming::Message(message) => run_job(message.payload.0).await?,
                     Incoming::Gap(_) => run_queued_jobs().await?,
                     Incoming::Malformed(bad) => {
-                        log(&format!(
-                            "malformed message from {:?}: {}",
-                            bad.origin, bad.error
-                        ));
+                        log(&format!("malformed message from {:?}: {}", bad.origin, bad.error));
                     }
                 }
             }
@@ -176,10 +169,7 @@ const PRICES: Topic<Json<PriceChanged>> = Topic::new("prices");
 /// Invalidates a cache with best-effort broadcasts, clearing it after a gap.
 async fn keep_cache(bus: Bus, cache: Cache) -> Result<(), BusError> {
     let mut prices = bus.subscribe(&PRICES).others_only().await?;
-    let changed = PriceChanged {
-        sku: "4711".into(),
-        cents: 999,
-    };
+    let changed = PriceChanged { sku: "4711".into(), cents: 999 };
     bus.publish(&PRICES, &Json(changed)).await?;
     while let Some(incoming) = prices.next().await {
         match incoming {
@@ -229,10 +219,7 @@ async fn start_any() -> anyhow::Result<(Node, Node)> {
     let one = Node::builder("billing").url("memory:").start().await?;
     let (stores, messages) = (connect("memory:").await?, connect("memory:").await?);
     let mixed = Node::builder("billing")
-        .backend(Backend {
-            bus: messages.bus,
-            ..stores
-        })
+        .backend(Backend { bus: messages.bus, ..stores })
         .require([Guarantee::NeverEvicts]);
     Ok((one, mixed.start().await?))
 }

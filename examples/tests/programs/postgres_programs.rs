@@ -1,9 +1,6 @@
 //! Programs that use the Postgres-specific public API as a service would. They show how a signature
 //! change affects users.
-#![allow(
-    clippy::unwrap_used,
-    reason = "the test infrastructure fails a test by panicking"
-)]
+#![allow(clippy::unwrap_used, reason = "the test infrastructure fails a test by panicking")]
 
 use std::time::Duration;
 
@@ -31,9 +28,7 @@ async fn wait_for_events() {
 }
 
 async fn apply_events(tx: &mut PgTransaction<'_>, from: u64) -> Result<u64, BoxError> {
-    sqlx::query("update applied set times = times + 1")
-        .execute(&mut **tx)
-        .await?;
+    sqlx::query("update applied set times = times + 1").execute(&mut **tx).await?;
     Ok(from + 1)
 }
 
@@ -46,11 +41,7 @@ async fn scheduler(
     url: String,
     terminated: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {
-    let node = Node::builder("billing")
-        .url(url)
-        .shutdown_on(terminated)
-        .start()
-        .await?;
+    let node = Node::builder("billing").url(url).shutdown_on(terminated).start().await?;
     node.election("scheduler")
         .run(async |term| {
             while term.tick(Duration::from_mins(1)).await {
@@ -64,8 +55,7 @@ async fn scheduler(
 
 /// A projection that applies events, saves its position and checks the fence in one transaction.
 async fn run_balances(node: Node, pool: PgPool) -> Result<(), RunError> {
-    node.run_shards("balances", move |shard| balances(shard, pool.clone()))
-        .await
+    node.run_shards("balances", move |shard| balances(shard, pool.clone())).await
 }
 
 async fn balances(shard: OwnedShard, pool: PgPool) -> WorkResult {
@@ -88,13 +78,8 @@ const PLACED: Topic<Json<OrderPlaced>> = Topic::new("orders/placed");
 /// Publishes a message if and only if the caller's transaction commits.
 async fn place_order(pool: &PgPool, outbox: &Outbox, order: i64) -> anyhow::Result<()> {
     let mut tx = pool.begin().await?;
-    sqlx::query("insert into orders (id) values ($1)")
-        .bind(order)
-        .execute(&mut *tx)
-        .await?;
-    outbox
-        .publish(&mut tx, &PLACED, &Json(OrderPlaced { order }))
-        .await?;
+    sqlx::query("insert into orders (id) values ($1)").bind(order).execute(&mut *tx).await?;
+    outbox.publish(&mut tx, &PLACED, &Json(OrderPlaced { order })).await?;
     Ok(tx.commit().await?)
 }
 
@@ -167,10 +152,7 @@ async fn a_scheduler_needs_only_a_url() {
 async fn a_projections_effects_match_its_positions() {
     let Some(schema) = fresh_schema() else { return };
     let (node, _backend, pool) = start(&schema).await;
-    let tables = [
-        "create table applied (times bigint)",
-        "insert into applied values (0)",
-    ];
+    let tables = ["create table applied (times bigint)", "insert into applied values (0)"];
     create_tables(&pool, &tables).await;
     let running = tokio::spawn(run_balances(node.clone(), pool.clone()));
     let applied = async || -> i64 {
@@ -243,11 +225,7 @@ async fn a_node_built_from_a_url_has_an_outbox() {
     create_tables(&pool, &["create table orders (id bigint primary key)"]).await;
     let mut placed = listener.bus().subscribe(&PLACED).await.unwrap();
     let separator = if schema.url().contains('?') { '&' } else { '?' };
-    let url = format!(
-        "{}{separator}schema={}&spill=always",
-        schema.url(),
-        schema.name()
-    );
+    let url = format!("{}{separator}schema={}&spill=always", schema.url(), schema.name());
     let node = Node::builder("app").url(url).start().await.unwrap();
     assert!(node.redis().is_none());
     let outbox = node.postgres().unwrap().outbox(node.group(), node.id());

@@ -21,23 +21,12 @@ async fn a_node_built_from_a_url_supports_fenced_writes() -> anyhow::Result<()> 
         return Ok(());
     };
     let separator = if space.url().contains('?') { '&' } else { '?' };
-    let url = format!(
-        "{}{separator}namespace={}&trust_empty_store=true",
-        space.url(),
-        space.name()
-    );
-    let node = coordinator_node::Node::builder("app")
-        .url(url)
-        .start()
-        .await?;
+    let url =
+        format!("{}{separator}namespace={}&trust_empty_store=true", space.url(), space.name());
+    let node = coordinator_node::Node::builder("app").url(url).start().await?;
     let held = node.lock("report").acquire().await?;
     let key = format!("{}:report", space.name());
-    node.redis()
-        .unwrap()
-        .fenced(&held)
-        .set(&key, "done")
-        .apply()
-        .await?;
+    node.redis().unwrap().fenced(&held).set(&key, "done").apply().await?;
     assert!(space.keys()?.contains(&key));
     Ok(())
 }

@@ -26,9 +26,7 @@ pub(crate) fn check(text: &str, diff: &Diff, age: Age) -> Result<usize> {
         if !is_ambiguous && !diff.breaking.iter().any(|it| it == line) {
             problems.push(format!("this entry is stale; delete it:\n{line}"));
         } else if let Some(item) = replacement.filter(|item| !diff.added.contains(*item)) {
-            problems.push(format!(
-                "the accepted replacement has changed or is gone:\n+ {item}"
-            ));
+            problems.push(format!("the accepted replacement has changed or is gone:\n+ {item}"));
         }
     }
     let mut unexplained = diff.breaking.clone();
@@ -146,14 +144,8 @@ mod tests {
             (format!("- {OLD}\n+ {NEW}"), "no `# reason`"),
             (format!("# Why.\n- {OLD}"), "must follow"),
             (format!("# Why.\n{OLD}"), "must start with"),
-            (
-                format!("# Why.\n- pub async fn a::Lock::run\n+ {NEW}"),
-                "stale",
-            ),
-            (
-                format!("# Why.\n- {OLD}\n+ pub fn a::Lock::run"),
-                "has changed",
-            ),
+            (format!("# Why.\n- pub async fn a::Lock::run\n+ {NEW}"), "stale"),
+            (format!("# Why.\n- {OLD}\n+ pub fn a::Lock::run"), "has changed"),
         ] {
             let error = check_against(&accepted, NEW).unwrap_err();
             assert!(error.contains(expected), "{error}");

@@ -6,9 +6,7 @@ use crate::api::{Api, is_private};
 use crate::inference::ambiguities;
 
 /// Keywords that declare a name. A declared name must still exist after a rename.
-const DECLARATIONS: [&str; 7] = [
-    "const ", "enum ", "mod ", "struct ", "trait ", "type ", "use ",
-];
+const DECLARATIONS: [&str; 7] = ["const ", "enum ", "mod ", "struct ", "trait ", "type ", "use "];
 
 pub(crate) struct Diff {
     /// Items that are new or have a new signature.
@@ -23,10 +21,7 @@ pub(crate) struct Diff {
 impl Diff {
     /// Compares two APIs. Each `old -> new` line in `renamed` replaces one or more path segments.
     pub(crate) fn of(released: &Api, current: &Api, renamed: &str) -> Self {
-        let renames: Vec<_> = renamed
-            .lines()
-            .filter_map(|line| line.split_once(" -> "))
-            .collect();
+        let renames: Vec<_> = renamed.lines().filter_map(|line| line.split_once(" -> ")).collect();
         // Ignore `__private` items, unless the release recorded them.
         let is_checked = |item: &&String| !is_private(item) || released.items.contains(*item);
         let items = |api: &Api| -> BTreeSet<_> {
@@ -49,11 +44,7 @@ impl Diff {
             let impls = api.items.iter().filter(|item| item.starts_with("impl"));
             impls.map(|item| short_paths(item, &renames)).collect()
         };
-        Self {
-            added,
-            breaking,
-            ambiguous: ambiguities(&impls(released), &impls(current)),
-        }
+        Self { added, breaking, ambiguous: ambiguities(&impls(released), &impls(current)) }
     }
 }
 
@@ -69,9 +60,7 @@ fn became_alias(item: &str, current: &BTreeSet<String>) -> bool {
 /// Returns the path prefixes for the variants and fields of exhaustive types.
 fn exhaustive(items: &BTreeSet<String>, renames: &[(&str, &str)]) -> Vec<String> {
     let prefixes = items.iter().filter_map(|item| {
-        let name = item
-            .strip_prefix("pub enum ")
-            .or(item.strip_prefix("pub struct "))?;
+        let name = item.strip_prefix("pub enum ").or(item.strip_prefix("pub struct "))?;
         let name = with_renames(name.split('<').next()?, renames);
         Some(format!("pub {name}::"))
     });
@@ -88,10 +77,7 @@ fn newly_required(released: &Api, current: &Api, renames: &[(&str, &str)]) -> Ve
     let traits: BTreeSet<_> = traits.map(|path| with_renames(path, renames)).collect();
     required(current)
         .difference(&required(released))
-        .filter(|path| {
-            path.rsplit_once("::")
-                .is_some_and(|(owner, _)| traits.contains(owner))
-        })
+        .filter(|path| path.rsplit_once("::").is_some_and(|(owner, _)| traits.contains(owner)))
         .map(|path| format!("+ required {path}"))
         .collect()
 }
@@ -162,12 +148,7 @@ mod tests {
     use super::*;
 
     fn breaking(released: &str, current: &str) -> Vec<String> {
-        Diff::of(
-            &Api::new(released, ""),
-            &Api::new(current, ""),
-            "Old -> New",
-        )
-        .breaking
+        Diff::of(&Api::new(released, ""), &Api::new(current, ""), "Old -> New").breaking
     }
 
     #[test]
@@ -190,10 +171,7 @@ mod tests {
     #[test]
     fn changing_a_signature_or_module_is_breaking() {
         for current in ["pub fn a::get(u64)", "pub fn a::b::get(u32)"] {
-            assert_eq!(
-                breaking("pub fn a::get(u32)", current),
-                ["- pub fn a::get(u32)"]
-            );
+            assert_eq!(breaking("pub fn a::get(u32)", current), ["- pub fn a::get(u32)"]);
         }
     }
 
@@ -224,10 +202,7 @@ mod tests {
         };
         let new_method = "pub fn a::New::put()";
         assert!(breaking(new_method, "a::New::get").is_empty());
-        assert_eq!(
-            breaking(new_method, "a::New::put"),
-            ["+ required a::New::put"]
-        );
+        assert_eq!(breaking(new_method, "a::New::put"), ["+ required a::New::put"]);
         assert_eq!(breaking("", "a::Old::list"), ["+ required a::New::list"]);
         assert!(breaking("pub trait a::Other", "a::Other::get").is_empty());
     }

@@ -40,10 +40,7 @@ pub(crate) fn ambiguities(
     released: &BTreeSet<String>,
     current: &BTreeSet<String>,
 ) -> BTreeMap<String, String> {
-    let released: BTreeSet<_> = released
-        .iter()
-        .flat_map(|it| Bound::implied_by(it))
-        .collect();
+    let released: BTreeSet<_> = released.iter().flat_map(|it| Bound::implied_by(it)).collect();
     let ambiguities = current.iter().filter_map(|item| {
         let new = Bound::implied_by(item).into_iter();
         let mut new = new.filter(|bound| !released.contains(bound));
@@ -83,10 +80,7 @@ impl Bound {
     fn new(subject: &Type, name: &str, argument: &Type) -> Self {
         Self {
             subject: subject.clone(),
-            of: Type {
-                name: name.to_owned(),
-                arguments: vec![argument.clone()],
-            },
+            of: Type { name: name.to_owned(), arguments: vec![argument.clone()] },
         }
     }
 
@@ -98,9 +92,9 @@ impl Bound {
         let Self { subject, of } = &bound;
         match (of.name.as_str(), of.arguments.as_slice()) {
             ("From", [source]) => vec![bound.clone(), Self::new(subject, "TryFrom", source)],
-            ("Into", [target]) => ["From", "TryFrom"]
-                .map(|name| Self::new(target, name, subject))
-                .into(),
+            ("Into", [target]) => {
+                ["From", "TryFrom"].map(|name| Self::new(target, name, subject)).into()
+            }
             (name, []) if is_operator(name) => vec![Self::new(subject, name, subject)],
             _ => vec![bound],
         }
@@ -112,10 +106,7 @@ impl Bound {
         let [of, subject] = split(split(rest, " where ").first()?, " for ")[..] else {
             return None;
         };
-        Some(Self {
-            subject: Type::parse(subject),
-            of: Type::parse(of),
-        })
+        Some(Self { subject: Type::parse(subject), of: Type::parse(of) })
     }
 
     /// Returns the standard library's `impl Trait<T> for T`, if there is one for this bound.
@@ -144,10 +135,7 @@ impl Bound {
     }
 
     fn generalize(&self, other: &Self) -> Self {
-        Self {
-            subject: self.subject.generalize(&other.subject),
-            of: self.of.generalize(&other.of),
-        }
+        Self { subject: self.subject.generalize(&other.subject), of: self.of.generalize(&other.of) }
     }
 
     fn matches(&self, other: &Self) -> bool {
@@ -182,9 +170,7 @@ mod tests {
     /// separates the released impls.
     fn ambiguity(released: &str, added: &str) -> Option<String> {
         let api = |impls: &str| {
-            let items = impls
-                .replace('$', "coordinator_core::")
-                .replace(" / ", "\n");
+            let items = impls.replace('$', "coordinator_core::").replace(" / ", "\n");
             Api::new(&items, "")
         };
         let diff = Diff::of(&api(released), &api(&format!("{released} / {added}")), "");
@@ -203,14 +189,8 @@ mod tests {
             ("impl From<&$__private::Id> for $Config", "Config: From<&_>"),
             ("impl Into<$Config> for &$Key", "Config: From<&_>"),
             ("impl From<usize> for $Config", "Config: From<{integer}>"),
-            (
-                "impl TryFrom<u64> for $Config",
-                "Config: TryFrom<{integer}>",
-            ),
-            (
-                "impl From<Option<u8>> for $Config",
-                "Config: From<Option<_>>",
-            ),
+            ("impl TryFrom<u64> for $Config", "Config: TryFrom<{integer}>"),
+            ("impl From<Option<u8>> for $Config", "Config: From<Option<_>>"),
         ] {
             assert_eq!(ambiguity(config, added).as_deref(), Some(bound), "{added}");
         }
@@ -236,11 +216,7 @@ mod tests {
             ("$Name for &str", "$Name for &String", "&_: Name"),
             ("$Name for u64", "$Name for u32", "{integer}: Name"),
             ("$Name for Vec<u8>", "$Name for Vec<$Key>", "Vec<_>: Name"),
-            (
-                "From<$Id> for u64",
-                "From<$Id> for u128",
-                "{integer}: From<Id>",
-            ),
+            ("From<$Id> for u64", "From<$Id> for u128", "{integer}: From<Id>"),
             ("Default for $T<A>", "Default for $T<B>", "T<_>: Default"),
         ] {
             let found = ambiguity(&format!("impl {released}"), &format!("impl {added}"));

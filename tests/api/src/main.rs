@@ -59,11 +59,8 @@ fn check(releases: &Path, current: &Api) -> Result<Vec<String>> {
     let fewest_added = recorded.iter().map(|(.., diff)| diff.added.len()).min();
     for (release, items, diff) in recorded {
         let name = release.file_name().unwrap_or_default().display();
-        let age = if Some(diff.added.len()) == fewest_added {
-            Age::Newest
-        } else {
-            Age::Superseded
-        };
+        let age =
+            if Some(diff.added.len()) == fewest_added { Age::Newest } else { Age::Superseded };
         let accepted = api::read(&release.join("api/accepted.txt"))?;
         match accepted::check(&accepted, &diff, age) {
             Ok(count) => println!("{name}: {items} items checked, {count} accepted changes"),

@@ -73,17 +73,13 @@ fn required<'a>(index: &'a Value, id: &str) -> Result<Vec<&'a str>> {
             && inner["assoc_const"]["value"].is_null()
             && inner["assoc_type"]["type"].is_null()
     });
-    required
-        .map(|item| item["name"].as_str().context("a trait item has no name"))
-        .collect()
+    required.map(|item| item["name"].as_str().context("a trait item has no name")).collect()
 }
 
 fn features(manifest: &str) -> impl Iterator<Item = &str> {
     let table = manifest.lines().skip_while(|line| *line != "[features]");
     let table = table.skip(1).take_while(|line| !line.starts_with('['));
-    table
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(|line| Some(line.split_once(" = ")?.0))
+    table.filter(|line| !line.starts_with('#')).filter_map(|line| Some(line.split_once(" = ")?.0))
 }
 
 #[cfg(test)]

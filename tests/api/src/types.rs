@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-const INTEGERS: [&str; 12] = [
-    "i8", "i16", "i32", "i64", "i128", "isize", "u8", "u16", "u32", "u64", "u128", "usize",
-];
+const INTEGERS: [&str; 12] =
+    ["i8", "i16", "i32", "i64", "i128", "isize", "u8", "u16", "u32", "u64", "u128", "usize"];
 const FLOATS: [&str; 2] = ["f32", "f64"];
 
 /// The compiler's names for a type that it has yet to infer.
@@ -43,11 +42,7 @@ impl Type {
         let is_type = |text: &&str| !without_lifetime(text.trim()).is_empty();
         Self {
             name: name.to_owned(),
-            arguments: arguments
-                .into_iter()
-                .filter(is_type)
-                .map(Self::parse)
-                .collect(),
+            arguments: arguments.into_iter().filter(is_type).map(Self::parse).collect(),
         }
     }
 
@@ -57,9 +52,7 @@ impl Type {
             let pairs = self.arguments.iter().zip(&other.arguments);
             return Self {
                 name: self.name.clone(),
-                arguments: pairs
-                    .map(|(ours, theirs)| ours.generalize(theirs))
-                    .collect(),
+                arguments: pairs.map(|(ours, theirs)| ours.generalize(theirs)).collect(),
             };
         }
         let literal = self.literal().filter(|_| self.literal() == other.literal());

@@ -80,18 +80,12 @@ pub fn run() -> Result<()> {
         let scenarios = options.scenarios(&stores);
         let results = concurrently(&scenarios, options.jobs, |&(kind, fault)| {
             let row = scenario::measure(&options.binary, kind, fault);
-            log(
-                &format!("{} {}", name_of(&kind), name_of(&fault)),
-                row.map(|it| vec![it]),
-            )
+            log(&format!("{} {}", name_of(&kind), name_of(&fault)), row.map(|it| vec![it]))
         });
         failures += results.iter().filter(|it| it.is_none()).count();
         print_table(&version, scenario::LEGEND, scenario::HEADER, results);
     }
-    if options
-        .only
-        .map_or(options.faults.is_empty(), |it| it == Table::Idle)
-    {
+    if options.only.map_or(options.faults.is_empty(), |it| it == Table::Idle) {
         stores.retain(|kind| !matches!(kind, Kind::Etcd | Kind::RedisInMemory));
         let results = concurrently(&stores, options.jobs, |kind| {
             let rows = idle::measure(&options.binary, *kind);
@@ -115,8 +109,7 @@ impl Options {
         }
         let pairs = |&kind| faults.iter().map(move |&fault| (kind, fault));
         let all = stores.iter().flat_map(pairs);
-        all.filter(|(kind, fault)| fault.applies_to(*kind))
-            .collect()
+        all.filter(|(kind, fault)| fault.applies_to(*kind)).collect()
     }
 }
 

@@ -47,13 +47,8 @@ impl Drop for Process {
 
 impl Cluster {
     pub(crate) fn start() -> Result<Self> {
-        let member = |_| {
-            Ok(Member {
-                process: None,
-                client_port: Port::free()?,
-                peer_port: Port::free()?,
-            })
-        };
+        let member =
+            |_| Ok(Member { process: None, client_port: Port::free()?, peer_port: Port::free()? });
         let mut cluster = Self {
             members: (0..3).map(member).collect::<Result<_>>()?,
             folder: Folder::new(None)?,
@@ -110,9 +105,8 @@ impl Cluster {
     fn command(&self, index: usize) -> Result<Command> {
         let url = |port: &Port| format!("http://127.0.0.1:{}", port.number());
         let peers = self.members.iter().enumerate();
-        let peers: Vec<_> = peers
-            .map(|(index, it)| format!("m{index}={}", url(&it.peer_port)))
-            .collect();
+        let peers: Vec<_> =
+            peers.map(|(index, it)| format!("m{index}={}", url(&it.peer_port))).collect();
         let member = &self.members[index];
         let (client, peer) = (url(&member.client_port), url(&member.peer_port));
         let mut command = Command::new(find("etcd")?);
@@ -169,10 +163,7 @@ impl Contender {
                 }
             }
         });
-        Ok(Self {
-            stop: Some(stop),
-            thread: Some(thread),
-        })
+        Ok(Self { stop: Some(stop), thread: Some(thread) })
     }
 }
 

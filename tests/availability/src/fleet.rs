@@ -193,8 +193,7 @@ impl Fleet {
 
     /// Waits until a process has printed `text`.
     pub fn wait_for_log(&self, member: Member, text: &str) -> Result<()> {
-        self.wait_for(&format!("`{text}`"), |_| self.has_logged(member, text))
-            .map(drop)
+        self.wait_for(&format!("`{text}`"), |_| self.has_logged(member, text)).map(drop)
     }
 
     /// Returns whether a process has printed `text`.
@@ -249,11 +248,7 @@ impl Process {
 
     fn terminate(&self) {
         if self.is_running() {
-            kill(
-                Pid::from_raw(self.child.id().cast_signed()),
-                Signal::SIGTERM,
-            )
-            .ok();
+            kill(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGTERM).ok();
         }
     }
 

@@ -109,9 +109,6 @@ impl Fleet {
                 ("exec", [schedule, ["--", "sh", "-c", &command]].concat())
             }
         };
-        Ok([
-            self.spawn(subcommand, &arguments)?,
-            self.spawn(subcommand, &arguments)?,
-        ])
+        Ok([self.spawn(subcommand, &arguments)?, self.spawn(subcommand, &arguments)?])
     }
 }

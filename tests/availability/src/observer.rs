@@ -108,10 +108,8 @@ impl State {
             }
         }
         let path = self.folder.join(format!("{pid}.fifo"));
-        let fifo = OpenOptions::new()
-            .read(true)
-            .custom_flags(OFlag::O_NONBLOCK.bits())
-            .open(&path)?;
+        let fifo =
+            OpenOptions::new().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path)?;
         fs::remove_file(path)?;
         self.running.insert(self.history.runs.len(), fifo);
         self.history.runs.push(Run {

@@ -31,11 +31,7 @@ pub struct Setup {
 impl Setup {
     /// Returns a single server with the default `max_ttl`.
     pub fn of(kind: Kind) -> Self {
-        Self {
-            kind,
-            max_ttl: Duration::from_secs(30),
-            has_replica: false,
-        }
+        Self { kind, max_ttl: Duration::from_secs(30), has_replica: false }
     }
 }
 
@@ -61,20 +57,11 @@ pub struct Store {
 impl Store {
     pub(crate) fn start(setup: Setup) -> Result<Self> {
         let server = Server::start(setup.kind, setup.has_replica)?;
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()?;
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let addresses = server.addresses()?.into_iter();
         let proxies =
             runtime.block_on(async { addresses.map(Proxy::to).collect::<Result<_, _>>() });
-        Ok(Self {
-            setup,
-            proxies: proxies?,
-            runtime,
-            server,
-            folder: Folder::new(None)?,
-        })
+        Ok(Self { setup, proxies: proxies?, runtime, server, folder: Folder::new(None)? })
     }
 
     /// Returns the administrator's URL, which leads through the proxy.
@@ -163,10 +150,7 @@ impl Store {
     /// Returns the number of requests that clients have sent, and the bytes in both directions.
     pub(crate) fn traffic(&self) -> (u64, u64) {
         let proxy = &self.proxies[0];
-        (
-            proxy.writes(Direction::ToServer),
-            proxy.passed(Direction::Both),
-        )
+        (proxy.writes(Direction::ToServer), proxy.passed(Direction::Both))
     }
 
     fn refuse_during(

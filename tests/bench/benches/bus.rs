@@ -3,15 +3,8 @@
 //! Each iteration publishes a fixed number of messages and ends when every subscriber has received
 //! all of them. The publisher stays at most one window ahead, so subscriber queues never overflow.
 
-#![allow(
-    missing_docs,
-    reason = "criterion's macros generate undocumented functions"
-)]
-#![allow(
-    clippy::expect_used,
-    clippy::panic,
-    reason = "benchmarks panic on failure"
-)]
+#![allow(missing_docs, reason = "criterion's macros generate undocumented functions")]
+#![allow(clippy::expect_used, clippy::panic, reason = "benchmarks panic on failure")]
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -107,9 +100,7 @@ async fn through_mpsc(messages: usize) -> Duration {
         }
     });
     for _ in 0..messages {
-        send.send(payload())
-            .await
-            .expect("the receiver should be running");
+        send.send(payload()).await.expect("the receiver should be running");
     }
     drop(send);
     subscriber.await.expect("the receiver should not panic");
@@ -138,8 +129,7 @@ async fn through_broadcast(subscribers: usize, messages: usize) -> Duration {
         let count = left.min(PIPELINE);
         credit.take(count).await;
         for _ in 0..count {
-            send.send(payload())
-                .expect("the receivers should be running");
+            send.send(payload()).expect("the receivers should be running");
         }
         left -= count;
         tokio::task::yield_now().await;
@@ -150,12 +140,8 @@ async fn through_broadcast(subscribers: usize, messages: usize) -> Duration {
 
 /// Starts a node that is reused across iterations.
 fn node(runtime: &Runtime, store: &MemoryStore, name: &str) -> Node {
-    let start = Node::builder("bench")
-        .member(name)
-        .backend(store.connect(name));
-    runtime
-        .block_on(start.start())
-        .expect("the node should start")
+    let start = Node::builder("bench").member(name).backend(store.connect(name));
+    runtime.block_on(start.start()).expect("the node should start")
 }
 
 fn repeat(times: u64, mut once: impl FnMut() -> Duration) -> Duration {
@@ -170,9 +156,7 @@ fn benches(criterion: &mut Criterion) {
         (node(&runtime, &store, "p"), node(&runtime, &store, "s"))
     };
     let mut group = criterion.benchmark_group("bus");
-    group
-        .sample_size(10)
-        .measurement_time(Duration::from_secs(3));
+    group.sample_size(10).measurement_time(Duration::from_secs(3));
 
     let (one, fifty): (usize, usize) = (100_000, 20_000);
     group.throughput(Throughput::Elements(one as u64));

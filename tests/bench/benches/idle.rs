@@ -17,16 +17,12 @@ const NODES: usize = 1_000;
 const TARGET_KB: f64 = 50.0;
 
 fn main() -> anyhow::Result<()> {
-    let filter = std::env::args()
-        .skip(1)
-        .find(|argument| !argument.starts_with('-'));
+    let filter = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
     if filter.is_some_and(|filter| !"idle_node".contains(&filter)) {
         return Ok(());
     }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     runtime.block_on(async {
         let alone = measure(1).await?;
         let in_tens = measure(10).await?;
@@ -50,22 +46,12 @@ async fn measure(size: usize) -> anyhow::Result<f64> {
     let mut nodes = Vec::with_capacity(NODES);
     for number in 0..NODES {
         let group = format!("group-{}", number / size);
-        nodes.push(
-            node(&group, &format!("node-{number}"), &store)
-                .start()
-                .await?,
-        );
+        nodes.push(node(&group, &format!("node-{number}"), &store).start().await?);
     }
     tokio::time::sleep(Duration::from_mins(1)).await;
     let used = HEAP.current_usage().saturating_sub(before);
-    let beating = nodes
-        .iter()
-        .filter(|node| node.members().current().len() == size)
-        .count();
-    anyhow::ensure!(
-        beating == NODES,
-        "only {beating} nodes see their whole group"
-    );
+    let beating = nodes.iter().filter(|node| node.members().current().len() == size).count();
+    anyhow::ensure!(beating == NODES, "only {beating} nodes see their whole group");
     for node in nodes.iter().chain([&first]) {
         node.shutdown().await?;
     }
@@ -75,7 +61,5 @@ async fn measure(size: usize) -> anyhow::Result<f64> {
 }
 
 fn node(group: &str, name: &str, store: &MemoryStore) -> NodeBuilder {
-    Node::builder(group)
-        .member(name)
-        .backend(store.connect(name))
+    Node::builder(group).member(name).backend(store.connect(name))
 }

@@ -1,8 +1,5 @@
 //! Measures the steady-state throughput of each state machine, in steps per second.
-#![allow(
-    missing_docs,
-    reason = "criterion's macros generate undocumented functions"
-)]
+#![allow(missing_docs, reason = "criterion's macros generate undocumented functions")]
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -40,30 +37,17 @@ fn random() -> StdRng {
 fn lead() -> u64 {
     let trust = LeaseTiming::default();
     let instance = Instance::from_random(1);
-    let claim = Claim::new(
-        "key".into(),
-        "a".into(),
-        instance,
-        ClaimId::new(1),
-        trust.ttl(),
-    );
+    let claim = Claim::new("key".into(), "a".into(), instance, ClaimId::new(1), trust.ttl());
     let patience = Patience::Wait;
-    let config = Config {
-        claim,
-        trust,
-        patience,
-        wakes: true,
-        stall_limit: None,
-    };
+    let config = Config { claim, trust, patience, wakes: true, stall_limit: None };
     let mut requests = 0;
     let mut lease = LeaseMachine::new(config, at(0), random());
     for round in 0..ROUNDS {
         for action in lease.step(at(round), Event::Tick) {
             let answer = match action {
-                Action::Acquire { request, .. } => Event::Granted {
-                    request,
-                    token: FencingToken::new(1),
-                },
+                Action::Acquire { request, .. } => {
+                    Event::Granted { request, token: FencingToken::new(1) }
+                }
                 Action::Renew { request, .. } => Event::Renewed { request },
                 _ => continue,
             };
@@ -86,11 +70,7 @@ fn beat() -> u64 {
             let answer = match action {
                 MembershipAction::Join { request, .. } => {
                     let (incarnation, expires_in) = (Incarnation::new(1), Duration::from_secs(10));
-                    let answer = JoinAnswer::Member {
-                        incarnation,
-                        memory,
-                        expires_in,
-                    };
+                    let answer = JoinAnswer::Member { incarnation, memory, expires_in };
                     MembershipEvent::JoinAnswered { request, answer }
                 }
                 MembershipAction::Beat { request, .. } => {
@@ -129,24 +109,13 @@ fn follow() -> u64 {
         trust: LeaseTiming::default(),
         round_trip: Duration::from_millis(5),
     };
-    let reading = |round| vote::ClockReading {
-        now: at(round),
-        steady: at(round),
-        wall_millis: 0,
-    };
+    let reading = |round| vote::ClockReading { now: at(round), steady: at(round), wall_millis: 0 };
     let mut voter = vote::Vote::new(config, reading(0), random());
     let mut acked = 0;
     for round in 3..ROUNDS + 3 {
-        let body = vote::Body::Heartbeat {
-            term: 1,
-            seq: round,
-            leads: true,
-        };
-        let heartbeat = vote::Message {
-            from: names[1].clone(),
-            instance: Instance::from_random(2),
-            body,
-        };
+        let body = vote::Body::Heartbeat { term: 1, seq: round, leads: true };
+        let heartbeat =
+            vote::Message { from: names[1].clone(), instance: Instance::from_random(2), body };
         let actions = voter.step(reading(round), vote::Event::Received(heartbeat));
         let acks = |action: &vote::Action| {
             let vote::Action::Send { body, .. } = action else {
@@ -171,11 +140,7 @@ fn count(topic: &Topic) {
 }
 
 fn machines(criterion: &mut Criterion) {
-    assert_eq!(
-        (lead(), beat()),
-        (ROUNDS, ROUNDS),
-        "each tick should send one request"
-    );
+    assert_eq!((lead(), beat()), (ROUNDS, ROUNDS), "each tick should send one request");
     assert_eq!(follow(), ROUNDS, "each heartbeat should be acked");
     let topic: Topic = Topic::new("topic");
     let mut group = criterion.benchmark_group("machine");

@@ -1,10 +1,7 @@
 //! The cost of one planning step for 1,000 members and 16,384 shards, including decoding and
 //! encoding, and the cost of routing.
 
-#![allow(
-    missing_docs,
-    reason = "criterion's macros generate undocumented functions"
-)]
+#![allow(missing_docs, reason = "criterion's macros generate undocumented functions")]
 #![allow(clippy::expect_used, reason = "benchmarks panic on failure")]
 
 use std::collections::BTreeSet;
@@ -143,13 +140,9 @@ fn plan(criterion: &mut Criterion) {
 
 fn strategies(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("target 1000 members x 16384 shards");
-    let names: Vec<String> = (0..MEMBERS)
-        .map(|number| format!("member-{number:08x}"))
-        .collect();
-    let candidates: Vec<_> = names
-        .iter()
-        .map(|name| coordinator_core::Candidate::new(name))
-        .collect();
+    let names: Vec<String> = (0..MEMBERS).map(|number| format!("member-{number:08x}")).collect();
+    let candidates: Vec<_> =
+        names.iter().map(|name| coordinator_core::Candidate::new(name)).collect();
     let held = vec![None; usize::from(SHARDS)];
     let input = PlacementInput::new(&candidates, &held);
     group.bench_function("sticky", |bench| {

@@ -48,9 +48,7 @@ fn idle_allocations_do_not_grow_with_the_shard_count() {
     let [few, many] = [16, 2_048].map(|shards| {
         let fleet = Fleet::new();
         let idle = async || tokio::time::sleep(Duration::from_mins(1)).await;
-        fleet
-            .runtime
-            .block_on(serve(fleet.join("a"), shards, shards));
+        fleet.runtime.block_on(serve(fleet.join("a"), shards, shards));
         fleet.runtime.block_on(idle());
         fleet.count(idle()).count_total
     });
@@ -61,9 +59,7 @@ fn idle_allocations_do_not_grow_with_the_shard_count() {
 fn a_handoff_allocates_in_proportion_to_its_shards() {
     let [few, many] = [256, 2_048].map(|shards| {
         let fleet = Fleet::new();
-        fleet
-            .runtime
-            .block_on(serve(fleet.join("a"), shards, shards));
+        fleet.runtime.block_on(serve(fleet.join("a"), shards, shards));
         let used = fleet.count(serve(fleet.join("b"), shards, shards / 2));
         let moved = u64::from(shards / 2);
         (used.count_total / moved, used.bytes_total / moved)
@@ -106,10 +102,7 @@ impl Fleet {
     fn join(&self, name: &str) -> Node {
         self.runtime.block_on(async {
             let node = Node::builder("shop").member(name);
-            node.backend(self.store.connect(name))
-                .start()
-                .await
-                .unwrap()
+            node.backend(self.store.connect(name)).start().await.unwrap()
         })
     }
 

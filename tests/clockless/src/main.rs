@@ -38,10 +38,7 @@ fn main() -> ExitCode {
     let Arguments { seeds, seed, trace } = Arguments::parse();
     let first = seed.unwrap_or_else(|| rand::random_range(0..1 << 40));
     println!("clockless-sim --seeds {seeds} --seed {first}");
-    let simulation = Simulation {
-        is_traced: trace,
-        ..Simulation::default()
-    };
+    let simulation = Simulation { is_traced: trace, ..Simulation::default() };
     let (began, offsets, totals) = (Instant::now(), Mutex::new(0..seeds), Mutex::default());
     let next = || offsets.lock().next();
     thread::scope(|scope| {
@@ -57,10 +54,7 @@ fn main() -> ExitCode {
     for (what, count) in counts {
         println!("{count:>12}  {what}");
     }
-    println!(
-        "{failures} of {seeds} seeds failed in {:.1?}",
-        began.elapsed()
-    );
+    println!("{failures} of {seeds} seeds failed in {:.1?}", began.elapsed());
     ExitCode::from(u8::from(*failures > 0))
 }
 

@@ -15,11 +15,8 @@ use testcontainers::runners::AsyncRunner;
 use testcontainers::{ContainerRequest, GenericImage, ImageExt};
 
 /// Settings for the shared Postgres server.
-const POSTGRES_SETTINGS: &[&str] = &[
-    "fsync=off",
-    "max_connections=500",
-    "max_prepared_transactions=10",
-];
+const POSTGRES_SETTINGS: &[&str] =
+    &["fsync=off", "max_connections=500", "max_prepared_transactions=10"];
 
 /// Describes how to start a store and connect to it.
 struct Store {
@@ -61,11 +58,7 @@ fn postgres(password: &str) -> Store {
         .with_exposed_port(port.tcp())
         .with_env_var("POSTGRES_PASSWORD", password)
         .with_cmd(command);
-    Store {
-        request,
-        port,
-        url: ["postgres://postgres", "/postgres"],
-    }
+    Store { request, port, url: ["postgres://postgres", "/postgres"] }
 }
 
 fn redis(password: &str) -> Store {
@@ -76,11 +69,7 @@ fn redis(password: &str) -> Store {
         .with_wait_for(WaitFor::message_on_stdout("Ready to accept connections"))
         .with_exposed_port(port.tcp())
         .with_cmd(command);
-    Store {
-        request,
-        port,
-        url: ["redis://", ""],
-    }
+    Store { request, port, url: ["redis://", ""] }
 }
 
 /// Returns the image set in the environment variable, or `default`.
@@ -105,14 +94,8 @@ mod tests {
     #[test]
     fn a_colon_before_a_slash_is_a_port() {
         assert_eq!(name_and_tag("postgres:17"), ("postgres", "17"));
-        assert_eq!(
-            name_and_tag("h:5000/a/postgres:16"),
-            ("h:5000/a/postgres", "16")
-        );
-        assert_eq!(
-            name_and_tag("h:5000/postgres"),
-            ("h:5000/postgres", "latest")
-        );
+        assert_eq!(name_and_tag("h:5000/a/postgres:16"), ("h:5000/a/postgres", "16"));
+        assert_eq!(name_and_tag("h:5000/postgres"), ("h:5000/postgres", "latest"));
         assert_eq!(name_and_tag("postgres"), ("postgres", "latest"));
     }
 }

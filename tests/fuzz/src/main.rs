@@ -59,17 +59,15 @@ fuzz_target!(init: write_seeds(), |input: &[u8]| {
 });
 
 // libFuzzer's own mutations rarely produce a number at the limit of its type.
-fuzz_mutator!(
-    |buffer: &mut [u8], size: usize, max_size: usize, seed: u32| {
-        if size == 0 || !seed.is_multiple_of(4) {
-            return fuzzer_mutate(buffer, size, max_size);
-        }
-        let mutated = coordinator_inputs::mutate(&buffer[1..size], &TARGET.seeds, seed.into());
-        let size = max_size.min(buffer.len()).min(1 + mutated.len());
-        buffer[1..size].copy_from_slice(&mutated[..size - 1]);
-        size
+fuzz_mutator!(|buffer: &mut [u8], size: usize, max_size: usize, seed: u32| {
+    if size == 0 || !seed.is_multiple_of(4) {
+        return fuzzer_mutate(buffer, size, max_size);
     }
-);
+    let mutated = coordinator_inputs::mutate(&buffer[1..size], &TARGET.seeds, seed.into());
+    let size = max_size.min(buffer.len()).min(1 + mutated.len());
+    buffer[1..size].copy_from_slice(&mutated[..size - 1]);
+    size
+});
 
 /// Writes each check's valid seeds to the directory in `FUZZ_SEEDS`, if that is set.
 fn write_seeds() {

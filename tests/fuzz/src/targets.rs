@@ -18,9 +18,7 @@ const URLS: &[Check] = &[
     ("Redis URL", |it| urls::check(it, redis::parse_url)),
     ("MySQL URL", |it| urls::check(it, mysql::parse_url)),
     ("SQLite URL", |it| urls::check(it, sqlite::parse_url)),
-    ("Kubernetes URL", |it| {
-        urls::check(it, kubernetes::parse_url)
-    }),
+    ("Kubernetes URL", |it| urls::check(it, kubernetes::parse_url)),
 ];
 const CRONTABS: &[Check] = &[("crontab", crontab::check)];
 const REQUESTS: &[Check] = &[("request", coordinator_bridge::properties::check)];
@@ -41,12 +39,7 @@ impl Target {
                 &[core::frame_seeds(), node::seeds(), postgres::frame_seeds()],
             ),
             "records" => Self::new(
-                &[
-                    &core::RECORDS,
-                    kit::RECORDS,
-                    node::RECORDS,
-                    kubernetes::RECORDS,
-                ],
+                &[&core::RECORDS, kit::RECORDS, node::RECORDS, kubernetes::RECORDS],
                 &[seeds::records(), kit::record_seeds(), node::seeds()],
             ),
             "exports" => Self::new(&[node::EXPORTS], &[node::export_seeds()]),
@@ -56,9 +49,6 @@ impl Target {
     }
 
     fn new(checks: &[&[Check]], seeds: &[Vec<Vec<u8>>]) -> Self {
-        Self {
-            checks: checks.concat(),
-            seeds: seeds.concat(),
-        }
+        Self { checks: checks.concat(), seeds: seeds.concat() }
     }
 }

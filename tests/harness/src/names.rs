@@ -24,10 +24,7 @@ pub(crate) fn fresh_name() -> String {
 fn program_name() -> String {
     let program = env::current_exe().ok();
     let name = program.as_deref().and_then(|program| program.file_stem());
-    name.map_or_else(
-        || "test".to_owned(),
-        |name| name.to_string_lossy().into_owned(),
-    )
+    name.map_or_else(|| "test".to_owned(), |name| name.to_string_lossy().into_owned())
 }
 
 /// Truncates `name` and replaces any characters that would need quoting.

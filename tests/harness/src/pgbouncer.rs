@@ -106,36 +106,19 @@ impl PgBouncer {
             ("auth_file", &users.display().to_string()),
             ("logfile", &folder.path().join("log").display().to_string()),
         ]);
-        let text = [
-            &server.settings(port.number(), pooling),
-            files.as_str(),
-            settings,
-        ]
-        .concat();
+        let text = [&server.settings(port.number(), pooling), files.as_str(), settings].concat();
         let mut command = Command::new(program);
-        command
-            .arg("-q")
-            .arg(folder.write("pgbouncer.ini", &text, account)?);
+        command.arg("-q").arg(folder.write("pgbouncer.ini", &text, account)?);
         command.current_dir(folder.path()).stdin(Stdio::null());
         command.stdout(Stdio::null()).stderr(Stdio::null());
         Account::run(account, &mut command);
         let process = folder.spawn("pgbouncer", &mut command)?;
-        Ok(Self {
-            process,
-            server,
-            port,
-            folder,
-        })
+        Ok(Self { process, server, port, folder })
     }
 
     /// Returns a URL that connects through the pooler, with the same user and database.
     pub fn url(&self) -> String {
-        let Server {
-            user,
-            password,
-            database,
-            ..
-        } = &self.server;
+        let Server { user, password, database, .. } = &self.server;
         let port = self.port.number();
         format!("postgres://{user}:{password}@127.0.0.1:{port}/{database}")
     }
@@ -154,22 +137,14 @@ impl PgBouncer {
         let started_at = Instant::now();
         loop {
             let address = self.address();
-            if task::spawn_blocking(move || accepts(address))
-                .await
-                .is_ok_and(|accepts| accepts)
-            {
+            if task::spawn_blocking(move || accepts(address)).await.is_ok_and(|accepts| accepts) {
                 return Ok(());
             }
-            let ended = self
-                .process
-                .try_wait()
-                .map_err(Error::io("check whether PgBouncer is running"))?;
+            let ended =
+                self.process.try_wait().map_err(Error::io("check whether PgBouncer is running"))?;
             if ended.is_some() || started_at.elapsed() >= MAX_WAIT {
                 let operation = "start PgBouncer".to_owned();
-                return Err(Error::Failed {
-                    operation,
-                    output: self.log(),
-                });
+                return Err(Error::Failed { operation, output: self.log() });
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -201,11 +176,7 @@ impl Server {
     /// Returns the contents of the auth file.
     fn users(&self) -> String {
         let quoted = |text: &str| text.replace('"', "\"\"");
-        format!(
-            "\"{}\" \"{}\"\n",
-            quoted(&self.user),
-            quoted(&self.password)
-        )
+        format!("\"{}\" \"{}\"\n", quoted(&self.user), quoted(&self.password))
     }
 
     /// Returns the default settings, which tests can override.

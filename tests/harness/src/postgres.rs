@@ -166,8 +166,7 @@ impl Postgres {
                     perform pg_sleep(0.01), pg_stat_clear_snapshot();
                 end loop;
             end $$";
-        self.set(&[("synchronous_standby_names", "standby")])
-            .await?;
+        self.set(&[("synchronous_standby_names", "standby")]).await?;
         // Each server process reloads the setting independently, and commits only start waiting
         // once the checkpointer has reloaded it. The checkpointer is signaled before the second
         // session is accepted.

@@ -187,11 +187,7 @@ impl Program {
         match timeout(limit, search).await {
             Ok(Some(event)) => Ok(event),
             other => {
-                let why = if other.is_ok() {
-                    "stdout was closed"
-                } else {
-                    "timed out"
-                };
+                let why = if other.is_ok() { "stdout was closed" } else { "timed out" };
                 let output: Vec<_> = self.skipped.iter().map(|event| &event.text).collect();
                 let text =
                     format!("expected `{prefix}` within {limit:?}: {why}; output: {output:?}");
@@ -214,12 +210,8 @@ impl Program {
     fn signal(&mut self, signal: Signal) -> io::Result<Duration> {
         // Once the process is reaped, its PID may be reused.
         let gone = || io::Error::from(io::ErrorKind::NotFound);
-        let number = i32::try_from(self.child.id())
-            .ok()
-            .filter(|number| *number > 1);
-        let process = number
-            .and_then(Pid::from_raw)
-            .filter(|_| self.ended.is_none());
+        let number = i32::try_from(self.child.id()).ok().filter(|number| *number > 1);
+        let process = number.and_then(Pid::from_raw).filter(|_| self.ended.is_none());
         let before = now();
         kill_process(process.ok_or_else(gone)?, signal)?;
         Ok(before)
@@ -286,10 +278,7 @@ impl Output {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
                 Ok(_) if !output.unfinished_line.is_empty() => {
                     let line = String::from_utf8_lossy(&output.unfinished_line);
-                    if events
-                        .send(event(line.trim_end_matches('\n').to_owned()))
-                        .is_err()
-                    {
+                    if events.send(event(line.trim_end_matches('\n').to_owned())).is_err() {
                         output.events = None;
                     }
                     output.unfinished_line.clear();
@@ -308,8 +297,5 @@ fn event(line: String) -> Event {
         let text = text.to_owned();
         Some(Event { at, text })
     });
-    stamped.unwrap_or_else(|| Event {
-        at: now(),
-        text: line,
-    })
+    stamped.unwrap_or_else(|| Event { at: now(), text: line })
 }

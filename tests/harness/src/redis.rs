@@ -60,10 +60,7 @@ pub fn shared_cluster() -> Option<String> {
         local::in_a_cluster(program, 3, &[("cluster-node-timeout", "30000")])
     });
     let nodes = skip::found("redis-bin", started.as_ref())?;
-    let hosts: Vec<_> = nodes
-        .iter()
-        .map(|node| node.address().to_string())
-        .collect();
+    let hosts: Vec<_> = nodes.iter().map(|node| node.address().to_string()).collect();
     let password = nodes.first().map(local::Redis::password)?;
     Some(format!("redis-cluster://:{password}@{}", hosts.join(",")))
 }
@@ -83,9 +80,7 @@ pub fn shared_sentinels() -> Option<String> {
     });
     let [primary, sentinel] = skip::found("redis-bin", started.as_ref())?;
     let (password, host) = (primary.password(), sentinel.address());
-    Some(format!(
-        "redis-sentinel://:{password}@{host}/{SENTINEL_NAME}"
-    ))
+    Some(format!("redis-sentinel://:{password}@{host}/{SENTINEL_NAME}"))
 }
 
 /// Locates the server binary and caches the result.
@@ -198,9 +193,7 @@ impl Redis {
     /// Returns the value of an `INFO` field.
     pub async fn info(&self, section: &str, name: &str) -> Result<String, Error> {
         let (section, name) = (section.to_owned(), name.to_owned());
-        let output = self
-            .connection(move |connection| connection.info(&section, &name))
-            .await;
+        let output = self.connection(move |connection| connection.info(&section, &name)).await;
         output.map(Option::unwrap_or_default)
     }
 
@@ -213,13 +206,10 @@ impl Redis {
             offset.parse::<u64>().map_err(invalid)
         };
         let (wanted, started_at) = (offset(primary).await?, Instant::now());
-        self.until_info("replication", "master_link_status", "up")
-            .await?;
+        self.until_info("replication", "master_link_status", "up").await?;
         while offset(self).await? < wanted {
             if started_at.elapsed() >= MAX_WAIT {
-                return Err(Error::Missing(
-                    "the replica did not catch up in time".to_owned(),
-                ));
+                return Err(Error::Missing("the replica did not catch up in time".to_owned()));
             }
             sleep(Duration::from_millis(5)).await;
         }
@@ -256,9 +246,7 @@ impl Redis {
                 return Ok(());
             }
             if started_at.elapsed() >= MAX_WAIT {
-                return Err(Error::Missing(format!(
-                    "timed out waiting for `{line}` in {output}"
-                )));
+                return Err(Error::Missing(format!("timed out waiting for `{line}` in {output}")));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -268,8 +256,7 @@ impl Redis {
     /// server.
     pub async fn set(&self, settings: &[(&str, &str)]) -> Result<(), Error> {
         let settings = Settings::from(settings);
-        self.with(move |server| server.set(&settings.borrowed()))
-            .await
+        self.with(move |server| server.set(&settings.borrowed())).await
     }
 
     /// Sends `SIGTERM` and waits for the server to exit.

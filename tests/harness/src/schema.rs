@@ -46,11 +46,7 @@ impl Schema {
     pub fn at(url: impl Into<String>) -> Self {
         let (url, name) = (url.into(), fresh_name());
         let afterwards = Vec::new();
-        Self {
-            url,
-            name,
-            afterwards,
-        }
+        Self { url, name, afterwards }
     }
 
     /// Returns the server's URL.
@@ -81,9 +77,7 @@ impl Schema {
 
     async fn remove_with(&self, client: &Client) -> Result<(), tokio_postgres::Error> {
         let drop = format!("DROP SCHEMA IF EXISTS \"{}\" CASCADE", self.name);
-        client
-            .batch_execute("SET client_min_messages = warning; SET lock_timeout = '1s'")
-            .await?;
+        client.batch_execute("SET client_min_messages = warning; SET lock_timeout = '1s'").await?;
         let mut dropped = client.batch_execute(&drop).await;
         if is_locked(&dropped) {
             client.execute(TERMINATE_HOLDERS, &[&self.name]).await?;
@@ -110,16 +104,11 @@ impl Drop for Schema {
                     Err(_) => Err(format!("timed out after {MAX_WAIT:?}")),
                 }
             });
-            removed
-                .join()
-                .unwrap_or_else(|_| Err("cleanup panicked".to_owned()))
+            removed.join().unwrap_or_else(|_| Err("cleanup panicked".to_owned()))
         });
         if let Err(why) = removed {
             let name = &self.name;
-            drop(writeln!(
-                std::io::stderr(),
-                "cannot drop schema {name}: {why}"
-            ));
+            drop(writeln!(std::io::stderr(), "cannot drop schema {name}: {why}"));
         }
     }
 }
@@ -129,17 +118,11 @@ impl Drop for Schema {
 fn is_locked(dropped: &Result<(), tokio_postgres::Error>) -> bool {
     let code = dropped.as_ref().err().and_then(tokio_postgres::Error::code);
     code.is_some_and(|code| {
-        [
-            SqlState::LOCK_NOT_AVAILABLE,
-            SqlState::T_R_DEADLOCK_DETECTED,
-        ]
-        .contains(code)
+        [SqlState::LOCK_NOT_AVAILABLE, SqlState::T_R_DEADLOCK_DETECTED].contains(code)
     })
 }
 
 /// Returns the server's message instead of the generic "db error".
 fn error_message(error: &tokio_postgres::Error) -> String {
-    error
-        .as_db_error()
-        .map_or_else(|| error.to_string(), ToString::to_string)
+    error.as_db_error().map_or_else(|| error.to_string(), ToString::to_string)
 }

@@ -12,8 +12,6 @@ impl From<&[(&str, &str)]> for Settings {
 impl Settings {
     pub(crate) fn borrowed(&self) -> Vec<(&str, &str)> {
         let settings = self.0.iter();
-        settings
-            .map(|(name, value)| (name.as_str(), value.as_str()))
-            .collect()
+        settings.map(|(name, value)| (name.as_str(), value.as_str())).collect()
     }
 }

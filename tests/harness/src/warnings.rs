@@ -41,9 +41,7 @@ impl Warnings {
     pub async fn until(&mut self, parts: &[&str], within: Duration) -> String {
         let texts = self.0.clone();
         let is_match = |text: &&String| parts.iter().all(|part| text.contains(part));
-        let received = self
-            .0
-            .wait_for(|texts| texts.iter().any(|text| is_match(&text)));
+        let received = self.0.wait_for(|texts| texts.iter().any(|text| is_match(&text)));
         let Ok(received) = timeout(within, received).await else {
             panic!("no warning contains {parts:?}; got {:?}", *texts.borrow());
         };

@@ -36,10 +36,7 @@ fn edit(bytes: &mut Vec<u8>, others: &[Vec<u8>], rng: &mut StdRng) {
         0 => (until(rng.random_range(1..=8)), None),
         1 => (until(1), Some(vec![rng.random()])),
         2 => (until(0), DELIMITERS.choose(rng).map(|it| vec![*it])),
-        3 => (
-            until(rng.random_range(0..=1)),
-            FRAGMENTS.choose(rng).map(|it| it.to_vec()),
-        ),
+        3 => (until(rng.random_range(0..=1)), FRAGMENTS.choose(rng).map(|it| it.to_vec())),
         4 => (until(0), others.choose(rng).map(|it| excerpt(it, rng))),
         _ => {
             let start = at + bytes[at..].iter().position(u8::is_ascii_digit).unwrap_or(0);

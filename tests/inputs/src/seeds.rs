@@ -32,10 +32,7 @@ pub fn urls() -> Vec<Vec<u8>> {
 
 /// Returns the crontabs and schedule expressions in the tests, among other strings.
 pub fn crontabs() -> Vec<Vec<u8>> {
-    literals(&[
-        "coordinator-cli/src/cron/crontab/tests.rs",
-        "coordinator-node/tests/calendar.rs",
-    ])
+    literals(&["coordinator-cli/src/cron/crontab/tests.rs", "coordinator-node/tests/calendar.rs"])
 }
 
 /// Returns the records that a past release stored, and each of the layers inside them.

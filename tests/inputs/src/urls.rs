@@ -17,16 +17,12 @@ pub type Parser = fn(&str) -> Result<(String, Option<String>), BoxError>;
 /// It has no letter case, so it survives a parser that normalizes its input.
 const MARKER: &str = "_7391_";
 const DELIMITERS: [char; 4] = ['@', '/', '?', '#'];
-const PASSWORDS: [&str; 8] = [
-    "", "a@b/c", "a@b?c", "a://b", "a&b c", ":1/?a=", "'\\%#", "]?a=",
-];
+const PASSWORDS: [&str; 8] = ["", "a@b/c", "a@b?c", "a://b", "a&b c", ":1/?a=", "'\\%#", "]?a="];
 
 /// Returns the URLs in the backends' tests, combined with awkward passwords.
 pub fn seeds() -> Vec<Vec<u8>> {
     let pairs = seeds::urls().into_iter().zip(PASSWORDS.iter().cycle());
-    pairs
-        .map(|(url, password)| [&url[..], password.as_bytes()].join(&0))
-        .collect()
+    pairs.map(|(url, password)| [&url[..], password.as_bytes()].join(&0)).collect()
 }
 
 /// Runs [`check`] on a fixed sequence of inputs.
@@ -102,8 +98,7 @@ fn assert_hidden(url: &str, parser: Parser, includes_debug: bool) -> Option<Stri
 
 fn split_scheme(url: &str) -> Option<(&str, &str)> {
     let is_scheme = |it: char| it.is_ascii_alphanumeric() || "+-_.".contains(it);
-    url.split_once("://")
-        .filter(|(scheme, _)| scheme.chars().all(is_scheme))
+    url.split_once("://").filter(|(scheme, _)| scheme.chars().all(is_scheme))
 }
 
 fn percent_encoded(text: &str) -> String {

@@ -24,9 +24,8 @@ pub const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// Connects a plain client, for statements that bypass the backend.
 pub async fn client(url: &str) -> Client {
-    let (client, connection) = tokio_postgres::connect(url, NoTls)
-        .await
-        .expect("the server should accept connections");
+    let (client, connection) =
+        tokio_postgres::connect(url, NoTls).await.expect("the server should accept connections");
     tokio::spawn(connection);
     client
 }
@@ -62,9 +61,7 @@ pub fn with_tables_locked(schema: &str, statements: &str) -> String {
 /// Connects to a schema, and creates it if necessary.
 pub async fn connect(schema: &Schema, config: PostgresConfig) -> PostgresBackend {
     let config = config.schema(schema.name());
-    PostgresBackend::connect(config)
-        .await
-        .expect("the server should accept connections")
+    PostgresBackend::connect(config).await.expect("the server should accept connections")
 }
 
 /// Maps each check's namespace to a schema. The schemas are removed when the last fixture is
@@ -107,10 +104,7 @@ impl Role {
         if inherited_address().is_none() && known.insert(namespace.to_owned()) {
             let owner = client(&own.url).await;
             let create = format!("create role {role} login password '{role}'");
-            owner
-                .batch_execute(&create)
-                .await
-                .expect("failed to create the role");
+            owner.batch_execute(&create).await.expect("failed to create the role");
             schemas.drop_afterwards(namespace, &role);
             for statements in [migration_sql(&own), role_sql(&own, &role)] {
                 let statements = statements.expect("the schema name should be valid");
@@ -127,10 +121,7 @@ impl Role {
 
 impl Schemas {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Schema>> {
-        self.0
-            .schemas
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.schemas.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the URL and name of a namespace's schema, or `None` if there is no server.
@@ -194,17 +185,12 @@ fn store_for(
         Spill::Overflow => &[Skip::NotDurable, Skip::NoPayloadLimit],
         Spill::Never => &[Skip::NotDurable],
     };
-    let schemas = Schemas(Arc::new(State {
-        defect,
-        ..State::default()
-    }));
+    let schemas = Schemas(Arc::new(State { defect, ..State::default() }));
     let (faults, known) = (schemas.clone(), schemas.clone());
     let connect = async move |namespace: &str| {
         let (url, schema) = schemas.of(namespace)?;
         let config = change(
-            PostgresConfig::new(url)
-                .schema(schema)
-                .max_ttl(max_ttl_for(namespace, MAX_TTL)),
+            PostgresConfig::new(url).schema(schema).max_ttl(max_ttl_for(namespace, MAX_TTL)),
         );
         let mut config = role.config(&schemas, namespace, config).await;
         config.url = schemas.0.proxies.route(namespace, &config.url).await;
@@ -215,9 +201,7 @@ fn store_for(
     Fixture::shared(connect)
         .faults(faults)
         .address(move |namespace| {
-            let (url, schema) = known
-                .of(namespace)
-                .expect("the check should have connected");
+            let (url, schema) = known.of(namespace).expect("the check should have connected");
             format!("{schema} {url}")
         })
         .expect_skips((!*CAN_START).then_some(Skip::NoRestart))
@@ -261,14 +245,9 @@ impl Faults for Schemas {
     }
 
     async fn prepare_restart(&self, namespace: &str) {
-        let start = async || {
-            Postgres::start(&[])
-                .await
-                .expect("failed to start a private server")
-        };
+        let start = async || Postgres::start(&[]).await.expect("failed to start a private server");
         if let Some(server) = self.0.private.get_or_init(start).await {
-            self.lock()
-                .insert(namespace.to_owned(), Schema::at(server.url()));
+            self.lock().insert(namespace.to_owned(), Schema::at(server.url()));
         }
     }
 
@@ -278,10 +257,7 @@ impl Faults for Schemas {
         let Some(Some(server)) = self.0.private.get() else {
             return Fault::NotOffered;
         };
-        server
-            .restart(Stop::Fast)
-            .await
-            .expect("failed to restart the server");
+        server.restart(Stop::Fast).await.expect("failed to restart the server");
         match self.0.defect {
             Some(Defect::RestartLosesData) => self.forget(namespace).await,
             Some(Defect::Client(_)) | None => Fault::Done,

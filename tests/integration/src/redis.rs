@@ -68,18 +68,13 @@ impl Spaces {
 
     /// Returns the store namespace and the server URL, separated by a space.
     fn address(&self, namespace: &str) -> Option<String> {
-        self.with(namespace, |space| {
-            format!("{} {}", space.name(), space.url())
-        })
+        self.with(namespace, |space| format!("{} {}", space.name(), space.url()))
     }
 
     /// Runs commands on the keys of a namespace.
     fn fault(&self, namespace: &str, work: fn(&mut Keys) -> Result<(), Error>) -> Fault {
         let done = self.with(namespace, |space| {
-            work(&mut Keys {
-                connection: RedisConnection::to(space.url())?,
-                space,
-            })
+            work(&mut Keys { connection: RedisConnection::to(space.url())?, space })
         });
         match done {
             None => Fault::NotOffered,
@@ -106,21 +101,15 @@ fn store_with(change: Change, defect: Option<Defect>) -> Fixture<Backend> {
     // This blocks briefly if the shared server has to be started first.
     let has_server = inherited_address().or_else(shared).is_some();
     let durable = change(RedisConfig::new("")).durable;
-    let spaces = Spaces(Arc::new(State {
-        defect,
-        ..State::default()
-    }));
+    let spaces = Spaces(Arc::new(State { defect, ..State::default() }));
     let (faults, known) = (spaces.clone(), spaces.clone());
     let connect = async move |namespace: &str| {
         let address = inherited_address().or_else(|| spaces.address(namespace))?;
         let (name, url) = address.split_once(' ')?;
         let url = spaces.0.proxies.route(namespace, url).await;
         let config = RedisConfig::new(url).namespace(name);
-        let config = change(
-            config
-                .max_ttl(max_ttl_for(namespace, MAX_TTL))
-                .trust_empty_store(true),
-        );
+        let config =
+            change(config.max_ttl(max_ttl_for(namespace, MAX_TTL)).trust_empty_store(true));
         let backend = RedisBackend::connect(config).await;
         let backend = backend.expect("the server should accept connections");
         Some(Arc::new(wrap(defect, backend.into())))
@@ -128,16 +117,10 @@ fn store_with(change: Change, defect: Option<Defect>) -> Fixture<Backend> {
     Fixture::shared(connect)
         .faults(faults)
         .address(move |namespace| {
-            known
-                .address(namespace)
-                .expect("the check should have connected")
+            known.address(namespace).expect("the check should have connected")
         })
         .expect_skips(Redis::version().is_none().then_some(Skip::NoRestart))
-        .expect_skips([if durable {
-            Skip::Durable
-        } else {
-            Skip::NotDurable
-        }])
+        .expect_skips([if durable { Skip::Durable } else { Skip::NotDurable }])
         .expect_skips((!has_server).then_some(Skip::NoPart))
         .adjustable_max_ttl()
         .patience(MAX_WAIT)
@@ -179,8 +162,7 @@ impl Keys<'_> {
             self.connection.ask(&["DEL", &key])?;
         }
         for key in self.all(false)? {
-            self.connection
-                .ask(&["COPY", &key, &format!("{MARK}{key}")])?;
+            self.connection.ask(&["COPY", &key, &format!("{MARK}{key}")])?;
         }
         Ok(())
     }
@@ -197,10 +179,7 @@ impl Keys<'_> {
 
     /// Rewrites the store identity so that the data appears to come from a different server.
     fn move_to_another_server(&mut self) -> Result<(), Error> {
-        let here = self
-            .connection
-            .info("server", "run_id")?
-            .unwrap_or_default();
+        let here = self.connection.info("server", "run_id")?.unwrap_or_default();
         for key in self.all(false)? {
             if !key.contains(IDENTITY) {
                 continue;
@@ -209,8 +188,7 @@ impl Keys<'_> {
             for pair in fields.list().chunks_exact(2) {
                 if pair[1].text().contains(&here) {
                     let lost = pair[1].text().replace(&here, &"0".repeat(here.len()));
-                    self.connection
-                        .ask(&["HSET", &key, &pair[0].text(), &lost])?;
+                    self.connection.ask(&["HSET", &key, &pair[0].text(), &lost])?;
                 }
             }
         }
@@ -250,14 +228,10 @@ impl Faults for Spaces {
             Some(Defect::RestartLosesData) => &[],
             Some(Defect::Client(_)) | None => PERSISTENT,
         };
-        let start = async || {
-            Redis::start(settings)
-                .await
-                .expect("failed to start a private server")
-        };
+        let start =
+            async || Redis::start(settings).await.expect("failed to start a private server");
         if let Some(server) = self.0.private.get_or_init(start).await {
-            self.lock()
-                .insert(namespace.to_owned(), Space::at(server.url()));
+            self.lock().insert(namespace.to_owned(), Space::at(server.url()));
         }
     }
 
@@ -266,10 +240,7 @@ impl Faults for Spaces {
         let Some(Some(server)) = self.0.private.get() else {
             return Fault::NotOffered;
         };
-        server
-            .restart()
-            .await
-            .expect("failed to restart the server");
+        server.restart().await.expect("failed to restart the server");
         Fault::Done
     }
 

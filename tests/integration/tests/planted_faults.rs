@@ -49,13 +49,8 @@ macro_rules! planted_faults {
             async fn a_restart_that_loses_checkpoints_is_rejected() {
                 let fixture = defective_store(Defect::RestartLosesData).checkpoints();
                 let check = "positions_survive_a_restart";
-                assert_rejects(
-                    checkpoints::CHECKS,
-                    check,
-                    fixture,
-                    "`save` with stale token 4",
-                )
-                .await;
+                assert_rejects(checkpoints::CHECKS, check, fixture, "`save` with stale token 4")
+                    .await;
             }
 
             #[tokio::test]

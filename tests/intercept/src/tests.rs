@@ -14,13 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const INSTANCE: Instance = Instance::from_bytes([1; 16]);
 
 fn claim() -> Claim {
-    Claim::new(
-        "k".into(),
-        "a".into(),
-        INSTANCE,
-        ClaimId::new(1),
-        10 * SECOND,
-    )
+    Claim::new("k".into(), "a".into(), INSTANCE, ClaimId::new(1), 10 * SECOND)
 }
 
 fn locks(store: &MemoryStore, action: fn() -> Action) -> Arc<dyn LockBackend> {
@@ -39,10 +33,7 @@ async fn optional_and_hidden_methods_reach_the_store() {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let calls = seen.clone();
     let backend = intercept(MemoryStore::new().connect("a"), move |call| {
-        calls
-            .lock()
-            .unwrap()
-            .push(matches!(call, Call::Vacate([_])));
+        calls.lock().unwrap().push(matches!(call, Call::Vacate([_])));
         Action::Forward
     });
     let (locks, checkpoints) = (backend.locks.unwrap(), backend.checkpoints.unwrap());
@@ -66,18 +57,10 @@ async fn a_failed_request_has_the_chosen_error_and_does_not_reach_the_store() {
         let acquired = locks(&store, action).acquire(&claim()).await;
         acquired.unwrap_err().kind()
     };
-    assert_eq!(
-        kind(|| Action::unavailable("")).await,
-        ErrorKind::Unavailable
-    );
-    assert_eq!(
-        kind(|| Action::indeterminate("")).await,
-        ErrorKind::Indeterminate
-    );
+    assert_eq!(kind(|| Action::unavailable("")).await, ErrorKind::Unavailable);
+    assert_eq!(kind(|| Action::indeterminate("")).await, ErrorKind::Indeterminate);
     assert_eq!(kind(|| Action::rejected("")).await, ErrorKind::Rejected);
-    let quarantined = ErrorKind::Quarantined {
-        ends_within: SECOND,
-    };
+    let quarantined = ErrorKind::Quarantined { ends_within: SECOND };
     assert_eq!(kind(|| Action::quarantined(SECOND)).await, quarantined);
     assert!(!is_held(&store).await);
 }

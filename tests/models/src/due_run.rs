@@ -237,11 +237,8 @@ impl DueRun {
             Some(plan) if !self.has(Defect::ChecksBeforeLoading) => (plan, state.identity),
             _ => (state.data.record, seen),
         };
-        let earliest = if self.has(Defect::JitterNarrowsWindow) {
-            self.start_time(at)
-        } else {
-            DUE
-        };
+        let earliest =
+            if self.has(Defect::JitterNarrowsWindow) { self.start_time(at) } else { DUE };
         let is_excused = self.has(Defect::TrustsHandoff) && state.was_released;
         if plan.identity != identity.number && earliest <= identity.since && !is_excused {
             plan.give_up();
@@ -306,20 +303,14 @@ impl DueRun {
             state.copy = None;
         }
         if !self.has(Defect::RestoreKeepsIdentity) {
-            state.identity = Identity {
-                number: state.store_faults,
-                since: state.now,
-            };
+            state.identity = Identity { number: state.store_faults, since: state.now };
         }
     }
 
     fn tick(&self, state: &mut State) -> Result<(), String> {
         state.now = match self.faults {
             // Without a deadline for the lease, the times in between make no difference.
-            Faults::Any(_) => [DUE, START]
-                .into_iter()
-                .find(|at| *at > state.now)
-                .unwrap_or(END),
+            Faults::Any(_) => [DUE, START].into_iter().find(|at| *at > state.now).unwrap_or(END),
             Faults::Outage(_) => state.now + 1,
         };
         if state.down_since.is_some_and(|at| state.now - at >= TTL) {
@@ -331,10 +322,7 @@ impl DueRun {
         if matches!(self.faults, Faults::Outage(_)) && state.starts == 0 {
             return Err("DUE-RUN-KEPT: the run never started".into());
         }
-        *state = State {
-            now: END,
-            ..State::default()
-        };
+        *state = State { now: END, ..State::default() };
         Ok(())
     }
 
@@ -428,11 +416,7 @@ impl Model for DueRun {
                 let process = &mut state.processes[at];
                 let keeps_plan = self.has(Defect::KeepsPlanAcrossTerms) && process.plan.is_some();
                 process.token = state.terms;
-                process.phase = if keeps_plan {
-                    Phase::Leading
-                } else {
-                    Phase::Acquired
-                };
+                process.phase = if keeps_plan { Phase::Leading } else { Phase::Acquired };
             }
             Action::Load(at) => self.load(state, at),
             Action::Recover(at) => self.recover(state, at),

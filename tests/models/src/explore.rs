@@ -121,10 +121,7 @@ pub fn explore<M: Model>(model: &M, max: usize) -> Result<Explored, Counterexamp
         steps: graph.steps.len(),
         states: graph.origins.len(),
         good: graph.good.iter().filter(|good| **good).count(),
-        depth: graph
-            .origins
-            .last()
-            .map_or(0, |last| usize::from(last.depth)),
+        depth: graph.origins.last().map_or(0, |last| usize::from(last.depth)),
         longest_without,
     })
 }
@@ -166,11 +163,7 @@ fn visit<M: Model>(model: &M, max: usize) -> Result<Graph, Counterexample> {
 impl Graph {
     fn new(good: bool) -> Self {
         Self {
-            origins: vec![Origin {
-                parent: 0,
-                action: 0,
-                depth: 0,
-            }],
+            origins: vec![Origin { parent: 0, action: 0, depth: 0 }],
             good: vec![good],
             first_step: vec![0],
             steps: Vec::new(),
@@ -185,11 +178,7 @@ impl Graph {
 
     fn enter(&mut self, parent: u32, action: u16, good: bool) {
         let depth = self.origins[parent as usize].depth.saturating_add(1);
-        self.origins.push(Origin {
-            parent,
-            action,
-            depth,
-        });
+        self.origins.push(Origin { parent, action, depth });
         self.good.push(good);
     }
 
@@ -226,9 +215,6 @@ impl Graph {
                 break;
             }
         }
-        Counterexample {
-            property: broken.to_owned(),
-            trace,
-        }
+        Counterexample { property: broken.to_owned(), trace }
     }
 }

@@ -152,18 +152,12 @@ impl FileLock {
                 Entry::Deleted if self.has(Defect::AbsenceIsDeath) => Phase::Swap,
                 entry => {
                     let is_checkable = is_same_kernel(of) || self.has(Defect::IgnoresBoot);
-                    next_if(
-                        is_checkable && self.matches(entry),
-                        Phase::TestLock(of, entry),
-                    )
+                    next_if(is_checkable && self.matches(entry), Phase::TestLock(of, entry))
                 }
             },
             Phase::TestLock(of, opened) => {
                 let is_visible = opened == Entry::Original && is_same_kernel(of);
-                next_if(
-                    !is_visible || state.processes[of].is_unlocked,
-                    Phase::CheckPath(of),
-                )
+                next_if(!is_visible || state.processes[of].is_unlocked, Phase::CheckPath(of))
             }
             Phase::CheckPath(of) => {
                 let is_in_place = self.matches(state.processes[of].entry);
@@ -213,11 +207,7 @@ impl FileLock {
             Action::Replace(at) => state.processes[at].entry = Entry::Copy,
             Action::Move(at) => {
                 let entry = &mut state.processes[at].entry;
-                *entry = if *entry == Entry::Moved {
-                    Entry::Original
-                } else {
-                    Entry::Moved
-                };
+                *entry = if *entry == Entry::Moved { Entry::Original } else { Entry::Moved };
             }
         }
     }

@@ -311,11 +311,7 @@ impl State {
     /// planners receive their replies.
     fn prompt(&self) -> Vec<Action> {
         let store = self.store.machine();
-        if let Some(it) = self
-            .nodes
-            .iter()
-            .find(|node| node.has_unread_document(store))
-        {
+        if let Some(it) = self.nodes.iter().find(|node| node.has_unread_document(store)) {
             let node = it.at;
             let mut actions = vec![Action::Read { node }];
             if self.faults.losses > 0 {
@@ -339,10 +335,7 @@ impl State {
 
     fn ends(&self, how: Run) -> impl Iterator<Item = Action> {
         self.nodes.iter().flat_map(move |it| {
-            let runs = it
-                .awake()
-                .into_iter()
-                .flat_map(|process| process.runs.values());
+            let runs = it.awake().into_iter().flat_map(|process| process.runs.values());
             let ends = runs.enumerate().filter(move |(_, run)| **run == how);
             ends.map(|(run, _)| Action::End { node: it.at, run })
         })
@@ -483,16 +476,11 @@ impl State {
         self.now += 1;
         let now = self.now;
         if self.store.machine().has_obsolete_records(moment(now)) {
-            self.store
-                .change(|store| store.remove_obsolete_records(moment(now)));
+            self.store.change(|store| store.remove_obsolete_records(moment(now)));
         }
         for node in &mut self.nodes {
             node.read_fails = false;
-            node.away = if node.is_connected() {
-                0
-            } else {
-                (node.away + 1).min(TTL)
-            };
+            node.away = if node.is_connected() { 0 } else { (node.away + 1).min(TTL) };
         }
         // A leader that doesn't contact the store for one TTL loses the lease. It detects the loss
         // as soon as it resumes.
@@ -541,10 +529,7 @@ impl State {
             if !process.is_trusted(self.now) {
                 continue;
             }
-            let active = process
-                .runs
-                .iter()
-                .filter(|(_, run)| **run != Run::Canceled);
+            let active = process.runs.iter().filter(|(_, run)| **run != Run::Canceled);
             for ((shard, _), _) in active {
                 if !owned.insert(*shard) {
                     return Err(format!("ONE-OWNER: shard {shard} has two owners"));

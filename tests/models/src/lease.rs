@@ -52,14 +52,8 @@ pub struct Faults {
 
 impl Faults {
     /// No faults.
-    pub const NONE: Self = Self {
-        crashes: 0,
-        sleeps: 0,
-        losses: 0,
-        delays: 0,
-        data_losses: 0,
-        resigns: 0,
-    };
+    pub const NONE: Self =
+        Self { crashes: 0, sleeps: 0, losses: 0, delays: 0, data_losses: 0, resigns: 0 };
 
     /// Sets the maximum number of process crashes.
     pub const fn crashes(mut self, crashes: u8) -> Self {
@@ -309,15 +303,8 @@ impl Election {
     }
 
     fn serve(&self, state: &mut State, node: usize, call: usize) -> Event {
-        let Call {
-            attempt,
-            request,
-            operation,
-            ..
-        } = state.nodes[node].calls[call];
-        state
-            .store
-            .serve(state.now, (node, attempt), operation, request, self.defect)
+        let Call { attempt, request, operation, .. } = state.nodes[node].calls[call];
+        state.store.serve(state.now, (node, attempt), operation, request, self.defect)
     }
 }
 
@@ -439,14 +426,7 @@ impl State {
         nodes.sort_unstable();
         out.clear();
         out.extend(nodes.iter().flat_map(|digest| digest.to_le_bytes()));
-        let Faults {
-            crashes,
-            sleeps,
-            losses,
-            delays,
-            data_losses,
-            resigns,
-        } = self.faults;
+        let Faults { crashes, sleeps, losses, delays, data_losses, resigns } = self.faults;
         out.extend([crashes, sleeps, losses, delays, data_losses, resigns]);
         let quarantine = self.store.quarantined_until.saturating_sub(self.now);
         out.extend(quarantine.to_le_bytes());
@@ -465,22 +445,14 @@ impl State {
             Some((attempt, held.token, ends.map(|ends| ends - self.now)))
         });
         let released = self.store.released.and_then(mine).map(back);
-        let newest = node
-            .process
-            .as_ref()
-            .map_or(0, |process| process.last_request);
+        let newest = node.process.as_ref().map_or(0, |process| process.last_request);
         let last_request = Scale::Behind(newest);
         let last = self.store.last.get();
         let viewpoint = Viewpoint {
             now: moment(self.now),
             grain: UNIT,
             past: u128::from(2 * TTL),
-            scales: &[
-                Scale::Behind(last),
-                last_request,
-                last_request,
-                last_request,
-            ],
+            scales: &[Scale::Behind(last), last_request, last_request, last_request],
         };
         let mut write = |value: &dyn Debug| Outline::of(&value, RELATIVE).write(viewpoint, out);
         write(&(held, released));
@@ -493,14 +465,7 @@ impl State {
             write(&(reported, call.operation, &call.stage));
         }
         if let Some(process) = &node.process {
-            let Process {
-                campaign,
-                last_request: _,
-                term,
-                works,
-                drains,
-                asleep,
-            } = process;
+            let Process { campaign, last_request: _, term, works, drains, asleep } = process;
             write(&(term, works, drains, asleep));
             campaign.outline().write(viewpoint, out);
         }

@@ -1,10 +1,6 @@
 //! Explores every scope of every model, and prints one line for each.
 
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "this is a command-line tool"
-)]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "this is a command-line tool")]
 
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -42,10 +38,7 @@ fn main() -> ExitCode {
         }
     });
     let seconds = began.elapsed().as_secs_f32();
-    println!(
-        "{} states in {seconds:.0} s",
-        states.load(Ordering::Relaxed)
-    );
+    println!("{} states in {seconds:.0} s", states.load(Ordering::Relaxed));
     ExitCode::from(u8::from(failed.load(Ordering::Relaxed)))
 }
 
@@ -54,10 +47,7 @@ fn show(scope: &Scope) -> Option<usize> {
     let began = Instant::now();
     let explored = scope.explore();
     let seconds = began.elapsed().as_secs_f32();
-    let what = format!(
-        "{}, {} members, {}",
-        scope.model, scope.members, scope.faults
-    );
+    let what = format!("{}, {} members, {}", scope.model, scope.members, scope.faults);
     match (explored, &scope.planted) {
         (Ok(seen), None) => {
             println!(

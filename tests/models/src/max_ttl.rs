@@ -65,11 +65,7 @@ struct Quarantine {
 
 impl Quarantine {
     fn left(self) -> u8 {
-        let length = if self.is_short {
-            SHORT
-        } else {
-            self.full_length
-        };
+        let length = if self.is_short { SHORT } else { self.full_length };
         length.saturating_sub(self.age)
     }
 }
@@ -190,11 +186,7 @@ impl MaxTtl {
             state.store.extend(self, configured);
         }
         state.is_loss_unseen &= configured != HIGH;
-        let limit = if self.has(Defect::IgnoresStoredValue) {
-            configured
-        } else {
-            stored
-        };
+        let limit = if self.has(Defect::IgnoresStoredValue) { configured } else { stored };
         (configured >= stored).then_some(limit)
     }
 
@@ -210,9 +202,7 @@ impl MaxTtl {
             return Ok(());
         }
         if state.processes.iter().any(|it| it.trust > 0) {
-            return Err(format!(
-                "ONE-LEADER: process {at} acquired a lease that is in use"
-            ));
+            return Err(format!("ONE-LEADER: process {at} acquired a lease that is in use"));
         }
         state.store.lease = Some((at, ttl));
         state.processes[at] = Process { ttl, trust: ttl };
@@ -328,10 +318,7 @@ impl Model for MaxTtl {
             state.copy = None;
         }
         if state.now == self.duration {
-            *state = State {
-                now: state.now,
-                ..State::default()
-            };
+            *state = State { now: state.now, ..State::default() };
         }
         Ok(())
     }

@@ -112,10 +112,7 @@ impl Outline {
             };
             at = end;
         }
-        Self {
-            plain: xxh3_128(&plain),
-            marks,
-        }
+        Self { plain: xxh3_128(&plain), marks }
     }
 
     /// Appends the normalized outline to `out`.
@@ -184,11 +181,7 @@ impl<M> Clone for Outlined<M> {
 impl<M: Fork> Outlined<M> {
     /// Wraps a machine. See [`Outline::of`] for `prefixes`.
     pub(super) fn new(machine: M, prefixes: &'static [&'static str]) -> Self {
-        Self {
-            machine: Rc::new(machine),
-            outline: Rc::default(),
-            prefixes,
-        }
+        Self { machine: Rc::new(machine), outline: Rc::default(), prefixes }
     }
 
     pub(super) fn machine(&self) -> &M {
@@ -306,19 +299,9 @@ mod tests {
 
     #[test]
     fn durations_parse_in_every_unit() {
-        for nanos in [
-            1,
-            1_500,
-            2_000_000,
-            12_345_678,
-            1_000_000_000,
-            90_000_000_001,
-        ] {
+        for nanos in [1, 1_500, 2_000_000, 12_345_678, 1_000_000_000, 90_000_000_001] {
             let text = format!("{:?}", Duration::from_nanos(nanos));
-            assert_eq!(
-                parse_duration(text.as_bytes(), 0),
-                (u128::from(nanos), text.len())
-            );
+            assert_eq!(parse_duration(text.as_bytes(), 0), (u128::from(nanos), text.len()));
         }
     }
 }

@@ -164,9 +164,7 @@ impl Quarantine {
             return Ok(());
         }
         if state.processes.iter().any(|it| it.trust > 0) {
-            return Err(format!(
-                "ONE-LEADER: process {at} acquired a lease that is in use"
-            ));
+            return Err(format!("ONE-LEADER: process {at} acquired a lease that is in use"));
         }
         state.grants = token;
         let process = &mut state.processes[at];
@@ -314,9 +312,7 @@ impl Model for Quarantine {
                 }
             }
             Action::WriteOtherKey => {
-                state
-                    .store
-                    .check_identity(self, &mut state.identities, true);
+                state.store.check_identity(self, &mut state.identities, true);
                 state.store.write();
             }
             Action::Copy => state.copy = Some(state.store),
@@ -334,10 +330,7 @@ impl Model for Quarantine {
             state.copy = None;
         }
         if state.now == self.duration {
-            *state = State {
-                now: state.now,
-                ..State::default()
-            };
+            *state = State { now: state.now, ..State::default() };
         }
         Ok(())
     }

@@ -212,13 +212,7 @@ impl Model for Release {
     }
 
     fn actions(&self, state: &State) -> Vec<Action> {
-        let State {
-            faults,
-            group,
-            record,
-            is_recorded,
-            ..
-        } = *state;
+        let State { faults, group, record, is_recorded, .. } = *state;
         let runs = state.supervisor == Supervisor::Running;
         let may_start = runs && state.trusts_lease;
         let may_spawn = may_start && state.runs_left > 0 && group == Group::Gone && !is_recorded;
@@ -230,10 +224,7 @@ impl Model for Release {
         let may_stall = !state.program_may_run() && !must_restore;
         let enabled = [
             (Action::SpawnLauncher, may_spawn),
-            (
-                Action::RecordGroup,
-                runs && group != Group::Gone && !is_recorded && !is_over,
-            ),
+            (Action::RecordGroup, runs && group != Group::Gone && !is_recorded && !is_over),
             (Action::Launch, may_launch && group == Group::Parked),
             (Action::KillGroup, group == Group::Running),
             (Action::GroupExits, group == Group::Dying),

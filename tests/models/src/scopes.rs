@@ -53,12 +53,7 @@ impl Scope {
     }
 
     fn lease(faults: lease::Faults) -> Self {
-        let model = lease::Election {
-            members: 3,
-            faults,
-            defect: None,
-            backed: true,
-        };
+        let model = lease::Election { members: 3, faults, defect: None, backed: true };
         Self {
             model: "election by lease",
             members: 3,
@@ -105,19 +100,8 @@ impl Scope {
     }
 
     fn clockless(model: clockless::Clockless) -> Self {
-        let clockless::Clockless {
-            workload,
-            writes,
-            stalls,
-            skew,
-            faults,
-            ..
-        } = model;
-        let kind = if model.only_swaps_stall {
-            "delayed swaps"
-        } else {
-            "stalls"
-        };
+        let clockless::Clockless { workload, writes, stalls, skew, faults, .. } = model;
+        let kind = if model.only_swaps_stall { "delayed swaps" } else { "stalls" };
         Self {
             model: "clockless store",
             members: model.processes.into(),
@@ -149,17 +133,11 @@ impl Scope {
 /// Returns the planted defects that take too long to find in a regular test.
 fn planted() -> Vec<Scope> {
     let vote = |defect, faults, found_by| {
-        let planted = vote::Election {
-            faults,
-            defect: Some(defect),
-        };
+        let planted = vote::Election { faults, defect: Some(defect) };
         Scope::plants(("election by vote", found_by), planted, &faults, &defect)
     };
     let handoff = |defect, faults, found_by| {
-        let planted = handoff::Handoff {
-            faults,
-            defect: Some(defect),
-        };
+        let planted = handoff::Handoff { faults, defect: Some(defect) };
         Scope::plants(("shard handoff", found_by), planted, &faults, &defect)
     };
     let shards = handoff::Faults::NONE;
@@ -189,8 +167,7 @@ fn takeovers() -> Vec<Scope> {
         two.faults(none.resigns(1).kills(1).delays(1).freezes(1)),
         two.faults(none.silences(1).delays(1).cuts(1).closes(1)),
         two.faults(none.silences(1).freezes(1).restarts(1)),
-        two.survivor()
-            .faults(none.double_closes(1).restarts(1).delays(1)),
+        two.survivor().faults(none.double_closes(1).restarts(1).delays(1)),
         three.faults(none.kills(1).resigns(1).delays(1)),
         three.faults(none.kills(1).restarts(1).closes(1)),
         three.faults(none.exits(1).closes(1).freezes(1)),

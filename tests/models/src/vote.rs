@@ -196,14 +196,7 @@ impl Model for Election {
             let defect = self.defect.filter(|it| *it != Defect::NoAbstention);
             node.start(0, defect);
         }
-        State {
-            now: 0,
-            nodes,
-            packets: Vec::new(),
-            faults: self.faults,
-            led: (0, 0, 0),
-            cut: None,
-        }
+        State { now: 0, nodes, packets: Vec::new(), faults: self.faults, led: (0, 0, 0), cut: None }
     }
 
     fn actions(&self, state: &State) -> Vec<Action> {
@@ -231,9 +224,7 @@ impl Model for Election {
         let round = state.turn().map_or(0, |(round, _)| round + 1);
         self.apply(state, action, &mut sent)?;
         if *action == Action::Time {
-            state
-                .packets
-                .retain(|it| it.slow || state.now < it.since + BACKLOG);
+            state.packets.retain(|it| it.slow || state.now < it.since + BACKLOG);
             for node in &mut state.nodes {
                 node.settle(state.now, self.defect, &mut sent)?;
             }
@@ -302,9 +293,7 @@ impl Election {
             actions.push(Action::Jump { node });
         }
         if faults.resigns > 0 && process.trusts(state.now).is_some() {
-            let successors = (0..MEMBERS)
-                .filter(|successor| *successor != node)
-                .map(Some);
+            let successors = (0..MEMBERS).filter(|successor| *successor != node).map(Some);
             let resign = |next| Action::Resign { node, next };
             actions.extend(successors.chain([None]).map(resign));
         }
@@ -373,10 +362,8 @@ impl Election {
 impl State {
     /// Returns `true` if no two members can communicate, so there is no quorum.
     fn is_outage(&self) -> bool {
-        let awake: Vec<usize> = (self.nodes.iter())
-            .filter(|node| node.awake().is_some())
-            .map(|node| node.at)
-            .collect();
+        let awake: Vec<usize> =
+            (self.nodes.iter()).filter(|node| node.awake().is_some()).map(|node| node.at).collect();
         match (&awake[..], self.cut) {
             ([one, other], Some(all_but)) => ![*one, *other].contains(&all_but),
             (awake, _) => awake.len() <= MEMBERS / 2,
@@ -406,10 +393,7 @@ impl State {
                 continue;
             }
             let link = |it: &InFlight| (it.from, it.to, it.slow, it.round);
-            if self.packets[..packet]
-                .iter()
-                .any(|other| link(other) == link(it))
-            {
+            if self.packets[..packet].iter().any(|other| link(other) == link(it)) {
                 continue;
             }
             actions.push(Action::Deliver { packet });
@@ -443,9 +427,7 @@ impl State {
     /// link.
     fn post(&mut self, sent: Sent, round: u32) {
         for packet in sent {
-            let is_cut = self
-                .cut
-                .is_some_and(|it| it != packet.from && it != packet.to);
+            let is_cut = self.cut.is_some_and(|it| it != packet.from && it != packet.to);
             if self.nodes[packet.to].process.is_some() && !is_cut {
                 self.packets.push(InFlight { round, ..packet });
             }

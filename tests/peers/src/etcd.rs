@@ -14,15 +14,11 @@ pub(crate) struct Service {
     release: &'static str,
 }
 
-pub(crate) const LOCK: Service = Service {
-    acquire: "v3lockpb.Lock/Lock",
-    release: "v3lockpb.Lock/Unlock",
-};
+pub(crate) const LOCK: Service =
+    Service { acquire: "v3lockpb.Lock/Lock", release: "v3lockpb.Lock/Unlock" };
 
-pub(crate) const ELECTION: Service = Service {
-    acquire: "v3electionpb.Election/Campaign",
-    release: "v3electionpb.Election/Resign",
-};
+pub(crate) const ELECTION: Service =
+    Service { acquire: "v3electionpb.Election/Campaign", release: "v3electionpb.Election/Resign" };
 
 /// A client that reuses one lease, like a session in etcd's own client.
 pub(crate) struct Etcd {
@@ -34,19 +30,11 @@ pub(crate) struct Etcd {
 impl Etcd {
     pub(crate) async fn connect(url: &str, name: &str, service: Service) -> Result<Self> {
         let channel = Channel::connect(url).await?;
-        let grant = GrantRequest {
-            ttl: TTL.as_secs().try_into()?,
-        };
-        let GrantResponse { lease } = channel
-            .call("etcdserverpb.Lease/LeaseGrant", &grant)
-            .await?;
+        let grant = GrantRequest { ttl: TTL.as_secs().try_into()? };
+        let GrantResponse { lease } = channel.call("etcdserverpb.Lease/LeaseGrant", &grant).await?;
         tokio::spawn(renew(channel.clone(), KeepAliveRequest { lease }));
         let name = name.to_owned();
-        Ok(Self {
-            channel,
-            service,
-            request: AcquireRequest { name, lease },
-        })
+        Ok(Self { channel, service, request: AcquireRequest { name, lease } })
     }
 }
 
@@ -54,17 +42,13 @@ impl Client for Etcd {
     type Guard = Vec<u8>;
 
     async fn acquire(&self) -> Result<Vec<u8>> {
-        let AcquireResponse { key } = self
-            .channel
-            .call(self.service.acquire, &self.request)
-            .await?;
+        let AcquireResponse { key } =
+            self.channel.call(self.service.acquire, &self.request).await?;
         Ok(key)
     }
 
     async fn release(&self, key: Vec<u8>) -> Result<()> {
-        self.channel
-            .call(self.service.release, &ReleaseRequest { key })
-            .await
+        self.channel.call(self.service.release, &ReleaseRequest { key }).await
     }
 }
 

@@ -50,8 +50,6 @@ impl Channel {
         }
         let status = body.trailers().await?.unwrap_or(head.headers);
         let reply = received.get(PREFIX_BYTES..);
-        Ok(R::decode(reply.with_context(|| {
-            format!("{method} failed: {status:?}")
-        })?)?)
+        Ok(R::decode(reply.with_context(|| format!("{method} failed: {status:?}"))?)?)
     }
 }

@@ -19,11 +19,7 @@ impl Redlock {
     pub(crate) fn start(url: &str, name: &str) -> Self {
         let held = Arc::default();
         tokio::spawn(renew(Arc::clone(&held)));
-        Self {
-            manager: LockManager::new(vec![url]),
-            name: name.to_owned(),
-            held,
-        }
+        Self { manager: LockManager::new(vec![url]), name: name.to_owned(), held }
     }
 }
 
@@ -31,10 +27,7 @@ impl Client for Redlock {
     type Guard = ();
 
     async fn acquire(&self) -> Result<()> {
-        let lock = self
-            .manager
-            .acquire_no_guard(self.name.as_bytes(), TTL)
-            .await?;
+        let lock = self.manager.acquire_no_guard(self.name.as_bytes(), TTL).await?;
         *self.held.lock().await = Some(lock);
         Ok(())
     }

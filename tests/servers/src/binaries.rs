@@ -64,17 +64,14 @@ impl Binaries {
         let location = directory.display();
         for program in PROGRAMS {
             if !directory.join(program).is_file() {
-                return Err(Error::Missing(format!(
-                    "cannot find `{program}` in {location}"
-                )));
+                return Err(Error::Missing(format!("cannot find `{program}` in {location}")));
             }
         }
         let output = programs::run(Command::new(directory.join("postgres")).arg("--version"))?;
         match major(&output) {
-            Some(major) if major >= OLDEST => Ok(Self {
-                directory: directory.to_path_buf(),
-                major,
-            }),
+            Some(major) if major >= OLDEST => {
+                Ok(Self { directory: directory.to_path_buf(), major })
+            }
             _ => Err(Error::Missing(format!(
                 "found `{output}` in {location}, but version {OLDEST} or later is required"
             ))),
@@ -140,9 +137,6 @@ mod tests {
     fn the_error_includes_the_missing_binary_and_directory() {
         let missing = Binaries::at(Path::new("/nowhere")).unwrap_err();
         let text = missing.to_string();
-        assert!(
-            text.contains("`postgres`") && text.contains("/nowhere"),
-            "{text}"
-        );
+        assert!(text.contains("`postgres`") && text.contains("/nowhere"), "{text}");
     }
 }

@@ -96,11 +96,7 @@ impl Cleaner {
 
 impl Drop for Cleaner {
     fn drop(&mut self) {
-        let reported = self
-            .shell
-            .stdin
-            .take()
-            .map(|mut pipe| pipe.write_all(b"done\n"));
+        let reported = self.shell.stdin.take().map(|mut pipe| pipe.write_all(b"done\n"));
         // The write fails if the shell has already exited, which is fine.
         drop(reported);
         drop(self.shell.wait());
@@ -159,10 +155,7 @@ mod tests {
         std::fs::write(folder.join("old.pid"), sleeper.id().to_string()).unwrap();
         assert!(simulate_exit(Cleaner::of_folder(&folder).unwrap()));
         assert!(!folder.exists());
-        assert!(
-            sleeper.try_wait().unwrap().is_none(),
-            "an unrelated process was killed"
-        );
+        assert!(sleeper.try_wait().unwrap().is_none(), "an unrelated process was killed");
         sleeper.kill().unwrap();
         sleeper.wait().unwrap();
     }

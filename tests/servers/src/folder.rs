@@ -34,10 +34,7 @@ impl Folder {
         let parent = parent.canonicalize().map_err(Error::at("find", parent))?;
         let path = parent.join(name);
         os::create_private(&path).map_err(Error::at("create", &path))?;
-        let folder = Self {
-            _cleaner: Cleaner::of_folder(&path)?,
-            path,
-        };
+        let folder = Self { _cleaner: Cleaner::of_folder(&path)?, path };
         set_owner(folder.path(), account)?;
         Ok(folder)
     }

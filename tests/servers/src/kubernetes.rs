@@ -91,10 +91,7 @@ impl Kubernetes {
 
     /// Like [`Self::url`], but for another namespace.
     pub fn url_of(&self, namespace: &str) -> String {
-        format!(
-            "kubernetes:{namespace}?kubeconfig={}",
-            self.kubeconfig().display()
-        )
+        format!("kubernetes:{namespace}?kubeconfig={}", self.kubeconfig().display())
     }
 
     /// Returns the API server's address.
@@ -134,11 +131,7 @@ impl Kubernetes {
     /// [`Self::url`] and to the namespace's service accounts.
     pub fn create_namespace(&self) -> Result<String, Error> {
         let name = format!("test-{:016x}", random::number());
-        self.request(
-            "POST",
-            "/api/v1/namespaces",
-            &format!("metadata: {{name: {name}}}"),
-        )?;
+        self.request("POST", "/api/v1/namespaces", &format!("metadata: {{name: {name}}}"))?;
         self.grant_role(&name)?;
         Ok(name)
     }
@@ -186,10 +179,7 @@ impl Kubernetes {
                 && line.contains(label)
         });
         let count = |line: &str| {
-            let count = line
-                .rsplit(' ')
-                .next()
-                .and_then(|it| it.parse::<u64>().ok());
+            let count = line.rsplit(' ').next().and_then(|it| it.parse::<u64>().ok());
             count.ok_or_else(|| Error::failed("parse a metric", line))
         };
         series.map(count).sum()
@@ -264,12 +254,7 @@ impl Kubernetes {
         let etcd = KubernetesComponent::start("etcd", command, &self.folder)?;
         self.components().push(etcd);
         // Writing a key first also ensures that a watch from `resourceVersion=1` has expired.
-        let put = [
-            "--fail",
-            "--data",
-            r#"{"key": "eA=="}"#,
-            &format!("{client}/v3/kv/put"),
-        ];
+        let put = ["--fail", "--data", r#"{"key": "eA=="}"#, &format!("{client}/v3/kv/put")];
         self.retry(|| run(self.curl().args(put)))
     }
 
@@ -314,9 +299,7 @@ impl Kubernetes {
     }
 
     fn components(&self) -> MutexGuard<'_, Vec<KubernetesComponent>> {
-        self.components
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.components.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn file(&self, name: &str) -> PathBuf {

@@ -21,11 +21,5 @@ pub fn memory_dir() -> PathBuf {
 fn free_kib() -> Option<u64> {
     let output = Command::new("df").args(["-Pk", SHARED_MEMORY]).output();
     let table = String::from_utf8(output.ok()?.stdout).ok()?;
-    table
-        .lines()
-        .nth(1)?
-        .split_whitespace()
-        .nth(3)?
-        .parse()
-        .ok()
+    table.lines().nth(1)?.split_whitespace().nth(3)?.parse().ok()
 }

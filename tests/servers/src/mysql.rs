@@ -18,12 +18,8 @@ use crate::{account, programs, random, skip};
 const NAMES: &[&str] = &["mariadbd", "mysqld"];
 
 /// Directories to search in addition to `PATH`.
-const LOCATIONS: &[&str] = &[
-    "/usr/sbin",
-    "/usr/libexec",
-    "/usr/local/mysql/bin",
-    "/opt/homebrew/bin",
-];
+const LOCATIONS: &[&str] =
+    &["/usr/sbin", "/usr/libexec", "/usr/local/mysql/bin", "/opt/homebrew/bin"];
 
 const LOG: &str = "log";
 
@@ -57,10 +53,7 @@ pub struct MySql {
 
 impl MySql {
     /// Settings that skip disk flushes. Commits still survive [`crash`](Self::crash).
-    pub const NO_FLUSH: &[&str] = &[
-        "--innodb-flush-log-at-trx-commit=2",
-        "--loose-debug-no-sync",
-    ];
+    pub const NO_FLUSH: &[&str] = &["--innodb-flush-log-at-trx-commit=2", "--loose-debug-no-sync"];
 
     /// Locates the server binary. Uses [`MYSQL_BIN`](crate::MYSQL_BIN) if set, then `PATH` and the
     /// usual install locations.
@@ -118,19 +111,13 @@ impl MySql {
 
     /// Returns the URL for another user.
     pub fn url_as(&self, user: &str, password: &str) -> String {
-        format!(
-            "mysql://{user}:{password}@127.0.0.1:{}/app",
-            self.port.number()
-        )
+        format!("mysql://{user}:{password}@127.0.0.1:{}/app", self.port.number())
     }
 
     /// Kills the server.
     pub fn crash(&self) -> Result<(), Error> {
         if let Some(mut process) = self.process().take() {
-            process
-                .kill()
-                .and_then(|()| process.wait())
-                .map_err(Error::io("kill MySQL"))?;
+            process.kill().and_then(|()| process.wait()).map_err(Error::io("kill MySQL"))?;
         }
         Ok(())
     }
@@ -186,9 +173,7 @@ impl MySql {
             return Ok(command);
         }
         let sibling = self.program.with_file_name("../bin/mariadb-install-db");
-        let installer = sibling
-            .canonicalize()
-            .unwrap_or_else(|_| "mariadb-install-db".into());
+        let installer = sibling.canonicalize().unwrap_or_else(|_| "mariadb-install-db".into());
         let mut command = self.command(&installer)?;
         command.arg("--skip-test-db").args(Self::NO_FLUSH);
         Ok(command)

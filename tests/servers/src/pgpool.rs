@@ -86,17 +86,10 @@ impl Pgpool {
         command.args(["-n", "-f"]).arg(settings);
         command.arg("-F").arg(administrators);
         command.current_dir(folder.path());
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         Account::run(account, &mut command);
-        let mut pgpool = Self {
-            process: folder.spawn("pgpool", &mut command)?,
-            standby,
-            port,
-            folder,
-        };
+        let mut pgpool =
+            Self { process: folder.spawn("pgpool", &mut command)?, standby, port, folder };
         pgpool.await_ready()?;
         Ok(pgpool)
     }

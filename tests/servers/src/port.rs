@@ -37,10 +37,7 @@ impl Port {
     pub(crate) fn reserve(number: u16) -> Option<Self> {
         let address = (Ipv4Addr::LOCALHOST, number);
         let reservation = UdpSocket::bind(address).ok()?;
-        TcpListener::bind(address).ok().map(|_| Self {
-            number,
-            _reservation: reservation,
-        })
+        TcpListener::bind(address).ok().map(|_| Self { number, _reservation: reservation })
     }
 
     /// Returns the port number.

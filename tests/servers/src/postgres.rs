@@ -326,9 +326,7 @@ impl Postgres {
         let log = self.log_file();
         let log = OpenOptions::new().create(true).append(true).open(&log);
         let log = log.map_err(Error::io("open the server's log"))?;
-        let errors = log
-            .try_clone()
-            .map_err(Error::io("open the server's log"))?;
+        let errors = log.try_clone().map_err(Error::io("open the server's log"))?;
         let mut command = self.command("postgres");
         command.arg("-D").arg(self.data());
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
@@ -342,9 +340,8 @@ impl Postgres {
             if is_ready(&self.pid_file(), process.id()) {
                 return Ok(());
             }
-            let ended = process
-                .try_wait()
-                .map_err(Error::io("check whether the server is running"))?;
+            let ended =
+                process.try_wait().map_err(Error::io("check whether the server is running"))?;
             if ended.is_some() || started_at.elapsed() >= MAX_WAIT {
                 let operation = "start the server";
                 return Err(Error::failed(operation, self.log_tail()));
@@ -371,8 +368,7 @@ impl Postgres {
     }
 
     fn send(&self, name: &str) -> Result<(), Error> {
-        self.process()
-            .map_or(Ok(()), |first| signal(name, &[first]))
+        self.process().map_or(Ok(()), |first| signal(name, &[first]))
     }
 
     fn command(&self, program: &str) -> Command {

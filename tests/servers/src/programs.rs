@@ -16,9 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub fn find(name: &str, locations: &[&str]) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let locations = locations.iter().map(PathBuf::from);
-    let mut candidates = env::split_paths(&path)
-        .chain(locations)
-        .map(|location| location.join(name));
+    let mut candidates =
+        env::split_paths(&path).chain(locations).map(|location| location.join(name));
     candidates.find(|candidate| candidate.is_file())
 }
 
@@ -31,10 +30,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    Err(Error::failed(
-        format!("run `{program}` ({})", output.status),
-        stderr,
-    ))
+    Err(Error::failed(format!("run `{program}` ({})", output.status), stderr))
 }
 
 /// Sends a signal to each process. Uses the shell builtin because a `kill` binary may not be
@@ -42,11 +38,8 @@ pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
 ///
 /// PIDs 0 and 1 are ignored because they refer to our process group and to init.
 pub(crate) fn signal(name: &str, processes: &[u32]) -> Result<(), Error> {
-    let processes: Vec<String> = processes
-        .iter()
-        .filter(|process| **process > 1)
-        .map(u32::to_string)
-        .collect();
+    let processes: Vec<String> =
+        processes.iter().filter(|process| **process > 1).map(u32::to_string).collect();
     if processes.is_empty() {
         return Ok(());
     }
@@ -75,9 +68,7 @@ pub(crate) fn children(parent: u32) -> Result<Vec<u32>, Error> {
 pub(crate) fn wait_for_exit(process: &mut Child, limit: Duration) -> Result<bool, Error> {
     let started_at = Instant::now();
     loop {
-        let ended = process
-            .try_wait()
-            .map_err(Error::io("check whether the server is running"))?;
+        let ended = process.try_wait().map_err(Error::io("check whether the server is running"))?;
         if ended.is_some() {
             return Ok(true);
         }
@@ -100,10 +91,7 @@ fn children_in(listed: &str, parent: u32) -> Vec<u32> {
         let mut words = line.split_whitespace().map(str::parse::<u32>);
         Some((words.next()?.ok()?, words.next()?.ok()?))
     });
-    pairs
-        .filter(|(_, of)| *of == parent)
-        .map(|(child, _)| child)
-        .collect()
+    pairs.filter(|(_, of)| *of == parent).map(|(child, _)| child).collect()
 }
 
 #[cfg(test)]

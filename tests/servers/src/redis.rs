@@ -94,10 +94,7 @@ impl Redis {
         let of = format!("127.0.0.1 {port}");
         server.first_start(&[&[("replicaof", of.as_str())], settings].concat())?;
         server.until("sync with the primary", |connection| {
-            Ok(connection
-                .info("replication", "master_link_status")?
-                .as_deref()
-                == Some("up"))
+            Ok(connection.info("replication", "master_link_status")?.as_deref() == Some("up"))
         })?;
         Ok(server)
     }
@@ -328,9 +325,7 @@ impl Redis {
         let log = self.log_file();
         let log = OpenOptions::new().create(true).append(true).open(&log);
         let log = log.map_err(Error::io("open the server's log"))?;
-        let errors = log
-            .try_clone()
-            .map_err(Error::io("open the server's log"))?;
+        let errors = log.try_clone().map_err(Error::io("open the server's log"))?;
         let mut command = Command::new(self.program.path());
         command.current_dir(self.folder.path()).env("LC_ALL", "C");
         command.arg(self.settings_file());
@@ -346,9 +341,8 @@ impl Redis {
         let started_at = Instant::now();
         let operation = "start the server";
         loop {
-            let ended = process
-                .try_wait()
-                .map_err(Error::io("check whether the server is running"))?;
+            let ended =
+                process.try_wait().map_err(Error::io("check whether the server is running"))?;
             if ended.is_some() || started_at.elapsed() >= MAX_WAIT {
                 return Err(Error::failed(operation, self.log_tail()));
             }
@@ -362,9 +356,8 @@ impl Redis {
 
     /// Returns whether the server listening on our port has the given PID.
     fn has_pid(&self, process: u32) -> bool {
-        let output = self
-            .connection()
-            .and_then(|mut connection| connection.info("server", "process_id"));
+        let output =
+            self.connection().and_then(|mut connection| connection.info("server", "process_id"));
         output.is_ok_and(|output| output == Some(process.to_string()))
     }
 

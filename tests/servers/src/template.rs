@@ -38,9 +38,7 @@ impl Template {
         let password = random::password();
         let file = folder.write(PASSWORD, &password, account.as_ref())?;
         let mut command = binaries.command("initdb");
-        command
-            .current_dir(folder.path())
-            .env("HOME", folder.path());
+        command.current_dir(folder.path()).env("HOME", folder.path());
         command.arg("--pgdata").arg(folder.path().join(DATA));
         command.arg("--pwfile").arg(file);
         // Use MD5 because SCRAM would add 6 ms to each of the thousands of logins in a run.

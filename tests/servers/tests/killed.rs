@@ -1,9 +1,6 @@
 //! Checks that a server doesn't outlive a test that is killed while the server is starting.
 #![cfg(unix)]
-#![allow(
-    clippy::unwrap_used,
-    reason = "test helpers fail the test by panicking"
-)]
+#![allow(clippy::unwrap_used, reason = "test helpers fail the test by panicking")]
 
 use std::env;
 use std::fs::{self, File, Permissions};
@@ -51,13 +48,7 @@ fn a_starting_server_does_not_outlive_a_killed_test() {
         let server = folder.write("mysqld", SERVER, None).unwrap();
         fs::set_permissions(server, Permissions::from_mode(0o700)).unwrap();
         let pipe = folder.path().join("pipe");
-        assert!(
-            Command::new("mkfifo")
-                .arg(&pipe)
-                .status()
-                .unwrap()
-                .success()
-        );
+        assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
 
         let mut test = Command::new(env::current_exe().unwrap());
         test.args([NAME, "--exact"]).env(HANG_ON, option);

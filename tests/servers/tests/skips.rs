@@ -1,9 +1,6 @@
 //! Checks that a test is skipped if its program is missing, and that it fails instead if the
 //! program is required.
-#![allow(
-    clippy::unwrap_used,
-    reason = "test helpers fail the test by panicking"
-)]
+#![allow(clippy::unwrap_used, reason = "test helpers fail the test by panicking")]
 
 use std::env;
 use std::process::Command;

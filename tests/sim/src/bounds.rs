@@ -158,10 +158,7 @@ impl Timing {
             .and("a request in flight", self.request + self.delay * 2)
             .and("a failed start", self.ttl)
             .and("supervisor", SUPERVISOR)
-            .and(
-                "the member's previous incarnation",
-                self.ttl + self.set_back,
-            )
+            .and("the member's previous incarnation", self.ttl + self.set_back)
     }
 
     /// Bounds the time from the last fault until a leader is elected.
@@ -172,10 +169,7 @@ impl Timing {
             .and("promises (V1)", window)
             .and("timeouts and split votes (V6)", window * 2 * SPLIT_VOTES)
             .and("messages delayed during the faults", window + self.delay)
-            .and(
-                "member rediscovery (G6)",
-                if window.is_zero() { window } else { self.ttl },
-            )
+            .and("member rediscovery (G6)", if window.is_zero() { window } else { self.ttl })
             .and("a dead leader's lease", self.ttl + self.set_back)
             .and("work that outlives its term", self.drain)
             .and("cool-down", COOL_DOWN)
@@ -209,16 +203,12 @@ impl Timing {
     /// Bounds the wait for a permit or locks, if it starts `healed_for` after the last fault.
     pub fn admitted_within(&self, healed_for: Duration) -> Bound {
         let recovery = self.elected_within().total().saturating_sub(healed_for);
-        Bound::new()
-            .and("the rest of the recovery", recovery)
-            .and("earlier callers", self.queue)
+        Bound::new().and("the rest of the recovery", recovery).and("earlier callers", self.queue)
     }
 
     /// Bounds how long work takes to drain, unless its process is frozen.
     pub fn drained_within(&self) -> Bound {
-        Bound::new()
-            .and("drain", self.drain)
-            .and("the clock check interval", self.ttl / 10)
+        Bound::new().and("drain", self.drain).and("the clock check interval", self.ttl / 10)
     }
 
     /// Bounds how long a shutdown takes, unless the process is frozen.
@@ -241,9 +231,7 @@ impl Timing {
 
     /// Bounds how long a lease may still be renewed after its guard is dropped.
     pub fn released_within(&self) -> Bound {
-        Bound::new()
-            .and("ttl", self.ttl)
-            .and("a request in flight", self.request + self.delay * 2)
+        Bound::new().and("ttl", self.ttl).and("a request in flight", self.request + self.delay * 2)
     }
 
     /// Bounds how long a grant may be renewed without ever becoming trusted (T3). A renewal only

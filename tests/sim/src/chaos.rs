@@ -35,9 +35,7 @@ pub struct Chaos {
 
 impl std::fmt::Debug for Chaos {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Chaos")
-            .field("active", &self.active)
-            .finish_non_exhaustive()
+        f.debug_struct("Chaos").field("active", &self.active).finish_non_exhaustive()
     }
 }
 
@@ -49,18 +47,10 @@ struct Cut {
     bus: bool,
 }
 
-const BUS: Cut = Cut {
-    requests: false,
-    replies: false,
-    bus: true,
-};
+const BUS: Cut = Cut { requests: false, replies: false, bus: true };
 
 impl Cut {
-    const ALL: Self = Self {
-        requests: true,
-        replies: true,
-        bus: true,
-    };
+    const ALL: Self = Self { requests: true, replies: true, bus: true };
 
     fn and(self, other: Self) -> Self {
         Self {
@@ -92,10 +82,7 @@ impl Chaos {
 
     /// Returns the earliest end time of any active fault.
     pub fn next_end(&self) -> Option<Duration> {
-        self.active
-            .iter()
-            .map(|fault| fault.at + fault.lasting)
-            .min()
+        self.active.iter().map(|fault| fault.at + fault.lasting).min()
     }
 
     /// Injects a fault.
@@ -103,9 +90,7 @@ impl Chaos {
         self.active.push(fault);
         if self.act(fleet, fault) {
             let host = fault.class.has_host().then_some(fault.host);
-            fleet
-                .observer
-                .observe(Observation::Fault(fault.class, host));
+            fleet.observer.observe(Observation::Fault(fault.class, host));
         } else {
             self.active.retain(|active| active.number != fault.number);
         }
@@ -150,14 +135,7 @@ impl Chaos {
 
     /// Applies a fault. Returns whether it had any effect.
     fn act(&mut self, fleet: &mut Fleet, fault: Fault) -> bool {
-        let Fault {
-            at,
-            lasting,
-            class,
-            host,
-            degree,
-            ..
-        } = fault;
+        let Fault { at, lasting, class, host, degree, .. } = fault;
         match class {
             Class::Crash => fleet.crash(host, at + lasting),
             Class::RestartSameId | Class::RestartNewId => {
@@ -248,10 +226,7 @@ impl Chaos {
                 let (one, other): (Vec<usize>, Vec<usize>) =
                     all.into_iter().partition(|host| some.contains(host));
                 let names = |hosts: &[usize]| -> Vec<String> {
-                    hosts
-                        .iter()
-                        .map(|host| fleet.name(*host).to_owned())
-                        .collect()
+                    hosts.iter().map(|host| fleet.name(*host).to_owned()).collect()
                 };
                 store.partition(&names(&one), &names(&other));
             }
@@ -406,11 +381,7 @@ impl Chaos {
                     && hold.lost.is_some()
                     && later.any(|it| it.what == hold.what && it.token > hold.token && it.claimed)
             };
-            let former: Vec<usize> = (0..state.holds.len())
-                .rev()
-                .take(40)
-                .filter(former)
-                .collect();
+            let former: Vec<usize> = (0..state.holds.len()).rev().take(40).filter(former).collect();
             let id = former.get(place(former.len(), degree))?;
             let hold = &state.holds[*id];
             Some((hold.what.clone(), hold.token))
@@ -435,11 +406,7 @@ impl Chaos {
         );
         // Ignore the reply. The store's events show whether the write was accepted.
         drop(tokio::spawn(async move {
-            drop(
-                late_writer
-                    .save(&checkpoint.number(u64::from(u16::MAX)))
-                    .await,
-            );
+            drop(late_writer.save(&checkpoint.number(u64::from(u16::MAX))).await);
         }));
         true
     }
@@ -450,20 +417,8 @@ fn cut(on: impl Fn(Class) -> bool) -> Cut {
     let mut cut = Cut::default();
     for (class, directions) in [
         (Class::Partition, Cut::ALL),
-        (
-            Class::OneWayOut,
-            Cut {
-                requests: true,
-                ..Cut::default()
-            },
-        ),
-        (
-            Class::OneWayIn,
-            Cut {
-                replies: true,
-                ..Cut::default()
-            },
-        ),
+        (Class::OneWayOut, Cut { requests: true, ..Cut::default() }),
+        (Class::OneWayIn, Cut { replies: true, ..Cut::default() }),
         (Class::BusCut, BUS),
         // Health probes detect a half-open listener connection (U5).
         (Class::HalfOpen, BUS),
@@ -496,9 +451,7 @@ fn all(fleet: &mut Fleet, hosts: &[usize], wanted: bool) -> bool {
 fn half(hosts: &[usize], degree: f64) -> Vec<usize> {
     let many = (hosts.len() / 2).max(1).min(hosts.len().saturating_sub(1));
     let from = place(hosts.len(), degree);
-    (0..many)
-        .map(|at| hosts[(from + at) % hosts.len()])
-        .collect()
+    (0..many).map(|at| hosts[(from + at) % hosts.len()]).collect()
 }
 
 /// Maps `degree` to an index below `places`.

@@ -39,15 +39,11 @@ pub fn obeyed(state: &WorldState) -> Result<(), String> {
     for (_, hold) in state.open_holds() {
         let (what, process) = (&hold.what, hold.process);
         if !eligible.contains_key(&process.host) {
-            return Err(format!(
-                "{what} runs on {process}, which is cordoned or leaving"
-            ));
+            return Err(format!("{what} runs on {process}, which is cordoned or leaving"));
         }
         let pinned = pinned_to(state, hold, &eligible);
         if !pinned.is_empty() && !pinned.contains(&process.host) {
-            return Err(format!(
-                "{what} runs on {process}, but is pinned to {pinned:?}"
-            ));
+            return Err(format!("{what} runs on {process}, but is pinned to {pinned:?}"));
         }
     }
     Ok(())
@@ -94,8 +90,7 @@ fn pinned_to(state: &WorldState, hold: &Hold, eligible: &BTreeMap<usize, &Member
             Work::Shard(id) => hold.kind == HoldKind::Shard { number: id.get() },
             Work::Item(item) => hold.what == item_name(&"g".into(), keyspace, item),
         };
-        pins.iter()
-            .find_map(|(work, target)| is_held(work).then_some(target))
+        pins.iter().find_map(|(work, target)| is_held(work).then_some(target))
     });
     let matching = eligible.iter().filter(|(host, id)| match target {
         Some(PinTarget::Member(name)) => name == **id,

@@ -198,12 +198,7 @@ impl Class {
 
     /// Returns whether the fault breaks a working connection.
     fn breaks(self) -> bool {
-        let broken = [
-            Self::Partition,
-            Self::OneWayOut,
-            Self::HalfOpen,
-            Self::BusCut,
-        ];
+        let broken = [Self::Partition, Self::OneWayOut, Self::HalfOpen, Self::BusCut];
         broken.contains(&self)
     }
 
@@ -232,9 +227,7 @@ impl FromStr for Class {
 
     /// Parses a variant name, such as `Crash` or `HalfOpen`.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let found = Self::ALL
-            .into_iter()
-            .find(|class| format!("{class:?}") == text);
+        let found = Self::ALL.into_iter().find(|class| format!("{class:?}") == text);
         found.ok_or_else(|| format!("unknown fault class `{text}`"))
     }
 }
@@ -258,23 +251,12 @@ pub struct Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            number,
-            at,
-            lasting,
-            class,
-            host,
-            degree,
-        } = self;
+        let Self { number, at, lasting, class, host, degree } = self;
         write!(f, "{number:>3}  {:>8.3}  {class}", at.as_secs_f64())?;
         if class.has_host() {
             write!(f, " on m{host}")?;
         }
-        write!(
-            f,
-            ", for {:.3} s, degree {degree:.2}",
-            lasting.as_secs_f64()
-        )
+        write!(f, ", for {:.3} s, degree {degree:.2}", lasting.as_secs_f64())
     }
 }
 
@@ -293,9 +275,7 @@ pub fn schedule(
     let mut faults = Vec::new();
     // Scale by the shorter period because a fault that is brief compared with the TTL can span
     // several voting windows.
-    let scale = timing
-        .window
-        .map_or(timing.ttl, |window| window.min(timing.ttl));
+    let scale = timing.window.map_or(timing.ttl, |window| window.min(timing.ttl));
     // The fault rate varies from run to run.
     let pace = scale.min(PACE);
     let mean = pace.mul_f64(random.random_range(0.3..2.5));
@@ -366,9 +346,7 @@ impl FaultBudget {
         match fault.class {
             // A-STEP limits the sum of all steps within one TTL.
             Class::WallForward => {
-                let allowed = self
-                    .stepped
-                    .is_none_or(|last| fault.at > last + timing.max_ttl * 2);
+                let allowed = self.stepped.is_none_or(|last| fault.at > last + timing.max_ttl * 2);
                 if allowed {
                     self.stepped = Some(fault.at);
                 }

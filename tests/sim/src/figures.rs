@@ -112,11 +112,7 @@ impl Figures {
                     self.stale_writes += u64::from(hold.token <= *deleted && hold.token < *highest);
                 }
             }
-            Observation::DrainCall {
-                call,
-                rejected: false,
-                ..
-            } => match call {
+            Observation::DrainCall { call, rejected: false, .. } => match call {
                 Call::Lock => self.locked_in_drain += 1,
                 Call::Publish => self.published_in_drain += 1,
             },

@@ -90,9 +90,7 @@ pub struct Fleet {
 
 impl std::fmt::Debug for Fleet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Fleet")
-            .field("hosts", &self.hosts.len())
-            .finish_non_exhaustive()
+        f.debug_struct("Fleet").field("hosts", &self.hosts.len()).finish_non_exhaustive()
     }
 }
 
@@ -116,14 +114,7 @@ impl Fleet {
             drop(host.misbehavior.clone());
             observer.observe(Observation::Returns(at));
         }
-        Self {
-            store,
-            observer,
-            late_requests,
-            world,
-            hosts,
-            seed,
-        }
+        Self { store, observer, late_requests, world, hosts, seed }
     }
 
     /// Returns the number of members, including temporary ones.
@@ -168,17 +159,13 @@ impl Fleet {
 
     fn numbers(&self, which: impl Fn(&Host) -> bool) -> Vec<usize> {
         let hosts = self.hosts.iter().enumerate();
-        hosts
-            .filter(|(_, host)| which(host))
-            .map(|(at, _)| at)
-            .collect()
+        hosts.filter(|(_, host)| which(host)).map(|(at, _)| at).collect()
     }
 
     /// Returns the member id reported by the host's current process.
     pub fn id(&self, host: usize) -> Option<MemberId> {
         let generation = self.hosts[host].generation;
-        self.observer
-            .query(|state| state.hosts[host].names.get(&generation).cloned())
+        self.observer.query(|state| state.hosts[host].names.get(&generation).cloned())
     }
 
     /// Returns whether the member has a running process.
@@ -205,10 +192,7 @@ impl Fleet {
     fn start(&mut self, at: usize) {
         let host = &mut self.hosts[at];
         host.generation += 1;
-        let process = Process {
-            host: at,
-            generation: host.generation,
-        };
+        let process = Process { host: at, generation: host.generation };
         let fixed = host.fixed.take().unwrap_or(host.plan.fixed);
         let stop = Arc::new(Notify::new());
         let backend = self.store.connect(host.name.as_str());
@@ -227,11 +211,8 @@ impl Fleet {
         if fixed {
             builder = builder.member(host.name.as_str());
         }
-        let (world, observer, misbehavior) = (
-            self.world.clone(),
-            self.observer.clone(),
-            host.misbehavior.clone(),
-        );
+        let (world, observer, misbehavior) =
+            (self.world.clone(), self.observer.clone(), host.misbehavior.clone());
         let seed = self.seed
             ^ (u64::from(host.generation) << 32)
             ^ (at as u64 + 1).wrapping_mul(0x9e37_79b9);
@@ -243,11 +224,7 @@ impl Fleet {
             let Ok(node) = builder.start().await else {
                 return;
             };
-            observer.observe(Observation::Named(
-                process,
-                group.clone(),
-                node.id().clone(),
-            ));
+            observer.observe(Observation::Named(process, group.clone(), node.id().clone()));
             let context = ProcessContext {
                 node: node.clone(),
                 process,
@@ -256,20 +233,13 @@ impl Fleet {
                 misbehavior,
                 random: StdRng::seed_from_u64(seed),
             };
-            tokio::join!(
-                world.workload(context),
-                shut_down(node, process, stopped, observer)
-            );
+            tokio::join!(world.workload(context), shut_down(node, process, stopped, observer));
         };
         let task = tokio::spawn(async move {
             link.run(Box::pin(whole)).await;
             observer_of_task.observe(Observation::Ended(process));
         });
-        host.running = Some(Running {
-            task,
-            stop,
-            process,
-        });
+        host.running = Some(Running { task, stop, process });
     }
 
     /// Kills a member's process. It is not restarted before `not_before`.

@@ -153,11 +153,7 @@ impl LateRequests {
     fn targets(&self, claim: &Claim) -> bool {
         let (id, state) = ((claim.instance, claim.id), self.lock());
         state.targets_until.is_some_and(|end| Instant::now() < end)
-            && state
-                .claims
-                .iter()
-                .filter_map(Weak::upgrade)
-                .any(|it| *it == id)
+            && state.claims.iter().filter_map(Weak::upgrade).any(|it| *it == id)
     }
 
     /// Delays a waiter's hint, so that a late acquire's grant is old by the time the waiter finds it.
@@ -177,11 +173,7 @@ impl LateRequests {
             && self.targets(claim)
         {
             let id = (claim.instance, claim.id);
-            let since = *self
-                .lock()
-                .unconfirmed_since
-                .entry(id)
-                .or_insert_with(Instant::now);
+            let since = *self.lock().unconfirmed_since.entry(id).or_insert_with(Instant::now);
             if since.elapsed() < claim.ttl {
                 return Action::unavailable("the connection is down");
             }

@@ -1,9 +1,5 @@
 //! The simulator's command line. Run it with `cargo xtask sim`.
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "this is a command-line tool"
-)]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "this is a command-line tool")]
 
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
@@ -104,14 +100,10 @@ fn main() -> ExitCode {
 /// Parses `MIN,MAX`, in seconds.
 fn seconds(text: &str) -> std::result::Result<(Duration, Duration), String> {
     let duration = |text: &str| {
-        let seconds: f64 = text
-            .parse()
-            .map_err(|_| format!("`{text}` is not a number"))?;
+        let seconds: f64 = text.parse().map_err(|_| format!("`{text}` is not a number"))?;
         Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
     };
-    let (min, max) = text
-        .split_once(',')
-        .ok_or("expected two numbers, separated by a comma")?;
+    let (min, max) = text.split_once(',').ok_or("expected two numbers, separated by a comma")?;
     let (min, max) = (duration(min)?, duration(max)?);
     if min > max {
         return Err("the minimum must not exceed the maximum".to_owned());
@@ -162,17 +154,13 @@ fn one(options: &Options, seed: u64) -> Outcome {
 /// than 1,000 seeds per second, so consecutive runs never reuse a seed.
 fn fresh() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| {
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-    })
+    since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn all(options: &Options) -> Outcome {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let first = options.first.unwrap_or_else(fresh);
-    let limit = options
-        .minutes
-        .map(|minutes| Duration::from_secs(60 * minutes));
+    let limit = options.minutes.map(|minutes| Duration::from_secs(60 * minutes));
     let seeds = limit.map_or(options.seeds, |_| u64::MAX);
     let job = Job {
         seeds: first..first.saturating_add(seeds),
@@ -188,21 +176,12 @@ fn all(options: &Options) -> Outcome {
     let result = watched(options, &job, began)?;
     if !options.quiet {
         let took = began.elapsed();
-        println!(
-            "{}",
-            Summary {
-                result: &result,
-                took
-            }
-        );
+        println!("{}", Summary { result: &result, took });
     }
     let Some(failure) = result.failure else {
         return Ok((None, result.tried));
     };
-    let plan = Plan {
-        only: options.only,
-        ..Plan::new(failure.seed)
-    };
+    let plan = Plan { only: options.only, ..Plan::new(failure.seed) };
     print_report(options, &plan, &failure)?;
     Ok((Some(failure), result.tried))
 }
@@ -252,33 +231,14 @@ fn print_report(options: &Options, plan: &Plan, failure: &Failure) -> io::Result
         return Ok(());
     }
     // Rerun the seed with tracing enabled.
-    let plan = Plan {
-        trace: if options.trace { Keep::All } else { Keep::Last },
-        ..plan.clone()
-    };
+    let plan = Plan { trace: if options.trace { Keep::All } else { Keep::Last }, ..plan.clone() };
     let history = run(&plan)?.history;
-    println!(
-        "{}",
-        FailureReport {
-            plan: &plan,
-            failure,
-            history: &history
-        }
-    );
+    println!("{}", FailureReport { plan: &plan, failure, history: &history });
     if options.until_violation || plan.keep.is_some() {
         return Ok(());
     }
-    let unwritten = Plan {
-        trace: Keep::Nothing,
-        ..plan
-    };
+    let unwritten = Plan { trace: Keep::Nothing, ..plan };
     let shrunk = shrink(&unwritten, &failure.violation, SHRINK_FOR)?;
-    println!(
-        "{}",
-        ShrunkReport {
-            plan: &unwritten,
-            shrunk: &shrunk
-        }
-    );
+    println!("{}", ShrunkReport { plan: &unwritten, shrunk: &shrunk });
     Ok(())
 }

@@ -117,19 +117,13 @@ fn work(shared: &Shared<'_>) -> io::Result<()> {
         if !shared.job.seeds.contains(&seed) {
             break;
         }
-        let plan = Plan {
-            only: shared.job.only,
-            ..Plan::new(seed)
-        };
+        let plan = Plan { only: shared.job.only, ..Plan::new(seed) };
         let result = run(&plan)?;
         let mut violation = result.violation;
         figures.add(&result.figures);
         shared.progress.tried.fetch_add(1, Ordering::Relaxed);
         let millis = u64::try_from(result.figures.simulated.as_millis()).unwrap_or(0);
-        shared
-            .progress
-            .simulated
-            .fetch_add(millis, Ordering::Relaxed);
+        shared.progress.simulated.fetch_add(millis, Ordering::Relaxed);
         let sampled = shared.job.sample > 0 && seed.is_multiple_of(shared.job.sample);
         if violation.is_none() && sampled {
             violation = compare(&plan)?;
@@ -164,10 +158,7 @@ fn fail(shared: &Shared<'_>, failure: Failure) {
 /// Fails if a Tokio runtime cannot be created.
 pub fn compare(plan: &Plan) -> io::Result<Option<Violation>> {
     let traced = |keep| {
-        let plan = Plan {
-            trace: keep,
-            ..plan.clone()
-        };
+        let plan = Plan { trace: keep, ..plan.clone() };
         run(&plan).map(|result| result.history)
     };
     let (one, other) = (traced(Keep::Last)?, traced(Keep::Last)?);
@@ -204,9 +195,6 @@ mod tests {
         let (one, other) = (history(&["a", "b"]), history(&["a", "c"]));
         assert_eq!(difference(&one, &other), "the runs diverge: `b` vs. `c`");
         let longer = history(&["a", "b", "c"]);
-        assert_eq!(
-            difference(&one, &longer),
-            "2 lines in one run, 3 in another"
-        );
+        assert_eq!(difference(&one, &longer), "2 lines in one run, 3 in another");
     }
 }

@@ -191,10 +191,7 @@ pub struct Swap {
 impl Observation {
     /// Returns whether the event appears in the trace. Frequent, uninformative events do not.
     pub fn is_reported(&self) -> bool {
-        !matches!(
-            self,
-            Self::Sample | Self::Tasks(_) | Self::Waits(_) | Self::Recorded(..)
-        )
+        !matches!(self, Self::Sample | Self::Tasks(_) | Self::Waits(_) | Self::Recorded(..))
     }
 
     /// Formats the event as a trace line, without its time.
@@ -224,15 +221,8 @@ impl fmt::Display for Line<'_> {
             }
             Observation::HoldsDrain(process, true) => write!(f, "{process} holds the drain open"),
             Observation::HoldsDrain(process, false) => write!(f, "{process} drops its drain guard"),
-            Observation::DrainCall {
-                process,
-                call,
-                rejected,
-            } => {
-                write!(
-                    f,
-                    "{process} calls {call:?} while draining, rejected {rejected}"
-                )
+            Observation::DrainCall { process, call, rejected } => {
+                write!(f, "{process} calls {call:?} while draining, rejected {rejected}")
             }
             Observation::Ended(process) => write!(f, "{process} exited"),
             Observation::Crashed(process) => write!(f, "{process} is killed"),
@@ -261,15 +251,9 @@ impl fmt::Display for Line<'_> {
             Observation::Stuck(id, true) => write!(f, "{} is stuck", hold(id)),
             Observation::Stuck(id, false) => write!(f, "{} resumes", hold(id)),
             Observation::Stops(id) => write!(f, "{} stops", hold(id)),
-            Observation::Acts {
-                hold: id,
-                trusted,
-                highest,
-            } => write!(
-                f,
-                "{} writes (trusted: {trusted}, highest token: #{highest})",
-                hold(id)
-            ),
+            Observation::Acts { hold: id, trusted, highest } => {
+                write!(f, "{} writes (trusted: {trusted}, highest token: #{highest})", hold(id))
+            }
             Observation::Loads(id, position) => write!(f, "{} loads {position}", hold(id)),
             Observation::Saves(id, position) => write!(f, "{} saved {position}", hold(id)),
             Observation::Handles(id, event, known) => {
@@ -314,52 +298,31 @@ impl fmt::Display for Line<'_> {
 
 fn write_event(f: &mut fmt::Formatter<'_>, event: &Event) -> fmt::Result {
     match event {
-        Event::Granted {
-            key, owner, token, ..
-        } => write!(f, "store: {key} granted to {owner} #{token}"),
+        Event::Granted { key, owner, token, .. } => {
+            write!(f, "store: {key} granted to {owner} #{token}")
+        }
         Event::Renewed { key, token, .. } => write!(f, "store: {key} #{token} renewed"),
         Event::Released { key, token, .. } => write!(f, "store: {key} #{token} released"),
         Event::LeaseRemoved { key, token } => write!(f, "store: {key} #{token} deleted"),
-        Event::Joined {
-            id, incarnation, ..
-        } => write!(f, "store: {id} {incarnation} joined"),
-        Event::Ended {
-            id,
-            incarnation,
-            reason,
-            ..
-        } => write!(f, "store: {id} {incarnation} ended: {reason:?}"),
-        Event::Evicted {
-            id, incarnation, ..
-        } => write!(f, "store: {id} {incarnation} evicted"),
-        Event::Beat {
-            id, incarnation, ..
-        } => write!(f, "store: {id} {incarnation} heartbeat"),
-        Event::Loaded {
-            keyspace,
-            shard,
-            token,
-            ..
-        } => write!(f, "store: {keyspace}/{shard} claimed #{token}"),
-        Event::Saved {
-            keyspace,
-            shard,
-            token,
-            position,
-            ..
-        } => write!(f, "store: {keyspace}/{shard} #{token} at {position}"),
+        Event::Joined { id, incarnation, .. } => write!(f, "store: {id} {incarnation} joined"),
+        Event::Ended { id, incarnation, reason, .. } => {
+            write!(f, "store: {id} {incarnation} ended: {reason:?}")
+        }
+        Event::Evicted { id, incarnation, .. } => write!(f, "store: {id} {incarnation} evicted"),
+        Event::Beat { id, incarnation, .. } => write!(f, "store: {id} {incarnation} heartbeat"),
+        Event::Loaded { keyspace, shard, token, .. } => {
+            write!(f, "store: {keyspace}/{shard} claimed #{token}")
+        }
+        Event::Saved { keyspace, shard, token, position, .. } => {
+            write!(f, "store: {keyspace}/{shard} #{token} at {position}")
+        }
         Event::MemoryLost { memory } => write!(f, "store: data lost, new identity {memory}"),
         other => write!(f, "store: {other:?}"),
     }
 }
 
 fn write_swap(f: &mut fmt::Formatter<'_>, swap: &Swap) -> fmt::Result {
-    let Swap {
-        group,
-        keyspace,
-        next,
-        ..
-    } = swap;
+    let Swap { group, keyspace, next, .. } = swap;
     write!(f, "store: {group} {keyspace} epoch {}:", next.epoch)?;
     for (shard, slot) in next.numbered() {
         match slot.owner().and_then(|owner| next.member(owner)) {

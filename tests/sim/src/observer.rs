@@ -47,11 +47,7 @@ pub struct Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            invariant,
-            what,
-            at,
-        } = self;
+        let Self { invariant, what, at } = self;
         write!(f, "{invariant} at {:.6} s: {what}", at.as_secs_f64())
     }
 }
@@ -94,10 +90,7 @@ impl GuardWatch {
         let Some(draining) = &mut self.draining else {
             return false;
         };
-        let asked = draining
-            .as_mut()
-            .poll(&mut Context::from_waker(Waker::noop()))
-            .is_ready();
+        let asked = draining.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
         if asked {
             self.draining = None;
         }
@@ -161,10 +154,7 @@ impl Observer {
     ) -> Option<HoldReporter> {
         let token = view.token().ok()?.get();
         let hold = self.lock().begin(process, what, kind, token, view);
-        Some(HoldReporter {
-            observer: self.clone(),
-            hold,
-        })
+        Some(HoldReporter { observer: self.clone(), hold })
     }
 
     /// Records the start of a call to acquire a permit or locks.
@@ -257,17 +247,13 @@ impl Inner {
         self.state.take(observation);
         self.figures.take(&self.state, observation);
         if observation.is_reported() {
-            self.trace
-                .write(self.state.now, observation.line(&self.state));
+            self.trace.write(self.state.now, observation.line(&self.state));
         }
         for invariant in &mut self.invariants {
             self.figures.checks += 1;
             if let Err(what) = invariant.observe(&self.state, observation) {
-                self.violation = Some(Violation {
-                    invariant: invariant.name(),
-                    what,
-                    at: self.state.now,
-                });
+                self.violation =
+                    Some(Violation { invariant: invariant.name(), what, at: self.state.now });
                 return;
             }
         }
@@ -298,11 +284,7 @@ impl Inner {
             request: None,
         });
         let draining = view.draining();
-        let watch = GuardWatch {
-            view,
-            draining: Some(Box::pin(draining)),
-            cause: None,
-        };
+        let watch = GuardWatch { view, draining: Some(Box::pin(draining)), cause: None };
         self.watches.insert(id, watch);
         // Sample the other guards first, so that the invariants see up-to-date lease state.
         self.sample();
@@ -329,11 +311,7 @@ impl Inner {
             }
         }
         let holds = &self.state.holds;
-        let ended = |id: &HoldId| {
-            holds[*id]
-                .stopped
-                .is_some_and(|at| at + WATCH_AFTER_STOP < now)
-        };
+        let ended = |id: &HoldId| holds[*id].stopped.is_some_and(|at| at + WATCH_AFTER_STOP < now);
         self.watches.retain(|id, _| !ended(id));
         for observation in observations {
             self.observe(&observation);
@@ -364,12 +342,7 @@ impl Inner {
         let event = &observed.entry().event;
         match event {
             Event::Swapped { group, .. } if group.as_str() == CONTROLS => {}
-            Event::Swapped {
-                group,
-                keyspace,
-                ended,
-                ..
-            } => {
+            Event::Swapped { group, keyspace, ended, .. } => {
                 let Some(next) = document(observed, group, keyspace) else {
                     return;
                 };
@@ -401,17 +374,8 @@ impl Inner {
                 self.sample();
                 self.observe(&Observation::Store(event.clone()));
             }
-            Event::Joined {
-                group,
-                id,
-                incarnation,
-            }
-            | Event::Beat {
-                group,
-                id,
-                incarnation,
-                ..
-            } => {
+            Event::Joined { group, id, incarnation }
+            | Event::Beat { group, id, incarnation, .. } => {
                 self.observe(&Observation::Store(event.clone()));
                 if let Some(member) = observed.member(group, id, *incarnation) {
                     let record_key = (group.clone(), id.clone(), *incarnation);

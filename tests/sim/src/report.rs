@@ -55,10 +55,7 @@ impl fmt::Display for Summary<'_> {
         writeln!(f, "permits and shared locks acquired: {}", figures.admitted)?;
         writeln!(f, "stalls detected: {}", figures.stalls)?;
         let (controls, resets) = (figures.controls, figures.resets);
-        writeln!(
-            f,
-            "controls changed: {controls}, checkpoint resets: {resets}"
-        )?;
+        writeln!(f, "controls changed: {controls}, checkpoint resets: {resets}")?;
         write_longest(f, "leaderless", figures.leaderless)?;
         write_longest(f, "unowned", figures.unowned)?;
         let settled = figures.settled_within;
@@ -69,10 +66,7 @@ impl fmt::Display for Summary<'_> {
 
 fn write_longest(f: &mut fmt::Formatter<'_>, what: &str, longest: Longest) -> fmt::Result {
     let Longest { ever, healed } = longest;
-    writeln!(
-        f,
-        "longest time {what}: {ever:.1?} overall, {healed:.1?} after the last fault"
-    )
+    writeln!(f, "longest time {what}: {ever:.1?} overall, {healed:.1?} after the last fault")
 }
 
 fn write_faults(f: &mut fmt::Formatter<'_>, figures: &Figures) -> fmt::Result {
@@ -148,11 +142,7 @@ pub struct FailureReport<'a> {
 
 impl fmt::Display for FailureReport<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            plan,
-            failure,
-            history,
-        } = self;
+        let Self { plan, failure, history } = self;
         for line in &history.lines {
             writeln!(f, "{line}")?;
         }
@@ -183,17 +173,11 @@ impl fmt::Display for ShrunkReport<'_> {
             shrunk.keep.len(),
             shrunk.runs
         )?;
-        for fault in all
-            .iter()
-            .filter(|fault| shrunk.keep.contains(&fault.number))
-        {
+        for fault in all.iter().filter(|fault| shrunk.keep.contains(&fault.number)) {
             writeln!(f, "{fault}")?;
         }
         writeln!(f, "{}", shrunk.violation)?;
-        let plan = Plan {
-            keep: Some(shrunk.keep.clone()),
-            ..(*plan).clone()
-        };
+        let plan = Plan { keep: Some(shrunk.keep.clone()), ..(*plan).clone() };
         writeln!(f, "replay with: {}", command(&plan))
     }
 }
@@ -209,10 +193,7 @@ mod tests {
         assert_eq!(command(&plan), "cargo xtask sim --seed 7");
         plan.only = Some(Kind::Bus);
         plan.keep = Some(vec![3, 17]);
-        assert_eq!(
-            command(&plan),
-            "cargo xtask sim --seed 7 --only bus --keep 3,17"
-        );
+        assert_eq!(command(&plan), "cargo xtask sim --seed 7 --only bus --keep 3,17");
         plan.keep = None;
         plan.classes = Some(vec![Class::Crash, Class::HalfOpen]);
         plan.lasting = Some((Duration::from_millis(500), Duration::from_secs(5)));

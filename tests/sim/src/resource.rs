@@ -82,9 +82,7 @@ impl Resources {
         if let Some(row) = self.lock().get_mut(actor.what) {
             row.handled += 1;
         }
-        actor
-            .observer
-            .observe(Observation::Handles(actor.hold, event, known));
+        actor.observer.observe(Observation::Handles(actor.hold, event, known));
         Ok(())
     }
 }

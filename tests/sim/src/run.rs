@@ -51,14 +51,7 @@ pub struct Plan {
 impl Plan {
     /// Creates the default plan for a seed.
     pub fn new(seed: u64) -> Self {
-        Self {
-            seed,
-            only: None,
-            classes: None,
-            lasting: None,
-            keep: None,
-            trace: Keep::Nothing,
-        }
+        Self { seed, only: None, classes: None, lasting: None, keep: None, trace: Keep::Nothing }
     }
 
     /// Returns the kind of world to run.
@@ -132,10 +125,7 @@ pub fn run(plan: &Plan) -> io::Result<RunResult> {
 /// # Errors
 /// Fails if a Tokio runtime cannot be created.
 pub fn run_with(plan: &Plan, more: Vec<Box<dyn Invariant>>) -> io::Result<RunResult> {
-    let runtime = Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()?;
+    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
     panics::watch();
     let result = runtime.block_on(async {
         let mut stage = Stage::new(plan, more);
@@ -250,11 +240,7 @@ impl Stage {
                 sample = now + SAMPLE_INTERVAL;
             }
             self.fleet.supervise(now);
-            let due = [
-                next.map(|fault| fault.at),
-                self.chaos.next_end(),
-                Some(sample),
-            ];
+            let due = [next.map(|fault| fault.at), self.chaos.next_end(), Some(sample)];
             let due = due.into_iter().flatten().min().unwrap_or(sample);
             // Let newly started processes run before the next fault.
             sleep_until(self.began + due.max(now + Duration::from_millis(1))).await;

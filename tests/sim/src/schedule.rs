@@ -77,12 +77,9 @@ impl Saved {
     /// Fails if the record's format has changed.
     pub fn from(observation: &Observation) -> Result<Option<Self>, String> {
         match observation {
-            Observation::Store(Event::Saved {
-                keyspace,
-                token,
-                position,
-                ..
-            }) if keyspace.as_str() == KEYSPACE => {
+            Observation::Store(Event::Saved { keyspace, token, position, .. })
+                if keyspace.as_str() == KEYSPACE =>
+            {
                 let saved = Self::parse(token.get(), position.as_str());
                 (saved.map(Some)).ok_or_else(|| format!("cannot read the record {position}"))
             }
@@ -117,10 +114,8 @@ pub(crate) mod kit {
 
     use super::*;
 
-    pub(crate) const CADENCE: Cadence = Cadence {
-        period: Duration::from_secs(30),
-        jitter: Duration::from_secs(5),
-    };
+    pub(crate) const CADENCE: Cadence =
+        Cadence { period: Duration::from_secs(30), jitter: Duration::from_secs(5) };
 
     /// Returns the store's time this many seconds into the run.
     pub(crate) fn due(seconds: u64) -> Duration {

@@ -39,25 +39,13 @@ pub fn shrink_with(
 ) -> io::Result<Shrunk> {
     let all = plan.schedule().iter().map(|fault| fault.number).collect();
     let fails = |keep: &[usize]| {
-        let plan = Plan {
-            keep: Some(keep.to_vec()),
-            ..plan.clone()
-        };
+        let plan = Plan { keep: Some(keep.to_vec()), ..plan.clone() };
         let found = run_with(&plan, more())?.violation;
         Ok(found.filter(|found| found.invariant == violation.invariant))
     };
-    let mut shrinker = Shrinker {
-        began: Instant::now(),
-        limit,
-        runs: 0,
-        fails,
-    };
+    let mut shrinker = Shrinker { began: Instant::now(), limit, runs: 0, fails };
     let (keep, found) = shrinker.shrink(all)?;
-    Ok(Shrunk {
-        keep,
-        violation: found.unwrap_or_else(|| violation.clone()),
-        runs: shrinker.runs,
-    })
+    Ok(Shrunk { keep, violation: found.unwrap_or_else(|| violation.clone()), runs: shrinker.runs })
 }
 
 struct Shrinker<F> {
@@ -117,11 +105,7 @@ mod tests {
     use super::*;
 
     fn violation() -> Violation {
-        Violation {
-            invariant: "ONE-LEADER",
-            what: "two".into(),
-            at: Duration::from_secs(1),
-        }
+        Violation { invariant: "ONE-LEADER", what: "two".into(), at: Duration::from_secs(1) }
     }
 
     #[test]

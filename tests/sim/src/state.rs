@@ -118,11 +118,7 @@ impl Hold {
                 // overlap if they have the same index.
                 (
                     HoldKind::Part { cut, index, .. },
-                    HoldKind::Part {
-                        cut: other,
-                        index: there,
-                        ..
-                    },
+                    HoldKind::Part { cut: other, index: there, .. },
                 ) => cut != other || index == there,
                 _ => true,
             }
@@ -278,9 +274,7 @@ impl WorldState {
     /// Counts the trusted holds that have this access.
     pub fn holders(&self, access: Access) -> usize {
         let trusted = self.open_holds().filter(|(_, hold)| hold.is_trusted());
-        trusted
-            .filter(|(_, hold)| self.access(hold) == Some(access))
-            .count()
+        trusted.filter(|(_, hold)| self.access(hold) == Some(access)).count()
     }
 
     /// Returns whether any cordon, pin or freeze is stored.
@@ -362,8 +356,6 @@ impl WorldState {
     /// Returns the indexes of the members that are running and haven't been asked to leave.
     pub fn present(&self) -> impl Iterator<Item = usize> {
         let hosts = self.hosts.iter().enumerate();
-        hosts
-            .filter(|(_, host)| host.alive && host.wanted)
-            .map(|(at, _)| at)
+        hosts.filter(|(_, host)| host.alive && host.wanted).map(|(at, _)| at)
     }
 }

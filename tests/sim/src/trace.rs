@@ -31,12 +31,7 @@ pub struct Trace {
 impl Trace {
     /// Creates an empty trace.
     pub fn new(keep: Keep) -> Self {
-        Self {
-            keep,
-            lines: VecDeque::new(),
-            digest: 0xcbf2_9ce4_8422_2325,
-            count: 0,
-        }
+        Self { keep, lines: VecDeque::new(), digest: 0xcbf2_9ce4_8422_2325, count: 0 }
     }
 
     /// Records an event.

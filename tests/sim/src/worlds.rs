@@ -212,13 +212,7 @@ pub struct HostPlan {
 impl HostPlan {
     /// Returns a member with a static name and default settings.
     fn named(group: impl Into<Group>, reserve: bool) -> Self {
-        Self {
-            group: group.into(),
-            fixed: true,
-            reserve,
-            weight: 1,
-            zone: None,
-        }
+        Self { group: group.into(), fixed: true, reserve, weight: 1, zone: None }
     }
 }
 
@@ -342,8 +336,7 @@ impl ProcessContext {
         if !self.misbehavior.is(&self.misbehavior.wedged) {
             return;
         }
-        self.observer
-            .observe(Observation::Stuck(reporter.hold(), true));
+        self.observer.observe(Observation::Stuck(reporter.hold(), true));
         loop {
             let changed = self.misbehavior.changed.notified();
             if !self.misbehavior.is(&self.misbehavior.wedged) {
@@ -351,8 +344,7 @@ impl ProcessContext {
             }
             changed.await;
         }
-        self.observer
-            .observe(Observation::Stuck(reporter.hold(), false));
+        self.observer.observe(Observation::Stuck(reporter.hold(), false));
     }
 
     /// Delays the end of the work if a slow-drain fault is active.
@@ -371,8 +363,7 @@ impl ProcessContext {
     /// Reports an unexpected error.
     fn report_error(&self, error: impl fmt::Display) {
         let error = error.to_string();
-        self.observer
-            .observe(Observation::Errs(self.process, error));
+        self.observer.observe(Observation::Errs(self.process, error));
     }
 }
 

@@ -94,10 +94,7 @@ impl fmt::Display for Fault {
             Self::Lose(node, duration) => write!(f, "node {node} is partitioned for {duration:?}"),
             Self::Reset(node) => write!(f, "node {node}'s connections are reset"),
             Self::HalfClose(node, duration) => {
-                write!(
-                    f,
-                    "node {node}'s connections are half-closed for {duration:?}"
-                )
+                write!(f, "node {node}'s connections are half-closed for {duration:?}")
             }
             Self::Restart(true) => f.write_str("the server restarts"),
             Self::Restart(false) => f.write_str("the server crashes and restarts"),

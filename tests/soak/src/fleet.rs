@@ -32,12 +32,8 @@ struct Role {
     publishes: Option<(&'static str, &'static str)>,
 }
 
-const WORK: &[&str] = &[
-    "lead a every=20",
-    "lead b every=20",
-    "hold l every=10 for=30",
-    "shards k 24 every=100",
-];
+const WORK: &[&str] =
+    &["lead a every=20", "lead b every=20", "hold l every=10 for=30", "shards k 24 every=100"];
 
 /// The last two roles only subscribe, and are never killed.
 const ROLES: &[Role] = &[
@@ -92,10 +88,7 @@ const FILE_ROLES: &[Role] = &[
     file_worker("n1"),
     file_worker("n2"),
     file_worker("n3"),
-    Role {
-        member: None,
-        ..file_worker("")
-    },
+    Role { member: None, ..file_worker("") },
     SUBSCRIBER,
 ];
 
@@ -198,11 +191,8 @@ impl Fleet {
         let (role, starts) = (node.role, node.starts + 1);
         let port = node.proxy.as_ref().map(Proxy::port);
         let url = self.server.url_of_node(port, role.messages);
-        let mut commands: Vec<String> = role
-            .commands
-            .iter()
-            .map(|&command| command.to_owned())
-            .collect();
+        let mut commands: Vec<String> =
+            role.commands.iter().map(|&command| command.to_owned()).collect();
         if let Some((topic, settings)) = role.publishes {
             let from = (index as u64 * 10_000 + starts) * NUMBERS_PER_PROCESS + 1;
             commands.push(format!(
@@ -232,14 +222,10 @@ impl Fleet {
 
     /// Waits for the next event from any node. `None` means that the node has exited. Cancel safe.
     pub(super) async fn next(&mut self) -> (usize, Option<Event>) {
-        let running = self
-            .nodes
-            .iter_mut()
-            .enumerate()
-            .filter_map(|(index, node)| {
-                let program = node.program.as_mut()?;
-                Some(Box::pin(async move { (index, program.next().await) }))
-            });
+        let running = self.nodes.iter_mut().enumerate().filter_map(|(index, node)| {
+            let program = node.program.as_mut()?;
+            Some(Box::pin(async move { (index, program.next().await) }))
+        });
         let running: Vec<_> = running.collect();
         if running.is_empty() {
             return std::future::pending().await;

@@ -28,20 +28,12 @@ impl HoldLog {
             hold.last = hold.last.max(at);
             return;
         }
-        holds.push(Hold {
-            began: at,
-            last: at,
-            token,
-            process_name: process_name.to_owned(),
-        });
+        holds.push(Hold { began: at, last: at, token, process_name: process_name.to_owned() });
     }
 
     /// Counts the holds of leases whose names start with `prefix`.
     pub(super) fn count(&self, prefix: &str) -> usize {
-        let ours = self
-            .leases
-            .iter()
-            .filter(|(name, _)| name.starts_with(prefix));
+        let ours = self.leases.iter().filter(|(name, _)| name.starts_with(prefix));
         ours.map(|(_, holds)| holds.len()).sum()
     }
 
@@ -107,9 +99,6 @@ mod tests {
         assert!(found[0].contains("two holders"), "{found:?}");
         hold_log.trusted("c", "e", 1, ms(20));
         let found = hold_log.violations();
-        assert!(
-            found.iter().any(|line| line.contains("came after")),
-            "{found:?}"
-        );
+        assert!(found.iter().any(|line| line.contains("came after")), "{found:?}");
     }
 }

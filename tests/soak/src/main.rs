@@ -1,9 +1,5 @@
 //! The soak test's command line. Run it with `cargo xtask soak`.
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "this is a command-line tool"
-)]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "this is a command-line tool")]
 
 use std::process::ExitCode;
 
@@ -73,9 +69,7 @@ mod unix {
         };
         let (store, minutes) = (options.backend, options.minutes);
         println!("soak on {store:?}: {minutes} minutes, seed {}", plan.seed);
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         runtime.block_on(run(&plan, |line| println!("{line}")))
     }
 

@@ -47,9 +47,7 @@ impl Messages {
         match received.last.insert(generation, number) {
             Some(last) if number <= last => {
                 received.last.insert(generation, last);
-                received
-                    .violations
-                    .push(format!("message {number} came after {last}"));
+                received.violations.push(format!("message {number} came after {last}"));
             }
             Some(last) if !was_reported => received.silent.extend(last + 1..number),
             _ => (),
@@ -65,12 +63,7 @@ impl Messages {
     /// Returns the counts of accepted, failed and received messages, and of reported gaps.
     pub(super) fn counts(&self) -> [u64; 4] {
         let of = |set: &BTreeSet<u64>| set.len() as u64;
-        [
-            of(&self.accepted),
-            of(&self.failed),
-            self.received.count,
-            self.received.gaps,
-        ]
+        [of(&self.accepted), of(&self.failed), self.received.count, self.received.gaps]
     }
 
     /// Reports accepted messages that a late reader did not find in the log.
@@ -79,9 +72,7 @@ impl Messages {
         let missing: Vec<_> = self.accepted.difference(received).take(10).collect();
         if !missing.is_empty() {
             let count = self.accepted.difference(received).count();
-            found.push(format!(
-                "{count} accepted messages are not in the log: {missing:?}…"
-            ));
+            found.push(format!("{count} accepted messages are not in the log: {missing:?}…"));
         }
         found
     }
@@ -89,16 +80,9 @@ impl Messages {
     /// Counts the accepted messages that the subscriber hasn't received yet.
     pub(super) fn outstanding(&self) -> usize {
         let last = |number: &u64| {
-            self.received
-                .last
-                .get(&(number / NUMBERS_PER_PROCESS))
-                .copied()
-                .unwrap_or(0)
+            self.received.last.get(&(number / NUMBERS_PER_PROCESS)).copied().unwrap_or(0)
         };
-        self.accepted
-            .iter()
-            .filter(|number| **number > last(number))
-            .count()
+        self.accepted.iter().filter(|number| **number > last(number)).count()
     }
 
     /// Reports messages that the subscriber received out of order, or missed without a reported
@@ -111,10 +95,7 @@ impl Messages {
         }
         let lost: Vec<_> = self.received.silent.difference(&self.failed).collect();
         // A message's outcome is unknown if its publisher was killed before the reply.
-        let lost: Vec<_> = lost
-            .iter()
-            .filter(|number| self.accepted.contains(number))
-            .collect();
+        let lost: Vec<_> = lost.iter().filter(|number| self.accepted.contains(number)).collect();
         if !lost.is_empty() {
             let shown: Vec<_> = lost.iter().take(10).collect();
             found.push(format!(
@@ -148,10 +129,7 @@ mod tests {
         assert!(messages.delivery_violations().is_empty());
         messages.gap();
         messages.received(5);
-        assert!(
-            messages.delivery_violations().is_empty(),
-            "the gap was reported"
-        );
+        assert!(messages.delivery_violations().is_empty(), "the gap was reported");
         messages.received(8);
         assert_eq!(messages.delivery_violations().len(), 1);
         assert_eq!(messages.outstanding(), 0);

@@ -68,9 +68,7 @@ pub async fn run(plan: &Plan, report_progress: impl FnMut(&str)) -> io::Result<V
         report_progress,
         random: StdRng::seed_from_u64(plan.seed),
         hold_log: HoldLog::default(),
-        topics: [DURABLE, NEWS]
-            .map(|name| (name.to_owned(), Messages::default()))
-            .into(),
+        topics: [DURABLE, NEWS].map(|name| (name.to_owned(), Messages::default())).into(),
         recent: BTreeMap::new(),
         ready: BTreeSet::new(),
         later: Vec::new(),
@@ -111,10 +109,7 @@ struct Soak<'a, T> {
 impl<T: FnMut(&str)> Soak<'_, T> {
     async fn all(&mut self) -> io::Result<()> {
         let all = self.fleet.nodes.len();
-        if !self
-            .listen_until(|soak| soak.ready.len() == all && soak.all_held())
-            .await?
-        {
+        if !self.listen_until(|soak| soak.ready.len() == all && soak.all_held()).await? {
             self.violated("timed out waiting for all nodes to start and all leases to be held");
             return Ok(());
         }
@@ -184,8 +179,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             if Instant::now() >= end {
                 return Ok(false);
             }
-            self.listen(Instant::now() + Duration::from_millis(50))
-                .await?;
+            self.listen(Instant::now() + Duration::from_millis(50)).await?;
         }
         Ok(true)
     }
@@ -212,8 +206,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         match (words.first().copied(), number(2), number(3)) {
             (Some("ready"), ..) => drop(self.ready.insert(index)),
             (Some("elected" | "acts"), Some(token), _) => {
-                self.hold_log
-                    .trusted(&process_name, words[1], token, event.at);
+                self.hold_log.trusted(&process_name, words[1], token, event.at);
                 let recent = self.recent.entry(words[1].to_owned()).or_default();
                 *recent = event.at.max(*recent);
             }
@@ -251,10 +244,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         let is_held = |name: &String| self.recent.get(name).is_some_and(|at| *at >= since);
         let shards = (0..SHARDS).map(|shard| format!("k/{shard}"));
         let elections = ELECTIONS.iter().map(ToString::to_string);
-        shards
-            .chain(elections)
-            .chain(["l".to_owned()])
-            .all(|name| is_held(&name))
+        shards.chain(elections).chain(["l".to_owned()]).all(|name| is_held(&name))
     }
 
     async fn sessions(&self) -> i64 {
@@ -269,19 +259,12 @@ impl<T: FnMut(&str)> Soak<'_, T> {
     }
 
     async fn line(&mut self) {
-        let faults: Vec<_> = self
-            .faults
-            .iter()
-            .map(|(kind, count)| format!("{kind} {count}"))
-            .collect();
+        let faults: Vec<_> =
+            self.faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         let [accepted, failed, received, _] = self.topics[DURABLE].counts();
         let [news, news_failed, got, gaps] = self.topics[NEWS].counts();
-        let memory: Vec<_> = self
-            .memory()
-            .iter()
-            .flatten()
-            .map(|mb| format!("{mb:.0} MB"))
-            .collect();
+        let memory: Vec<_> =
+            self.memory().iter().flatten().map(|mb| format!("{mb:.0} MB")).collect();
         let line = format!(
             "{:4.0} s: faults: {}; terms {}, locks {}, shards {}; durable {accepted} accepted, {failed} \
              failed, {received} received; news {news}, {news_failed}, {got}, {gaps} gaps; {} sessions; {}; \

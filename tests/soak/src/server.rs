@@ -35,9 +35,9 @@ impl FromStr for Store {
             "postgres" => Ok(Self::Postgres),
             "redis" => Ok(Self::Redis),
             "sqlite" => Ok(Self::Sqlite),
-            other => Err(format!(
-                "unknown backend `{other}`; expected `postgres`, `redis` or `sqlite`"
-            )),
+            other => {
+                Err(format!("unknown backend `{other}`; expected `postgres`, `redis` or `sqlite`"))
+            }
         }
     }
 }
@@ -148,11 +148,7 @@ impl Server {
     pub(super) async fn restart(&self, graceful: bool) -> io::Result<()> {
         let restarted = match self {
             Self::Postgres(server) => {
-                let how = if graceful {
-                    Stop::Fast
-                } else {
-                    Stop::Immediate
-                };
+                let how = if graceful { Stop::Fast } else { Stop::Immediate };
                 server.restart(how).await
             }
             Self::Redis(server) if graceful => match server.stop().await {

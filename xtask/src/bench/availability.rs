@@ -20,9 +20,9 @@ pub(super) fn run(arguments: &[String]) -> Result<(), Error> {
     let profile = if is_debug { "debug" } else { "release" };
     for argument in arguments.iter().filter(|it| *it != "--debug") {
         match argument.strip_prefix("--against=") {
-            Some(revision) => bench
-                .arg("--baseline")
-                .arg(beside::build_command(revision, profile)?),
+            Some(revision) => {
+                bench.arg("--baseline").arg(beside::build_command(revision, profile)?)
+            }
             None => bench.arg(argument),
         };
     }

@@ -18,17 +18,12 @@ const WORD: &str = "scheduler";
 pub(super) fn run(arguments: &[String]) -> Result<(), Error> {
     let directory = process::target_dir().join("rebuild");
     let repository = packages::snapshot()?;
-    let mut sources = vec![(
-        "this checkout",
-        format!("\"file://{}\"", repository.display()),
-    )];
+    let mut sources = vec![("this checkout", format!("\"file://{}\"", repository.display()))];
     match arguments {
         [] => {}
         [revision] => sources.push((revision, at_revision(revision)?)),
         _ => {
-            return Err(Error::Usage(
-                "usage: cargo xtask bench rebuild [REVISION]".to_owned(),
-            ));
+            return Err(Error::Usage("usage: cargo xtask bench rebuild [REVISION]".to_owned()));
         }
     }
     let mut rows = Vec::new();
@@ -36,31 +31,20 @@ pub(super) fn run(arguments: &[String]) -> Result<(), Error> {
         let project = directory.join("readme");
         packages::write_readme_project(&project, &git)?;
         let (cpu, elapsed) = measure(&project, &directory)?;
-        rows.push(vec![
-            name.to_owned(),
-            report::seconds(elapsed),
-            report::seconds(cpu),
-        ]);
+        rows.push(vec![name.to_owned(), report::seconds(elapsed), report::seconds(cpu)]);
     }
-    println!(
-        "\n{}",
-        report::table(&["Coordinator", "time", "CPU"], &rows)
-    );
+    println!("\n{}", report::table(&["Coordinator", "time", "CPU"], &rows));
     Ok(())
 }
 
 /// Returns the text that follows `git =` in a dependency on this repository's `revision`.
 fn at_revision(revision: &str) -> Result<String, Error> {
     let mut git = Command::new("git");
-    git.current_dir(process::root())
-        .args(["rev-parse", "--verify", revision]);
+    git.current_dir(process::root()).args(["rev-parse", "--verify", revision]);
     let mut commit = String::new();
     let status = process::read_lines(&mut git, |line| commit.push_str(line))?;
     process::succeeded(&git, status)?;
-    Ok(format!(
-        "\"file://{}\", rev = \"{commit}\"",
-        process::root().display()
-    ))
+    Ok(format!("\"file://{}\", rev = \"{commit}\"", process::root().display()))
 }
 
 /// Returns the CPU time and elapsed time of the median rebuild.

@@ -17,11 +17,7 @@ pub(super) fn preload(bench: &mut Command) -> Result<Folder, Error> {
     compile.arg(format!("-DSWITCH=\"{}\"", switch.display()));
     process::run(compile.arg(process::root().join("xtask/src/bench/slow_flush.c")))?;
     // Postgres may run as another user.
-    process::run(
-        Command::new("chmod")
-            .args(["-R", "a+rX"])
-            .arg(folder.path()),
-    )?;
+    process::run(Command::new("chmod").args(["-R", "a+rX"]).arg(folder.path()))?;
     bench.env("LD_PRELOAD", library);
     bench.env("COORDINATOR_TEST_SLOW_FLUSH", switch);
     Ok(folder)

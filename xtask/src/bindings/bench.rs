@@ -22,11 +22,7 @@ const LIMIT: Duration = Duration::from_mins(10);
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let has = |flag| arguments.iter().any(|argument| argument == flag);
-    let profile = if has(DEBUG) {
-        Profile::Debug
-    } else {
-        Profile::Release
-    };
+    let profile = if has(DEBUG) { Profile::Debug } else { Profile::Release };
     let arguments: Vec<_> = arguments.iter().filter(|it| *it != DEBUG).collect();
 
     // Listing the groups first catches an invalid argument before the long build.

@@ -35,9 +35,7 @@ impl Profile {
         let tools = Venv::for_tools()?;
         tools.install_tool("maturin")?;
         let mut maturin = tools.command("maturin", &source("python"));
-        maturin
-            .args(["build", "--locked", "--out"])
-            .arg(self.dist());
+        maturin.args(["build", "--locked", "--out"]).arg(self.dist());
         self.run_build(maturin.args(self.cargo_flag()))
     }
 
@@ -71,10 +69,7 @@ impl Profile {
     /// Runs a packaging tool that invokes cargo.
     fn run_build(self, tool: &mut Command) -> Result<(), Error> {
         if matches!(self, Self::Shared) {
-            tool.env(
-                "CARGO",
-                process::root().join("xtask/src/bindings/prebuilt-cargo.sh"),
-            );
+            tool.env("CARGO", process::root().join("xtask/src/bindings/prebuilt-cargo.sh"));
             tool.env("XTASK_BUILD_MESSAGES", shared_build::messages());
         }
         process::run(tool)

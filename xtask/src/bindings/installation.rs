@@ -24,11 +24,7 @@ impl Installation {
     pub(super) fn new(profile: Profile) -> Result<Self, Error> {
         let folder = Folder::new(None)?;
         let python = DEFAULT_PYTHON.into();
-        Ok(Self {
-            folder,
-            profile,
-            python,
-        })
+        Ok(Self { folder, profile, python })
     }
 
     pub(super) fn with_python(mut self, python: &Path) -> Self {

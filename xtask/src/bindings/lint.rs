@@ -17,9 +17,7 @@ const CRATES: [&str; 4] = [
 
 pub(crate) fn run() -> Result<(), Error> {
     let mut steps = Steps::default();
-    steps.step("rustfmt", || {
-        process::run(cargo(&["fmt", "--check"]).args(CRATES))
-    });
+    steps.step("rustfmt", || process::run(cargo(&["fmt", "--check"]).args(CRATES)));
     steps.step("ruff, mypy, eslint and tsc", scripts);
     steps.step("clippy", clippy);
     steps.step("eslint on other scripts", script_lints::eslint);
@@ -47,11 +45,7 @@ fn ruff() -> Result<(), Error> {
     tools.install_tool("ruff")?;
     let ruff = || tools.command("ruff", &source(""));
     let linted = process::run(ruff().args(["check", "--no-cache"]));
-    linted.and(process::run(ruff().args([
-        "format",
-        "--check",
-        "--no-cache",
-    ])))
+    linted.and(process::run(ruff().args(["format", "--check", "--no-cache"])))
 }
 
 fn mypy() -> Result<(), Error> {

@@ -74,9 +74,7 @@ fn select(names: &[String]) -> Result<Vec<Suite>, Error> {
     let find = |name: &String| {
         let found = SUITES.into_iter().find(|suite| suite.name() == name);
         found.ok_or_else(|| {
-            Error::Usage(format!(
-                "unknown suite `{name}`; expected python, node, fleet or apps"
-            ))
+            Error::Usage(format!("unknown suite `{name}`; expected python, node, fleet or apps"))
         })
     };
     names.iter().map(find).collect()
@@ -93,9 +91,7 @@ fn test(suites: &[Suite], python: &Path) -> Result<(), Error> {
             let mut command = suite.install(&installation)?;
             servers.set_env(&mut command);
             command.envs(mysql.iter().map(MySql::url).map(|url| (MYSQL_URL, url)));
-            command
-                .env(CLI, cli()?)
-                .env(MEMBER, Profile::Debug.member());
+            command.env(CLI, cli()?).env(MEMBER, Profile::Debug.member());
             process::run_for(&mut command, LIMIT)
         });
     }
@@ -142,13 +138,7 @@ fn install_python(installation: &Installation) -> Result<Command, Error> {
 }
 
 fn install_node(installation: &Installation) -> Result<Command, Error> {
-    let entries = [
-        "package.json",
-        "package-lock.json",
-        "README.md",
-        "examples",
-        "test",
-    ];
+    let entries = ["package.json", "package-lock.json", "README.md", "examples", "test"];
     let project = installation.copy("node", &entries)?;
     installation.copy_recordings("node")?;
     installation.copy_all(MANUAL)?;

@@ -21,9 +21,7 @@ pub(super) fn everywhere(steps: &mut Steps) {
     });
     steps.step("demo on Postgres", || on("Postgres", Store::Postgres));
     steps.step("demo on Redis", || on("Redis", Store::Redis));
-    steps.step("demo on MySQL", || {
-        at("MySQL", mysql::start()?.as_ref().map(MySql::url))
-    });
+    steps.step("demo on MySQL", || at("MySQL", mysql::start()?.as_ref().map(MySql::url)));
     steps.step("demo on Kubernetes", || {
         let server = kubernetes::start()?;
         at("Kubernetes", server.as_ref().map(Kubernetes::url))
@@ -50,8 +48,5 @@ fn at(name: &str, url: Option<impl AsRef<OsStr>>) -> Result<(), Error> {
         return Ok(());
     };
     // Don't print the URL, which may contain a password.
-    process::run_as(
-        &format!("the demo on {name}"),
-        program().arg("--backend").arg(url),
-    )
+    process::run_as(&format!("the demo on {name}"), program().arg("--backend").arg(url))
 }

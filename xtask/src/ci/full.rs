@@ -48,13 +48,8 @@ const PARTS: [Part; 23] = [
 const ONE_MINUTE: [&str; 5] = ["--minutes", "1", "--seed", "1", "--backend"];
 
 /// The test suites that start a MySQL server.
-const USES_MYSQL: [&str; 5] = [
-    "coordinator-mysql",
-    "features",
-    "mysql_faults",
-    "optional_stores",
-    "released",
-];
+const USES_MYSQL: [&str; 5] =
+    ["coordinator-mysql", "features", "mysql_faults", "optional_stores", "released"];
 
 /// Runs the named parts, or all of them.
 pub(super) fn run(names: &[String]) -> Result<(), Error> {
@@ -84,9 +79,7 @@ fn required(steps: &mut Steps) {
 }
 
 fn extended(steps: &mut Steps) {
-    steps.step("extended tests", || {
-        process::run(&mut cargo(["xtask", "test", "--extended"]))
-    });
+    steps.step("extended tests", || process::run(&mut cargo(["xtask", "test", "--extended"])));
     steps.step("every test in one tier", test::check_extended_coverage);
 }
 
@@ -102,9 +95,7 @@ fn as_a_newcomer(steps: &mut Steps) {
 }
 
 fn each_feature(steps: &mut Steps) {
-    steps.step("each feature alone", || {
-        features::run(&["--each".to_owned()])
-    });
+    steps.step("each feature alone", || features::run(&["--each".to_owned()]));
     steps.step("the bindings' own features", bindings::clippy);
 }
 
@@ -120,9 +111,7 @@ fn soak(steps: &mut Steps) {
         soak
     };
     let redis = Background::start("soak-on-redis", &mut soak("redis"));
-    steps.step("soak on Postgres", || {
-        process::run_silently(&mut soak("postgres"))
-    });
+    steps.step("soak on Postgres", || process::run_silently(&mut soak("postgres")));
     steps.step("soak on Redis", || redis?.finish());
 }
 
@@ -137,20 +126,14 @@ fn on_other_pythons(steps: &mut Steps) {
 }
 
 fn mixed_fleet(steps: &mut Steps) {
-    steps.step("mixed fleet", || {
-        bindings::run(&["test", "fleet"].map(str::to_owned))
-    });
+    steps.step("mixed fleet", || bindings::run(&["test", "fleet"].map(str::to_owned)));
 }
 
 fn simulation(steps: &mut Steps) {
-    steps.step("release build", || {
-        process::build_release(&process::CHECKERS)
-    });
+    steps.step("release build", || process::build_release(&process::CHECKERS));
     steps.step("models", || models::run(&[]));
     steps.step("simulation", || sim::run(&["--seeds", "12000"]));
-    steps.step("clockless simulation", || {
-        sim::run(&[sim::CLOCKLESS, "--seeds", "2000"])
-    });
+    steps.step("clockless simulation", || sim::run(&[sim::CLOCKLESS, "--seeds", "2000"]));
 }
 
 fn packaged(steps: &mut Steps) {
@@ -162,9 +145,7 @@ fn rehearse_publishing(steps: &mut Steps) {
 }
 
 fn in_host_applications(steps: &mut Steps) {
-    steps.step("run host applications", || {
-        hosts::run(&["--run".to_owned()])
-    });
+    steps.step("run host applications", || hosts::run(&["--run".to_owned()]));
 }
 
 fn beside_native_clients(steps: &mut Steps) {
@@ -195,10 +176,7 @@ fn on_other_platforms(steps: &mut Steps) {
 }
 
 fn other_lints(steps: &mut Steps) {
-    steps.step(
-        "clippy with fewer features",
-        lints::clippy_with_fewer_features,
-    );
+    steps.step("clippy with fewer features", lints::clippy_with_fewer_features);
     steps.step("clippy on the benchmarks' clients", lints::clippy_on_peers);
     steps.step("clippy on the fuzzer", lints::clippy_on_fuzzer);
     steps.step("docs", docs::build);
@@ -211,10 +189,7 @@ fn documentation_site(steps: &mut Steps) {
 fn on_mysql(steps: &mut Steps) {
     steps.step("tests on MySQL", || {
         let mut test = cargo(["xtask", "test", "--slow"]);
-        process::run(
-            test.args(USES_MYSQL)
-                .env(MYSQL_BIN, mysql::provide_oracle()?),
-        )
+        process::run(test.args(USES_MYSQL).env(MYSQL_BIN, mysql::provide_oracle()?))
     });
 }
 

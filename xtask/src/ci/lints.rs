@@ -11,10 +11,7 @@ use crate::process::{self, cargo};
 const PEERS: [&str; 2] = ["--manifest-path", "tests/peers/Cargo.toml"];
 
 /// Git pathspecs for the code that only these crates compile.
-const PEERS_SOURCES: [&str; 2] = [
-    "tests/peers",
-    "tests/bench/benches/stores/peers/protocol.rs",
-];
+const PEERS_SOURCES: [&str; 2] = ["tests/peers", "tests/bench/benches/stores/peers/protocol.rs"];
 const FUZZER_SOURCES: [&str; 3] = ["tests/fuzz", "*/properties.rs", "*/properties/*"];
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
@@ -74,9 +71,7 @@ fn is_released(sources: &[&str]) -> bool {
     releases.any(|release| {
         let mut git = Command::new("git");
         git.current_dir(process::root()).args(["diff", "--quiet"]);
-        git.arg(release.file_name())
-            .args(["--", ":!*Cargo.lock"])
-            .args(sources);
+        git.arg(release.file_name()).args(["--", ":!*Cargo.lock"]).args(sources);
         release.path().is_dir() && git.output().is_ok_and(|it| it.status.success())
     })
 }

@@ -19,18 +19,11 @@ const SUITES: [&str; 6] = [
 
 pub(super) fn run(steps: &mut Steps) {
     let slow = [&["--slow"], &SUITES[..]].concat();
-    steps.step("quick tests on the oldest servers", || {
-        test(Versions::OLDEST, &[])
-    });
-    steps.step("slow tests on the oldest servers", || {
-        test(Versions::OLDEST_FOR_REPLICATION, &slow)
-    });
-    steps.step("quick tests on the newest servers", || {
-        test(Versions::NEWEST, &[])
-    });
-    steps.step("slow tests on the newest servers", || {
-        test(Versions::NEWEST, &slow)
-    });
+    steps.step("quick tests on the oldest servers", || test(Versions::OLDEST, &[]));
+    steps
+        .step("slow tests on the oldest servers", || test(Versions::OLDEST_FOR_REPLICATION, &slow));
+    steps.step("quick tests on the newest servers", || test(Versions::NEWEST, &[]));
+    steps.step("slow tests on the newest servers", || test(Versions::NEWEST, &slow));
 }
 
 /// Only the environment differs from the ordinary tiers, so this reuses their test binaries.

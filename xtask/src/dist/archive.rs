@@ -27,10 +27,7 @@ pub(super) fn build(platform: &Platform, notices: &Notices, output: &Output) -> 
     files::copy(&command, &folder.join(platform.executable()))?;
     notices.write(Artifact::Command, platform, &folder)?;
     // The command generates its own documentation, so that takes a build that runs here.
-    write_documentation(
-        &compile::command(Platform::host()?, output.profile)?,
-        &folder,
-    )?;
+    write_documentation(&compile::command(Platform::host()?, output.profile)?, &folder)?;
 
     let mut tar = Command::new(tar());
     // Otherwise, macOS adds a file with each file's extended attributes.
@@ -44,11 +41,7 @@ pub(super) fn build(platform: &Platform, notices: &Notices, output: &Output) -> 
 }
 
 fn write_documentation(command: &Path, folder: &Path) -> Result<(), Error> {
-    process::run(
-        Command::new(command)
-            .args(["man", "--into"])
-            .arg(folder.join("man")),
-    )?;
+    process::run(Command::new(command).args(["man", "--into"]).arg(folder.join("man")))?;
     let completions = folder.join("completions");
     files::create_directory(&completions)?;
     COMPLETIONS.into_iter().try_for_each(|(shell, name)| {
@@ -60,8 +53,5 @@ fn write_documentation(command: &Path, folder: &Path) -> Result<(), Error> {
 /// Returns the system's `tar`. On Windows, `PATH` may have Git's first, which can't handle zip files.
 pub(super) fn tar() -> PathBuf {
     let windows = env::var_os("SystemRoot").filter(|_| cfg!(windows));
-    windows.map_or_else(
-        || "tar".into(),
-        |it| Path::new(&it).join(r"System32\tar.exe"),
-    )
+    windows.map_or_else(|| "tar".into(), |it| Path::new(&it).join(r"System32\tar.exe"))
 }

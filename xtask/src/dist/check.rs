@@ -25,9 +25,7 @@ pub(super) fn built_files(artifacts: &[Artifact], output: &Output) -> Result<(),
     let wheel = |file| Ok::<_, Error>(["--no-index".into(), output.find(file)?.into()]);
     let mut steps = Steps::default();
     if artifacts.contains(&Artifact::Command) {
-        steps.step("command from its archive", || {
-            from_archive(&system, host, output)
-        });
+        steps.step("command from its archive", || from_archive(&system, host, output));
         steps.step("command from its wheel", || {
             command_from_pip(&system, &wheel(File::CommandWheel(host))?)
         });
@@ -39,10 +37,8 @@ pub(super) fn built_files(artifacts: &[Artifact], output: &Output) -> Result<(),
     }
     if artifacts.contains(&Artifact::Node) {
         steps.step("Node package and its command", || {
-            let (main, native) = (
-                output.find(File::NpmMain)?,
-                output.find(File::NpmPlatform(host))?,
-            );
+            let (main, native) =
+                (output.find(File::NpmMain)?, output.find(File::NpmPlatform(host))?);
             let system =
                 library_from_npm(&system, &["--offline".into(), main.into(), native.into()])?;
             let mut npx = system.command(NPM);
@@ -57,11 +53,7 @@ pub(super) fn built_files(artifacts: &[Artifact], output: &Output) -> Result<(),
 pub(super) fn git_url(artifacts: &[Artifact], profile: Profile) -> Result<(), Error> {
     let clone = files::scratch("git")?;
     let mut git = Command::new("git");
-    process::run(
-        git.args(["clone", "--quiet"])
-            .arg(process::root())
-            .arg(&clone),
-    )?;
+    process::run(git.args(["clone", "--quiet"]).arg(process::root()).arg(&clone))?;
     let path = clone.to_string_lossy().replace('\\', "/");
     let url = format!("file:///{}", path.trim_start_matches('/'));
     let system = System::for_building(profile);
@@ -76,14 +68,10 @@ pub(super) fn git_url(artifacts: &[Artifact], profile: Profile) -> Result<(), Er
             let command = system.directory().join("bin").join("coordinator");
             quick_start::command(system.command(&command), &command)
         });
-        steps.step("command with pip", || {
-            command_from_pip(&system, &project(COMMAND_PROJECT))
-        });
+        steps.step("command with pip", || command_from_pip(&system, &project(COMMAND_PROJECT)));
     }
     if artifacts.contains(&Artifact::Python) {
-        steps.step("Python package", || {
-            library_from_pip(&system, &project(LIBRARY_PROJECT))
-        });
+        steps.step("Python package", || library_from_pip(&system, &project(LIBRARY_PROJECT)));
     }
     if artifacts.contains(&Artifact::Node) {
         steps.step("Node package", || {
@@ -97,10 +85,7 @@ pub(super) fn git_url(artifacts: &[Artifact], profile: Profile) -> Result<(), Er
 fn from_archive(system: &System, host: &Platform, output: &Output) -> Result<(), Error> {
     let system = system.in_new_directory("archive")?;
     let mut tar = system.command(archive::tar());
-    process::run_as(
-        "tar -xf",
-        tar.arg("-xf").arg(output.find(File::Archive(host))?),
-    )?;
+    process::run_as("tar -xf", tar.arg("-xf").arg(output.find(File::Archive(host))?))?;
     let folder = system.directory().join(archive_folder(host));
     let expected = [
         ("man/coordinator-status.1", ".SH OPTIONS"),
@@ -109,9 +94,7 @@ fn from_archive(system: &System, host: &Platform, output: &Output) -> Result<(),
     ];
     for (name, text) in expected {
         if !files::read(&folder.join(name))?.contains(text) {
-            return Err(Error::Unexpected(format!(
-                "{name} doesn't contain `{text}`"
-            )));
+            return Err(Error::Unexpected(format!("{name} doesn't contain `{text}`")));
         }
     }
     let (alone, command) = system.with_only(&folder.join(host.executable()))?;
@@ -120,30 +103,19 @@ fn from_archive(system: &System, host: &Platform, output: &Output) -> Result<(),
 
 fn command_from_pip(system: &System, arguments: &[OsString]) -> Result<(), Error> {
     let system = pip_install(system, "pip-command", arguments)?;
-    let command = system
-        .directory()
-        .join("venv")
-        .join(PROGRAMS)
-        .join("coordinator");
+    let command = system.directory().join("venv").join(PROGRAMS).join("coordinator");
     quick_start::command(system.command(&command), &command)
 }
 
 fn library_from_pip(system: &System, arguments: &[OsString]) -> Result<(), Error> {
     let system = pip_install(system, "pip-library", arguments)?;
-    let python = system
-        .directory()
-        .join("venv")
-        .join(PROGRAMS)
-        .join("python");
+    let python = system.directory().join("venv").join(PROGRAMS).join("python");
     quick_start::python(system.command(python), system.directory())
 }
 
 fn pip_install(system: &System, name: &str, arguments: &[OsString]) -> Result<System, Error> {
     let system = system.in_new_directory(name)?;
-    process::run_as(
-        "python -m venv",
-        system.command(PYTHON).args(["-m", "venv", "venv"]),
-    )?;
+    process::run_as("python -m venv", system.command(PYTHON).args(["-m", "venv", "venv"]))?;
     let mut pip = system.command(system.directory().join("venv").join(PROGRAMS).join("pip"));
     pip.args(["install", "--disable-pip-version-check", "--no-cache-dir"]);
     process::run_as("pip install", pip.args(arguments))?;

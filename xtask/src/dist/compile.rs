@@ -45,10 +45,7 @@ pub(super) fn for_command<'a>(build: &'a mut Command, platform: &Platform) -> &'
 pub(super) fn for_library<'a>(build: &'a mut Command, platform: &Platform) -> &'a mut Command {
     if platform.is_musl() {
         // A library must use the C library of the process that loads it.
-        build.env(
-            "CARGO_ENCODED_RUSTFLAGS",
-            "-C\x1ftarget-feature=-crt-static",
-        );
+        build.env("CARGO_ENCODED_RUSTFLAGS", "-C\x1ftarget-feature=-crt-static");
         return build.env("CARGO_TARGET_DIR", library_directory(platform));
     }
     for_command(build, platform)

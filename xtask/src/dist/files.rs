@@ -8,10 +8,7 @@ use crate::process;
 
 /// Returns an empty directory for intermediate files.
 pub(super) fn scratch(name: &str) -> Result<PathBuf, Error> {
-    let path = process::target_dir()
-        .join("dist")
-        .join("scratch")
-        .join(name);
+    let path = process::target_dir().join("dist").join("scratch").join(name);
     if path.exists() {
         fs::remove_dir_all(&path).map_err(failed("remove", &path))?;
     }
@@ -26,9 +23,7 @@ pub(super) fn create_directory(path: &Path) -> Result<(), Error> {
 /// Returns the sorted names in a directory, or none if it doesn't exist.
 pub(super) fn names(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut names: Vec<_> = entries
-        .filter_map(|it| it.file_name().into_string().ok())
-        .collect();
+    let mut names: Vec<_> = entries.filter_map(|it| it.file_name().into_string().ok()).collect();
     names.sort();
     names
 }

@@ -36,25 +36,16 @@ impl Notices {
         directory: &Path,
     ) -> Result<(), Error> {
         copy_own_licenses(directory)?;
-        files::write(
-            &directory.join(THIRD_PARTY),
-            &self.text(artifact, platform)?,
-        )
+        files::write(&directory.join(THIRD_PARTY), &self.text(artifact, platform)?)
     }
 
     pub(super) fn text(&self, artifact: Artifact, platform: &Platform) -> Result<String, Error> {
         let cached = &self.0[artifact as usize];
-        let mut text = cached
-            .get()
-            .cloned()
-            .map_or_else(|| generate(artifact), Ok)?;
+        let mut text = cached.get().cloned().map_or_else(|| generate(artifact), Ok)?;
         cached.get_or_init(|| text.clone());
         if artifact == Artifact::Command && platform.os() == "linux" {
             let rule = "=".repeat(80);
-            text = format!(
-                "{text}\n{rule}\nThe musl C library\n\n{}",
-                zig::musl_license()?
-            );
+            text = format!("{text}\n{rule}\nThe musl C library\n\n{}", zig::musl_license()?);
         }
         Ok(text)
     }
@@ -72,23 +63,12 @@ fn generate(artifact: Artifact) -> Result<String, Error> {
         Artifact::Node => "bindings/node/Cargo.toml",
     };
     // With everything downloaded, cargo-about can run offline, and use only the crates' own files.
-    process::run(&mut cargo([
-        "fetch",
-        "--quiet",
-        "--locked",
-        "--manifest-path",
-        manifest,
-    ]))?;
+    process::run(&mut cargo(["fetch", "--quiet", "--locked", "--manifest-path", manifest]))?;
     let path = files::scratch("notices")?.join(THIRD_PARTY);
     let mut about = Command::new(provide_cargo_about()?);
     about.current_dir(process::root());
     about.args(["generate", "--frozen", "--fail", "--all-features"]);
-    about.args([
-        "--manifest-path",
-        manifest,
-        "--config",
-        "packaging/about.toml",
-    ]);
+    about.args(["--manifest-path", manifest, "--config", "packaging/about.toml"]);
     about.args(PLATFORMS.iter().flat_map(|it| ["--target", it.target]));
     about.arg("--output-file").arg(&path);
     process::run_as(
@@ -105,9 +85,7 @@ fn provide_cargo_about() -> Result<PathBuf, Error> {
         let mut install = cargo(["install", "--locked", "--debug", "--features=cli"]);
         install.env("CARGO_PROFILE_DEV_DEBUG", "false");
         for package in HOT_CRATES {
-            install.arg(format!(
-                "--config=profile.dev.package.{package}.opt-level=3"
-            ));
+            install.arg(format!("--config=profile.dev.package.{package}.opt-level=3"));
         }
         install.env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "false");
         install.arg(format!("cargo-about@{CARGO_ABOUT}"));

@@ -27,38 +27,23 @@ pub(super) fn build_platform_package(
 
     notices.write(Artifact::Node, platform, &package)?;
     let command_notices = format!("{THIRD_PARTY}-COMMAND");
-    files::write(
-        &package.join(command_notices),
-        &notices.text(Artifact::Command, platform)?,
-    )?;
+    files::write(&package.join(command_notices), &notices.text(Artifact::Command, platform)?)?;
 
     let mut set = npm(&package, &["pkg", "set", "files[]=LICENSE-*"]);
     set.arg(format!("name={}", platform.npm_package()));
     set.arg(format!("files[]={}", platform.executable()));
     // pnpm and Yarn can only run a file from a package that is unpacked and marks it as a program.
-    set.arg(format!(
-        "publishConfig.executableFiles[]={}",
-        platform.executable()
-    ));
+    set.arg(format!("publishConfig.executableFiles[]={}", platform.executable()));
     process::run(&mut set)?;
-    process::run(&mut npm(
-        &package,
-        &["pkg", "set", "--json", "preferUnplugged=true"],
-    ))?;
+    process::run(&mut npm(&package, &["pkg", "set", "--json", "preferUnplugged=true"]))?;
     pack(&package, File::NpmPlatform(platform), output)
 }
 
 /// Has napi-rs generate the manifest, which limits the package to its platform.
 fn create_platform_directory(platform: &Platform) -> Result<PathBuf, Error> {
     let project = files::scratch("npm-platform")?;
-    files::copy(
-        &source().join("package.json"),
-        &project.join("package.json"),
-    )?;
-    let config = format!(
-        r#"{{"binaryName": "coordinator", "targets": ["{}"]}}"#,
-        platform.target
-    );
+    files::copy(&source().join("package.json"), &project.join("package.json"))?;
+    let config = format!(r#"{{"binaryName": "coordinator", "targets": ["{}"]}}"#, platform.target);
     files::write(&project.join("napi.json"), &config)?;
     let mut napi = tool(&process::root().join("packaging"), "napi")?;
     napi.args(["create-npm-dirs", "--config-path=napi.json", "--cwd"]);
@@ -72,25 +57,16 @@ pub(super) fn build_main_package(output: &Output) -> Result<(), Error> {
         files::copy(&source().join(name), &package.join(name))?;
     }
     notices::copy_own_licenses(&package)?;
-    process::run(
-        tool(&source(), "tsc")?
-            .arg("--outDir")
-            .arg(package.join("dist")),
-    )?;
+    process::run(tool(&source(), "tsc")?.arg("--outDir").arg(package.join("dist")))?;
 
     // A package that is built from source has its own addon and no command, so the manifest in the
     // repository lacks these fields.
     let mut set = npm(&package, &["pkg", "set", "bin.coordinator=dist/command.js"]);
     set.arg("files[]=LICENSE-*").args(
-        PLATFORMS
-            .iter()
-            .map(|it| format!("optionalDependencies.{}={VERSION}", it.npm_package())),
+        PLATFORMS.iter().map(|it| format!("optionalDependencies.{}={VERSION}", it.npm_package())),
     );
     process::run(&mut set)?;
-    process::run(&mut npm(
-        &package,
-        &["pkg", "delete", "scripts", "devDependencies", "prettier"],
-    ))?;
+    process::run(&mut npm(&package, &["pkg", "delete", "scripts", "devDependencies", "prettier"]))?;
     pack(&package, File::NpmMain, output)
 }
 
@@ -98,10 +74,7 @@ fn pack(package: &Path, file: File<'_>, output: &Output) -> Result<(), Error> {
     if let Some(url) = repository::url() {
         // Trusted publishing requires this field to match the workflow's repository.
         let field = format!("repository.url=git+{url}.git");
-        process::run(&mut npm(
-            package,
-            &["pkg", "set", "repository.type=git", &field],
-        ))?;
+        process::run(&mut npm(package, &["pkg", "set", "repository.type=git", &field]))?;
         let readme = package.join("README.md");
         let text = repository::with_absolute_links(&files::read(&readme)?, &url);
         files::write(&readme, &text)?;
@@ -114,11 +87,7 @@ fn pack(package: &Path, file: File<'_>, output: &Output) -> Result<(), Error> {
 
 /// Creates a command for one of a project's development dependencies, installing them if necessary.
 fn tool(project: &Path, name: &str) -> Result<Command, Error> {
-    let modified = |path| {
-        fs::metadata(project.join(path))
-            .and_then(|it| it.modified())
-            .ok()
-    };
+    let modified = |path| fs::metadata(project.join(path)).and_then(|it| it.modified()).ok();
     if modified("node_modules/.package-lock.json") < modified("package-lock.json") {
         process::run(&mut npm(project, &["ci", "--ignore-scripts"]))?;
     }
@@ -163,10 +132,7 @@ mod tests {
             fields.filter(is_published).collect::<Vec<_>>()
         };
         let fields = published_fields(source());
-        assert!(
-            fields.contains(&format!("version\": \"{VERSION}\"")),
-            "{fields:?}"
-        );
+        assert!(fields.contains(&format!("version\": \"{VERSION}\"")), "{fields:?}");
         assert_eq!(published_fields(process::root()), fields);
     }
 }

@@ -37,9 +37,7 @@ impl Options {
                     platforms.push(Platform::named(arguments.next().ok_or_else(missing)?)?);
                 }
                 other => {
-                    return Err(Error::Usage(format!(
-                        "unexpected argument `{other}` for `dist`"
-                    )));
+                    return Err(Error::Usage(format!("unexpected argument `{other}` for `dist`")));
                 }
             }
         }
@@ -54,12 +52,7 @@ impl Options {
         if platforms.is_empty() {
             platforms.extend(Platform::buildable());
         }
-        Ok(Self {
-            action,
-            profile,
-            artifacts,
-            platforms,
-        })
+        Ok(Self { action, profile, artifacts, platforms })
     }
 }
 
@@ -68,21 +61,13 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Result<Options, Error> {
-        Options::parse(
-            &line
-                .split_whitespace()
-                .map(str::to_owned)
-                .collect::<Vec<_>>(),
-        )
+        Options::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
     }
 
     #[test]
     fn the_default_is_an_optimized_build_of_everything_for_linux() {
         let options = parse("").unwrap();
-        assert_eq!(
-            (options.action, options.profile),
-            (Action::Build, Profile::Release)
-        );
+        assert_eq!((options.action, options.profile), (Action::Build, Profile::Release));
         assert_eq!((options.artifacts.len(), options.platforms.len()), (3, 4));
     }
 

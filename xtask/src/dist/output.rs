@@ -65,11 +65,7 @@ impl File<'_> {
     pub(super) fn pattern(self) -> String {
         match self {
             Self::Archive(it) => {
-                let extension = if it.os() == "windows" {
-                    "zip"
-                } else {
-                    "tar.gz"
-                };
+                let extension = if it.os() == "windows" { "zip" } else { "tar.gz" };
                 format!("{}.{extension}", archive_folder(it))
             }
             Self::CommandWheel(it) => {
@@ -104,10 +100,7 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn new(profile: Profile) -> Self {
-        Self::in_directory(
-            profile,
-            process::target_dir().join("dist").join(profile.directory()),
-        )
+        Self::in_directory(profile, process::target_dir().join("dist").join(profile.directory()))
     }
 
     pub(super) fn in_directory(profile: Profile, directory: PathBuf) -> Self {
@@ -125,21 +118,15 @@ impl Output {
         let mut stale = files::names(&self.directory);
         let marks = [format!("-{VERSION}-"), format!("-{VERSION}.")];
         stale.retain(|name| !marks.iter().any(|mark| name.contains(mark)));
-        stale
-            .iter()
-            .try_for_each(|name| files::remove(&self.directory.join(name)))
+        stale.iter().try_for_each(|name| files::remove(&self.directory.join(name)))
     }
 
     /// Returns the path of a file that must have been built.
     pub(super) fn find(&self, file: File<'_>) -> Result<PathBuf, Error> {
-        let found = files::names(&self.directory)
-            .into_iter()
-            .find(|name| file.matches(name));
+        let found = files::names(&self.directory).into_iter().find(|name| file.matches(name));
         found.map(|name| self.directory.join(name)).ok_or_else(|| {
             let (name, directory) = (file.pattern(), self.directory.display());
-            Error::Unexpected(format!(
-                "{name} is not in {directory}; `cargo xtask dist` builds it"
-            ))
+            Error::Unexpected(format!("{name} is not in {directory}; `cargo xtask dist` builds it"))
         })
     }
 
@@ -154,9 +141,7 @@ impl Output {
             return Ok(());
         }
         let directory = self.directory.display();
-        Err(Error::Unexpected(format!(
-            "the files in {directory} don't match {CHECKSUMS}"
-        )))
+        Err(Error::Unexpected(format!("the files in {directory} don't match {CHECKSUMS}")))
     }
 
     fn checksums(&self) -> Result<String, Error> {

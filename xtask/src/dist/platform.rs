@@ -79,15 +79,11 @@ impl Platform {
         if name == "host" {
             return Self::host();
         }
-        Self::buildable()
-            .find(|it| it.target == name)
-            .ok_or_else(|| {
-                let known: Vec<_> = Self::buildable().map(|it| it.target).collect();
-                let (os, known) = (consts::OS, known.join(", "));
-                Error::Usage(format!(
-                    "cannot build `{name}` on {os}; expected host, {known}"
-                ))
-            })
+        Self::buildable().find(|it| it.target == name).ok_or_else(|| {
+            let known: Vec<_> = Self::buildable().map(|it| it.target).collect();
+            let (os, known) = (consts::OS, known.join(", "));
+            Error::Usage(format!("cannot build `{name}` on {os}; expected host, {known}"))
+        })
     }
 
     /// Returns the operating system, as [`consts::OS`] names it.

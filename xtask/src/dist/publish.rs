@@ -43,9 +43,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let names: Vec<&str> = names.filter(|name| *name != DRY_RUN).collect();
     let is_dry_run = names.len() < arguments.len();
     let is_known = |name: &&str| DESTINATIONS.iter().any(|(known, _)| known == name);
-    let Some((tag, selected)) = names
-        .split_first()
-        .filter(|(_, rest)| rest.iter().all(is_known))
+    let Some((tag, selected)) = names.split_first().filter(|(_, rest)| rest.iter().all(is_known))
     else {
         let usage = "usage: cargo xtask publish TAG [github|crates|pypi|npm].. [--dry-run]";
         return Err(Error::Usage(usage.to_owned()));
@@ -69,9 +67,7 @@ fn release_notes(tag: &str, changelog: &str) -> Result<String, Error> {
             "the tag is `{tag}`, but this version's tag is `v{VERSION}`"
         )));
     }
-    let mut sections = changelog
-        .split("\n## ")
-        .filter_map(|it| it.split_once('\n'));
+    let mut sections = changelog.split("\n## ").filter_map(|it| it.split_once('\n'));
     match sections.find(|(title, _)| title.split_whitespace().next() == Some(VERSION)) {
         Some((title, notes)) if !title.contains("unreleased") => Ok(notes.trim().to_owned()),
         _ => Err(Error::Unexpected(format!(
@@ -91,18 +87,10 @@ impl Release {
             checksums: output.directory().join(CHECKSUMS),
         };
         for platform in &PLATFORMS {
-            release
-                .archives
-                .insert(output.find(File::Archive(platform))?);
-            release
-                .wheels
-                .insert(output.find(File::CommandWheel(platform))?);
-            release
-                .wheels
-                .insert(output.find(File::LibraryWheel(platform))?);
-            release
-                .npm_packages
-                .push(output.find(File::NpmPlatform(platform))?);
+            release.archives.insert(output.find(File::Archive(platform))?);
+            release.wheels.insert(output.find(File::CommandWheel(platform))?);
+            release.wheels.insert(output.find(File::LibraryWheel(platform))?);
+            release.npm_packages.push(output.find(File::NpmPlatform(platform))?);
         }
         release.npm_packages.push(output.find(File::NpmMain)?);
         Ok(release)
@@ -190,12 +178,7 @@ mod tests {
     fn a_release_needs_every_file_of_every_platform() {
         let output =
             Output::in_directory(Profile::Release, files::scratch("publish-test").unwrap());
-        let kinds = [
-            File::Archive,
-            File::CommandWheel,
-            File::LibraryWheel,
-            File::NpmPlatform,
-        ];
+        let kinds = [File::Archive, File::CommandWheel, File::LibraryWheel, File::NpmPlatform];
         let all = PLATFORMS.iter().flat_map(|it| kinds.map(|kind| kind(it)));
         let path = |file: File<'_>| output.directory().join(file.pattern().replace('*', ""));
         let paths: BTreeSet<_> = all.chain([File::NpmMain]).map(path).collect();
@@ -208,10 +191,7 @@ mod tests {
         assert_eq!(specifier, format!("coordinator-fleet@{VERSION}"));
         for path in &paths {
             files::remove(path).unwrap();
-            assert!(
-                Release::collect(String::new(), &output).is_err(),
-                "{path:?}"
-            );
+            assert!(Release::collect(String::new(), &output).is_err(), "{path:?}");
             files::write(path, "").unwrap();
         }
     }

@@ -25,21 +25,11 @@ pub(super) fn build_library(
 ) -> Result<(), Error> {
     let mut maturin = maturin(platform.target, output)?;
     if platform.os() == "linux" {
-        let policy = if platform.is_musl() {
-            MUSL_POLICY
-        } else {
-            GLIBC_POLICY
-        };
+        let policy = if platform.is_musl() { MUSL_POLICY } else { GLIBC_POLICY };
         maturin.args(["--compatibility", policy]);
     }
     compile::for_library(&mut maturin, platform);
-    run_with_licenses(
-        maturin,
-        LIBRARY_PROJECT,
-        Artifact::Python,
-        platform,
-        notices,
-    )?;
+    run_with_licenses(maturin, LIBRARY_PROJECT, Artifact::Python, platform, notices)?;
     output.find(File::LibraryWheel(platform)).map(drop)
 }
 
@@ -54,35 +44,19 @@ pub(super) fn build_command(
         maturin.args(["--compatibility", GLIBC_POLICY, MUSL_POLICY]);
     }
     compile::for_command(&mut maturin, platform);
-    run_with_licenses(
-        maturin,
-        COMMAND_PROJECT,
-        Artifact::Command,
-        platform,
-        notices,
-    )?;
+    run_with_licenses(maturin, COMMAND_PROJECT, Artifact::Command, platform, notices)?;
     output.find(File::CommandWheel(platform)).map(drop)
 }
 
 fn maturin(target: &str, output: &Output) -> Result<Command, Error> {
-    let pins = files::read(
-        &process::root()
-            .join(LIBRARY_PROJECT)
-            .join("requirements-dev.txt"),
-    )?;
+    let pins = files::read(&process::root().join(LIBRARY_PROJECT).join("requirements-dev.txt"))?;
     let pin = pins.lines().find(|line| line.starts_with("maturin=="));
     let missing = || Error::Unexpected("requirements-dev.txt doesn't pin maturin".to_owned());
     let programs = pip::provide("dist/maturin", &[pin.ok_or_else(missing)?])?;
     let mut maturin = Command::new(programs.join("maturin"));
     Toolchain::provide(target)?.configure(&mut maturin)?;
     // Fail if the wheel needs a library or a symbol that its platform doesn't guarantee.
-    maturin.args([
-        "build",
-        "--locked",
-        "--auditwheel=check",
-        "--target",
-        target,
-    ]);
+    maturin.args(["build", "--locked", "--auditwheel=check", "--target", target]);
     maturin.args(output.profile.flag());
     maturin.arg("--out").arg(output.directory());
     Ok(maturin)

@@ -35,15 +35,10 @@ fn feature_sets(manifest: &str) -> Vec<String> {
     if features.contains(&"default") {
         bases.push("--no-default-features ");
     }
-    let public = features
-        .iter()
-        .filter(|it| **it != "default" && !it.starts_with('_'));
+    let public = features.iter().filter(|it| **it != "default" && !it.starts_with('_'));
     let alone = [&""].into_iter().chain(public);
-    let sets = alone.flat_map(|name| {
-        bases
-            .iter()
-            .map(move |base| format!("{base}--features={name}"))
-    });
+    let sets =
+        alone.flat_map(|name| bases.iter().map(move |base| format!("{base}--features={name}")));
     sets.collect()
 }
 

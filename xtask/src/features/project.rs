@@ -32,10 +32,7 @@ impl Project {
         }
         write(&project.path().join("Cargo.toml"), &manifest)?;
         project.write_main("fn main() {}")?;
-        let copied = fs::copy(
-            checkout.join("Cargo.lock"),
-            project.path().join("Cargo.lock"),
-        );
+        let copied = fs::copy(checkout.join("Cargo.lock"), project.path().join("Cargo.lock"));
         copied.map_err(Error::io("copy Cargo.lock"))?;
         for command in commands {
             let arguments = command.replacen("cargo add", "add --quiet", 1);

@@ -67,10 +67,6 @@ mod tests {
         let pins = pins(&process::root()).unwrap();
         let has = |name| pins.lines().any(|it| it.split(' ').next() == Some(name));
         assert!(["kube", "rusqlite", "tokio"].into_iter().all(has), "{pins}");
-        assert!(
-            !["clap", "coordinator-core", "proptest"]
-                .into_iter()
-                .any(has)
-        );
+        assert!(!["clap", "coordinator-core", "proptest"].into_iter().any(has));
     }
 }

@@ -13,9 +13,7 @@ use crate::process;
 pub(super) fn hosts(outside: &Outside, names: &[String]) -> Result<(), Error> {
     if let Some(unknown) = names.iter().find(|name| !outside.hosts.contains(name)) {
         let known = outside.hosts.join(", ");
-        return Err(Error::Usage(format!(
-            "unknown host `{unknown}`; available hosts: {known}"
-        )));
+        return Err(Error::Usage(format!("unknown host `{unknown}`; available hosts: {known}")));
     }
     let servers = TlsServers::start()?;
     let selected = outside.hosts.iter();
@@ -25,11 +23,7 @@ pub(super) fn hosts(outside: &Outside, names: &[String]) -> Result<(), Error> {
         Some(format!("{host}: {error}"))
     });
     let failed: Vec<_> = failed.collect();
-    if failed.is_empty() {
-        Ok(())
-    } else {
-        Err(Error::Unexpected(failed.join("; ")))
-    }
+    if failed.is_empty() { Ok(()) } else { Err(Error::Unexpected(failed.join("; "))) }
 }
 
 fn build_and_run(outside: &Outside, host: &str, servers: &TlsServers) -> Result<(), Error> {

@@ -34,10 +34,7 @@ impl TlsServers {
             ("tls-ca-cert-file", &ca),
             ("tls-auth-clients", "no"),
         ];
-        let mysql = [
-            format!("--ssl-cert={certificate}"),
-            format!("--ssl-key={key}"),
-        ];
+        let mysql = [format!("--ssl-cert={certificate}"), format!("--ssl-key={key}")];
         Ok(Self {
             postgres: certificates.postgres(&template, "P-256")?,
             p521: certificates.postgres(&template, "P-521")?,

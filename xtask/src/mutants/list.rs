@@ -63,27 +63,15 @@ pub(crate) const SWITCH: &str = "MUTANT";
 
 /// Replaces an expression. If it isn't unique in the file, narrow it down with [`Edit::within`].
 const fn expression(file: &'static str, find: &'static str, replace: &'static str) -> Edit {
-    Edit {
-        file,
-        within: "",
-        find,
-        replace,
-        kind: Kind::Expression,
-    }
+    Edit { file, within: "", find, replace, kind: Kind::Expression }
 }
 
 const fn statement(file: &'static str, find: &'static str, replace: &'static str) -> Edit {
-    Edit {
-        kind: Kind::Statement,
-        ..expression(file, find, replace)
-    }
+    Edit { kind: Kind::Statement, ..expression(file, find, replace) }
 }
 
 const fn text(file: &'static str, find: &'static str, replace: &'static str) -> Edit {
-    Edit {
-        kind: Kind::Text,
-        ..expression(file, find, replace)
-    }
+    Edit { kind: Kind::Text, ..expression(file, find, replace) }
 }
 
 impl Edit {
@@ -98,10 +86,7 @@ const MOVES: &str = "a simulated fleet has one store; the node's tests interrupt
 
 /// Rules that forbid an outcome but have no mutant, with the reason for each.
 pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
-    (
-        "K2",
-        "the bound protects readers that store numbers as doubles, and none is simulated",
-    ),
+    ("K2", "the bound protects readers that store numbers as doubles, and none is simulated"),
     (
         "G3",
         "needless version changes cost traffic but break no invariant; tests of idle fleets count the traffic",
@@ -176,19 +161,13 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("U12", "the simulation runs without a message log"),
     ("U15", "the simulation runs without a message log"),
     ("U17", "the memory backend subscribes synchronously"),
-    (
-        "U18",
-        "the memory backend is a single server with one channel type",
-    ),
+    ("U18", "the memory backend is a single server with one channel type"),
     (
         "U19",
         "the memory backend has no numbered databases; tests on a real server publish in two \
          databases",
     ),
-    (
-        "U20",
-        "the memory backend has only one publish mode; tests on real servers mix modes",
-    ),
+    ("U20", "the memory backend has only one publish mode; tests on real servers mix modes"),
     (
         "U21",
         "the memory backend has no SQL; tests on a real server read messages published from \
@@ -213,10 +192,7 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
         "no simulated operator makes the promise; the quarantine model has planted defects for the \
          rule",
     ),
-    (
-        "I11",
-        "the memory backend is a single server; tests make a real server look like two nodes",
-    ),
+    ("I11", "the memory backend is a single server; tests make a real server look like two nodes"),
     (
         "T9",
         "no simulated fault makes the store reject requests; the node's tests revoke and restore access",
@@ -272,10 +248,7 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("Z8", MOVES),
     ("W9", RELEASER),
     ("W10", RELEASER),
-    (
-        "W12",
-        "the simulation has no child processes; tests that interrupt `exec` cover the rule",
-    ),
+    ("W12", "the simulation has no child processes; tests that interrupt `exec` cover the rule"),
     ("P26", COSTS),
     ("P27", COSTS),
     ("D4", COSTS),
@@ -284,10 +257,7 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("G10", COSTS),
     ("P28", COSTS),
     ("P29", COSTS),
-    (
-        "P30",
-        "the simulation has no standbys; the tests behind Pgpool-II cover the rule",
-    ),
+    ("P30", "the simulation has no standbys; the tests behind Pgpool-II cover the rule"),
     ("D6", COSTS),
     (
         "S13",
@@ -298,18 +268,9 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
         "C3",
         "only Postgres has sequences; its tests cover the rule, and two planted readers fail them",
     ),
-    (
-        "C4",
-        "only Postgres has sequences; its tests cover each refusal",
-    ),
-    (
-        "C5",
-        "only Postgres has sequences; unit tests and a restart of the server cover the rule",
-    ),
-    (
-        "V12",
-        "it only affects an error's text, which the node's vote tests check",
-    ),
+    ("C4", "only Postgres has sequences; its tests cover each refusal"),
+    ("C5", "only Postgres has sequences; unit tests and a restart of the server cover the rule"),
+    ("V12", "it only affects an error's text, which the node's vote tests check"),
     ("U24", "the simulation runs without a message log"),
     (
         "F3",

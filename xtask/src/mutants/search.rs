@@ -50,11 +50,7 @@ impl Verdict {
                 let invariant = words.next()?.to_owned();
                 let seed = number("seed", words.next())?;
                 let tried = number("tried", words.next())?;
-                Some(Self::Caught {
-                    invariant,
-                    seed,
-                    tried,
-                })
+                Some(Self::Caught { invariant, seed, tried })
             }
             "clean" => {
                 let seeds = number("seeds", words.next())?;
@@ -92,18 +88,10 @@ pub(crate) fn search(program: &Path, number: usize, mutant: &Mutant, seeds: u64)
         let mut command = simulation(program, first..seeds, 1);
         command.args(["--only", mutant.world]);
         match verdict(command.env("COORDINATOR_MUTANT", number.to_string())) {
-            Verdict::Caught {
-                invariant,
-                seed,
-                tried,
-            } => {
+            Verdict::Caught { invariant, seed, tried } => {
                 let is_expected = mutant.caught_by.contains(&invariant.as_str());
                 let tried = first + tried;
-                let caught = Verdict::Caught {
-                    invariant,
-                    seed,
-                    tried,
-                };
+                let caught = Verdict::Caught { invariant, seed, tried };
                 if is_expected || seed + 1 >= seeds {
                     return caught;
                 }
@@ -118,18 +106,8 @@ pub(crate) fn search(program: &Path, number: usize, mutant: &Mutant, seeds: u64)
 fn simulation(program: &Path, seeds: Range<u64>, jobs: usize) -> Command {
     let mut command = Command::new(program);
     // Use fixed seeds so that results are comparable between runs.
-    command.args([
-        "--until-violation",
-        "--quiet",
-        "--first",
-        &seeds.start.to_string(),
-    ]);
-    command.args([
-        "--seeds",
-        &(seeds.end - seeds.start).to_string(),
-        "--jobs",
-        &jobs.to_string(),
-    ]);
+    command.args(["--until-violation", "--quiet", "--first", &seeds.start.to_string()]);
+    command.args(["--seeds", &(seeds.end - seeds.start).to_string(), "--jobs", &jobs.to_string()]);
     command.current_dir(process::root()).stdin(Stdio::null());
     command
 }
@@ -157,9 +135,7 @@ fn output(command: &mut Command) -> Result<String, Error> {
         read.transpose().map(|_| text)
     });
     wait_for_exit(&mut child)?;
-    let read = reader
-        .join()
-        .map_err(|_| Error::Unexpected("the reader panicked".to_owned()))?;
+    let read = reader.join().map_err(|_| Error::Unexpected("the reader panicked".to_owned()))?;
     let text = read.map_err(Error::io("read the simulation's output"))?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
@@ -167,11 +143,7 @@ fn output(command: &mut Command) -> Result<String, Error> {
 fn wait_for_exit(child: &mut Child) -> Result<(), Error> {
     let started = Instant::now();
     loop {
-        if child
-            .try_wait()
-            .map_err(Error::io("wait for the simulation"))?
-            .is_some()
-        {
+        if child.try_wait().map_err(Error::io("wait for the simulation"))?.is_some() {
             return Ok(());
         }
         if started.elapsed() >= LIMIT {
@@ -199,14 +171,10 @@ pub(crate) fn on_all_cores<T: Send>(count: usize, work: impl Fn(usize) -> T + Sy
         }
     };
     let mut done: Vec<(usize, T)> = thread::scope(|scope| {
-        let cores: Vec<_> = (0..cores.min(count.max(1)))
-            .map(|_| scope.spawn(one_core))
-            .collect();
+        let cores: Vec<_> = (0..cores.min(count.max(1))).map(|_| scope.spawn(one_core)).collect();
         // Propagate panics, or a missing result could be mistaken for a caught mutant.
         let joined = cores.into_iter().map(ScopedJoinHandle::join);
-        joined
-            .flat_map(|done| done.unwrap_or_else(|panic| resume_unwind(panic)))
-            .collect()
+        joined.flat_map(|done| done.unwrap_or_else(|panic| resume_unwind(panic))).collect()
     });
     done.sort_by_key(|(at, _)| *at);
     done.into_iter().map(|(_, result)| result).collect()
@@ -236,11 +204,7 @@ mod tests {
         let caught = Verdict::read("violated ONE-LEADER seed=17 tried=4").unwrap();
         assert_eq!(
             caught,
-            Verdict::Caught {
-                invariant: "ONE-LEADER".to_owned(),
-                seed: 17,
-                tried: 4
-            }
+            Verdict::Caught { invariant: "ONE-LEADER".to_owned(), seed: 17, tried: 4 }
         );
         assert_eq!(caught.failure(&MUTANT), None);
     }
@@ -248,10 +212,7 @@ mod tests {
     #[test]
     fn a_mutant_must_be_caught_by_an_expected_invariant() {
         let clean = Verdict::read("clean seeds=1000").unwrap();
-        assert_eq!(
-            clean.failure(&MUTANT).as_deref(),
-            Some("survived 1000 seeds")
-        );
+        assert_eq!(clean.failure(&MUTANT).as_deref(), Some("survived 1000 seeds"));
         let other = Verdict::read("violated ONE-OWNER seed=1 tried=1").unwrap();
         assert_eq!(
             other.failure(&MUTANT).as_deref(),

@@ -12,11 +12,7 @@ pub(crate) type Numbered = (usize, Edit);
 pub(crate) fn splice(source: &str, edits: &[Numbered]) -> Result<String, String> {
     let mut places = Vec::new();
     for (number, edit) in edits {
-        places.push(Place {
-            range: locate(source, edit)?,
-            number: *number,
-            edit: *edit,
-        });
+        places.push(Place { range: locate(source, edit)?, number: *number, edit: *edit });
     }
     // Sort outer fragments first, each directly followed by those nested in it.
     places.sort_by_key(|place| (place.range.start, usize::MAX - place.range.end));
@@ -81,9 +77,7 @@ fn switched(here: &[Place], fragment: &str) -> Result<String, String> {
             [only] if fragment == only.edit.find => {
                 Ok(only.edit.replace.replace(SWITCH, &switch(only.number)))
             }
-            _ => Err(format!(
-                "text fragment `{fragment}` cannot be shared between edits"
-            )),
+            _ => Err(format!("text fragment `{fragment}` cannot be shared between edits")),
         };
     }
     if here.iter().any(|place| place.edit.kind != kind) {
@@ -110,13 +104,7 @@ mod tests {
     use super::*;
 
     const fn edit(kind: Kind, find: &'static str, replace: &'static str) -> Edit {
-        Edit {
-            file: "a.rs",
-            within: "",
-            find,
-            replace,
-            kind,
-        }
+        Edit { file: "a.rs", within: "", find, replace, kind }
     }
 
     fn spliced(source: &str, edits: &[Numbered]) -> String {
@@ -135,10 +123,7 @@ mod tests {
     #[test]
     fn expands_the_placeholder_in_text_edits() {
         let edits = [(7, edit(Kind::Text, "// here", "if MUTANT { return; }"))];
-        assert_eq!(
-            spliced("// here", &edits),
-            "if ::coordinator_core::mutant::is(7) { return; }"
-        );
+        assert_eq!(spliced("// here", &edits), "if ::coordinator_core::mutant::is(7) { return; }");
     }
 
     #[test]
@@ -158,10 +143,7 @@ mod tests {
 
     #[test]
     fn within_narrows_the_search() {
-        let edit = Edit {
-            within: "second(b)",
-            ..edit(Kind::Expression, "b", "x")
-        };
+        let edit = Edit { within: "second(b)", ..edit(Kind::Expression, "b", "x") };
         assert_eq!(locate("first(b) second(b)", &edit), Ok(16..17));
     }
 
@@ -171,10 +153,8 @@ mod tests {
         assert_eq!(gone, Err("a.rs: `b` not found".to_owned()));
         let twice = splice("b b", &[(1, edit(Kind::Expression, "b", "x"))]);
         assert_eq!(twice, Err("a.rs: `b` occurs more than once".to_owned()));
-        let overlapping = [
-            (1, edit(Kind::Expression, "a b", "x")),
-            (2, edit(Kind::Expression, "b c", "x")),
-        ];
+        let overlapping =
+            [(1, edit(Kind::Expression, "a b", "x")), (2, edit(Kind::Expression, "b c", "x"))];
         assert!(splice("a b c", &overlapping).is_err());
     }
 }

@@ -52,9 +52,7 @@ fn row(mutant: &Mutant, extra: impl IntoIterator<Item = String>) -> Vec<String> 
 
 fn verdict_cells(verdict: &Verdict) -> [String; 2] {
     match verdict {
-        Verdict::Caught {
-            invariant, tried, ..
-        } => [invariant.clone(), tried.to_string()],
+        Verdict::Caught { invariant, tried, .. } => [invariant.clone(), tried.to_string()],
         Verdict::Clean { seeds } => ["nothing".to_owned(), format!("> {seeds}")],
         Verdict::Inconclusive(_) => ["no verdict".to_owned(), "?".to_owned()],
     }
@@ -67,9 +65,7 @@ mod tests {
 
     fn cells(table: &str) -> Vec<Vec<&str>> {
         let lines = table.lines().skip(2);
-        lines
-            .map(|line| line.trim_matches('|').split('|').map(str::trim).collect())
-            .collect()
+        lines.map(|line| line.trim_matches('|').split('|').map(str::trim).collect()).collect()
     }
 
     #[test]
@@ -81,10 +77,7 @@ mod tests {
         for (row, mutant) in rows.iter().zip(&mutants) {
             let (rules, invariants) = (mutant.rules.join(", "), mutant.caught_by.join(" or "));
             assert_eq!(row[0].trim_matches('`'), mutant.name);
-            assert_eq!(
-                row[1..],
-                [&rules, mutant.description, mutant.world, &invariants]
-            );
+            assert_eq!(row[1..], [&rules, mutant.description, mutant.world, &invariants]);
         }
     }
 

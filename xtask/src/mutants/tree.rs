@@ -103,21 +103,13 @@ fn renumbered(manifest: &str) -> String {
 /// Lists the workspace's files, including untracked ones.
 fn listed() -> Result<Vec<String>, Error> {
     let mut git = Command::new("git");
-    git.args([
-        "ls-files",
-        "-z",
-        "--cached",
-        "--others",
-        "--exclude-standard",
-    ]);
+    git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
     let output = git.current_dir(process::root()).output();
     let output = output.map_err(Error::io("start `git`"))?;
     process::succeeded(&git, output.status)?;
     let names = output.stdout.split(|byte| *byte == 0);
     let names = names.filter(|name| !name.is_empty());
-    Ok(names
-        .map(|name| String::from_utf8_lossy(name).into_owned())
-        .collect())
+    Ok(names.map(|name| String::from_utf8_lossy(name).into_owned()).collect())
 }
 
 /// Removes stale files left by an earlier copy.
@@ -165,14 +157,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
 /// Builds the simulation from the mutated workspace. The executable is copied to another directory
 /// because the next regular build would overwrite it.
 pub(crate) fn build(tree: &Path) -> Result<PathBuf, Error> {
-    let arguments = [
-        "build",
-        "--release",
-        "-p",
-        "coordinator-sim",
-        "--bin",
-        "sim",
-    ];
+    let arguments = ["build", "--release", "-p", "coordinator-sim", "--bin", "sim"];
     let mut command = process::cargo(arguments);
     command.current_dir(tree);
     command.env("CARGO_TARGET_DIR", process::target_dir());
@@ -182,9 +167,7 @@ pub(crate) fn build(tree: &Path) -> Result<PathBuf, Error> {
         let error = format!("expected one executable, but cargo built {names:?}");
         return Err(Error::Unexpected(error));
     };
-    let aside = tree
-        .with_file_name("sim")
-        .with_extension(std::env::consts::EXE_EXTENSION);
+    let aside = tree.with_file_name("sim").with_extension(std::env::consts::EXE_EXTENSION);
     let copied = fs::copy(&program.executable, &aside);
     copied.map_err(Error::io(format!("write {}", aside.display())))?;
     Ok(aside)

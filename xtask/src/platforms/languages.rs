@@ -34,12 +34,10 @@ fn python(windows: &Platform) -> Result<(), Error> {
     process::run(Command::new("cp").arg("-R").arg(package).arg(&site))?;
     let module = site.join("coordinator_fleet/_native.pyd");
     copy(&platform::windows_library("_native.dll"), &module)?;
-    ["blocking.py", "asynchronous.py"]
-        .iter()
-        .try_for_each(|name| {
-            let program = install_program(name, &site)?;
-            takeover::check(windows, name, || with_argument(windows, &python, &program))
-        })
+    ["blocking.py", "asynchronous.py"].iter().try_for_each(|name| {
+        let program = install_program(name, &site)?;
+        takeover::check(windows, name, || with_argument(windows, &python, &program))
+    })
 }
 
 fn node(windows: &Platform) -> Result<(), Error> {

@@ -27,10 +27,7 @@ enum Emulator {
 
 impl Platform {
     pub(super) fn host() -> Self {
-        Self {
-            cross: None,
-            emulator: None,
-        }
+        Self { cross: None, emulator: None }
     }
 
     /// Programs can be checked for this platform, but not linked or run.
@@ -53,10 +50,7 @@ impl Platform {
         emulator: impl FnOnce(&Toolchain) -> Result<Option<Emulator>, Error>,
     ) -> Result<Self, Error> {
         let toolchain = Toolchain::provide(target)?;
-        Ok(Self {
-            emulator: emulator(&toolchain)?,
-            cross: Some((target, toolchain)),
-        })
+        Ok(Self { emulator: emulator(&toolchain)?, cross: Some((target, toolchain)) })
     }
 
     pub(super) fn is_windows(&self) -> bool {
@@ -128,11 +122,7 @@ pub(super) fn windows_library(name: &str) -> PathBuf {
 /// Returns an empty directory, which is kept afterward to help with debugging.
 pub(super) fn scratch(name: &str) -> Result<PathBuf, Error> {
     let path = directory().join("scratch").join(name);
-    let removed = if path.exists() {
-        fs::remove_dir_all(&path)
-    } else {
-        Ok(())
-    };
+    let removed = if path.exists() { fs::remove_dir_all(&path) } else { Ok(()) };
     let created = removed.and_then(|()| fs::create_dir_all(&path));
     created.map_err(Error::io(format!("create {}", path.display())))?;
     Ok(path)

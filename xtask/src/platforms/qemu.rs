@@ -24,9 +24,7 @@ impl Qemu {
         let mut compile = Command::new("cargo-zigbuild");
         toolchain.configure(&mut compile)?;
         compile.args(["zig", "cc", "--", "-target", "aarch64-linux-gnu"]);
-        compile
-            .args(["-shared", "-Wall", "-Werror", "-o"])
-            .arg(&preload);
+        compile.args(["-shared", "-Wall", "-Werror", "-o"]).arg(&preload);
         compile.arg(format!("-DEMULATOR=\"{}\"", program.display()));
         process::run(compile.arg(process::root().join("xtask/src/platforms/qemu.c")))?;
         Ok(Self { program, preload })

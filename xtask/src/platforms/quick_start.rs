@@ -13,10 +13,7 @@ pub(super) fn run(platform: &Platform) -> Result<(), Error> {
     let project = platform::directory().join("readme");
     packages::write_readme_project(&project, "CHECKOUT")?;
     // A path dependency includes uncommitted changes, and isn't rebuilt if there are none.
-    let (manifest, node) = (
-        project.join("Cargo.toml"),
-        process::root().join("coordinator-node"),
-    );
+    let (manifest, node) = (project.join("Cargo.toml"), process::root().join("coordinator-node"));
     let text = fs::read_to_string(&manifest).map_err(Error::io("read the README's manifest"))?;
     let path = format!("path = '{}'", node.display());
     packages::write(&manifest, &text.replace("git = CHECKOUT", &path))?;

@@ -126,14 +126,8 @@ impl Member {
                 break;
             }
         }
-        let status = self
-            .child
-            .wait()
-            .map_err(Error::io("wait for the program"))?;
-        ensure(
-            status.success(),
-            &format!("Ctrl-C ended the program with {status}"),
-        )
+        let status = self.child.wait().map_err(Error::io("wait for the program"))?;
+        ensure(status.success(), &format!("Ctrl-C ended the program with {status}"))
     }
 }
 

@@ -23,9 +23,7 @@ impl Wine {
     pub(super) fn start(prefix: &Path) -> Result<Self, Error> {
         emulators::provide_wine()?;
         fs::create_dir_all(prefix).map_err(Error::io("create the Wine prefix"))?;
-        let wine = Self {
-            prefix: prefix.to_owned(),
-        };
+        let wine = Self { prefix: prefix.to_owned() };
         // Start the background processes now. Otherwise, they would inherit a program's pipes.
         wine.stop();
         process::run(wine.tool("wineserver").arg("--persistent"))?;

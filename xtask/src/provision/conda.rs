@@ -24,9 +24,7 @@ pub(super) fn install(name: &str, package: &str) -> Result<(), Error> {
 
 /// Like [`install`], but takes any packages and options of `micromamba create`.
 pub(super) fn create(name: &str, arguments: &[impl AsRef<OsStr>]) -> Result<(), Error> {
-    creation(name).map_or(Ok(()), |mut create| {
-        process::run_for(create.args(arguments), LIMIT)
-    })
+    creation(name).map_or(Ok(()), |mut create| process::run_for(create.args(arguments), LIMIT))
 }
 
 /// Installs `packages` in the environment `name`, choosing builds that run on the given version of
@@ -37,19 +35,13 @@ pub(crate) fn provide_for_glibc(
     glibc: &str,
 ) -> Result<PathBuf, Error> {
     let environment = process::target_dir().join(name);
-    let (record, wanted) = (
-        environment.join("installed"),
-        format!("{glibc} {packages:?}"),
-    );
+    let (record, wanted) = (environment.join("installed"), format!("{glibc} {packages:?}"));
     if fs::read_to_string(&record).is_ok_and(|installed| installed == wanted) {
         return Ok(environment);
     }
     let missing = || Error::Server(format!("cannot install {packages:?}; install micromamba"));
     let mut create = creation(name).ok_or_else(missing)?;
-    process::run_for(
-        create.args(packages).env("CONDA_OVERRIDE_GLIBC", glibc),
-        LIMIT,
-    )?;
+    process::run_for(create.args(packages).env("CONDA_OVERRIDE_GLIBC", glibc), LIMIT)?;
     fs::write(&record, wanted).map_err(Error::io(format!("write {}", record.display())))?;
     Ok(environment)
 }
@@ -78,7 +70,5 @@ pub(crate) fn provide(
     if directory.join(program).exists() {
         return Ok(directory);
     }
-    Err(Error::Server(format!(
-        "cannot install `{package}`; install micromamba, or {otherwise}"
-    )))
+    Err(Error::Server(format!("cannot install `{package}`; install micromamba, or {otherwise}")))
 }

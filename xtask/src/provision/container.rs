@@ -33,12 +33,7 @@ pub(crate) fn start(store: &str) -> Result<Option<Container>, Error> {
     let target = process::target_dir().join("containers");
     let mut command = process::cargo(["run", "--quiet", "--locked", "--target-dir"]);
     command.arg(target);
-    command.args([
-        "--manifest-path",
-        "tests/containers/Cargo.toml",
-        "--",
-        store,
-    ]);
+    command.args(["--manifest-path", "tests/containers/Cargo.toml", "--", store]);
     process::announce(&command);
     Container::spawn(command).map(Some)
 }
@@ -103,9 +98,6 @@ mod tests {
 
     #[test]
     fn fails_if_no_url_is_printed() {
-        assert!(matches!(
-            Container::spawn(program("exit 1")),
-            Err(Error::Server(_))
-        ));
+        assert!(matches!(Container::spawn(program("exit 1")), Err(Error::Server(_))));
     }
 }

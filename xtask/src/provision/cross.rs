@@ -22,11 +22,8 @@ use crate::process;
 const FALLBACK_VERSION: &str = concat!(env!("CARGO_PKG_RUST_VERSION"), ".0");
 
 /// The standard libraries to install with the fallback toolchain. The others are built from source.
-const FALLBACK_LIBRARIES: [&str; 3] = [
-    "aarch64-apple-darwin",
-    "aarch64-unknown-linux-gnu",
-    "x86_64-unknown-linux-gnu",
-];
+const FALLBACK_LIBRARIES: [&str; 3] =
+    ["aarch64-apple-darwin", "aarch64-unknown-linux-gnu", "x86_64-unknown-linux-gnu"];
 
 const MINGW: &str = "x86_64-w64-mingw32-gcc";
 
@@ -98,8 +95,7 @@ impl Toolchain {
             if triple.ends_with("-musl") {
                 // Only a prebuilt standard library comes with musl's startup files, so use Zig's.
                 let flags = zig::cargo_variable(triple, "RUSTFLAGS");
-                self.variables
-                    .push((flags, "-Clink-self-contained=no".into()));
+                self.variables.push((flags, "-Clink-self-contained=no".into()));
             }
         }
         self.variables.push(("RUSTC".into(), rustc.into()));

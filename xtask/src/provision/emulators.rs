@@ -37,12 +37,7 @@ fn provide(package: Package, find: impl Fn() -> Option<PathBuf>) -> Result<PathB
     if find().is_none() {
         install(package)?;
     }
-    let advice = || {
-        format!(
-            "install the emulator first ({})",
-            manual_command(&[package])
-        )
-    };
+    let advice = || format!("install the emulator first ({})", manual_command(&[package]));
     find().ok_or_else(|| Error::Server(advice()))
 }
 

@@ -110,10 +110,7 @@ struct Privileges {
 /// Installs a package if we are running as root or in CI (`CI` is set). Returns whether the package
 /// was installed, or an error if the installation failed.
 pub(crate) fn install(package: Package) -> Result<bool, Error> {
-    let privileges = Privileges {
-        root: is_root()?,
-        ci: super::in_ci(),
-    };
+    let privileges = Privileges { root: is_root()?, ci: super::in_ci() };
     let Some(manager) = manager() else {
         return Ok(false);
     };
@@ -165,17 +162,13 @@ pub(crate) fn manual_command(packages: &[Package]) -> String {
     words.extend(manager.as_root.then_some("sudo"));
     words.push(manager.program);
     words.push(manager.install[0]);
-    let names = packages
-        .iter()
-        .flat_map(|package| manager.packages(*package));
+    let names = packages.iter().flat_map(|package| manager.packages(*package));
     words.extend(names);
     words.join(" ")
 }
 
 fn manager() -> Option<&'static Manager> {
-    MANAGERS
-        .iter()
-        .find(|manager| find_program(manager.program, &[]).is_some())
+    MANAGERS.iter().find(|manager| find_program(manager.program, &[]).is_some())
 }
 
 impl Manager {
@@ -221,29 +214,16 @@ impl Manager {
     fn commands(&self, package: Package, privileges: Privileges) -> Option<Vec<Vec<String>>> {
         let before: &[&str] = match privileges {
             Privileges { root: true, .. } if self.as_root => &[],
-            Privileges {
-                root: false,
-                ci: true,
-            } if self.as_root => &["sudo", "-n"],
-            Privileges {
-                root: false,
-                ci: true,
-            } => &[],
+            Privileges { root: false, ci: true } if self.as_root => &["sudo", "-n"],
+            Privileges { root: false, ci: true } => &[],
             Privileges { .. } => return None,
         };
         // `sudo` clears the environment, so variables are set after it. The command must not
         // prompt.
-        let before = [
-            before,
-            &["env", "DEBIAN_FRONTEND=noninteractive", self.program],
-        ]
-        .concat();
+        let before = [before, &["env", "DEBIAN_FRONTEND=noninteractive", self.program]].concat();
         let packages = self.packages(package);
         let mut commands = vec![];
-        commands.extend(
-            self.refresh
-                .map(|refresh| [&before[..], &[refresh]].concat()),
-        );
+        commands.extend(self.refresh.map(|refresh| [&before[..], &[refresh]].concat()));
         commands.push([&before, self.install, packages].concat());
         let owned = |words: Vec<&str>| words.into_iter().map(str::to_owned).collect();
         Some(commands.into_iter().map(owned).collect())
@@ -254,18 +234,9 @@ impl Manager {
 mod tests {
     use super::*;
 
-    const ROOT: Privileges = Privileges {
-        root: true,
-        ci: false,
-    };
-    const CI: Privileges = Privileges {
-        root: false,
-        ci: true,
-    };
-    const USER: Privileges = Privileges {
-        root: false,
-        ci: false,
-    };
+    const ROOT: Privileges = Privileges { root: true, ci: false };
+    const CI: Privileges = Privileges { root: false, ci: true };
+    const USER: Privileges = Privileges { root: false, ci: false };
 
     fn lines(program: &str, package: Package, privileges: Privileges) -> Option<Vec<String>> {
         let manager = MANAGERS.iter().find(|manager| manager.program == program)?;
@@ -276,11 +247,7 @@ mod tests {
     #[test]
     fn a_server_that_cannot_be_installed_is_skipped_locally_and_fails_ci() {
         let installed = std::cell::Cell::new(None);
-        let find = || {
-            installed
-                .get()
-                .ok_or(coordinator_servers::Error::Missing(String::new()))
-        };
+        let find = || installed.get().ok_or(coordinator_servers::Error::Missing(String::new()));
         let fail = || Err(Error::Server("no such package".to_owned()));
         assert_eq!(find_or_install(false, find, fail, "").unwrap(), None);
         assert!(find_or_install(true, find, fail, "").is_err());

@@ -42,11 +42,9 @@ fn find() -> Result<KubernetesPrograms, coordinator_servers::Error> {
 }
 
 fn install_missing() -> Result<(), Error> {
-    for (program, package) in [
-        ("etcd", Package::Etcd),
-        ("curl", Package::Curl),
-        ("openssl", Package::OpenSsl),
-    ] {
+    for (program, package) in
+        [("etcd", Package::Etcd), ("curl", Package::Curl), ("openssl", Package::OpenSsl)]
+    {
         if find_program(program, &[]).is_none() && !install(package)? {
             return Ok(());
         }

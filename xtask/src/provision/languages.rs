@@ -14,19 +14,9 @@ const PROBES: [(Package, &str, &[&str]); 3] = [
     (
         Package::PythonVenv,
         "python3",
-        &[
-            "-c",
-            "import ensurepip, sys; sys.exit(sys.version_info < (3, 10))",
-        ],
+        &["-c", "import ensurepip, sys; sys.exit(sys.version_info < (3, 10))"],
     ),
-    (
-        Package::Node,
-        "node",
-        &[
-            "-e",
-            "process.exit(+(parseInt(process.versions.node) < 20))",
-        ],
-    ),
+    (Package::Node, "node", &["-e", "process.exit(+(parseInt(process.versions.node) < 20))"]),
     (Package::Npm, "npm", &["--version"]),
 ];
 
@@ -44,9 +34,7 @@ pub(crate) fn if_available(work: impl FnOnce() -> Result<(), Error>) -> Result<(
             return Ok(());
         }
         if !(install(package)? && is_found()) {
-            return Err(Error::Server(format!(
-                "no suitable `{program}` found; {NEEDED}"
-            )));
+            return Err(Error::Server(format!("no suitable `{program}` found; {NEEDED}")));
         }
     }
     work()

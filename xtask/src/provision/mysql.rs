@@ -10,17 +10,12 @@ use super::{conda, in_ci};
 use crate::error::Error;
 
 /// The packages whose tests start a server.
-pub(super) const NEEDED_BY: &[&str] = &[
-    "coordinator-cli",
-    "coordinator-integration",
-    "coordinator-mysql",
-];
+pub(super) const NEEDED_BY: &[&str] =
+    &["coordinator-cli", "coordinator-integration", "coordinator-mysql"];
 
 /// Starts a temporary server, if one can be [provided](provide).
 pub(crate) fn start() -> Result<Option<MySql>, Error> {
-    Ok(provide()?
-        .map(|_| MySql::start(MySql::NO_FLUSH))
-        .transpose()?)
+    Ok(provide()?.map(|_| MySql::start(MySql::NO_FLUSH)).transpose()?)
 }
 
 /// Returns a directory that contains MySQL itself, because the other tests prefer MariaDB.
@@ -36,10 +31,5 @@ pub(crate) fn provide_oracle() -> Result<PathBuf, Error> {
 pub(crate) fn provide() -> Result<Option<PathBuf>, Error> {
     let command = manual_command(&[Package::MariaDb]);
     let advice = format!("to run the MySQL tests, install MariaDB ({command}) or set {MYSQL_BIN}");
-    find_or_install(
-        in_ci(),
-        MySql::find,
-        || install(Package::MariaDb).map(drop),
-        &advice,
-    )
+    find_or_install(in_ci(), MySql::find, || install(Package::MariaDb).map(drop), &advice)
 }

@@ -60,11 +60,7 @@ impl Server for Postgres {
             None => Source::private(binaries.as_ref().map_err(no_server)?)?,
         };
         let pooler = given_or_installed_pooler(&source, extras);
-        Ok(Box::new(Found {
-            source,
-            binaries: binaries.ok(),
-            pooler,
-        }))
+        Ok(Box::new(Found { source, binaries: binaries.ok(), pooler }))
     }
 }
 
@@ -103,11 +99,7 @@ impl Running for Found {
             }
         };
         let without = |available: bool, text: &str| {
-            if available {
-                String::new()
-            } else {
-                format!("; {text}")
-            }
+            if available { String::new() } else { format!("; {text}") }
         };
         let programs = without(
             self.binaries.is_some(),
@@ -159,11 +151,8 @@ impl Running for Contained {
 
 /// Starts a container or installs Postgres when the server binaries are missing.
 fn fall_back(missing: &local::Error) -> Result<Fallback<Binaries>, Error> {
-    let fallbacks = Fallbacks {
-        container: SERVER,
-        package: Package::Postgres,
-        find: Binaries::find,
-    };
+    let fallbacks =
+        Fallbacks { container: SERVER, package: Package::Postgres, find: Binaries::find };
     fallbacks.try_each(missing).map_err(no_server)
 }
 
@@ -189,9 +178,7 @@ pub(crate) fn provide_pgpool() -> Result<(), Error> {
         return Ok(());
     }
     let command = install::manual_command(&[Package::Pgpool]);
-    Err(Error::Server(format!(
-        "install Pgpool-II first ({command})"
-    )))
+    Err(Error::Server(format!("install Pgpool-II first ({command})")))
 }
 
 /// Builds an error that explains how to provide a server.
@@ -213,20 +200,13 @@ mod tests {
     use super::*;
 
     fn given(url: &str, pooler: bool) -> Found {
-        Found {
-            source: Source::Given(url.into()),
-            binaries: None,
-            pooler,
-        }
+        Found { source: Source::Given(url.into()), binaries: None, pooler }
     }
 
     #[test]
     fn passes_on_the_given_url_and_requires_available_components() {
         let found = given("postgres://h/d", true);
-        assert_eq!(
-            found.env_vars(),
-            [(POSTGRES_URL, OsString::from("postgres://h/d"))]
-        );
+        assert_eq!(found.env_vars(), [(POSTGRES_URL, OsString::from("postgres://h/d"))]);
         assert_eq!(Running::parts(&found), [SERVER, POOLER]);
         assert!(found.describe().contains("skipping server fault tests"));
         assert!(!found.describe().contains("PgBouncer"));
@@ -235,13 +215,7 @@ mod tests {
     #[test]
     fn the_missing_server_error_lists_remedies() {
         let text = no_server("none here").to_string();
-        for word in [
-            "none here",
-            POSTGRES_BIN,
-            POSTGRES_URL,
-            "install one: ",
-            "Docker",
-        ] {
+        for word in ["none here", POSTGRES_BIN, POSTGRES_URL, "install one: ", "Docker"] {
             assert!(text.contains(word), "{text}");
         }
     }

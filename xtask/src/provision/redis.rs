@@ -36,10 +36,7 @@ impl Server for Redis {
     fn start(&self, _: Extras) -> Result<Box<dyn Running>, Error> {
         let mut program = RedisProgram::find();
         if let Some(url) = env::var_os(REDIS_URL) {
-            return Ok(Box::new(Found {
-                source: Source::Given(url),
-                program: program.ok(),
-            }));
+            return Ok(Box::new(Found { source: Source::Given(url), program: program.ok() }));
         }
         if let Err(error) = &program {
             // If the user specified an invalid path, report the error instead of falling back.
@@ -53,10 +50,7 @@ impl Server for Redis {
         }
         let program = program.map_err(no_server)?;
         let server = local::Redis::start(&program, &[])?;
-        Ok(Box::new(Found {
-            source: Source::Private(Box::new(server)),
-            program: Some(program),
-        }))
+        Ok(Box::new(Found { source: Source::Private(Box::new(server)), program: Some(program) }))
     }
 }
 
@@ -128,11 +122,8 @@ impl Running for Contained {
 
 /// Starts a container or installs Redis when the server binary is missing.
 fn fall_back(missing: &local::Error) -> Result<Fallback<RedisProgram>, Error> {
-    let fallbacks = Fallbacks {
-        container: SERVER,
-        package: Package::Redis,
-        find: RedisProgram::find,
-    };
+    let fallbacks =
+        Fallbacks { container: SERVER, package: Package::Redis, find: RedisProgram::find };
     fallbacks.try_each(missing).map_err(no_server)
 }
 
@@ -156,17 +147,11 @@ mod tests {
 
     #[test]
     fn passes_on_the_given_url_and_requires_available_components() {
-        let found = Found {
-            source: Source::Given("redis://h".into()),
-            program: None,
-        };
+        let found = Found { source: Source::Given("redis://h".into()), program: None };
         assert_eq!(found.env_vars(), [(REDIS_URL, OsString::from("redis://h"))]);
         assert_eq!(Running::parts(&found), [SERVER]);
         let describe = found.describe();
-        assert!(
-            describe.contains("skipping server fault tests"),
-            "{describe}"
-        );
+        assert!(describe.contains("skipping server fault tests"), "{describe}");
     }
 
     #[test]

@@ -16,24 +16,13 @@ pub(crate) struct Versions {
 }
 
 impl Versions {
-    pub(crate) const OLDEST: Self = Self {
-        postgres: "14",
-        redis: "6.2",
-        mysql: "8.0",
-    };
+    pub(crate) const OLDEST: Self = Self { postgres: "14", redis: "6.2", mysql: "8.0" };
 
     /// The replication tests need `min-replicas-to-write` to apply to scripts. That takes Redis
     /// 6.2.7, and conda-forge's 6.2 builds end at 6.2.6.
-    pub(crate) const OLDEST_FOR_REPLICATION: Self = Self {
-        redis: "7.0",
-        ..Self::OLDEST
-    };
+    pub(crate) const OLDEST_FOR_REPLICATION: Self = Self { redis: "7.0", ..Self::OLDEST };
 
-    pub(crate) const NEWEST: Self = Self {
-        postgres: "18",
-        redis: "8.8",
-        mysql: "9.6",
-    };
+    pub(crate) const NEWEST: Self = Self { postgres: "18", redis: "8.8", mysql: "9.6" };
 
     /// Installs the servers, and returns the variables that make the tests use them.
     pub(crate) fn provide(self) -> Result<Vec<(&'static str, PathBuf)>, Error> {
@@ -45,10 +34,7 @@ impl Versions {
         let provide = |(variable, package, version, program)| {
             let name = format!("servers/{package}-{version}");
             let pin = format!("{package}={version}");
-            Ok((
-                variable,
-                conda::provide(&name, &pin, program, "skip this check")?,
-            ))
+            Ok((variable, conda::provide(&name, &pin, program, "skip this check")?))
         };
         servers.into_iter().map(provide).collect()
     }

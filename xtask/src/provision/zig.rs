@@ -66,11 +66,7 @@ impl Zig {
         let mut variables = Variables::new();
         for (rust, zig) in LINUX {
             let is_glibc = zig.ends_with("-gnu");
-            let target = if is_glibc {
-                format!("{zig}.{GLIBC}")
-            } else {
-                zig.to_owned()
-            };
+            let target = if is_glibc { format!("{zig}.{GLIBC}") } else { zig.to_owned() };
             let run = format!("exec cargo-zigbuild zig cc -- -fno-sanitize=all -target {target}");
             let body = format!("{TRANSLATE_FLAGS}\n{run} \"$@\"");
             let compiler = self.script(&format!("zig-cc-{target}"), &body)?;

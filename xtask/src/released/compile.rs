@@ -23,9 +23,7 @@ const SUPPORT: &str = "coordinator-examples";
 pub(crate) fn list_libraries() -> Result<(), Error> {
     let mut build = shared_build::cargo("build");
     let libraries = artifacts::build_libraries(build.args(["--lib", "--bins", "--examples"]))?;
-    let lines = libraries
-        .iter()
-        .map(|(name, path)| format!("{name}={}", path.display()));
+    let lines = libraries.iter().map(|(name, path)| format!("{name}={}", path.display()));
     let written = fs::write(library_list(), lines.collect::<Vec<_>>().join("\n"));
     written.map_err(Error::io("save the list of libraries"))
 }
@@ -58,10 +56,7 @@ pub(crate) fn all() -> Result<(), Error> {
         println!("{count} released programs compile");
         return Ok(());
     }
-    Err(Error::Unexpected(format!(
-        "these released programs don't compile: {}",
-        failed.join(", ")
-    )))
+    Err(Error::Unexpected(format!("these released programs don't compile: {}", failed.join(", "))))
 }
 
 /// Returns the executables that [`all`] builds.
@@ -104,9 +99,7 @@ impl Compiler {
         let list = list.map_err(Error::io("read the list of libraries"))?;
         let libraries = list.lines().filter_map(|it| it.split_once('='));
         let libraries = libraries.map(|(name, path)| (name.to_owned(), path.into()));
-        Ok(Self {
-            libraries: libraries.collect(),
-        })
+        Ok(Self { libraries: libraries.collect() })
     }
 
     /// Returns the command that compiles a program with only the crates that it lists.

@@ -132,10 +132,7 @@ mod tests {
         };
         let sets: BTreeSet<_> = programs.map(ours).collect();
         for store in ["", "/memory", "/sqlite"] {
-            assert!(
-                sets.contains(&format!("coordinator-node{store}")),
-                "{store}"
-            );
+            assert!(sets.contains(&format!("coordinator-node{store}")), "{store}");
         }
     }
 }

@@ -16,12 +16,9 @@ pub(crate) const RELEASES: &str = "tests/released";
 pub(crate) fn releases() -> Result<Vec<String>, Error> {
     let entries = fs::read_dir(process::root().join(RELEASES));
     let entries = entries.map_err(Error::io(format!("list {RELEASES}")))?;
-    let directories = entries
-        .flatten()
-        .filter(|it| it.path().join("Cargo.toml").exists());
-    let mut names: Vec<_> = directories
-        .map(|it| it.file_name().to_string_lossy().into_owned())
-        .collect();
+    let directories = entries.flatten().filter(|it| it.path().join("Cargo.toml").exists());
+    let mut names: Vec<_> =
+        directories.map(|it| it.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
     Ok(names)
 }
@@ -41,9 +38,7 @@ fn has_commits(commits: &[String], check: &str, is_required: bool) -> Result<boo
          clone"
     );
     if is_required {
-        return Err(Error::Unexpected(format!(
-            "cannot check {check}: {problem}"
-        )));
+        return Err(Error::Unexpected(format!("cannot check {check}: {problem}")));
     }
     println!("SKIPPED {check}: {problem}");
     Ok(false)

@@ -24,11 +24,7 @@ pub(super) struct Book(BTreeMap<String, Vec<u8>>);
 
 impl Book {
     pub(super) fn collect(root: &Path, command_reference: String) -> Result<Self, Error> {
-        let mut collector = Collector {
-            root,
-            places: BTreeMap::new(),
-            pending: Vec::new(),
-        };
+        let mut collector = Collector { root, places: BTreeMap::new(), pending: Vec::new() };
         let summary = files::read_text(&root.join(SUMMARY))?;
         let summary = markdown::rewrite_links(&summary, |link| collector.follow(SUMMARY, link))?;
         let listed = collector.places.clone();

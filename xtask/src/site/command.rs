@@ -75,10 +75,7 @@ fn convert(name: &str, help: &str) -> (String, Vec<String>) {
         } else if heading != GLOBAL_OPTIONS || !name.contains(' ') {
             let options = options(body);
             if !options.is_empty() {
-                text.push(format!(
-                    "\n**{}**\n{options}",
-                    heading.trim_end_matches(':')
-                ));
+                text.push(format!("\n**{}**\n{options}", heading.trim_end_matches(':')));
             }
         }
     }

@@ -136,14 +136,8 @@ mod tests {
             ("old.html".to_owned(), Some(moved.to_owned())),
             ("c.png".to_owned(), None),
         ]);
-        let expected = [
-            "#gone",
-            "../../b.html",
-            "../b.html#1-3",
-            "../b.html#top",
-            "../old.html#3",
-            "c.png",
-        ];
+        let expected =
+            ["#gone", "../../b.html", "../b.html#1-3", "../b.html#top", "../old.html#3", "c.png"];
         let expected = expected.map(|link| format!("docs/a.html: {link}"));
         assert_eq!(broken_links(&site), expected.into());
     }

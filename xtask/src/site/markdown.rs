@@ -31,9 +31,7 @@ pub(super) fn rewrite_links(
 pub(super) fn reveal_site_lines(text: &str) -> String {
     let revealed = text.lines().map(|line| {
         let hidden = line.strip_prefix("<!-- site: ");
-        hidden
-            .and_then(|it| it.strip_suffix(" -->"))
-            .unwrap_or(line)
+        hidden.and_then(|it| it.strip_suffix(" -->")).unwrap_or(line)
     });
     revealed.flat_map(|line| [line, "\n"]).collect()
 }

@@ -95,11 +95,9 @@ pub(crate) fn current_functions(files: &[File]) -> Result<Vec<Function>, String>
     for_each_statement(files, |sql, statement| {
         let replaces = words(statement).starts_with(&["create", "or", "replace"]);
         let Some(function) = function(sql, statement)?.filter(|_| replaces) else {
-            return Err(
-                "expected `create or replace function {schema}.NAME(`; put other \
+            return Err("expected `create or replace function {schema}.NAME(`; put other \
                  statements in a hand-written file of the next migration"
-                    .to_owned(),
-            );
+                .to_owned());
         };
         if !signatures.insert(function.signature()) {
             return Err(format!("`{}` is defined twice", function.signature()));
@@ -114,11 +112,9 @@ pub(crate) fn current_functions(files: &[File]) -> Result<Vec<Function>, String>
 pub(crate) fn reject_functions(files: &[File]) -> Result<(), String> {
     for_each_statement(files, |_, statement| {
         if changes_function(statement) {
-            return Err(
-                "a hand-written file can't create, alter or drop a function; make the \
+            return Err("a hand-written file can't create, alter or drop a function; make the \
                  change in `sql/current`"
-                    .to_owned(),
-            );
+                .to_owned());
         }
         Ok(())
     })
@@ -130,10 +126,7 @@ fn changes_function(tokens: &[Token]) -> bool {
             && ["function", "procedure", "routine"].contains(&pair[1])
     };
     let mut strings = tokens.iter().filter_map(|token| {
-        let quoted = token
-            .text
-            .strip_suffix('\'')
-            .and_then(|it| it.split_once('\''));
+        let quoted = token.text.strip_suffix('\'').and_then(|it| it.split_once('\''));
         let contents = quoted.map(|(_, contents)| contents);
         lexer::tokens(contents.or(lexer::dollar_quoted(&token.text))?).ok()
     });
@@ -165,14 +158,7 @@ fn function(sql: &str, statement: &[Token]) -> Result<Option<Function>, String> 
         ["create", ..] => &statement[1..],
         _ => return Ok(None),
     };
-    let [
-        kind @ ("function" | "procedure"),
-        "{schema}",
-        ".",
-        name,
-        "(",
-        ..,
-    ] = words(statement)[..]
+    let [kind @ ("function" | "procedure"), "{schema}", ".", name, "(", ..] = words(statement)[..]
     else {
         return Ok(None);
     };
@@ -237,9 +223,7 @@ fn nesting(token: &str) -> i32 {
 
 fn render(tokens: &[String]) -> String {
     let text = tokens.join(" ").replace(" . ", ".").replace(" [ ]", "[]");
-    text.replace(" ,", ",")
-        .replace("( ", "(")
-        .replace(" )", ")")
+    text.replace(" ,", ",").replace("( ", "(").replace(" )", ")")
 }
 
 fn words(tokens: &[Token]) -> Vec<&str> {

@@ -62,23 +62,15 @@ pub(crate) fn generate(
     }
     let relations = Catalog::of_migrations(hand_written)?.relations;
     let privileges = include_str!("privileges.sql")
-        .replace(
-            "{relations}",
-            &array(relations.difference(&released.relations)),
-        )
+        .replace("{relations}", &array(relations.difference(&released.relations)))
         .replace("{functions}", &array(&added))
         .replace("{definers}", &array(&definers));
 
-    let generated = |name: &str, text: String| File {
-        path: format!("{version:04}/{name}{GENERATED}"),
-        text,
-    };
+    let generated =
+        |name: &str, text: String| File { path: format!("{version:04}/{name}{GENERATED}"), text };
     let mut files = hand_written.to_vec();
     files.push(generated("50_functions", functions));
-    files.push(generated(
-        "90_privileges",
-        format!("{HEADER}\n{privileges}"),
-    ));
+    files.push(generated("90_privileges", format!("{HEADER}\n{privileges}")));
     files.sort_by(|a, b| a.path.cmp(&b.path));
     files.iter().try_for_each(check_quotes)?;
     Ok(files)
@@ -179,8 +171,6 @@ fn required_names(function: &Function) -> BTreeSet<&str> {
 
 /// Formats the elements of a SQL array of qualified names, one per line.
 fn array(names: impl IntoIterator<Item: Display>) -> String {
-    let elements = names
-        .into_iter()
-        .map(|name| format!("\n        '{{schema}}.{name}'"));
+    let elements = names.into_iter().map(|name| format!("\n        '{{schema}}.{name}'"));
     elements.collect::<Vec<_>>().join(",")
 }

@@ -36,10 +36,7 @@ pub(super) fn check(current: &[File], hand_written: &[File]) -> Result<(), Strin
 }
 
 fn check_hand_written(File { path, text }: &File) -> Result<(), String> {
-    if path
-        .split_once('/')
-        .is_some_and(|(_, name)| name >= PRIVILEGES)
-    {
+    if path.split_once('/').is_some_and(|(_, name)| name >= PRIVILEGES) {
         return Err(format!(
             "this would run after the privileges are granted; use a prefix below {PRIVILEGES}"
         ));
@@ -49,20 +46,12 @@ fn check_hand_written(File { path, text }: &File) -> Result<(), String> {
     if words.last().is_some_and(|last| *last != ";") {
         return Err("end the last statement with `;`, because the files run as one script".into());
     }
-    let modifiers = [
-        "or",
-        "replace",
-        "unlogged",
-        "materialized",
-        "if",
-        "not",
-        "exists",
-    ];
+    let modifiers = ["or", "replace", "unlogged", "materialized", "if", "not", "exists"];
     words.retain(|word| !modifiers.contains(word));
     words.windows(3).try_for_each(|window| match *window {
-        ["create", "table" | "view" | "type" | "sequence", name] if name != "{schema}" => Err(
-            format!("write `{{schema}}.{name}`, or it is created in another schema"),
-        ),
+        ["create", "table" | "view" | "type" | "sequence", name] if name != "{schema}" => {
+            Err(format!("write `{{schema}}.{name}`, or it is created in another schema"))
+        }
         ["drop", kind @ ("table" | "column"), _] => Err(format!(
             "older processes may still use a {kind}, so leave it in place instead of dropping it"
         )),

@@ -21,11 +21,7 @@ impl Checkout {
         sql.update().unwrap();
         sql.release().unwrap();
         let next = sql.released().unwrap().len() + 1;
-        Self {
-            sql,
-            next,
-            _folder: folder,
-        }
+        Self { sql, next, _folder: folder }
     }
 
     /// Returns a copy in which `functions` are released too.
@@ -69,10 +65,7 @@ impl Checkout {
             let (start, _) = line.strip_prefix("create ")?.split_once('(')?;
             Some(start.replace("function {schema}.", ""))
         });
-        assert_eq!(
-            definitions.next(),
-            Some(format!("schema_version_{}", self.next))
-        );
+        assert_eq!(definitions.next(), Some(format!("schema_version_{}", self.next)));
         definitions.collect()
     }
 }
@@ -96,10 +89,7 @@ fn copy(from: &Path, to: &Path) {
 #[track_caller]
 fn assert_fails(outcome: Result<String, String>, expected: &str) {
     let error = outcome.unwrap_err();
-    assert!(
-        error.contains(expected),
-        "expected `{expected}` in: {error}"
-    );
+    assert!(error.contains(expected), "expected `{expected}` in: {error}");
 }
 
 const SAMPLE: &str = "fn sample(a integer, b text default 'x') returns table (c text) \
@@ -123,9 +113,7 @@ fn an_edit_creates_a_migration_and_reverting_it_removes_the_migration() {
     let version = format!("VERSION: i32 = {};", checkout.next);
     assert!(checkout.read(STEPS).contains(&version));
 
-    checkout.define(&format!(
-        "{edited} fn added() returns int language sql as $$ select 1 $$;"
-    ));
+    checkout.define(&format!("{edited} fn added() returns int language sql as $$ select 1 $$;"));
     assert_eq!(checkout.generated(), ["or replace sample", "added"]);
 
     checkout.define(SAMPLE);
@@ -189,11 +177,7 @@ fn changes_that_would_break_older_processes_are_rejected() {
         ("sample", "renamed", "is missing from"),
         ("a integer", "a bigint", "has different parameters"),
         ("a integer", "z integer", "has different parameters"),
-        (
-            "(c text)",
-            "(c text, d text)",
-            "has a different result type",
-        ),
+        ("(c text)", "(c text, d text)", "has a different result type"),
         ("table (c text)", "text", "has a different result type"),
         (" default 'x'", "", "has lost a parameter default"),
         ("$$;", overload, "can make existing calls ambiguous"),
@@ -208,20 +192,11 @@ fn invalid_definitions_are_rejected() {
     let checkout = Checkout::new();
     for (text, expected) in [
         (SAMPLE.repeat(2), "is defined twice"),
-        (
-            "\ncreate table {schema}.t ();".to_owned(),
-            "test.sql:2: expected `create or replace",
-        ),
+        ("\ncreate table {schema}.t ();".to_owned(), "test.sql:2: expected `create or replace"),
         ("fn f() returns int return 1;".to_owned(), "needs one body"),
-        (
-            SAMPLE.replace("stable", "security definer"),
-            "add `set search_path",
-        ),
+        (SAMPLE.replace("stable", "security definer"), "add `set search_path"),
         (SAMPLE.replace("sample", "schema_version_99"), "reserved"),
-        (
-            SAMPLE.replace("$q$", "$step$"),
-            "use a different dollar quote",
-        ),
+        (SAMPLE.replace("$q$", "$step$"), "use a different dollar quote"),
     ] {
         checkout.define(&text);
         assert_fails(checkout.sql.update(), expected);
@@ -233,10 +208,7 @@ fn hand_written_files_run_in_order_around_the_generated_ones() {
     let checkout = Checkout::new();
     let trigger = "create trigger t before insert on {schema}.t execute function {schema}.f();";
     checkout.write(&checkout.in_next("60_triggers.sql"), trigger);
-    checkout.write(
-        &checkout.in_next("10_tables.sql"),
-        "create table {schema}.t ();",
-    );
+    checkout.write(&checkout.in_next("10_tables.sql"), "create table {schema}.t ();");
     assert_fails(checkout.sql.check(), "out of date");
     assert!(checkout.generated().is_empty());
     let steps = checkout.read(STEPS);
@@ -257,21 +229,9 @@ fn mistakes_that_would_only_fail_on_a_server_are_rejected() {
     for (name, text, expected) in [
         ("10_a.sql", "create table t ();", "write `{schema}.t`"),
         ("10_a.sql", "create table {SCHEMA}.t ();", "in lower case"),
-        (
-            "10_a.sql",
-            "create table {schema}.t ()",
-            "end the last statement",
-        ),
-        (
-            "10_a.sql",
-            "drop table {schema}.row_lease;",
-            "leave it in place",
-        ),
-        (
-            "95_a.sql",
-            "create table {schema}.t ();",
-            "a prefix below 90",
-        ),
+        ("10_a.sql", "create table {schema}.t ()", "end the last statement"),
+        ("10_a.sql", "drop table {schema}.row_lease;", "leave it in place"),
+        ("95_a.sql", "create table {schema}.t ();", "a prefix below 90"),
     ] {
         let path = checkout.in_next(name);
         checkout.write(&path, text);
@@ -294,10 +254,7 @@ fn hand_written_files_cannot_change_functions() {
         "do $$ begin execute 'drop routine {schema}.wall'; end $$",
     ] {
         checkout.write(&checkout.in_next("10_tables.sql"), statement);
-        assert_fails(
-            checkout.sql.check(),
-            "10_tables.sql:1: a hand-written file can't",
-        );
+        assert_fails(checkout.sql.check(), "10_tables.sql:1: a hand-written file can't");
     }
 }
 
@@ -321,12 +278,7 @@ fn edits_to_generated_files_fail_the_check_and_the_release() {
 fn any_change_to_a_released_migration_is_rejected() {
     let checkout = Checkout::with_released(SAMPLE);
     let just_released = format!("{:04}/50_functions.generated.sql", checkout.next - 1);
-    for path in [
-        "memory.sql",
-        "0002/50_views.sql",
-        "0003/00_base.sql",
-        &just_released,
-    ] {
+    for path in ["memory.sql", "0002/50_views.sql", "0003/00_base.sql", &just_released] {
         let original = checkout.read(path);
         checkout.write(path, &format!("{original}\n"));
         assert_fails(checkout.sql.update(), "is released, but");

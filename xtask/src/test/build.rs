@@ -32,11 +32,8 @@ pub(super) fn programs(tier: Tier) -> Result<Vec<Artifact>, Error> {
 /// Creates the `cargo test` command for a tier. Incremental compilation slows down a clean build,
 /// so it is off unless the user enables it.
 pub(super) fn cargo_test(tier: Tier) -> Result<Command, Error> {
-    let mut command = if has_small_build(tier) {
-        small_build("test")?
-    } else {
-        shared_build::cargo("test")
-    };
+    let mut command =
+        if has_small_build(tier) { small_build("test")? } else { shared_build::cargo("test") };
     command.arg("--no-fail-fast");
     if env::var_os(INCREMENTAL_VARIABLE).is_none() {
         command.env(INCREMENTAL_VARIABLE, "0");

@@ -72,9 +72,7 @@ fn violations(existing: &[String], ran: &[String]) -> Vec<String> {
         *runs.entry(id).or_default() += 1;
     }
     let wrong = runs.into_iter().filter(|&(_, count)| count != 1);
-    wrong
-        .map(|(id, count)| format!("  {id} ran {count} times"))
-        .collect()
+    wrong.map(|(id, count)| format!("  {id} ran {count} times")).collect()
 }
 
 fn path(tier: Tier) -> PathBuf {
@@ -89,9 +87,6 @@ mod tests {
     fn a_test_in_neither_tier_or_in_both_is_a_violation() {
         let existing = ["once", "never", "twice"].map(str::to_owned);
         let ran = ["twice", "once", "twice"].map(str::to_owned);
-        assert_eq!(
-            violations(&existing, &ran),
-            ["  never ran 0 times", "  twice ran 2 times"]
-        );
+        assert_eq!(violations(&existing, &ran), ["  never ran 0 times", "  twice ran 2 times"]);
     }
 }

@@ -40,35 +40,21 @@ fn only_the_slow_tier_compiles_mysql_kubernetes_and_the_bindings() {
         "pyo3",
         "sqlx-mysql",
     ] {
-        assert!(
-            slow.contains_key(name) && !quick.contains_key(name),
-            "{name}"
-        );
+        assert!(slow.contains_key(name) && !quick.contains_key(name), "{name}");
     }
 }
 
 #[test]
 fn both_tiers_enable_the_same_features_otherwise() {
     // Nearly everything depends on these crates, so a difference would rebuild the workspace.
-    let foundations = [
-        "bytes",
-        "futures-util",
-        "serde",
-        "serde_json",
-        "slab",
-        "tokio",
-        "tokio-util",
-        "tracing",
-    ];
+    let foundations =
+        ["bytes", "futures-util", "serde", "serde_json", "slab", "tokio", "tokio-util", "tracing"];
     let [quick, slow] = quick_and_slow();
     for (name, quick) in quick {
         if name.starts_with("coordinator-") || foundations.contains(&name.as_str()) {
             let mut missing = &slow[&name] - &quick;
             missing.retain(|it| it != "bridge" && it != "mysql" && !it.starts_with("kubernetes"));
-            assert!(
-                missing.is_empty(),
-                "enable {missing:?} of {name} in tests/docs/Cargo.toml"
-            );
+            assert!(missing.is_empty(), "enable {missing:?} of {name} in tests/docs/Cargo.toml");
         }
     }
 }
@@ -76,18 +62,10 @@ fn both_tiers_enable_the_same_features_otherwise() {
 #[test]
 fn the_python_and_node_packages_share_one_build_of_the_backends() {
     let [python, node] = ["coordinator-python", "coordinator-napi"].map(|package| {
-        crates(process::cargo([
-            "tree",
-            "--edges=normal,no-proc-macro",
-            "-p",
-            package,
-        ]))
+        crates(process::cargo(["tree", "--edges=normal,no-proc-macro", "-p", package]))
     });
     for (name, features) in python {
         let other = node.get(&name).unwrap_or(&features);
-        assert_eq!(
-            &features, other,
-            "unify {name} in bindings/bridge/Cargo.toml"
-        );
+        assert_eq!(&features, other, "unify {name} in bindings/bridge/Cargo.toml");
     }
 }

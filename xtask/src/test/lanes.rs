@@ -201,10 +201,7 @@ impl Finished {
             (Ok(()), Lane::HeavyServer, _) => " (heavy)".to_owned(),
             _ => String::new(),
         };
-        println!(
-            "{build:>7} {run:>7} {cpu:>7} {count:>6}  {}{note}",
-            self.job.program
-        );
+        println!("{build:>7} {run:>7} {cpu:>7} {count:>6}  {}{note}", self.job.program);
         for line in &self.stdout {
             if tally.read(line) && self.outcome.is_err() && !line.ends_with("... ok") {
                 println!("{line}");

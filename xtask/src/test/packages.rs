@@ -45,10 +45,8 @@ impl Package {
     /// Fails with the line that isn't a known setting.
     fn parse(manifest: &str) -> Result<Self, String> {
         let name = table(manifest, "package").find_map(|it| it.strip_prefix("name = "));
-        let mut package = Self {
-            name: name.unwrap_or_default().replace('"', ""),
-            ..Self::default()
-        };
+        let mut package =
+            Self { name: name.unwrap_or_default().replace('"', ""), ..Self::default() };
         for line in table(manifest, SETTINGS) {
             match line {
                 r#"tier = "slow""# => package.is_slow = true,

@@ -48,13 +48,7 @@ pub(super) fn jobs(
         for (lane, tests) in lanes {
             let per_job = if lane == Lane::Load { 1 } else { tests.len() };
             for tests in tests.chunks(per_job) {
-                jobs.push(job(
-                    artifact,
-                    (tier, lane),
-                    tests,
-                    limits,
-                    build_time.take(),
-                ));
+                jobs.push(job(artifact, (tier, lane), tests, limits, build_time.take()));
             }
         }
     }
@@ -69,11 +63,7 @@ pub(super) fn jobs(
 
 /// Returns a unique name for a program, made of its package directory and target name.
 pub(super) fn name_of(artifact: &Artifact) -> String {
-    let name = if artifact.is_library {
-        "lib"
-    } else {
-        &artifact.name
-    };
+    let name = if artifact.is_library { "lib" } else { &artifact.name };
     format!("{}: {name}", package_of(artifact))
 }
 
@@ -116,10 +106,9 @@ fn job(
     // Fault tests depend on short TTLs, so they get priority over CPU-bound tests. The quick tier
     // keeps its normal priority because it would otherwise starve on a busy machine.
     let (command, limits) = match (tier, lane) {
-        (Tier::Slow | Tier::Extended, Lane::Compute) => (
-            background::with_niceness(10, &artifact.executable),
-            limits.at_low_priority(),
-        ),
+        (Tier::Slow | Tier::Extended, Lane::Compute) => {
+            (background::with_niceness(10, &artifact.executable), limits.at_low_priority())
+        }
         _ => (Command::new(&artifact.executable), limits),
     };
     let mut command = in_package(command, artifact);

@@ -150,10 +150,7 @@ fn by_reason(skipped: &[String]) -> Vec<String> {
 /// Parses the number before `word` in text like `12 passed; 0 failed;`.
 fn count(counts: &str, word: &str) -> u64 {
     let mut before = "";
-    for part in counts
-        .split([' ', ';', ','])
-        .filter(|part| !part.is_empty())
-    {
+    for part in counts.split([' ', ';', ',']).filter(|part| !part.is_empty()) {
         if part == word {
             return before.parse().unwrap_or(0);
         }
@@ -182,10 +179,7 @@ mod tests {
 
     fn tally(lines: &[&str]) -> (Tally, Vec<String>) {
         let mut tally = Tally::default();
-        let shown = lines
-            .iter()
-            .filter(|line| tally.read(line))
-            .map(|&line| line.to_owned());
+        let shown = lines.iter().filter(|line| tally.read(line)).map(|&line| line.to_owned());
         let shown = shown.collect();
         (tally, shown)
     }
@@ -224,10 +218,7 @@ mod tests {
             "---- b stdout ----",
             "test result: FAILED. 1 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out",
         ]);
-        assert_eq!(
-            tally.skipped,
-            ["lock 9: the backend does not claim wake-ups"]
-        );
+        assert_eq!(tally.skipped, ["lock 9: the backend does not claim wake-ups"]);
         assert_eq!(shown.len(), 4);
     }
 
@@ -263,12 +254,7 @@ mod tests {
         let skipped = reasons.map(|reason| format!("bus::check: {reason}"));
         assert_eq!(
             by_reason(&skipped),
-            [
-                "    3  e",
-                "    2  d",
-                "    1  a",
-                "    2  for other reasons"
-            ]
+            ["    3  e", "    2  d", "    1  a", "    2  for other reasons"]
         );
     }
 }

@@ -116,11 +116,7 @@ mod tests {
 
     fn in_package(package: &Package, path: &str) -> (Tier, Lane) {
         let (name, test) = path.split_once("::").unwrap();
-        let program = Program {
-            package,
-            name,
-            is_library: name == "lib",
-        };
+        let program = Program { package, name, is_library: name == "lib" };
         classify(program, test)
     }
 
@@ -134,38 +130,19 @@ mod tests {
             ("faults::quick::a", Tier::Slow, Lane::RealTime),
             ("faults::exclusive::a", Tier::Slow, Lane::Exclusive),
             ("heavy::a", Tier::Slow, Lane::HeavyServer),
-            (
-                "faults::heavy::extended::a",
-                Tier::Extended,
-                Lane::HeavyServer,
-            ),
+            ("faults::heavy::extended::a", Tier::Extended, Lane::HeavyServer),
             ("lib::bus::extended::a", Tier::Extended, Lane::RealTime),
             ("quick::heavy::load::a", Tier::Extended, Lane::Load),
-            (
-                "quick::thousands_of_leases_are_kept",
-                Tier::Extended,
-                Lane::Load,
-            ),
+            ("quick::thousands_of_leases_are_kept", Tier::Extended, Lane::Load),
         ] {
-            assert_eq!(
-                in_package(&Package::default(), path),
-                (tier, lane),
-                "{path}"
-            );
+            assert_eq!(in_package(&Package::default(), path), (tier, lane), "{path}");
         }
     }
 
     #[test]
     fn a_package_can_leave_the_quick_tier_and_choose_the_default_lane() {
-        let package = Package {
-            is_slow: true,
-            is_cpu_bound: true,
-            ..Package::default()
-        };
+        let package = Package { is_slow: true, is_cpu_bound: true, ..Package::default() };
         assert_eq!(in_package(&package, "lib::a"), (Tier::Slow, Lane::Compute));
-        assert_eq!(
-            in_package(&package, "lib::a_in_real_time").1,
-            Lane::RealTime
-        );
+        assert_eq!(in_package(&package, "lib::a_in_real_time").1, Lane::RealTime);
     }
 }

@@ -55,17 +55,11 @@ impl Limits {
     /// Extends the timeout for a low-priority program, which gets little CPU time until the other
     /// programs finish.
     pub(super) fn at_low_priority(self) -> Self {
-        Self {
-            timeout: self.timeout * 4,
-            ..self
-        }
+        Self { timeout: self.timeout * 4, ..self }
     }
 
     pub(super) fn for_cargo(self) -> Self {
-        Self {
-            compiles: true,
-            ..self
-        }
+        Self { compiles: true, ..self }
     }
 }
 
@@ -183,10 +177,7 @@ impl Deadlines {
 
     /// Returns the earliest deadline and its test, if known.
     fn next(&self) -> Option<(Instant, Option<&str>)> {
-        let slow = self
-            .slow
-            .iter()
-            .map(|(test, at)| (*at, Some(test.as_str())));
+        let slow = self.slow.iter().map(|(test, at)| (*at, Some(test.as_str())));
         slow.min().or(self.silence.map(|at| (at, None)))
     }
 }
@@ -208,9 +199,7 @@ fn lines_of(child: &mut Child) -> Receiver<String> {
 /// Kills a program and terminates its descendants. Descendants get SIGTERM instead of SIGKILL so
 /// that the cleanup shells, which ignore SIGTERM, survive to stop the test servers.
 fn kill_tree(child: &mut Child) -> std::io::Result<()> {
-    let table = Command::new("ps")
-        .args(["-A", "-o", "pid=", "-o", "ppid="])
-        .output();
+    let table = Command::new("ps").args(["-A", "-o", "pid=", "-o", "ppid="]).output();
     // Without `ps`, only the program itself is killed.
     let table = table.map(|output| output.stdout).unwrap_or_default();
     let descendants = descendants(&String::from_utf8_lossy(&table), child.id());
@@ -302,10 +291,7 @@ mod tests {
     fn a_hung_test_is_killed_and_named() {
         let mut command = Command::new("sh");
         command.args(["-c", &format!("echo '{SLOW}'; exec sleep 600")]);
-        let limits = Limits {
-            timeout: minutes(1),
-            ..Limits::default()
-        };
+        let limits = Limits { timeout: minutes(1), ..Limits::default() };
         let error = run(&mut command, limits, |_| {}).unwrap_err().to_string();
         assert!(error.starts_with("test `a::b` timed out"), "{error}");
     }

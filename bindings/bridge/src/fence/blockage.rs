@@ -57,9 +57,7 @@ impl Fenced {
         let mut checks = 0;
         while checks < CHECKS {
             sleep(CHECK_INTERVAL).await;
-            checks = blockage(node, name)
-                .filter(is_ours)
-                .map_or(0, |_| checks + 1);
+            checks = blockage(node, name).filter(is_ours).map_or(0, |_| checks + 1);
         }
         let message = format!(
             "gave up waiting for `{name}`, which an open transaction has fenced; if that is your \

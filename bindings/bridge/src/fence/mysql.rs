@@ -23,10 +23,7 @@ pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<Step, Error> {
     {
         return Err(no_transaction());
     }
-    let mut replay = Replay {
-        answers: request.answers.iter(),
-        next: None,
-    };
+    let mut replay = Replay { answers: request.answers.iter(), next: None };
     let mut position = None;
     for lease in held.parts()? {
         let fence = match &request.action {
@@ -45,11 +42,7 @@ pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<Step, Error> {
                 let has_failed =
                     (request.answers.iter()).any(|it| matches!(it, Answer::Error { .. }));
                 let is_ours = !has_failed || matches!(error, FenceError::OtherStore { .. });
-                return if is_ours {
-                    Err(invalid(&error))
-                } else {
-                    Ok(Step::Rethrow)
-                };
+                return if is_ours { Err(invalid(&error)) } else { Ok(Step::Rethrow) };
             }
         };
     }

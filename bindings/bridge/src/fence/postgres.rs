@@ -15,10 +15,7 @@ const UNKNOWN_KEY: &str = "CO003";
 
 /// Also returns the server process that runs the transaction, once that is fenced.
 pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<(Step, Option<String>), Error> {
-    let fences = held
-        .parts()?
-        .into_iter()
-        .map(|it| fence_of(&it, &request.action));
+    let fences = held.parts()?.into_iter().map(|it| fence_of(&it, &request.action));
     let fences = fences.collect::<Result<Vec<_>, _>>()?;
     let step = match request.answers.last() {
         None => {
@@ -75,20 +72,13 @@ fn statement(fence: &FenceStatement, style: Placeholders) -> Statement {
         };
         // The schema's name may contain a dollar sign, but comes after none of these.
         for before in ["(", " "] {
-            sql = sql.replace(
-                &format!("{before}${number}"),
-                &format!("{before}{replacement}"),
-            );
+            sql = sql.replace(&format!("{before}${number}"), &format!("{before}{replacement}"));
         }
     }
     if let Placeholders::None = style {
         parameters.clear();
     }
-    Statement {
-        sql,
-        parameters,
-        is_query: true,
-    }
+    Statement { sql, parameters, is_query: true }
 }
 
 /// Encodes text so that neither the server nor a client library can mistake it for SQL.
@@ -107,18 +97,16 @@ fn check_failure(
     code: Option<&str>,
     detail: Option<&str>,
 ) -> Result<(), Error> {
-    Err(
-        match fence.error(code, detail, "the statement failed".into()) {
-            _ if code == Some(NO_ACTIVE_TRANSACTION) => no_transaction(),
-            FenceError::Refused { .. } => held.revoke(LostCause::Superseded),
-            FenceError::NoRow { .. } => held.revoke(LostCause::StoreReset),
-            FenceError::Conflict { .. } if code == Some(UNKNOWN_KEY) => {
-                let message = "the transaction's snapshot is older than the lease; at repeatable read \
+    Err(match fence.error(code, detail, "the statement failed".into()) {
+        _ if code == Some(NO_ACTIVE_TRANSACTION) => no_transaction(),
+        FenceError::Refused { .. } => held.revoke(LostCause::Superseded),
+        FenceError::NoRow { .. } => held.revoke(LostCause::StoreReset),
+        FenceError::Conflict { .. } if code == Some(UNKNOWN_KEY) => {
+            let message = "the transaction's snapshot is older than the lease; at repeatable read \
                            or serializable, acquire the lease before the transaction's first query";
-                Error::new(Kind::Invalid, message)
-            }
-            error @ FenceError::OtherStore { .. } => invalid(&error),
-            _ => return Ok(()),
-        },
-    )
+            Error::new(Kind::Invalid, message)
+        }
+        error @ FenceError::OtherStore { .. } => invalid(&error),
+        _ => return Ok(()),
+    })
 }

@@ -46,8 +46,7 @@ impl Guard {
 
     pub(crate) fn key(&self) -> Key {
         let view = self.view();
-        view.lease()
-            .map_or_else(|lost| lost.key, |it| it.key.clone())
+        view.lease().map_or_else(|lost| lost.key, |it| it.key.clone())
     }
 
     /// Returns the fields that describe this kind of lease to the host.
@@ -151,10 +150,7 @@ impl HeldLease {
     pub(crate) fn lose(&self, lost: Lost) -> Error {
         let error = Error::from(lost);
         if self.error.set(error.clone()).is_ok() {
-            self.events.push(&Notice::Lost {
-                lease: self.handle,
-                error: error.clone(),
-            });
+            self.events.push(&Notice::Lost { lease: self.handle, error: error.clone() });
             self.ended.cancel();
         }
         error
@@ -165,9 +161,7 @@ impl HeldLease {
     }
 
     pub(super) fn has_overrun(&self) -> bool {
-        self.error
-            .get()
-            .is_some_and(|it| it.is_loss(LostCause::Overran))
+        self.error.get().is_some_and(|it| it.is_loss(LostCause::Overran))
     }
 
     pub(super) fn is_stuck(&self) -> bool {

@@ -26,11 +26,7 @@ impl Leases {
     pub(super) async fn supervise(self: Arc<Self>, held: Arc<HeldLease>) {
         let supervise = async {
             end_when_due(&held).await;
-            let grace = if held.has_overrun() {
-                CLEANUP_TIME
-            } else {
-                held.terms.drain_timeout
-            };
+            let grace = if held.has_overrun() { CLEANUP_TIME } else { held.terms.drain_timeout };
             sleep(grace).await;
             held.settled.cancel();
             self.handle_stuck(&held).await;
@@ -43,10 +39,7 @@ impl Leases {
         // Code that has been told of a loss has no reason to release its handle.
         if terms.is_handle && !held.has_overrun() {
             self.outlast_trust(held).await;
-            warn!(
-                name,
-                "the lock wasn't released after it was lost; releasing it now"
-            );
+            warn!(name, "the lock wasn't released after it was lost; releasing it now");
             return self.finish(held.handle, None);
         }
         let Some(patience) = terms.abandon_after else {
@@ -59,22 +52,14 @@ impl Leases {
         error!(name, "{STUCK}");
         sleep(patience).await;
         self.outlast_trust(held).await;
-        warn!(
-            name,
-            "giving up the lease of stuck work, so that another member can take over"
-        );
+        warn!(name, "giving up the lease of stuck work, so that another member can take over");
         self.end(held, None);
     }
 
     /// The work may have been promised this much time. A canceled shard no longer reports its own.
     async fn outlast_trust(&self, held: &HeldLease) {
         let left = held.view.trust_left();
-        sleep(if left.is_zero() {
-            self.defaults().ttl
-        } else {
-            left
-        })
-        .await;
+        sleep(if left.is_zero() { self.defaults().ttl } else { left }).await;
     }
 
     /// Shuts the node down. If work doesn't stop in time, this fails and the shutdown continues.

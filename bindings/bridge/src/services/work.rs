@@ -31,10 +31,7 @@ impl Worker {
             registry: self.registry.clone(),
             leases: self.leases.clone(),
             label: format!("{}/{row}", self.label),
-            terms: Terms {
-                name: row.into(),
-                ..self.terms.clone()
-            },
+            terms: Terms { name: row.into(), ..self.terms.clone() },
             has_warned: AtomicBool::new(false),
         })
     }
@@ -63,10 +60,7 @@ impl Worker {
             return pending().await;
         }
         let (canceled, started) = (CancellationToken::new(), Instant::now());
-        let terms = Terms {
-            canceled: canceled.clone(),
-            ..self.terms.clone()
-        };
+        let terms = Terms { canceled: canceled.clone(), ..self.terms.clone() };
         let (held, finished) = self.leases.start_work(self.service.id, guard, terms);
         let _cancel_on_drop = canceled.drop_guard();
         self.registry.track(work, self.service.id, held.clone());

@@ -9,15 +9,11 @@ pub(super) struct Algorithm {
     hmac: &'static hmac::Algorithm,
 }
 
-pub(super) static SHA256: Algorithm = Algorithm {
-    name: HashAlgorithm::SHA256,
-    hmac: &hmac::HMAC_SHA256,
-};
+pub(super) static SHA256: Algorithm =
+    Algorithm { name: HashAlgorithm::SHA256, hmac: &hmac::HMAC_SHA256 };
 
-pub(super) static SHA384: Algorithm = Algorithm {
-    name: HashAlgorithm::SHA384,
-    hmac: &hmac::HMAC_SHA384,
-};
+pub(super) static SHA384: Algorithm =
+    Algorithm { name: HashAlgorithm::SHA384, hmac: &hmac::HMAC_SHA384 };
 
 impl Hash for Algorithm {
     fn start(&self) -> Box<dyn Context> {

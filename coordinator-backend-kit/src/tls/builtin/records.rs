@@ -30,11 +30,7 @@ pub(super) static CHACHA20_POLY1305: Aead = Aead {
 
 impl Aead {
     const fn gcm(algorithm: &'static aead::Algorithm) -> Self {
-        Self {
-            algorithm,
-            explicit_nonce_bytes: 8,
-            records_per_key: 1 << 24,
-        }
+        Self { algorithm, explicit_nonce_bytes: 8, records_per_key: 1 << 24 }
     }
 
     #[expect(clippy::expect_used, reason = "rustls derives the length we ask for")]

@@ -134,10 +134,8 @@ impl SigningKey for Key {
             Pair::Ed25519(pair) => (alg_id::ED25519, pair.public_key().as_ref()),
         };
         // A bit string starts with its number of unused bits.
-        let fields = [
-            encode(Tag::Sequence, &algorithm)?,
-            encode(Tag::BitString, &[&[0], key].concat())?,
-        ];
+        let fields =
+            [encode(Tag::Sequence, &algorithm)?, encode(Tag::BitString, &[&[0], key].concat())?];
         encode(Tag::Sequence, &fields.concat()).map(Into::into)
     }
 

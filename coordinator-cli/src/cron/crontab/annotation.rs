@@ -22,12 +22,7 @@ pub(super) struct Annotation {
 
 impl Annotation {
     pub(super) fn new(line: usize, defaults: &ScheduleOptions) -> Self {
-        Self {
-            line,
-            name: None,
-            was_ignored: false,
-            settings: defaults.clone(),
-        }
+        Self { line, name: None, was_ignored: false, settings: defaults.clone() }
     }
 
     /// Applies `key=value` pairs, and returns an error for each invalid one.
@@ -107,9 +102,7 @@ fn name(text: &str) -> Result<String> {
     check_name("job", text)?;
     ensure!(
         text.starts_with(char::is_alphanumeric)
-            && text
-                .chars()
-                .all(|it| it.is_alphanumeric() || "-_./:+".contains(it)),
+            && text.chars().all(|it| it.is_alphanumeric() || "-_./:+".contains(it)),
         "a name must start with a letter or digit, and may also contain - _ . / : +"
     );
     Ok(text.into())

@@ -10,15 +10,8 @@ const NO_YEARS: &str = "schedules can't be limited to certain years; remove the 
 const REMARK_WORDS: &str = "- -- -> => = – — → and are because but by can't could daily due each \
     every from hourly in instead is isn't means monthly must nightly not on once only or per rather \
     runs should since so that the this to utc was wasn't weekly were when will with would";
-const WEEKDAYS: [&str; 7] = [
-    "sunday",
-    "monday",
-    "tuesday",
-    "wednesday",
-    "thursday",
-    "friday",
-    "saturday",
-];
+const WEEKDAYS: [&str; 7] =
+    ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
 
 pub(super) enum Line<'a> {
     Blank,
@@ -57,11 +50,7 @@ impl<'a> Line<'a> {
             !text.contains(char::REPLACEMENT_CHARACTER),
             "the line is not valid UTF-8; save the file as UTF-8"
         );
-        if starts_with_time(text) {
-            Self::job(text)
-        } else {
-            Self::variable(text)
-        }
+        if starts_with_time(text) { Self::job(text) } else { Self::variable(text) }
     }
 
     fn comment(text: &'a str) -> Self {
@@ -82,10 +71,7 @@ impl<'a> Line<'a> {
     }
 
     fn variable(text: &'a str) -> Result<Self> {
-        ensure!(
-            split_word(text).0 != "export",
-            "crontabs don't use `export`; write NAME=value"
-        );
+        ensure!(split_word(text).0 != "export", "crontabs don't use `export`; write NAME=value");
         let (name, value) = text
             .split_once('=')
             .and_then(|(name, value)| Some((unquote(name.trim())?, value.trim())))
@@ -101,10 +87,7 @@ impl<'a> Line<'a> {
         fields.truncate(count_fields(&fields)?);
         let command = fields.iter().fold(text, |rest, _| split_word(rest).1);
         ensure!(
-            !command
-                .split(" #")
-                .skip(1)
-                .any(|comment| annotation(comment).is_some()),
+            !command.split(" #").skip(1).any(|comment| annotation(comment).is_some()),
             "move the `# coordinator:` comment to its own line above the job"
         );
         Ok(Self::Job { fields, command })
@@ -136,10 +119,7 @@ pub(super) fn unquote(text: &str) -> Option<&str> {
 
 fn annotation(comment: &str) -> Option<&str> {
     let (marker, settings) = comment.split_once(':')?;
-    marker
-        .trim()
-        .eq_ignore_ascii_case("coordinator")
-        .then_some(settings)
+    marker.trim().eq_ignore_ascii_case("coordinator").then_some(settings)
 }
 
 /// Detects a misspelled marker, a missing colon or an extra `#`, followed by a setting.
@@ -148,9 +128,7 @@ pub(super) fn resembles_annotation(comment: &str) -> bool {
     let end = comment.find(|it: char| !it.is_alphabetic() && it != '-');
     let (marker, rest) = comment.split_at(end.unwrap_or(comment.len()));
     strsim::osa_distance(&marker.to_lowercase(), "coordinator") <= 2
-        && ["=", "retry-", "-output", "-daemons"]
-            .iter()
-            .any(|it| rest.contains(it))
+        && ["=", "retry-", "-output", "-daemons"].iter().any(|it| rest.contains(it))
 }
 
 /// Returns a job's cron expression. A seventh field is always `*`, meaning every year.
@@ -166,11 +144,7 @@ fn count_fields(words: &[&str]) -> Result<usize> {
              before starting `coordinator cron`"
         ),
         [first, rest @ ..] if first.eq_ignore_ascii_case("@every") => {
-            2 + rest
-                .iter()
-                .skip(1)
-                .take_while(|word| is_duration(word))
-                .count()
+            2 + rest.iter().skip(1).take_while(|word| is_duration(word)).count()
         }
         [first, ..] if first.starts_with('@') => 1,
         [minute, hour, _, _, fifth, rest @ ..]
@@ -205,12 +179,10 @@ fn is_year(word: &str) -> bool {
 
 /// Distinguishes a weekday field from the start of a command.
 fn is_weekday(word: &str) -> bool {
-    word.to_ascii_lowercase()
-        .split([',', '-', '/', '#'])
-        .all(|part| {
-            let day = part.strip_suffix('l').unwrap_or(part);
-            matches!(part, "*" | "?" | "l")
-                || day.parse::<u32>().is_ok()
-                || day.len() >= 3 && WEEKDAYS.iter().any(|name| name.starts_with(day))
-        })
+    word.to_ascii_lowercase().split([',', '-', '/', '#']).all(|part| {
+        let day = part.strip_suffix('l').unwrap_or(part);
+        matches!(part, "*" | "?" | "l")
+            || day.parse::<u32>().is_ok()
+            || day.len() >= 3 && WEEKDAYS.iter().any(|name| name.starts_with(day))
+    })
 }

@@ -12,9 +12,7 @@ pub(super) const SIX_FIELDS: &str = "the first of six time fields is read as sec
 
 pub(super) fn variable(name: &str, value: &str) -> Option<String> {
     let has_reference = value.starts_with("~/")
-        || ["$PATH", "$HOME", "${", "$("]
-            .iter()
-            .any(|it| value.contains(it));
+        || ["$PATH", "$HOME", "${", "$("].iter().any(|it| value.contains(it));
     Some(match name {
         _ if value.is_empty() => return None,
         "MAILTO" => "MAILTO has no effect; use --on-failure to be told of failed runs".into(),
@@ -39,9 +37,7 @@ pub(super) fn days(fields: &[&str]) -> Option<String> {
     };
     let is_restricted = |field| !matches!(field, "*" | "?" | "*/1");
     // `*/100,1-7` and the like ask for this rule on purpose.
-    let starred = [day, weekday]
-        .into_iter()
-        .find(|it| it.starts_with('*') && !it.contains(','))?;
+    let starred = [day, weekday].into_iter().find(|it| it.starts_with('*') && !it.contains(','))?;
     (fields.len() >= 5 && is_restricted(day) && is_restricted(weekday)).then(|| {
         format!(
             "the job only runs when both its day and its weekday match, because `{starred}` starts \
@@ -76,14 +72,8 @@ pub(super) fn command(job: &Job) -> Option<String> {
     } else if job.is_program_missing() {
         let program = job.command.program()?;
         let may_be_user = !program.contains(['/', '.']) && job.command.words().len() > 1;
-        let hint = if may_be_user {
-            "; if it is a user name, pass --system"
-        } else {
-            ""
-        };
-        Some(format!(
-            "`{program}` is missing or not executable on this machine{hint}"
-        ))
+        let hint = if may_be_user { "; if it is a user name, pass --system" } else { "" };
+        Some(format!("`{program}` is missing or not executable on this machine{hint}"))
     } else if !job.settings.leave_daemons && ignores_a_status(&job.command.script) {
         Some("the run still succeeds if this background command fails; run it last, or `wait` for it by its ID".into())
     } else if (job.command.script.split('#').skip(1)).any(resembles_annotation) {

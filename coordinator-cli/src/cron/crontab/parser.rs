@@ -61,10 +61,7 @@ pub(super) fn parse(text: &str, defaults: &ScheduleOptions, has_user_column: boo
     parser.reject_unused_annotation();
     let mut jobs: Vec<_> = parser.jobs.into_values().collect();
     jobs.sort_by_key(|job| job.lines[0]);
-    Crontab {
-        jobs,
-        diagnostics: parser.diagnostics,
-    }
+    Crontab { jobs, diagnostics: parser.diagnostics }
 }
 
 struct Parser<'a> {
@@ -134,15 +131,12 @@ impl Parser<'_> {
     /// must not inherit its name, which is returned instead.
     fn adopt_disabled(&mut self, time: &str, command: &str) -> Option<String> {
         let (mut annotation, old_time, old_command) = self.disabled.take()?;
-        let is_same_job = (self
-            .command(&old_command)
-            .ok()
-            .zip(self.command(command).ok()))
-        .is_some_and(|(old, new)| {
-            let label = old.wrapped_label();
-            old.words() == new.words()
-                || label.is_some() && label == new.wrapped_label() && old_time == time
-        });
+        let is_same_job = (self.command(&old_command).ok().zip(self.command(command).ok()))
+            .is_some_and(|(old, new)| {
+                let label = old.wrapped_label();
+                old.words() == new.words()
+                    || label.is_some() && label == new.wrapped_label() && old_time == time
+            });
         match (is_same_job, self.annotation.is_some()) {
             (false, true) => None,
             (true, false) => {
@@ -175,12 +169,7 @@ impl Parser<'_> {
         command: &str,
         disabled_name: Option<String>,
     ) -> Result<Job> {
-        let Annotation {
-            line,
-            name,
-            settings,
-            was_ignored,
-        } = self.take_annotation();
+        let Annotation { line, name, settings, was_ignored } = self.take_annotation();
         if let Err(error) = settings.check() {
             // Settings have the same names as the flags, without the dashes.
             self.fail(line, &anyhow!(error.to_string().replace("--", "")));
@@ -208,16 +197,9 @@ impl Parser<'_> {
     }
 
     fn command(&self, text: &str) -> Result<Command> {
-        let text = if self.has_user_column {
-            self.users.strip(text)?
-        } else {
-            text
-        };
+        let text = if self.has_user_column { self.users.strip(text)? } else { text };
         let command = Command::parse(text);
-        ensure!(
-            !command.words().is_empty(),
-            "expected a command after the time"
-        );
+        ensure!(!command.words().is_empty(), "expected a command after the time");
         ensure!(!text.starts_with('*'), "there are too many time fields");
         ensure!(
             !text.starts_with('-'),
@@ -303,13 +285,11 @@ impl Parser<'_> {
     }
 
     fn fail(&mut self, line: usize, error: &anyhow::Error) {
-        self.diagnostics
-            .insert((line, Severity::Error, with_causes(error.as_ref())));
+        self.diagnostics.insert((line, Severity::Error, with_causes(error.as_ref())));
     }
 
     fn warn(&mut self, message: String) {
-        self.diagnostics
-            .insert((self.line, Severity::Warning, message));
+        self.diagnostics.insert((self.line, Severity::Warning, message));
     }
 
     fn warn_once(&mut self, message: &str) {

@@ -10,9 +10,7 @@ use crate::exec::ScheduleOptions;
 fn messages(text: &str, severity: Severity) -> String {
     let all = parse(text, &ScheduleOptions::default(), false).diagnostics;
     let matching = all.iter().filter(|it| it.1 == severity);
-    let lines: Vec<_> = matching
-        .map(|(line, _, text)| format!("{line}: {text}"))
-        .collect();
+    let lines: Vec<_> = matching.map(|(line, _, text)| format!("{line}: {text}")).collect();
     lines.join("\n")
 }
 
@@ -97,10 +95,7 @@ fn lines_with_the_same_command_form_one_job_in_any_order() {
 #[test]
 fn annotations_override_the_flags_for_one_job() {
     let seconds = |count| Some(Duration::from_secs(count));
-    let defaults = ScheduleOptions {
-        timeout: seconds(9),
-        ..ScheduleOptions::default()
-    };
+    let defaults = ScheduleOptions { timeout: seconds(9), ..ScheduleOptions::default() };
     let text = "# coordinator: name=first timeout=none, retries = 2 retry-interrupted retry-unknown\n\
         #coordinator: retry-delay=1m jitter=5 skip-after=1d keep-runs=7 time-zone=Asia/Tokyo\n\
         # coordinator: keep-output description = \"Bob's #1 job, a=b\" tag-output leave-daemons\n\
@@ -141,14 +136,8 @@ fn prose_or_an_old_line_between_an_annotation_and_its_job_changes_nothing() {
         "@hourly a",
         "@daily timeout 1h a",
     ] {
-        let jobs = jobs(&format!(
-            "# coordinator: name=nightly\n# {comment}\n@daily a"
-        ));
-        assert_eq!(
-            (&*jobs[0].name, jobs[0].was_misnamed),
-            ("nightly", true),
-            "{comment}"
-        );
+        let jobs = jobs(&format!("# coordinator: name=nightly\n# {comment}\n@daily a"));
+        assert_eq!((&*jobs[0].name, jobs[0].was_misnamed), ("nightly", true), "{comment}");
     }
 }
 
@@ -172,10 +161,7 @@ fn errors_name_the_line_without_quoting_secrets() {
         ("0 3 * * * -n a", "1: cron options"),
         ("@daily a \\", "1: a command can't continue"),
         ("@reboot a", "1: @reboot is not supported"),
-        (
-            "@daily root a secret",
-            "1: `root` looks like the user column",
-        ),
+        ("@daily root a secret", "1: `root` looks like the user column"),
         ("@daily caf\u{fffd}", "1: the line is not valid UTF-8"),
         ("export A=secret", "1: crontabs don't use"),
         ("A='secret", "1: a quoted value"),
@@ -185,21 +171,12 @@ fn errors_name_the_line_without_quoting_secrets() {
         ("# coordinator: skip-after=1ms\n@daily a", "1: skip-after"),
         ("# coordinator: name=a\n\n@daily a", "1: a `# coordinator:`"),
         ("@daily a # coordinator: name=a", "1: move the"),
-        (
-            "@daily a\nA=secret\n@daily a",
-            "3: line 1 has the same command",
-        ),
-        (
-            "#coordinator:name=a\n@daily a\n#coordinator:name=a\n@daily b",
-            "4: the job on line 2",
-        ),
+        ("@daily a\nA=secret\n@daily a", "3: line 1 has the same command"),
+        ("#coordinator:name=a\n@daily a\n#coordinator:name=a\n@daily b", "4: the job on line 2"),
     ] {
         let errors = messages(text, Severity::Error);
         assert!(errors.starts_with(start), "{text}: {errors}");
-        assert!(
-            !errors.contains("secret") && !errors.contains('\n'),
-            "{errors}"
-        );
+        assert!(!errors.contains("secret") && !errors.contains('\n'), "{errors}");
     }
 }
 
@@ -217,10 +194,7 @@ fn warns_about_likely_mistakes() {
         ("@daily true\n@daily true", "only runs once"),
         ("@daily true &>/dev/null", "write `>FILE 2>&1`"),
         ("@daily true & echo $! >pid", "still succeeds"),
-        (
-            "## coordinator: keep-output\n@daily true",
-            "1: this comment is ignored",
-        ),
+        ("## coordinator: keep-output\n@daily true", "1: this comment is ignored"),
         ("@daily true\t## coordinator: name=a", "above the job"),
         (
             "# coordinator: name=a\n# @daily true\n# coordinator: retries=1\n@daily true",
@@ -232,22 +206,10 @@ fn warns_about_likely_mistakes() {
         ),
         ("0 16 */2 * sat true", "both its day and its weekday"),
         ("0 0 16 13 * */5 * true", "because `*/5` starts"),
-        (
-            "## coordinator: timeout=1h\n@daily true",
-            "1: this comment is ignored",
-        ),
-        (
-            "# coordinator timeout=1h\n@daily true",
-            "1: this comment is ignored",
-        ),
-        (
-            "# Cordinator: retry-unknown\n@daily true",
-            "1: this comment is ignored",
-        ),
-        (
-            "# coordinator: name=a\n# @hourly old\n@daily true",
-            "1: these settings are ignored",
-        ),
+        ("## coordinator: timeout=1h\n@daily true", "1: this comment is ignored"),
+        ("# coordinator timeout=1h\n@daily true", "1: this comment is ignored"),
+        ("# Cordinator: retry-unknown\n@daily true", "1: this comment is ignored"),
+        ("# coordinator: name=a\n# @hourly old\n@daily true", "1: these settings are ignored"),
     ] {
         assert!(messages(text, Severity::Warning).contains(part), "{text}");
     }

@@ -13,8 +13,7 @@ fn restart(text: &str) -> Version {
 
 fn origins_of(version: &Version) -> Origins {
     let jobs = version.jobs.values();
-    jobs.map(|job| (job.name.clone(), version.origin(job)))
-        .collect()
+    jobs.map(|job| (job.name.clone(), version.origin(job))).collect()
 }
 
 /// Returns the line of each new job that has a predecessor, and that job's line in `old`.
@@ -26,16 +25,8 @@ fn pairs(
 ) -> Vec<(usize, usize)> {
     let paused = old.jobs.values().filter(|it| it.lines[0] == paused_line);
     let paused = paused.map(|it| it.name.clone()).collect();
-    let added = new
-        .jobs
-        .values()
-        .filter(|it| !origins.contains_key(&it.name));
-    let found = new.predecessors(
-        &added.collect::<Vec<_>>(),
-        origins,
-        &paused,
-        &BTreeSet::new(),
-    );
+    let added = new.jobs.values().filter(|it| !origins.contains_key(&it.name));
+    let found = new.predecessors(&added.collect::<Vec<_>>(), origins, &paused, &BTreeSet::new());
     let lines =
         (found.iter()).map(|(name, it)| (new.jobs[name].lines[0], old.jobs[&it.name].lines[0]));
     lines.collect::<BTreeSet<_>>().into_iter().collect()
@@ -56,10 +47,7 @@ fn a_stale_member_waits_without_a_time_limit_only_if_the_replacement_was_certain
         origins.insert(job.name.clone(), replaced);
         let found =
             &old.predecessors(&[job], &origins, &BTreeSet::new(), &BTreeSet::new())[&job.name];
-        assert_eq!(
-            (&found.name, found.is_certain),
-            (&successor.name, is_certain)
-        );
+        assert_eq!((&found.name, found.is_certain), (&successor.name, is_certain));
     }
 }
 
@@ -69,22 +57,10 @@ fn ordinary_edits_are_recognized_after_a_reload_and_after_a_restart() {
         ("@daily ./a 1", "#\n@daily timeout 5m ./a 1", &[(2, 1)][..]),
         ("@daily a 1\n@daily z", "@hourly a 2\n@daily z", &[(1, 1)]),
         ("@daily a\n@daily z", "#\n@daily b\n@daily z", &[(2, 1)]),
-        (
-            "@daily a x 1\n@daily a y 1",
-            "#\n@daily a x 2\n@daily a y 2",
-            &[(2, 1), (3, 2)],
-        ),
-        (
-            "#coordinator:name=a\n@daily a",
-            "#coordinator:name=b\n@daily a",
-            &[(2, 2)],
-        ),
+        ("@daily a x 1\n@daily a y 1", "#\n@daily a x 2\n@daily a y 2", &[(2, 1), (3, 2)]),
+        ("#coordinator:name=a\n@daily a", "#coordinator:name=b\n@daily a", &[(2, 2)]),
         ("#coordinator:name=a\n@daily a", "@daily a", &[(1, 2)]),
-        (
-            "#coordinator:name=a\n@daily a 1",
-            "#coordinator:name=b\n@hourly a 2",
-            &[],
-        ),
+        ("#coordinator:name=a\n@daily a 1", "#coordinator:name=b\n@hourly a 2", &[]),
         (
             "#coordinator:name=a\n@daily a 1",
             "#coordinator:name=a\n#@daily a 1\n@hourly a 2",
@@ -102,18 +78,9 @@ fn ordinary_edits_are_recognized_after_a_reload_and_after_a_restart() {
 #[test]
 fn a_reload_pairs_reordered_jobs_and_a_restart_errs_toward_the_paused_one() {
     let old = restart("@daily a users 1\n@daily a logs 1");
-    let (origins, text) = (
-        origins_of(&old),
-        "@daily a new 2\n@daily a logs 2\n@daily a users 2",
-    );
-    assert_eq!(
-        pairs(&old, &load(&old, text), &origins, 1),
-        [(2, 2), (3, 1)]
-    );
-    assert_eq!(
-        pairs(&old, &restart(text), &origins, 1),
-        [(1, 1), (2, 1), (3, 1)]
-    );
+    let (origins, text) = (origins_of(&old), "@daily a new 2\n@daily a logs 2\n@daily a users 2");
+    assert_eq!(pairs(&old, &load(&old, text), &origins, 1), [(2, 2), (3, 1)]);
+    assert_eq!(pairs(&old, &restart(text), &origins, 1), [(1, 1), (2, 1), (3, 1)]);
 }
 
 #[test]
@@ -165,12 +132,8 @@ fn a_crontab_at_another_path_does_not_delete_jobs_although_it_shares_one() {
 
 #[test]
 fn a_thousand_jobs_that_are_edited_together_keep_their_order() {
-    let text = |days| {
-        (1..=1_000)
-            .map(|it| format!("@daily a {it} {days}"))
-            .collect::<Vec<_>>()
-            .join("\n")
-    };
+    let text =
+        |days| (1..=1_000).map(|it| format!("@daily a {it} {days}")).collect::<Vec<_>>().join("\n");
     let old = restart(&text(30));
     let expected: Vec<_> = (1..=1_000).map(|line| (line, line)).collect();
     for new in [load(&old, &text(60)), restart(&text(60))] {

@@ -60,17 +60,12 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
     let mut fix = Vec::new();
     if let Some(first) = queued.first() {
         found.push(format!("requests are queued behind {}", describe(&queued)));
-        fix.push(format!(
-            "cancel the waiting statement with `KILL QUERY {}`",
-            first.id
-        ));
+        fix.push(format!("cancel the waiting statement with `KILL QUERY {}`", first.id));
     }
     if let Some(root) = roots.first() {
         let names: Vec<_> = roots.iter().map(|id| name(&sessions, *id)).collect();
         found.push(format!("the lock is held by {}", list(&names)));
-        fix.push(format!(
-            "let the holder finish, or end it with `KILL {root}`"
-        ));
+        fix.push(format!("let the holder finish, or end it with `KILL {root}`"));
     } else {
         let mut suspects = suspects(&sessions, &queued);
         if holders.weak.is_empty() {
@@ -202,11 +197,8 @@ fn running_since(sessions: &Sessions, seconds: u64) -> Vec<u64> {
 
 /// Returns the sessions that could hold the lock, the most likely first.
 fn suspects<'a>(sessions: &'a Sessions, queued: &[&Session]) -> Vec<&'a Session> {
-    let mut suspects: Vec<_> = sessions
-        .by_id
-        .values()
-        .filter(|session| !session.is_waiting())
-        .collect();
+    let mut suspects: Vec<_> =
+        sessions.by_id.values().filter(|session| !session.is_waiting()).collect();
     let is_busy = |session: &Session| session.rows_locked.is_some() || !session.is_idle;
     // Queued DDL is usually waiting for a transaction, whereas `LOCK TABLES` outlives one.
     if !queued.is_empty() && suspects.iter().any(|session| is_busy(session)) {
@@ -233,11 +225,7 @@ fn how_to_see_holders(probe: &Probe, sessions: &Sessions) -> String {
     } else {
         "enable the Performance Schema and grant `SELECT` on it"
     };
-    let privilege = if sessions.sees_everyone {
-        ""
-    } else {
-        "grant `PROCESS`, and "
-    };
+    let privilege = if sessions.sees_everyone { "" } else { "grant `PROCESS`, and " };
     format!("to identify the holder, {privilege}{source}")
 }
 

@@ -31,21 +31,11 @@ const LOCKS: [&str; 2] = [
 ];
 
 /// The table locks that ordinary statements take.
-const WEAK_LOCKS: [&str; 5] = [
-    "SHARED",
-    "SHARED_HIGH_PRIO",
-    "SHARED_READ",
-    "SHARED_WRITE",
-    "SHARED_UPGRADABLE",
-];
+const WEAK_LOCKS: [&str; 5] =
+    ["SHARED", "SHARED_HIGH_PRIO", "SHARED_READ", "SHARED_WRITE", "SHARED_UPGRADABLE"];
 
 /// The server-wide locks that block writes.
-const GLOBAL_LOCKS: [&str; 4] = [
-    "SHARED",
-    "BACKUP_FTWRL1",
-    "BACKUP_FTWRL2",
-    "BACKUP_WAIT_COMMIT",
-];
+const GLOBAL_LOCKS: [&str; 4] = ["SHARED", "BACKUP_FTWRL1", "BACKUP_FTWRL2", "BACKUP_WAIT_COMMIT"];
 
 pub(super) struct Session {
     pub(super) id: u64,
@@ -100,10 +90,7 @@ impl Sessions {
             };
             by_id.insert(session.id, session);
         }
-        Ok(Self {
-            by_id,
-            sees_everyone: transactions.is_some(),
-        })
+        Ok(Self { by_id, sees_everyone: transactions.is_some() })
     }
 }
 

@@ -113,11 +113,7 @@ fn report_tables(report: &mut Report, sessions: &Sessions, locks: &[Lock]) {
     let tables = table_names(&same_kind);
     let session = sessions.0.get(&first.pid);
     let name = sessions.name(first.pid);
-    let verb = if first.granted {
-        "holds"
-    } else {
-        "is waiting for"
-    };
+    let verb = if first.granted { "holds" } else { "is waiting for" };
     let mut found = format!("{name} {verb} {} on {tables}", first.mode);
     let roots = sessions.roots(first.pid);
     if !roots.is_empty() {
@@ -135,9 +131,7 @@ fn report_tables(report: &mut Report, sessions: &Sessions, locks: &[Lock]) {
     fix.extend(privilege_hint(&named));
     report
         .problem("locks", found)
-        .means(format!(
-            "{EFFECT} The checks that read its tables were not run."
-        ))
+        .means(format!("{EFFECT} The checks that read its tables were not run."))
         .fix(fix);
 }
 
@@ -148,17 +142,11 @@ fn report_rows(report: &mut Report, sessions: &Sessions, locks: &[Lock]) {
     let tables = table_names(&locks.iter().collect::<Vec<_>>());
     let mut fix = format!("let it finish, or {}", how_to_end(pid));
     fix.extend(privilege_hint(sessions.0.get(&pid).as_slice()));
-    report
-        .problem("locks", format!("{name} has locked rows of {tables}"))
-        .means(EFFECT)
-        .fix(fix);
+    report.problem("locks", format!("{name} has locked rows of {tables}")).means(EFFECT).fix(fix);
 }
 
 fn table_names(locks: &[&Lock]) -> String {
-    let names: BTreeSet<_> = locks
-        .iter()
-        .map(|lock| format!("`{}`", lock.table))
-        .collect();
+    let names: BTreeSet<_> = locks.iter().map(|lock| format!("`{}`", lock.table)).collect();
     list(&names.into_iter().collect::<Vec<_>>())
 }
 
@@ -217,12 +205,8 @@ impl fmt::Display for Session {
         let running = self.statement.as_deref().and_then(keyword);
         let details = [
             self.role.as_ref().map(|role| format!("role {role}")),
-            self.application
-                .as_ref()
-                .map(|name| format!("application `{name}`")),
-            running
-                .map(|keyword| format!("running {keyword}"))
-                .or_else(|| self.state.clone()),
+            self.application.as_ref().map(|name| format!("application `{name}`")),
+            running.map(|keyword| format!("running {keyword}")).or_else(|| self.state.clone()),
             self.age.map(|age| format!("open for {age}s")),
         ];
         let details: Vec<_> = details.into_iter().flatten().collect();

@@ -18,11 +18,7 @@ pub(super) async fn examine(report: &mut Report, probe: &Probe, identity: &Ident
     let stored = if probe.schema_version().await? >= STATUS_VERSION {
         row(probe, "select * from {schema}.store_status()").await?
     } else {
-        Status {
-            lossless: false,
-            quarantine: identity.quarantine,
-            cause: None,
-        }
+        Status { lossless: false, quarantine: identity.quarantine, cause: None }
     };
     let mut status = StoreStatus::new(Duration::from_millis(identity.max_ttl));
     status.lossless = stored.lossless;
@@ -40,10 +36,8 @@ pub(super) async fn examine(report: &mut Report, probe: &Probe, identity: &Ident
 
 async fn replication(report: &mut Report, probe: &Probe) -> Result<()> {
     let Standbys { required, .. } = row(probe, include_str!("standbys.sql")).await?;
-    let Replication {
-        synchronous_commit,
-        standbys,
-    } = row(probe, include_str!("replication.sql")).await?;
+    let Replication { synchronous_commit, standbys } =
+        row(probe, include_str!("replication.sql")).await?;
     if standbys > required {
         common::contradicts_promise(
             report,

@@ -21,18 +21,10 @@ struct Layout {
     change_counter: u64,
 }
 
-const DATABASE: Layout = Layout {
-    lock_start: 0x4000_0000,
-    lock_length: 512,
-    change_counter: 24,
-};
+const DATABASE: Layout = Layout { lock_start: 0x4000_0000, lock_length: 512, change_counter: 24 };
 /// In WAL mode, idle connections lock the database too, and only this lock in the `-shm` file blocks
 /// a writer.
-const WAL_INDEX: Layout = Layout {
-    lock_start: 120,
-    lock_length: 1,
-    change_counter: 8,
-};
+const WAL_INDEX: Layout = Layout { lock_start: 120, lock_length: 1, change_counter: 8 };
 /// The header's byte that is 2 in WAL mode.
 const WRITE_VERSION: u64 = 18;
 /// Short enough to notice the gaps between a busy fleet's transactions.
@@ -43,19 +35,13 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 /// Call this before opening the database, because closing a file drops this process's locks on it.
 pub(super) async fn examine(report: &mut Report, database: &Path, fleet: &[u32]) -> bool {
     let holders = lasting_holders(database).await.unwrap_or_default();
-    let names: Vec<_> = holders
-        .into_iter()
-        .filter(|pid| !fleet.contains(pid))
-        .map(describe)
-        .collect();
+    let names: Vec<_> =
+        holders.into_iter().filter(|pid| !fleet.contains(pid)).map(describe).collect();
     if names.is_empty() {
         return false;
     }
     report
-        .problem(
-            "locks",
-            format!("a transaction is open in {}", list(&names)),
-        )
+        .problem("locks", format!("a transaction is open in {}", list(&names)))
         .means(format!("{EFFECT} The remaining checks were not run."))
         .fix("end the transaction, or close that program");
     true

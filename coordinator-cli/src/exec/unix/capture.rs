@@ -51,11 +51,7 @@ impl Capture {
         let is_shared = identity(&stdout)? == identity(&stderr)?;
         let pipe = self.pipe_to(stdout)?;
         // Only a single pipe preserves the order of the two streams.
-        command.stderr(if is_shared {
-            pipe.try_clone()?
-        } else {
-            self.pipe_to(stderr)?
-        });
+        command.stderr(if is_shared { pipe.try_clone()? } else { self.pipe_to(stderr)? });
         command.stdout(pipe);
         Ok(())
     }
@@ -111,9 +107,7 @@ impl Capture {
     fn write_line(&self, line: &mut Vec<u8>, target: &mut File) {
         if let (Some(tag), false) = (&self.tag, line.is_empty()) {
             let text = line.strip_suffix(b"\n").unwrap_or(line);
-            target
-                .write_all(&[tag.as_bytes(), text, b"\n"].concat())
-                .ok();
+            target.write_all(&[tag.as_bytes(), text, b"\n"].concat()).ok();
             line.clear();
         }
     }
@@ -157,10 +151,7 @@ mod tests {
     #[test]
     fn a_tail_is_plain_text_without_passwords() {
         let output = b"\x1b[1;31mred\x1b[0m\r\n\0\xff\tredis://app:hunter2@db down\n";
-        assert_eq!(
-            printable(output),
-            "red\n\u{fffd}\u{fffd}\tredis://app:***@db down"
-        );
+        assert_eq!(printable(output), "red\n\u{fffd}\u{fffd}\tredis://app:***@db down");
         let cut = format!("ter2@db {}", "x".repeat(MAX_TAIL_BYTES));
         assert!(printable(cut.as_bytes()).starts_with("…@db xx"));
         assert!(printable(&[b'x'; 3_000]).ends_with("xx"));

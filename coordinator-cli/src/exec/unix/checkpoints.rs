@@ -81,10 +81,7 @@ pub(crate) async fn request_checkpoint(
         Response::Done(position) => Ok(position),
         Response::Failed(message) => Err(anyhow!(message)),
         Response::NotOwned => {
-            let reason = anyhow!(
-                "this program does not own {}; stop working on it",
-                request.work
-            );
+            let reason = anyhow!("this program does not own {}; stop working on it", request.work);
             Err(reason.context(Failure::Lost))
         }
     }
@@ -99,14 +96,8 @@ fn connect(socket: &Path) -> io::Result<UnixStream> {
 
 fn is_closed(error: &io::Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof};
-    [
-        BrokenPipe,
-        ConnectionRefused,
-        ConnectionReset,
-        NotFound,
-        UnexpectedEof,
-    ]
-    .contains(&error.kind())
+    [BrokenPipe, ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof]
+        .contains(&error.kind())
 }
 
 /// A guard that has a checkpoint.
@@ -177,10 +168,7 @@ impl Server {
     pub(super) fn start(socket: &Path, guards: &Guards) -> io::Result<Self> {
         let listener = UnixListener::bind(socket)?;
         fs::set_permissions(socket, Permissions::from_mode(0o600))?;
-        Ok(Self {
-            task: tokio::spawn(serve(listener, guards.clone())),
-            guards: guards.clone(),
-        })
+        Ok(Self { task: tokio::spawn(serve(listener, guards.clone())), guards: guards.clone() })
     }
 
     pub(super) fn guards(&self) -> &Guards {

@@ -64,9 +64,7 @@ pub(super) async fn any_reaped() {
 
 /// Returns the endless, growing delays between checks for a process that is about to exit.
 pub(super) fn poll_intervals() -> impl Iterator<Item = Duration> {
-    std::iter::successors(Some(MIN_POLL_INTERVAL), |it| {
-        Some((*it * 2).min(MAX_POLL_INTERVAL))
-    })
+    std::iter::successors(Some(MIN_POLL_INTERVAL), |it| Some((*it * 2).min(MAX_POLL_INTERVAL)))
 }
 
 /// Spawns a process with all signals blocked.
@@ -111,18 +109,9 @@ impl Child {
         let pid = Pid::from_raw(spawn_blocked(command)?.id().cast_signed());
         let (sender, statuses) = unbounded_channel();
         let (changed, weak_sender) = (Arc::new(Notify::new()), sender.downgrade());
-        let owner = Owner {
-            statuses: sender,
-            changed: changed.clone(),
-        };
+        let owner = Owner { statuses: sender, changed: changed.clone() };
         owners.insert(pid, owner);
-        Ok(Self {
-            pid,
-            statuses,
-            sender: weak_sender,
-            changed,
-            is_finished: false,
-        })
+        Ok(Self { pid, statuses, sender: weak_sender, changed, is_finished: false })
     }
 
     pub(super) fn pid(&self) -> Pid {
@@ -230,9 +219,7 @@ fn decode_status(process: Pid, raw: i32) -> WaitStatus {
 /// Polls the main thread's children, which include adopted orphans.
 #[cfg(target_os = "linux")]
 fn next_change(_: &BTreeMap<Pid, Owner>) -> Option<Change> {
-    let this_thread = nix::sys::wait::WaitPidFlag::__WNOTHREAD
-        .bits()
-        .cast_unsigned();
+    let this_thread = nix::sys::wait::WaitPidFlag::__WNOTHREAD.bits().cast_unsigned();
     rustix::process::wait(POLL | WaitOptions::from_bits_retain(this_thread)).ok()?
 }
 

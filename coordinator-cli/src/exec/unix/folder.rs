@@ -53,11 +53,7 @@ impl Folder {
             .filter_map(env::var_os)
             .chain(["/tmp", "/dev/shm", "/var/tmp"].map(Into::into));
         create(&env::temp_dir())
-            .or_else(|error| {
-                fallbacks
-                    .find_map(|it| create(it.as_ref()).ok())
-                    .ok_or(error)
-            })
+            .or_else(|error| fallbacks.find_map(|it| create(it.as_ref()).ok()).ok_or(error))
             .context("cannot create a temporary directory (check TMPDIR)")
     }
 
@@ -99,10 +95,7 @@ impl Folder {
 
     /// Returns the environment variables that tell the program where its files are.
     pub(super) fn environment(&self) -> impl Iterator<Item = (&'static str, PathBuf)> {
-        let socket = self
-            .checkpoints
-            .as_ref()
-            .map(|_| (checkpoints::VARIABLE, SOCKET));
+        let socket = self.checkpoints.as_ref().map(|_| (checkpoints::VARIABLE, SOCKET));
         [("COORDINATOR_FILE", STATE), ("COORDINATOR_ACK", ACK)]
             .into_iter()
             .chain(socket)
@@ -150,11 +143,8 @@ impl Folder {
     }
 
     fn write_state(&self) -> io::Result<()> {
-        let lines: Vec<_> = self
-            .variables
-            .iter()
-            .map(|(name, value)| format!("{name}={value}\n"))
-            .collect();
+        let lines: Vec<_> =
+            self.variables.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
         let draft = self.path().join("draft");
         fs::write(&draft, lines.concat())?;
         fs::rename(&draft, self.path().join(STATE))

@@ -40,11 +40,7 @@ pub(super) struct Grant {
 
 impl Grant {
     fn new(lease: LeaseView, subject: Subject, guard: impl Any + Send + Sync) -> Self {
-        Self {
-            lease,
-            subject,
-            guard: Arc::new(guard),
-        }
+        Self { lease, subject, guard: Arc::new(guard) }
     }
 
     fn is_draining(&self) -> bool {
@@ -54,11 +50,7 @@ impl Grant {
 
 impl From<OwnedShard> for Grant {
     fn from(shard: OwnedShard) -> Self {
-        Self::new(
-            shard.view(),
-            Subject::Shard(shard.id().get(), shard.count()),
-            shard,
-        )
+        Self::new(shard.view(), Subject::Shard(shard.id().get(), shard.count()), shard)
     }
 }
 
@@ -186,10 +178,7 @@ impl Holding {
     /// Returns the shortest remaining trust window, or `None` if there are no grants.
     pub(super) fn trust_left(&self) -> Option<Duration> {
         let signals = self.signals();
-        let mut intact_at = self
-            .intact_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut intact_at = self.intact_at.lock().unwrap_or_else(PoisonError::into_inner);
         let mut left = self.all().map(|grant| grant.lease.trust_left());
         if signals.is_some() && signals == *intact_at {
             // No shard has been lost, so they all have the same trust window.

@@ -54,10 +54,7 @@ impl ItemList {
 }
 
 fn check(name: &str) -> Result<()> {
-    ensure!(
-        !name.contains(char::REPLACEMENT_CHARACTER),
-        "the name is not valid UTF-8"
-    );
+    ensure!(!name.contains(char::REPLACEMENT_CHARACTER), "the name is not valid UTF-8");
     ensure!(
         !name.contains(char::is_control),
         "the name contains a tab or control character; list one name per line"

@@ -82,10 +82,7 @@ async fn run_command(script: &str, releaser: &Releaser) -> Result<Vec<u8>> {
         let mut output = pipe::Receiver::from_owned_fd(reader.into())?.take(READ_LIMIT);
         let mut bytes = Vec::new();
         output.read_to_end(&mut bytes).await?;
-        ensure!(
-            output.limit() > 0,
-            "its output is larger than {MAX_MIB} MiB"
-        );
+        ensure!(output.limit() > 0, "its output is larger than {MAX_MIB} MiB");
         Ok(bytes)
     };
     let result = tokio::try_join!(read, wait_for_success(&mut child));

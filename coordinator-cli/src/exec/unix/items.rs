@@ -53,10 +53,7 @@ pub(super) async fn run(
         () = node.draining() => return Ok(None),
         names = lister.clone().list() => names?.len(),
     };
-    info!(
-        "{} is waiting for items in `{name}` ({count} listed)",
-        node.id()
-    );
+    info!("{} is waiting for items in `{name}` ({count} listed)", node.id());
     supervisor.track_lease("planner", name);
     // The channel can't grow beyond the number of items.
     let (sender, arrivals) = mpsc::unbounded_channel();
@@ -99,10 +96,7 @@ impl Lister {
     async fn list(self: Arc<Self>) -> anyhow::Result<Vec<String>> {
         let list = self.source.read(&self.releaser).await?;
         let warning = list.first_error.as_ref().map(failure::message);
-        let mut last = self
-            .last_warning
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
         if warning != *last
             && let Some(warning) = &warning
         {
@@ -162,14 +156,7 @@ async fn run_item(
     let mut delay = Duration::ZERO;
     while item.until_drain(sleep(delay)).await.is_some() && !supervisor.is_shutting_down() {
         let (started, mut holding) = (Instant::now(), Holding::of_item(&item));
-        let end = supervise(
-            &supervisor,
-            &invocation,
-            &mut holding,
-            None,
-            item.draining(),
-        )
-        .await;
+        let end = supervise(&supervisor, &invocation, &mut holding, None, item.draining()).await;
         if started.elapsed() >= RECOVERED_AFTER {
             backoff.reset();
         }

@@ -39,13 +39,8 @@ static INHERITED_FILE_LIMIT: OnceLock<u64> = OnceLock::new();
 /// Signals that may be inherited as ignored, for example from `nohup` or `$(…)`. Leaving them
 /// ignored would stop a shell from trapping `--on-change` signals, and hide terminal access from
 /// the supervisor.
-const NEVER_IGNORED: [Signal; 5] = [
-    Signal::SIGHUP,
-    Signal::SIGUSR1,
-    Signal::SIGUSR2,
-    Signal::SIGTTIN,
-    Signal::SIGTTOU,
-];
+const NEVER_IGNORED: [Signal; 5] =
+    [Signal::SIGHUP, Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGTTIN, Signal::SIGTTOU];
 
 /// Raises the open file limit, since each running program costs the supervisor a few descriptors.
 /// Programs still get the original limit, because `select` fails with a higher one.
@@ -100,9 +95,7 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
         argv: arguments.collect(),
         env: Vec::new(),
         mark: env::var(MARK_VARIABLE).ok().and_then(|it| Mark::parse(&it)),
-        file_limit: env::var(FILE_LIMIT_VARIABLE)
-            .ok()
-            .and_then(|it| it.parse().ok()),
+        file_limit: env::var(FILE_LIMIT_VARIABLE).ok().and_then(|it| it.parse().ok()),
         supervisor,
     };
     let Err(error) = launch.execute(Pid::from_raw(supervisor));
@@ -158,10 +151,7 @@ impl Launch {
     }
 
     fn execute(&self, parent: Pid) -> anyhow::Result<Infallible> {
-        let (program, arguments) = self
-            .argv
-            .split_first()
-            .context("missing program argument")?;
+        let (program, arguments) = self.argv.split_first().context("missing program argument")?;
         #[cfg(target_os = "linux")]
         {
             nix::sys::prctl::set_name(&std::ffi::CString::new(NAME)?)?;
@@ -173,10 +163,7 @@ impl Launch {
             // Don't run the program until the supervisor has recorded its process group.
             raise(Signal::SIGSTOP)?;
         }
-        ensure!(
-            Pid::parent() == parent,
-            "the supervisor exited before the program started"
-        );
+        ensure!(Pid::parent() == parent, "the supervisor exited before the program started");
         // `exec` resets a handled signal to its default action.
         for signal in NEVER_IGNORED {
             signal_hook::flag::register(signal as i32, std::sync::Arc::default())?;
@@ -195,9 +182,7 @@ impl Launch {
             .env_remove(FILE_LIMIT_VARIABLE);
         // With socket activation, a program only uses inherited sockets that are addressed to its PID.
         if env::var("LISTEN_PID") == Ok(self.supervisor.to_string()) {
-            command
-                .env("LISTEN_PID", process::id().to_string())
-                .env_remove("LISTEN_PIDFDID");
+            command.env("LISTEN_PID", process::id().to_string()).env_remove("LISTEN_PIDFDID");
         }
         Err(explain(program, &command.args(arguments).exec()))
     }
@@ -238,10 +223,7 @@ pub(super) fn check(program: &OsStr) -> anyhow::Result<()> {
     let Some(files) = candidates(program) else {
         return Ok(());
     };
-    if files
-        .iter()
-        .any(|file| access(file, AccessFlags::X_OK).is_ok())
-    {
+    if files.iter().any(|file| access(file, AccessFlags::X_OK).is_ok()) {
         return Ok(());
     }
     if !files.is_empty() {
@@ -263,9 +245,7 @@ pub(super) fn check(program: &OsStr) -> anyhow::Result<()> {
 fn candidates(program: &OsStr) -> Option<Vec<PathBuf>> {
     let mut files: Vec<PathBuf> = match env::var_os("PATH") {
         _ if program.as_encoded_bytes().contains(&b'/') => vec![program.into()],
-        Some(path) => env::split_paths(&path)
-            .map(|folder| folder.join(program))
-            .collect(),
+        Some(path) => env::split_paths(&path).map(|folder| folder.join(program)).collect(),
         None => return None,
     };
     files.retain(|file| file.is_file());

@@ -35,12 +35,7 @@ impl Ledger {
         let file = nix::sys::memfd::memfd_create("ledger", nix::sys::memfd::MFdFlags::MFD_CLOEXEC)?;
         #[cfg(not(target_os = "linux"))]
         let file: std::os::fd::OwnedFd = tempfile::tempfile()?.into();
-        Ok(Self {
-            file: file.into(),
-            length: 0,
-            free: Vec::new(),
-            keys: BTreeSet::new(),
-        })
+        Ok(Self { file: file.into(), length: 0, free: Vec::new(), keys: BTreeSet::new() })
     }
 
     /// Returns a descriptor for [`Entries::read`].

@@ -64,10 +64,7 @@ impl LockMode<'_> {
             Err(error) => return Err(error.into()),
         };
         let lost = || {
-            let reason = anyhow!(
-                "lost {}, possibly before the program finished",
-                self.request
-            );
+            let reason = anyhow!("lost {}, possibly before the program finished", self.request);
             Err(reason.context(Failure::Lost))
         };
         let (Ok(lease), Ok((name, value))) = (guard.view(), guard.variable()) else {
@@ -173,18 +170,13 @@ impl LockMode<'_> {
     async fn why_not_acquired(&self) -> anyhow::Error {
         let Self { request, wait, .. } = self;
         let holders = self.holders().await;
-        let timed_out = |holders| {
-            format!(
-                "timed out after {wait:?} (--wait) {}",
-                request.waiting(holders)
-            )
-        };
+        let timed_out =
+            |holders| format!("timed out after {wait:?} (--wait) {}", request.waiting(holders));
         match (holders.as_deref(), self.supervisor.node.health().quarantine) {
             (holders, _) if wait.is_zero() => anyhow!(request.busy(holders)),
-            (None, Some(left)) => anyhow!(
-                "{}; the store starts granting locks in {left:.0?}",
-                timed_out(None)
-            ),
+            (None, Some(left)) => {
+                anyhow!("{}; the store starts granting locks in {left:.0?}", timed_out(None))
+            }
             (holders, _) => anyhow!(timed_out(holders)),
         }
     }

@@ -33,11 +33,7 @@ pub(super) struct Limit {
 impl Limit {
     fn semaphore(self, node: &Node, name: &str) -> Semaphore {
         let semaphore = node.semaphore(name, self.permits);
-        if self.allows_others {
-            semaphore.allow_other_limits()
-        } else {
-            semaphore
-        }
+        if self.allows_others { semaphore.allow_other_limits() } else { semaphore }
     }
 }
 
@@ -45,38 +41,27 @@ impl<'a> LockRequest<'a> {
     /// Validates the requested lock. Returns `None` in other modes.
     pub(super) fn of(options: &'a Options) -> anyhow::Result<Option<Self>> {
         let max = MultiLock::MAX_LOCKS;
-        ensure!(
-            options.lock.len() <= max,
-            "--lock can be given at most {max} times"
-        );
+        ensure!(options.lock.len() <= max, "--lock can be given at most {max} times");
         for name in &options.lock {
             check_name("lock", name).context("invalid --lock")?;
         }
-        Ok(
-            if let (Some(name), Some(permits)) = (&options.semaphore, options.limit) {
-                check_name("semaphore", name).context("invalid --semaphore")?;
-                let allows_others = options.allow_other_limits;
-                Some(Self::Permit(
-                    name,
-                    Limit {
-                        permits,
-                        allows_others,
-                    },
-                ))
-            } else if let Some(name) = &options.read_lock {
-                check_name("lock", name).context("invalid --read-lock")?;
-                Some(Self::Read(name))
-            } else if let Some(name) = &options.write_lock {
-                check_name("lock", name).context("invalid --write-lock")?;
-                Some(Self::Write(name))
-            } else {
-                match options.lock.as_slice() {
-                    [] => None,
-                    [name] => Some(Self::One(name)),
-                    names => Some(Self::Several(names)),
-                }
-            },
-        )
+        Ok(if let (Some(name), Some(permits)) = (&options.semaphore, options.limit) {
+            check_name("semaphore", name).context("invalid --semaphore")?;
+            let allows_others = options.allow_other_limits;
+            Some(Self::Permit(name, Limit { permits, allows_others }))
+        } else if let Some(name) = &options.read_lock {
+            check_name("lock", name).context("invalid --read-lock")?;
+            Some(Self::Read(name))
+        } else if let Some(name) = &options.write_lock {
+            check_name("lock", name).context("invalid --write-lock")?;
+            Some(Self::Write(name))
+        } else {
+            match options.lock.as_slice() {
+                [] => None,
+                [name] => Some(Self::One(name)),
+                names => Some(Self::Several(names)),
+            }
+        })
     }
 
     /// Returns every key that the request may hold, including while it waits.

@@ -40,9 +40,7 @@ impl Mark {
     }
 
     pub(super) fn of(process: Pid) -> Option<Self> {
-        Self::limit_of(process)
-            .filter(|limit| limit >> 62 == 1)
-            .map(Self)
+        Self::limit_of(process).filter(|limit| limit >> 62 == 1).map(Self)
     }
 
     fn limit_of(process: Pid) -> Option<u64> {

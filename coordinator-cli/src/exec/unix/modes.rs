@@ -121,10 +121,7 @@ fn invocation(options: &Options) -> Invocation {
 }
 
 fn service(options: &Options) -> Invocation {
-    Invocation {
-        is_service: true,
-        ..invocation(options)
-    }
+    Invocation { is_service: true, ..invocation(options) }
 }
 
 async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcome {
@@ -137,11 +134,7 @@ async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcom
             Err(AcquireError::ShuttingDown { .. }) => return Ok(None),
             term => term?,
         };
-        info!(
-            "{} is now the leader of `{name}` (token {})",
-            node.id(),
-            term.term().token
-        );
+        info!("{} is now the leader of `{name}` (token {})", node.id(), term.term().token);
         let invocation = service(options);
         let end = supervise_lease(supervisor, &invocation, term.view(), Subject::Whole).await?;
         if let ControlFlow::Break(code) = final_code(supervisor, end) {
@@ -151,12 +144,7 @@ async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcom
         term.resign().await.ok();
         if let End::Lost = end {
             // Give another member the chance to take over first.
-            timeout(
-                (options.settings.ttl / 10).min(MAX_COOL_DOWN),
-                node.draining(),
-            )
-            .await
-            .ok();
+            timeout((options.settings.ttl / 10).min(MAX_COOL_DOWN), node.draining()).await.ok();
         }
     }
     Ok(None)
@@ -182,10 +170,7 @@ async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outco
         }
         anyhow::Ok(())
     };
-    info!(
-        "{} is waiting for an assignment in keyspace `{name}`",
-        node.id()
-    );
+    info!("{} is waiting for an assignment in keyspace `{name}`", node.id());
     let work = follow_assignment(supervisor, options, name, Holding::fed_by(arrivals));
     let outcome = tokio::try_join!(work, serve);
     if outcome.is_err()

@@ -31,10 +31,7 @@ pub(super) struct Notifier {
 
 impl Notifier {
     pub(super) fn new() -> Self {
-        Self {
-            turns: Arc::new(Semaphore::new(MAX_CONCURRENT)),
-            pending: watch::Sender::new(()),
-        }
+        Self { turns: Arc::new(Semaphore::new(MAX_CONCURRENT)), pending: watch::Sender::new(()) }
     }
 
     pub(super) fn notify(&self, script: &str, schedule: &str, run: &RunEntry, will_retry: bool) {
@@ -48,10 +45,7 @@ impl Notifier {
         let mut command = launcher::command(&["/bin/sh", "-c", script].map(Into::into));
         command.stdin(Stdio::null()).envs([
             ("COORDINATOR_SCHEDULE", schedule.to_owned()),
-            (
-                "COORDINATOR_DUE",
-                run.through.unwrap_or(run.due).to_string(),
-            ),
+            ("COORDINATOR_DUE", run.through.unwrap_or(run.due).to_string()),
             ("COORDINATOR_ATTEMPT", run.attempt.to_string()),
             ("COORDINATOR_MEMBER", member.unwrap_or_default()),
             ("COORDINATOR_OUTCOME", run.outcome.to_string()),

@@ -74,11 +74,7 @@ impl Probes {
 type Reply = (StatusCode, &'static str);
 
 fn reply(is_ok: bool, [yes, no]: [&'static str; 2]) -> Reply {
-    if is_ok {
-        (StatusCode::OK, yes)
-    } else {
-        (StatusCode::SERVICE_UNAVAILABLE, no)
-    }
+    if is_ok { (StatusCode::OK, yes) } else { (StatusCode::SERVICE_UNAVAILABLE, no) }
 }
 
 async fn ready(State(probes): State<Arc<Probes>>) -> Reply {
@@ -87,10 +83,7 @@ async fn ready(State(probes): State<Arc<Probes>>) -> Reply {
 }
 
 async fn leader(State(probes): State<Arc<Probes>>) -> Reply {
-    reply(
-        probes.active.load(Ordering::Relaxed) > 0,
-        ["leader\n", "standby\n"],
-    )
+    reply(probes.active.load(Ordering::Relaxed) > 0, ["leader\n", "standby\n"])
 }
 
 async fn metrics(State(probes): State<Arc<Probes>>) -> String {
@@ -98,33 +91,13 @@ async fn metrics(State(probes): State<Arc<Probes>>) -> String {
     let read = |value: fn(&Health) -> usize| health.as_ref().map_or(0, value);
     let mut text = String::new();
     for (name, help, value) in [
-        (
-            "ready",
-            "1 while this member is ready.",
-            read(|it| it.is_ready().into()),
-        ),
-        (
-            "draining",
-            "1 while this member is shutting down.",
-            read(|it| it.draining.into()),
-        ),
-        (
-            "failures",
-            "Recent failed runs and store errors.",
-            read(|it| it.failures.len()),
-        ),
-        (
-            "programs",
-            "Programs that are running.",
-            probes.active.load(Ordering::Relaxed),
-        ),
+        ("ready", "1 while this member is ready.", read(|it| it.is_ready().into())),
+        ("draining", "1 while this member is shutting down.", read(|it| it.draining.into())),
+        ("failures", "Recent failed runs and store errors.", read(|it| it.failures.len())),
+        ("programs", "Programs that are running.", probes.active.load(Ordering::Relaxed)),
     ] {
         let name = format!("coordinator_member_{name}");
-        writeln!(
-            text,
-            "# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}"
-        )
-        .ok();
+        writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}").ok();
     }
     text
 }

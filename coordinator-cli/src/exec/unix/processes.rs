@@ -18,9 +18,7 @@ pub(super) fn group_exists(group: Pid) -> bool {
 ///
 /// The groups must have been sent SIGKILL, or a process could fork and exit during the scan.
 pub(super) fn zombie_groups() -> Option<BTreeSet<Pid>> {
-    let hides_processes = fs::read_to_string("/proc/mounts")
-        .ok()?
-        .contains("hidepid=");
+    let hides_processes = fs::read_to_string("/proc/mounts").ok()?.contains("hidepid=");
     if hides_processes || !has_own_proc() {
         return None;
     }

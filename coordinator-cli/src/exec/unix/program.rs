@@ -36,12 +36,8 @@ pub(super) const LINGER_WARNING_DELAY: Duration = Duration::from_secs(1);
 /// Programs also use other codes above 128 for ordinary failures.
 const INTERRUPTED_CODES: [u8; 3] = [130, 137, 143];
 /// The signals that a program may take as a request to exit.
-const STOP_SIGNALS: [Signal; 4] = [
-    Signal::SIGHUP,
-    Signal::SIGINT,
-    Signal::SIGQUIT,
-    Signal::SIGTERM,
-];
+const STOP_SIGNALS: [Signal; 4] =
+    [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
 
 /// Receives a message that names the processes that can't be stopped.
 type SurvivorHook = Arc<dyn Fn(&str) + Send + Sync>;
@@ -85,16 +81,8 @@ impl Invocation {
         folder: &Folder,
     ) -> Vec<(OsString, OsString)> {
         let mut env = self.env.clone();
-        env.extend(
-            variables
-                .into_iter()
-                .map(|(name, value)| (name.into(), value.into())),
-        );
-        env.extend(
-            folder
-                .environment()
-                .map(|(name, path)| (name.into(), path.into())),
-        );
+        env.extend(variables.into_iter().map(|(name, value)| (name.into(), value.into())));
+        env.extend(folder.environment().map(|(name, path)| (name.into(), path.into())));
         // Names are arbitrary text, so they stay out of the state file, which shells evaluate.
         for (variable, name) in [
             ("COORDINATOR_MEMBER", Some(member)),
@@ -208,10 +196,7 @@ impl<'a> Program<'a> {
 
     /// Handles status changes, and returns the exit code once the program has exited.
     pub(super) fn check(&mut self) -> anyhow::Result<Option<u8>> {
-        ensure!(
-            self.watchdog.check(),
-            "killed the program because its watchdog died"
-        );
+        ensure!(self.watchdog.check(), "killed the program because its watchdog died");
         while let Some(status) = self.watchdog.next_status() {
             self.handle_status(status);
         }
@@ -232,9 +217,7 @@ impl<'a> Program<'a> {
     pub(super) fn was_interrupted(&self) -> bool {
         self.was_signaled
             || self.fatal_signal().is_some()
-            || self
-                .code()
-                .is_some_and(|it| INTERRUPTED_CODES.contains(&it))
+            || self.code().is_some_and(|it| INTERRUPTED_CODES.contains(&it))
     }
 
     /// Returns the signal that the user typed, if it killed the program.
@@ -373,8 +356,7 @@ impl<'a> Program<'a> {
         let names = describe_all(&daemons);
         let message = format!("the program exited and left {names} running without the lease");
         if self.invocation.is_service {
-            self.invocation
-                .warn(&format!("{message}; run servers in the foreground"));
+            self.invocation.warn(&format!("{message}; run servers in the foreground"));
         } else if let Some(schedule) = self.invocation.schedule.as_deref() {
             info!(schedule, "{message}");
         } else {

@@ -60,15 +60,9 @@ impl Releaser {
             let ((reader, pipe), ledger) = (io::pipe()?, Ledger::create()?);
             let mut command = launcher::helper(RELEASER);
             command.stdin(reader).stdout(ledger.share()?);
-            Ok(Running {
-                process: Child::spawn(&mut command)?,
-                pipe,
-                ledger,
-            })
+            Ok(Running { process: Child::spawn(&mut command)?, pipe, ledger })
         };
-        Self(Arc::new(Mutex::new(
-            spawn().inspect_err(warn_disabled).ok(),
-        )))
+        Self(Arc::new(Mutex::new(spawn().inspect_err(warn_disabled).ok())))
     }
 
     /// Tells the releaser which member to act for. Until then, it does nothing.
@@ -173,11 +167,7 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
     let result = runtime.block_on(async {
         let deadline = Instant::now() + identity.ttl;
         let stopped = timeout_at(deadline, kill_and_wait(&mut entries)).await;
-        ensure!(
-            stopped.is_ok(),
-            "cannot stop {}",
-            describe_all(&survivors(&entries))
-        );
+        ensure!(stopped.is_ok(), "cannot stop {}", describe_all(&survivors(&entries)));
         let released = timeout_at(deadline, Box::pin(clean_up(&identity, &entries.keys))).await;
         released.context("timed out waiting for the store to respond")?
     });
@@ -203,12 +193,7 @@ async fn clean_up(identity: &Identity, keys: &[Key]) -> anyhow::Result<()> {
 /// A watchdog exits when it has killed all of its descendants. The groups and marks cover one that
 /// was killed along with the supervisor.
 async fn kill_and_wait(entries: &mut Entries) {
-    let Entries {
-        groups,
-        marks,
-        watchdogs,
-        ..
-    } = entries;
+    let Entries { groups, marks, watchdogs, .. } = entries;
     // Search first, because a process that has lost its mark is only found through its parent.
     let mut found = find_marked(marks, groups);
     groups.retain(|&group| {

@@ -66,10 +66,7 @@ fn with_survivor_alert(
         entry.attempt = attempt;
         supervisor.report_given_up(&schedule, &entry);
     };
-    Invocation {
-        on_survivors: Some(Arc::new(alert)),
-        ..invocation.clone()
-    }
+    Invocation { on_survivors: Some(Arc::new(alert)), ..invocation.clone() }
 }
 
 /// Marks the run according to how the program ended, and returns the result to record.

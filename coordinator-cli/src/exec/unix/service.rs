@@ -41,9 +41,7 @@ impl BroadcastDetector {
         let spawn = || {
             let (reader, writer) = io::pipe().ok()?;
             let mut cat = Command::new("/bin/cat");
-            cat.stdin(reader)
-                .stdout(Stdio::null())
-                .stderr(Stdio::null());
+            cat.stdin(reader).stdout(Stdio::null()).stderr(Stdio::null());
             Some((Child::spawn(cat.env_clear()).ok()?, writer))
         };
         // Container runtimes only signal PID 1.

@@ -46,10 +46,7 @@ impl Signals {
         let mut origins =
             SignalDelivery::with_pipe(reader, writer, WithOrigin::default(), sigterm)?;
         let handlers = HANDLED.into_iter().map(|signal| {
-            let received = Received {
-                signal,
-                was_ignored: is_ignored(signal),
-            };
+            let received = Received { signal, was_ignored: is_ignored(signal) };
             Ok((received, unix::signal(SignalKind::from_raw(signal as i32))?))
         });
         let handlers = handlers.collect::<io::Result<_>>()?;
@@ -57,11 +54,7 @@ impl Signals {
         if origins.pending().next().is_some() {
             nix::sys::signal::raise(Signal::SIGTERM)?;
         }
-        Ok(Self {
-            handlers,
-            origins,
-            had_terminal: has_terminal(),
-        })
+        Ok(Self { handlers, origins, had_terminal: has_terminal() })
     }
 
     /// Waits for the next signal. Cancel safe.

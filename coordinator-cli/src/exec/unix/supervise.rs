@@ -273,11 +273,7 @@ impl Run<'_> {
     }
 
     fn exempt(&self) -> Exempt {
-        if self.invocation.leaves_daemons {
-            Exempt::Daemons
-        } else {
-            Exempt::Agents
-        }
+        if self.invocation.leaves_daemons { Exempt::Daemons } else { Exempt::Agents }
     }
 
     fn describe_background(&self) -> String {
@@ -304,9 +300,7 @@ impl Run<'_> {
         let orphans = self.program.tree().members(Exempt::Nothing);
         if !orphans.is_empty() {
             let names = describe_all(&orphans);
-            self.warn(&format!(
-                "the program ended after a signal; killing {names}"
-            ));
+            self.warn(&format!("the program ended after a signal; killing {names}"));
         }
     }
 
@@ -315,9 +309,7 @@ impl Run<'_> {
     async fn check_for_broadcast(&mut self, interval: Duration) {
         let has_children = !self.program.tree().is_group_gone();
         if has_children {
-            timeout(interval, self.supervisor.node.draining())
-                .await
-                .ok();
+            timeout(interval, self.supervisor.node.draining()).await.ok();
         }
         if !self.has_received_sigterm() {
             let broadcast = &self.supervisor.shared.broadcast;
@@ -345,11 +337,7 @@ impl Run<'_> {
                 self.terminate(Reason::Drain);
             }
         }
-        if self
-            .kill_at
-            .take_if(|time| *time <= Instant::now())
-            .is_some()
-        {
+        if self.kill_at.take_if(|time| *time <= Instant::now()).is_some() {
             self.kill();
         }
         Ok(())
@@ -403,9 +391,7 @@ impl Run<'_> {
             }
             self.program.tree().signal(&[Signal::SIGCONT]);
         } else {
-            self.program
-                .tree()
-                .signal(&[Signal::SIGTERM, Signal::SIGCONT]);
+            self.program.tree().signal(&[Signal::SIGTERM, Signal::SIGCONT]);
         }
         self.stop_reason = Some(reason);
         let kill_at = Instant::now() + self.supervisor.options.kill_after();
@@ -415,9 +401,7 @@ impl Run<'_> {
     fn kill(&mut self) {
         self.program.kill(Scope::All);
         let options = &self.supervisor.options;
-        let action = self
-            .stop_reason
-            .map_or("write the revision to $COORDINATOR_ACK", |_| "exit");
+        let action = self.stop_reason.map_or("write the revision to $COORDINATOR_ACK", |_| "exit");
         let (limit, flag) = match self.stop_reason.and(options.kill_after) {
             Some(limit) => (limit, "--kill-after"),
             None => (options.drain_timeout, "--drain-timeout"),
@@ -463,9 +447,7 @@ impl Run<'_> {
         } else {
             "the lease was not renewed in time"
         };
-        self.warn(&format!(
-            "{reason}; killed the program if it was still running"
-        ));
+        self.warn(&format!("{reason}; killed the program if it was still running"));
     }
 
     fn warn(&self, text: &str) {

@@ -34,10 +34,7 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     /// Selects the command that [`Self::report_given_up`] runs.
     pub(crate) fn with_alerts(&self, options: &ScheduleOptions) -> Self {
-        Self {
-            on_failure: options.on_failure.as_deref().map(Into::into),
-            ..self.clone()
-        }
+        Self { on_failure: options.on_failure.as_deref().map(Into::into), ..self.clone() }
     }
 
     pub(crate) fn report_given_up(&self, schedule: &str, run: &coordinator_node::RunEntry) {

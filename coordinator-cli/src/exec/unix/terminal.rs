@@ -40,11 +40,7 @@ pub(super) struct Terminal {
 
 impl Terminal {
     pub(super) fn new(group: Pid) -> Self {
-        Self {
-            group,
-            wanted: None,
-            lent: None,
-        }
+        Self { group, wanted: None, lent: None }
     }
 
     pub(super) fn want(&mut self) {
@@ -54,10 +50,7 @@ impl Terminal {
     /// Hands the terminal to the program if necessary. If the supervisor is a background job, the
     /// program has to wait for `fg`.
     pub(super) fn lend_if_wanted(&mut self) {
-        if let Some(device) = self
-            .wanted
-            .take_if(|device| tcgetpgrp(device) == Ok(getpgrp()))
-        {
+        if let Some(device) = self.wanted.take_if(|device| tcgetpgrp(device) == Ok(getpgrp())) {
             // Block SIGTTOU, which would otherwise suspend the supervisor when it takes the
             // terminal back.
             SigSet::from(Signal::SIGTTOU).thread_block().ok();

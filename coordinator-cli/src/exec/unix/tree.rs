@@ -110,10 +110,7 @@ impl Tree {
 
     pub(super) fn kill(&mut self, scope: Scope) -> Sweep {
         if self.is_empty(Exempt::Nothing) {
-            return Sweep {
-                is_complete: true,
-                refused: Vec::new(),
-            };
+            return Sweep { is_complete: true, refused: Vec::new() };
         }
         let roots = self.roots(Exempt::Nothing).unwrap_or_default();
         let members = with_descendants(roots.clone());
@@ -128,10 +125,7 @@ impl Tree {
             Scope::Session => self.targets.is_empty(),
             Scope::All => false,
         };
-        Sweep {
-            is_complete,
-            refused,
-        }
+        Sweep { is_complete, refused }
     }
 
     /// Returns the processes that were still running at the last round of killing.
@@ -147,9 +141,7 @@ impl Tree {
                 let (inside, outside): (Vec<_>, _) =
                     members.iter().partition(|it| self.is_in_group(**it));
                 // A nested `exec` in the group takes its program with it.
-                let children = inside
-                    .iter()
-                    .flat_map(|it| children_of(*it).unwrap_or_default());
+                let children = inside.iter().flat_map(|it| children_of(*it).unwrap_or_default());
                 let nested =
                     children.filter(|it| name_of(*it).is_some_and(|name| name == WATCHDOG));
                 let earlier = outside.into_iter().filter(|it| self.targets.contains(it));
@@ -183,11 +175,8 @@ impl Tree {
         };
         let listed = children_of(self.watchdog);
         children::reap();
-        let mut roots = if self.watchdog_exit.has_exited() {
-            self.orphans(started)?
-        } else {
-            listed?
-        };
+        let mut roots =
+            if self.watchdog_exit.has_exited() { self.orphans(started)? } else { listed? };
         roots.retain(|it| is_work(*it) && !exempt.includes(*it));
         Ok(roots)
     }

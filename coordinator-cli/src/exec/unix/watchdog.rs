@@ -82,13 +82,7 @@ impl Watchdog {
         };
         let socket = Receiver::from_owned_fd_unchecked(socket.into_std()?.into())?;
         process.disown();
-        Ok(Self {
-            process,
-            socket,
-            is_connected: true,
-            program,
-            deadline,
-        })
+        Ok(Self { process, socket, is_connected: true, program, deadline })
     }
 
     /// Sets a new deadline. Returns `false` if the new deadline has already passed, or if the

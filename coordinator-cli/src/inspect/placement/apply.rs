@@ -120,18 +120,16 @@ fn rows(moves: &Moves) -> impl Iterator<Item = [String; 5]> {
             Work::Item(item) => items.push(item),
         }
     }
-    groups
-        .into_iter()
-        .map(|((keyspace, members), (shards, items))| {
-            let [from, to] = members.map(|name| name.unwrap_or_default().to_owned());
-            let count = shards.len() + items.len();
-            let work = if items.is_empty() {
-                abridged(ranges(&shards).split(','), WORK_COLUMNS)
-            } else {
-                abridged(items, WORK_COLUMNS)
-            };
-            [keyspace.to_owned(), from, to, count.to_string(), work]
-        })
+    groups.into_iter().map(|((keyspace, members), (shards, items))| {
+        let [from, to] = members.map(|name| name.unwrap_or_default().to_owned());
+        let count = shards.len() + items.len();
+        let work = if items.is_empty() {
+            abridged(ranges(&shards).split(','), WORK_COLUMNS)
+        } else {
+            abridged(items, WORK_COLUMNS)
+        };
+        [keyspace.to_owned(), from, to, count.to_string(), work]
+    })
 }
 
 /// Rewords a quarantine, because the original error names the controls' record as a keyspace.

@@ -31,16 +31,10 @@ impl Arguments {
             shown.iter().map(row),
             &format!("`{}` has not run yet", self.name),
         )?;
-        let last = shown
-            .iter()
-            .rev()
-            .find_map(|run| Some((run, run.output.as_ref()?)));
+        let last = shown.iter().rev().find_map(|run| Some((run, run.output.as_ref()?)));
         if let Some((run, output)) = last.filter(|_| !self.output.json) {
             print("")?;
-            print(&format!(
-                "Last output of the run due at {}:",
-                date_time(run.due)
-            ))?;
+            print(&format!("Last output of the run due at {}:", date_time(run.due)))?;
             for line in output.lines() {
                 print(&format!("  {}", line.replace('\t', "    ")))?;
             }
@@ -62,10 +56,7 @@ fn row(run: &RunEntry) -> [String; 6] {
     [
         date_time(run.due),
         attempt,
-        run.member
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        run.member.as_ref().map(ToString::to_string).unwrap_or_default(),
         run.began.map(date_time).unwrap_or_default(),
         run.duration().map(elapsed).unwrap_or_default(),
         runs::describe(run.outcome, run.detail.as_deref()) + &range.unwrap_or_default(),

@@ -64,11 +64,7 @@ impl Arguments {
             return print_json(&times);
         }
         for due in &times {
-            print(
-                &due.to_zoned_datetime(zone.clone())
-                    .strftime("%a %F %T %Z")
-                    .to_string(),
-            )?;
+            print(&due.to_zoned_datetime(zone.clone()).strftime("%a %F %T %Z").to_string())?;
         }
         if times.len() < self.limit.into() {
             note("the expression has no more due times");

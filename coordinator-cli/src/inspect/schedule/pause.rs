@@ -41,12 +41,7 @@ impl Change {
         })?;
         let printed = lines.iter().flatten().try_for_each(|line| print(line));
         let refused = lines.iter().filter(|line| line.is_none()).count();
-        ensure!(
-            refused == 0,
-            "could not {} {}",
-            self.verb(),
-            counted(refused, "schedule")
-        );
+        ensure!(refused == 0, "could not {} {}", self.verb(), counted(refused, "schedule"));
         printed
     }
 

@@ -189,10 +189,7 @@ fn result(run: &RunEntry) -> String {
     };
     let duration = run.duration().map(|it| format!(" after {}", elapsed(it)));
     // A timeout's detail only repeats the outcome and duration.
-    let detail = run
-        .detail
-        .as_ref()
-        .filter(|_| run.outcome != RunOutcome::TimedOut);
+    let detail = run.detail.as_ref().filter(|_| run.outcome != RunOutcome::TimedOut);
     let detail = detail.map(|it| format!(": {it}"));
     let [duration, detail] = [duration, detail].map(Option::unwrap_or_default);
     format!("{verb}{}{duration}{detail}", location(run))

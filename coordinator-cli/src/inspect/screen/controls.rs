@@ -11,14 +11,8 @@ impl Screen<'_> {
     pub(super) fn controls(&self, rows: usize) -> (Line<'static>, Lines) {
         let report = &self.overview.controls;
         let used = Kind::ALL.into_iter().filter(|kind| report.count(*kind) > 0);
-        let counts: Vec<_> = used
-            .map(|kind| counted(report.count(kind), kind.word()))
-            .collect();
-        let title = if counts.is_empty() {
-            "controls".to_owned()
-        } else {
-            counts.join(", ")
-        };
+        let counts: Vec<_> = used.map(|kind| counted(report.count(kind), kind.word())).collect();
+        let title = if counts.is_empty() { "controls".to_owned() } else { counts.join(", ") };
         let mut lines = Lines::new();
         if let Some(warning) = report.warning() {
             let text = fit(&format!(" {}", readable(&warning)), self.columns);

@@ -25,16 +25,10 @@ impl Screen<'_> {
             };
             let mut line = Line::from(vec![" ".into(), Span::styled(label, style)]);
             line.push_span(format!(" {}", readable(&failure.subject())).bold());
-            let verb = if failure.kind == Kind::Moved {
-                "from"
-            } else {
-                "on"
-            };
+            let verb = if failure.kind == Kind::Moved { "from" } else { "on" };
             line.push_span(format!(" {verb} {}: ", short(&failure.member)));
-            let (error, room) = (
-                readable(&failure.error),
-                self.columns.saturating_sub(line.width()),
-            );
+            let (error, room) =
+                (readable(&failure.error), self.columns.saturating_sub(line.width()));
             // A long error gets a line of its own, if there is one to spare.
             if width(&error) > room && all.len() * 2 <= rows {
                 lines.push(line);

@@ -24,12 +24,7 @@ impl Screen<'_> {
         if !semaphores.is_empty() {
             counts.push(counted(semaphores.len(), "semaphore"));
         }
-        items.extend(
-            semaphores
-                .iter()
-                .chain(&locks)
-                .map(|holders| self.lock(holders)),
-        );
+        items.extend(semaphores.iter().chain(&locks).map(|holders| self.lock(holders)));
         (counts.join(", ").bold().into(), self.grid(items, rows))
     }
 
@@ -39,10 +34,9 @@ impl Screen<'_> {
             Kind::Lock => return self.exclusive(&first.lease, " holds "),
             Kind::Write => return self.exclusive(&first.lease, " writes "),
             Kind::Read => counted(count, "reader"),
-            Kind::Permit => format!(
-                "{count} of {}",
-                counted(first.limit.map_or(count, usize::from), "permit")
-            ),
+            Kind::Permit => {
+                format!("{count} of {}", counted(first.limit.map_or(count, usize::from), "permit"))
+            }
         };
         let members = holders.iter().map(|it| &it.lease.member);
         let mut line = Line::from(vec![

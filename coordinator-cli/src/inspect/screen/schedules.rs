@@ -37,11 +37,8 @@ impl Screen<'_> {
         for schedule in shown {
             let (symbol, style) = self.status(schedule.status.0);
             let status = format!(" {symbol} {:7} ", schedule.status.0.as_str());
-            let mut line = Line::from(vec![
-                " ".into(),
-                Span::styled(status, style),
-                name(schedule).bold(),
-            ]);
+            let mut line =
+                Line::from(vec![" ".into(), Span::styled(status, style), name(schedule).bold()]);
             if self.columns >= CRON_MIN_COLUMNS {
                 line.push_span(cron(schedule).dim());
             }
@@ -101,10 +98,7 @@ impl Screen<'_> {
 
 /// Returns the member of the run that [`activity`] describes, or else the leader.
 fn member_of(schedule: &ScheduleSummary) -> &str {
-    let last = schedule
-        .last_finished
-        .as_ref()
-        .filter(|_| schedule.running_since.is_none());
+    let last = schedule.last_finished.as_ref().filter(|_| schedule.running_since.is_none());
     let member = last.and_then(|run| run.member.as_deref());
     member.or(schedule.leader.as_deref()).unwrap_or("")
 }

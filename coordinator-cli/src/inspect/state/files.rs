@@ -41,9 +41,7 @@ impl Destination {
         let path = match path.metadata() {
             Ok(found) if found.is_file() => {
                 let mut start = Vec::new();
-                File::open(path)?
-                    .take(SIGNATURE.len() as u64)
-                    .read_to_end(&mut start)?;
+                File::open(path)?.take(SIGNATURE.len() as u64).read_to_end(&mut start)?;
                 // The file could even be the store itself.
                 ensure!(
                     SIGNATURE.starts_with(&start),
@@ -54,10 +52,7 @@ impl Destination {
             Ok(_) => return Ok(Self::Special(File::create(path)?)),
             Err(_) => path.to_owned(),
         };
-        Ok(Self::Draft(
-            NamedTempFile::new_in(path.with_file_name("."))?,
-            path,
-        ))
+        Ok(Self::Draft(NamedTempFile::new_in(path.with_file_name("."))?, path))
     }
 
     pub(super) fn is_terminal(&self) -> bool {

@@ -56,10 +56,7 @@ impl Shown {
 
 impl Drop for Bar {
     fn drop(&mut self) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .draw(String::new());
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).draw(String::new());
     }
 }
 
@@ -69,14 +66,6 @@ fn bar_line(progress: Progress) -> String {
     format!("[{filled:-<BAR_COLUMNS$}] {percent:3}% {}", label(progress))
 }
 
-fn label(
-    Progress {
-        step, done, total, ..
-    }: Progress,
-) -> String {
-    if step.is_wait() {
-        format!("{step} ({}s)", total - done)
-    } else {
-        step.to_string()
-    }
+fn label(Progress { step, done, total, .. }: Progress) -> String {
+    if step.is_wait() { format!("{step} ({}s)", total - done) } else { step.to_string() }
 }

@@ -14,19 +14,11 @@ use crate::lab::binary;
 pub(crate) fn run(arguments: &[&str], code: i32) -> String {
     let home = tempfile::tempdir().unwrap();
     let mut command = Command::new(binary());
-    let output = command
-        .env_clear()
-        .env("HOME", home.path())
-        .args(arguments)
-        .output()
-        .unwrap();
+    let output = command.env_clear().env("HOME", home.path()).args(arguments).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{text}");
     assert_eq!(home.path().read_dir().unwrap().count(), 0);
-    assert!(
-        !text.contains(['\x1b', '\u{9b}']) && !text.contains("hunter2"),
-        "{text:?}"
-    );
+    assert!(!text.contains(['\x1b', '\u{9b}']) && !text.contains("hunter2"), "{text:?}");
     text
 }
 
@@ -62,24 +54,15 @@ impl Findings {
 
 /// Starts a member with terminal escape codes in its version, and checks that `doctor` lists it.
 pub(crate) async fn seen_member(url: &str) -> Node {
-    let node = Node::builder("default")
-        .url(url)
-        .metadata("version", "1.4\x1b[2J\u{9b}");
-    let node = node
-        .metadata("secret", "hunter2")
-        .weight(3)
-        .start()
-        .await
-        .unwrap();
-    doctor(url, 0)
-        .has("ok", "members", "1 with TTL 10s, weight 3")
-        .has("ok", "members", node.id().as_str());
-    assert_output(&["doctor", "--backend", url], 0, "version 1.4");
-    assert_output(
-        &["doctor", "--backend", url, "--group", "other"],
-        0,
-        "none in group `other`",
+    let node = Node::builder("default").url(url).metadata("version", "1.4\x1b[2J\u{9b}");
+    let node = node.metadata("secret", "hunter2").weight(3).start().await.unwrap();
+    doctor(url, 0).has("ok", "members", "1 with TTL 10s, weight 3").has(
+        "ok",
+        "members",
+        node.id().as_str(),
     );
+    assert_output(&["doctor", "--backend", url], 0, "version 1.4");
+    assert_output(&["doctor", "--backend", url, "--group", "other"], 0, "none in group `other`");
     node
 }
 

@@ -16,9 +16,7 @@ fn session(server: &Postgres, sql: &str) -> (Process, String) {
     command.args(["-XAtq", "-d", &server.url()]);
     command.stdin(Stdio::piped());
     let mut session = Process::start(command);
-    session.send(&format!(
-        "select 'pid ' || pg_backend_pid();\n{sql};\nselect 'done';\n"
-    ));
+    session.send(&format!("select 'pid ' || pg_backend_pid();\n{sql};\nselect 'done';\n"));
     let name = format!("pid {} ", session.after("pid"));
     (session, name)
 }
@@ -58,11 +56,7 @@ fn a_vacuum_that_is_queued_behind_a_backup_is_named_with_the_backup() {
     doctor(&server.url(), 1)
         .has("problem", "locks", &format!("\"{queued}"))
         .has("problem", "locks", "running VACUUM")
-        .has(
-            "problem",
-            "locks",
-            &format!("`row_lease`, blocked by {root}"),
-        );
+        .has("problem", "locks", &format!("`row_lease`, blocked by {root}"));
     let app = format!("postgres://app:hunter2@{}/postgres", server.address());
     doctor(&app, 1)
         .has("problem", "locks", &format!("\"{queued}"))
@@ -84,11 +78,7 @@ fn a_lock_on_a_table_that_doctor_reads_is_traced_to_the_head_of_its_queue() {
     until_waiting(&server, "relation", 2);
     doctor(&server.url(), 1)
         .has("problem", "locks", &format!("\"{name}"))
-        .has(
-            "problem",
-            "locks",
-            &format!("`identity`, blocked by {root}"),
-        )
+        .has("problem", "locks", &format!("`identity`, blocked by {root}"))
         .has("ok", "xmin", "");
 }
 
@@ -97,10 +87,7 @@ fn a_prepared_transaction_that_blocks_writes_is_named() {
     let Some(server) = migrated_server() else {
         return;
     };
-    psql(
-        &server,
-        "begin; lock coordinator.member in share mode; prepare transaction 'stuck'",
-    );
+    psql(&server, "begin; lock coordinator.member in share mode; prepare transaction 'stuck'");
     doctor(&server.url(), 1).has("problem", "locks", "'stuck' holds ShareLock on `member`");
 }
 

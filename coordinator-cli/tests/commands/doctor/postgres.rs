@@ -33,28 +33,23 @@ async fn following_the_advice_sets_up_an_empty_database() {
 
     let _node = seen_member(&app).await;
     doctor(&app, 0)
-        .has(
-            "ok",
-            "processes",
-            "1 connected: coordinator (app@127.0.0.1)",
-        )
+        .has("ok", "processes", "1 connected: coordinator (app@127.0.0.1)")
         .has("ok", "pooler", "none")
         .has("ok", "clock", "within")
         .has("ok", "quarantine", "none")
         .has("warning", "survives-crash", "fsync = on");
-    doctor(
-        &format!("{app}?max_ttl_seconds=5&direct=false&spill=always"),
-        1,
-    )
-    .has("problem", "settings", "max_ttl_seconds=30")
-    .has("note", "sees-dead-holders", "direct=true");
+    doctor(&format!("{app}?max_ttl_seconds=5&direct=false&spill=always"), 1)
+        .has("problem", "settings", "max_ttl_seconds=30")
+        .has("note", "sees-dead-holders", "direct=true");
     psql(
         &server,
         "revoke delete on coordinator.checkpoint from app; alter role app connection limit 6",
     );
-    doctor(&app, 1)
-        .has("problem", "rights", "lacks delete on checkpoint")
-        .has("warning", "connections", "role's connection limit");
+    doctor(&app, 1).has("problem", "rights", "lacks delete on checkpoint").has(
+        "warning",
+        "connections",
+        "role's connection limit",
+    );
 }
 
 #[test]
@@ -63,10 +58,7 @@ fn the_schema_owner_can_migrate_without_database_privileges() {
         return;
     };
     let sql = run(&["migrate", "--print"], 0);
-    let first_step = sql
-        .split_inclusive("$step$; end if; end $coordinator$;")
-        .next()
-        .unwrap();
+    let first_step = sql.split_inclusive("$step$; end if; end $coordinator$;").next().unwrap();
     psql(
         &server,
         &format!("create schema coordinator authorization app; set role app; {first_step} commit"),
@@ -75,16 +67,8 @@ fn the_schema_owner_can_migrate_without_database_privileges() {
     assert_output(&["migrate", "--backend", &app], 0, "from version 1");
 
     let staging = format!("{app}?schema=staging&max_ttl_seconds=600");
-    psql(
-        &server,
-        &run(
-            &["migrate", "--print", "--role", "app", "--backend", &staging],
-            0,
-        ),
-    );
-    doctor(&staging, 0)
-        .has("ok", "schema", "staging")
-        .has("ok", "settings", "600s");
+    psql(&server, &run(&["migrate", "--print", "--role", "app", "--backend", &staging], 0));
+    doctor(&staging, 0).has("ok", "schema", "staging").has("ok", "settings", "600s");
     psql(&server, "select staging.restored()");
     doctor(&staging, 0).has("note", "quarantine", "restored from a backup");
     psql(&server, "truncate staging.identity");
@@ -100,16 +84,12 @@ fn unusable_servers_are_diagnosed() {
     doctor(&wrong, 69).has("problem", "connection", "password");
     assert_output(&["migrate", "--backend", &wrong], 69, "password");
     let standby = Postgres::standby_of(&server, server.port(), &[]).unwrap();
-    doctor(&standby.url(), 1)
-        .has("ok", "version", "Postgres")
-        .has("problem", "primary", "standby");
+    doctor(&standby.url(), 1).has("ok", "version", "Postgres").has("problem", "primary", "standby");
     assert_output(&["migrate", "--backend", &standby.url()], 69, "standby");
     drop(standby);
     server.stop(Stop::Fast).unwrap();
     doctor(&app, 69).has("problem", "connection", "check that the server is running");
-    server
-        .set(&[("synchronous_standby_names", "standby")])
-        .unwrap();
+    server.set(&[("synchronous_standby_names", "standby")]).unwrap();
     server.start_again().unwrap();
     doctor(&server.url(), 1).has("problem", "writes", "start the standby");
 }
@@ -133,11 +113,7 @@ fn warns_about_a_pooler_and_checks_role_defaults() {
          unix_socket_dir = {path}\nauth_type = any\npool_mode = transaction\n"
     );
     let mut command = Command::new(program);
-    command.arg(
-        folder
-            .write("pgbouncer.ini", &settings, account.as_ref())
-            .unwrap(),
-    );
+    command.arg(folder.write("pgbouncer.ini", &settings, account.as_ref()).unwrap());
     Account::run(account.as_ref(), &mut command);
     command.stderr(Stdio::piped());
     let mut pooler = KillOnDrop(folder.spawn("pgbouncer", &mut command).unwrap());

@@ -28,9 +28,7 @@ async fn doctor_lists_members_and_leaves_no_keys() {
     let trusting = format!("{url}?trust_empty_store=true");
     let _node = seen_member(&trusting).await;
     doctor(&trusting, 0).has("warning", "settings", "trust_empty_store");
-    doctor(&url, 0)
-        .has("ok", "quarantine", "none")
-        .has("ok", "processes", "1 connected");
+    doctor(&url, 0).has("ok", "quarantine", "none").has("ok", "processes", "1 connected");
     doctor(&format!("{url}?max_ttl_seconds=5"), 1).has("problem", "settings", "max_ttl_seconds=30");
     doctor(&format!("{url}?max_ttl_seconds=60"), 0).has("note", "settings", "30s");
 }
@@ -40,9 +38,7 @@ fn eviction_and_memory_exhaustion_are_problems() {
     let Some(server) = server() else { return };
     let url = server.url();
     ask(&server, "CONFIG SET maxmemory-policy allkeys-lru");
-    doctor(&url, 1)
-        .has("problem", "settings", "noeviction")
-        .has("ok", "rights", "");
+    doctor(&url, 1).has("problem", "settings", "noeviction").has("ok", "rights", "");
     doctor(&format!("{url}?accept_eviction=allkeys-lru"), 0).has(
         "warning",
         "never-evicts",
@@ -50,9 +46,7 @@ fn eviction_and_memory_exhaustion_are_problems() {
     );
     ask(&server, "CONFIG SET maxmemory-policy noeviction");
     ask(&server, "CONFIG SET maxmemory 1");
-    doctor(&url, 1)
-        .has("problem", "writes", "memory")
-        .has("warning", "memory", "maxmemory");
+    doctor(&url, 1).has("problem", "writes", "memory").has("warning", "memory", "maxmemory");
 }
 
 #[test]
@@ -60,18 +54,10 @@ fn the_suggested_command_fixes_missing_permissions() {
     let Some(server) = server() else { return };
     let url = format!("redis://app:hunter2@{}", server.address());
     doctor(&url, 69).has("problem", "connection", "password");
-    ask(
-        &server,
-        "ACL SETUSER app on >hunter2 resetchannels ~{coordinator:* +@all -zadd",
-    );
+    ask(&server, "ACL SETUSER app on >hunter2 resetchannels ~{coordinator:* +@all -zadd");
     doctor(&url, 1).has("problem", "rights", "ZADD");
     let text = run(&["doctor", "--backend", &url], 1);
-    ask(
-        &server,
-        text.split('`')
-            .find(|part| part.starts_with("ACL SETUSER"))
-            .unwrap(),
-    );
+    ask(&server, text.split('`').find(|part| part.starts_with("ACL SETUSER")).unwrap());
     doctor(&url, 0).has("ok", "rights", "");
 }
 
@@ -82,9 +68,11 @@ fn min_replicas_to_write_must_be_set_and_satisfied() {
     doctor(&replica.url(), 1).has("problem", "primary", "replica");
     doctor(&primary.url(), 0).has("warning", "primary", "min-replicas-to-write");
     ask(&primary, "CONFIG SET min-replicas-to-write 2");
-    doctor(&primary.url(), 1)
-        .has("problem", "writes", "replicas")
-        .has("warning", "replica lag", "TTL is 18s or less");
+    doctor(&primary.url(), 1).has("problem", "writes", "replicas").has(
+        "warning",
+        "replica lag",
+        "TTL is 18s or less",
+    );
 }
 
 /// I8.
@@ -94,10 +82,8 @@ fn a_primary_that_can_outlast_a_lease_is_logged_once() {
     let (lab, url) = (Lab::new(), primary.url() + "?trust_empty_store=true");
     // The exit code doesn't matter. Redis rejects writes whenever the replica lags.
     let warnings = |ttl, part| {
-        let mut process = lab.exec(
-            &format!("-q --backend {url} --ttl {ttl} --lock a --lock b --try"),
-            "true",
-        );
+        let mut process =
+            lab.exec(&format!("-q --backend {url} --ttl {ttl} --lock a --lock b --try"), "true");
         process.end();
         assert!(process.seen.contains(part), "{}", process.seen);
         process.seen.matches("two processes could hold").count()
@@ -139,9 +125,7 @@ fn a_url_must_name_exactly_one_primary() {
     let Some(primary) = server() else { return };
     let mut replica = Redis::replica_of(&primary, primary.port(), &[]).unwrap();
     let (first, second) = (primary.address().to_string(), replica.address());
-    let url = primary
-        .url()
-        .replace(&first, &format!("{first},{second},{first}"));
+    let url = primary.url().replace(&first, &format!("{first},{second},{first}"));
     doctor(&url, 0).has("ok", "hosts", &format!("{first} is the only primary"));
     replica.promote().unwrap();
     doctor(&url, 1).has("problem", "hosts", "2 writable primaries");
@@ -155,11 +139,7 @@ fn each_primary_of_a_cluster_is_examined() {
         return;
     };
     let nodes = in_a_cluster(&program, 2, &[("cluster-node-timeout", "60000")]).unwrap();
-    assert_output(
-        &["doctor", "--backend", &nodes[0].url()],
-        1,
-        "redis-cluster://",
-    );
+    assert_output(&["doctor", "--backend", &nodes[0].url()], 1, "redis-cluster://");
     let url = nodes[0].url().replace("redis:", "redis-cluster:");
     let findings = doctor(&url, 0);
     for node in &nodes {

@@ -115,28 +115,15 @@ fn a_standby_and_then_its_abandoned_slot_hold_back_the_xmin() {
     let Some((server, url)) = healthy_server() else {
         return;
     };
-    let feedback = [
-        ("hot_standby_feedback", "on"),
-        ("wal_receiver_status_interval", "1"),
-    ];
+    let feedback = [("hot_standby_feedback", "on"), ("wal_receiver_status_interval", "1")];
     let mut standby = Postgres::standby_of(&server, server.port(), &feedback).unwrap();
     let _query = open_snapshot(&standby);
-    wait_until(
-        &server,
-        "select backend_xmin is not null from pg_stat_replication",
-    );
+    wait_until(&server, "select backend_xmin is not null from pg_stat_replication");
     run(&["doctor", "--strict", "--backend", &url], 0);
     use_up_transaction_ids(&server);
-    doctor(&url, 0).has(
-        "warning",
-        "xmin",
-        "hot_standby_feedback of standby 'standby'",
-    );
+    doctor(&url, 0).has("warning", "xmin", "hot_standby_feedback of standby 'standby'");
 
-    psql(
-        &server,
-        "select pg_create_physical_replication_slot('forgotten')",
-    );
+    psql(&server, "select pg_create_physical_replication_slot('forgotten')");
     standby.set(&[("primary_slot_name", "forgotten")]).unwrap();
     standby.reload().unwrap();
     wait_until(&server, "select xmin is not null from pg_replication_slots");

@@ -22,18 +22,14 @@ impl Machine {
 
     fn expand(&self, text: &str) -> String {
         let address = format!("127.0.0.1:{}", self.closed.number());
-        text.replace("HOST", &address)
-            .replace('~', self.home.path().to_str().unwrap())
+        text.replace("HOST", &address).replace('~', self.home.path().to_str().unwrap())
     }
 
     fn run(&self, arguments: &str, variable: &str) -> String {
         let mut command = Command::new(binary());
         command.env_clear().env("HOME", self.home.path());
         command.envs(variable.split_once('='));
-        let output = command
-            .args(self.expand(arguments).split(' '))
-            .output()
-            .unwrap();
+        let output = command.args(self.expand(arguments).split(' ')).output().unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
@@ -42,9 +38,7 @@ impl Machine {
         let report: Value = serde_json::from_str(&text).expect(&text);
         let findings = report["findings"].as_array().unwrap().iter();
         let warnings = findings.filter(|it| it["check"] == "tls" && it["level"] == "warning");
-        warnings
-            .map(|it| it["found"].as_str().unwrap().into())
-            .collect()
+        warnings.map(|it| it["found"].as_str().unwrap().into()).collect()
     }
 
     /// Asserts one warning in `doctor` and in the log. With `tls_strict`, there is only the `error`.
@@ -59,10 +53,7 @@ impl Machine {
         assert_eq!(log.matches(&warnings[0]).count(), 1, "{log}");
         assert!(log.contains(APPLIED) && !log.contains("hunter2"), "{log}");
         let log = self.run(&format!("store --backend {url}&tls_strict=true"), variable);
-        assert!(
-            log.contains(error) && !log.contains("`tls_strict=true`"),
-            "{log}"
-        );
+        assert!(log.contains(error) && !log.contains("`tls_strict=true`"), "{log}");
     }
 }
 
@@ -117,12 +108,7 @@ fn parameters_that_promise_too_much_are_reported() {
     machine.assert_warns(twice, "", "second", REJECTED);
     #[cfg(feature = "mysql")]
     for query in ["ssl-ca=ca.pem", "ssl-mode=verify_ca"] {
-        machine.assert_warns(
-            &format!("mysql://app@HOST/app?{query}"),
-            "",
-            "`ssl-ca`",
-            APPLIED,
-        );
+        machine.assert_warns(&format!("mysql://app@HOST/app?{query}"), "", "`ssl-ca`", APPLIED);
     }
     let report = machine.run("doctor --backend sqlite:~/db?tls_strict=true", "");
     assert!(report.contains("not needed for a local file"), "{report}");

@@ -24,10 +24,11 @@ fn migrate_creates_the_file_and_the_doctor_does_not() {
     run(&["migrate", "--backend", &url], 0);
     let bytes = || fs::read(folder.path().join("fleet.db")).unwrap();
     let before = bytes();
-    doctor(&url, 0)
-        .has("ok", "file", "fleet.db")
-        .has("ok", "quarantine", "none")
-        .has("ok", "processes", "none");
+    doctor(&url, 0).has("ok", "file", "fleet.db").has("ok", "quarantine", "none").has(
+        "ok",
+        "processes",
+        "none",
+    );
     doctor(&format!("{url}?max_ttl_seconds=5"), 1).has("problem", "file", "use 30s");
     assert!(bytes() == before);
 }
@@ -70,11 +71,7 @@ async fn deleting_a_file_in_use_starts_a_quarantine() {
     let (folder, url) = store();
     let url = url + "?max_ttl_seconds=3600";
     let _node = seen_member(&url).await;
-    doctor(&url, 0).has(
-        "ok",
-        "processes",
-        &format!("1 connected: pid {}", process::id()),
-    );
+    doctor(&url, 0).has("ok", "processes", &format!("1 connected: pid {}", process::id()));
     fs::remove_file(folder.path().join("fleet.db")).unwrap();
     doctor(&url, 0).has("note", "quarantine", "no new leases");
 }
@@ -95,20 +92,14 @@ fn a_wrong_url_is_explained() {
     doctor(url.trim_end_matches("fleet.db"), 69).has("problem", "connection", "not a file");
     doctor("oracle://me:hunter2@db", 69).has("problem", "connection", "postgres://");
     fs::write(folder.path().join("fleet.db"), "a letter".repeat(99)).unwrap();
-    doctor(&url, 1)
-        .has("problem", "file", "check the path")
-        .has("problem", "file", "fleet.db");
+    doctor(&url, 1).has("problem", "file", "check the path").has("problem", "file", "fleet.db");
 }
 
 #[test]
 fn print_works_offline_and_rejects_invalid_urls() {
     let print =
         |url, code, words| assert_output(&["migrate", "--print", "--backend", url], code, words);
-    print(
-        "postgres://?schema=staging&password=hunter2",
-        0,
-        "create schema \"staging\"",
-    );
+    print("postgres://?schema=staging&password=hunter2", 0, "create schema \"staging\"");
     print("postgres://?schema=Big", 1, "invalid schema name");
     print("redis://:hunter2@cache", 1, "only supports Postgres");
     assert_output(&["migrate", "--role", "app"], 2, "--print");
@@ -120,14 +111,6 @@ fn a_closed_pipe_is_not_an_error() {
     for arguments in [&["migrate", "--print"][..], &["doctor", "--backend", &url]] {
         let (_, writer) = std::io::pipe().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_coordinator"));
-        assert!(
-            command
-                .env_clear()
-                .args(arguments)
-                .stdout(writer)
-                .status()
-                .unwrap()
-                .success()
-        );
+        assert!(command.env_clear().args(arguments).stdout(writer).status().unwrap().success());
     }
 }

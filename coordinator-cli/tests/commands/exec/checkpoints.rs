@@ -6,14 +6,8 @@ use crate::lab::{Lab, Process, binary};
 
 /// Runs a script in which `checkpoint` stands for `coordinator checkpoint`.
 fn start(lab: &Lab, options: &str, script: &str) -> Process {
-    let script = format!(
-        "checkpoint() {{ '{}' checkpoint \"$@\"; }}\n{script}",
-        binary()
-    );
-    lab.exec(
-        &format!("--shards orders --ttl 30s --drain-timeout 1h {options}"),
-        &script,
-    )
+    let script = format!("checkpoint() {{ '{}' checkpoint \"$@\"; }}\n{script}", binary());
+    lab.exec(&format!("--shards orders --ttl 30s --drain-timeout 1h {options}"), &script)
 }
 
 #[test]
@@ -46,11 +40,8 @@ fn a_revoked_shard_can_be_saved_until_the_program_acks() {
         checkpoint save $COORDINATOR_SHARDS next; echo kept=$?"#;
     let mut first = start(&lab, "--count 2 --on-change hup", script);
     first.after("ready");
-    let mut second = start(
-        &lab,
-        "--count 2",
-        "echo from=$(checkpoint load $COORDINATOR_SHARDS); exec cat",
-    );
+    let mut second =
+        start(&lab, "--count 2", "echo from=$(checkpoint load $COORDINATOR_SHARDS); exec cat");
     assert_eq!(second.after("from="), "final");
     first.send("\n");
     assert_eq!(first.after("revoked="), "76");
@@ -107,10 +98,7 @@ fn mistakes_are_explained() {
 #[test]
 fn a_live_reset_drains_the_program() {
     // The first program learns of the reset from its final save. The second may exit because of it.
-    for work in [
-        "while :; do sleep 0.1; done",
-        "while checkpoint save 0 old; do :; done; drain",
-    ] {
+    for work in ["while :; do sleep 0.1; done", "while checkpoint save 0 old; do :; done; drain"] {
         let lab = Lab::new();
         let script = format!(
             r#"drain() {{
@@ -137,10 +125,7 @@ fn a_live_reset_drains_the_program() {
 fn a_crash_that_ends_the_member_is_shown_afterward() {
     let lab = Lab::new();
     for _ in 0..2 {
-        assert_eq!(
-            start(&lab, "--count 2 --member b", "exit 3").end().code(),
-            Some(3)
-        );
+        assert_eq!(start(&lab, "--count 2 --member b", "exit 3").end().code(), Some(3));
     }
     let status = lab.expect("status", 0, "");
     let line = "orders/0-1 from b: exit code 3, so the member exited";

@@ -110,10 +110,7 @@ fn the_dockerfile_builds_this_package_and_validates_the_crontab() {
 fn every_stop_timeout_outlasts_a_shutdown() {
     let unit = read(&format!("examples/deploy/{UNIT}"));
     let words: Vec<_> = value(&unit, "ExecStart=").split(' ').collect();
-    assert_eq!(
-        container_command(&read("examples/deploy/Dockerfile"))[1..],
-        words[1..]
-    );
+    assert_eq!(container_command(&read("examples/deploy/Dockerfile"))[1..], words[1..]);
     let seconds = |flag| {
         let pair = words.windows(2).find(|pair| pair[0] == flag).unwrap();
         pair[1].parse::<SignedDuration>().unwrap().as_secs()
@@ -122,15 +119,9 @@ fn every_stop_timeout_outlasts_a_shutdown() {
     assert!(timeout > seconds("--drain-timeout") + seconds("--kill-after"));
     for (file, setting) in [
         ("docs/deployment.md", "--stop-timeout"),
-        (
-            "examples/deploy/cron.yaml",
-            "terminationGracePeriodSeconds:",
-        ),
+        ("examples/deploy/cron.yaml", "terminationGracePeriodSeconds:"),
     ] {
-        assert!(
-            read(file).contains(&format!("{setting} {timeout}")),
-            "{file}"
-        );
+        assert!(read(file).contains(&format!("{setting} {timeout}")), "{file}");
     }
 }
 
@@ -197,10 +188,7 @@ impl Host {
         cron.after("job-finished");
         let status = cron.end();
         let (_, history) = run(self.shell("coordinator schedule history long"));
-        assert!(
-            history.contains("succeeded") && !history.contains("interrupted"),
-            "{history}"
-        );
+        assert!(history.contains("succeeded") && !history.contains("interrupted"), "{history}");
         status
     }
 }
@@ -217,14 +205,11 @@ fn run(command: Command) -> (bool, String) {
 
 /// Returns the remainder of each line that starts with `prefix`.
 fn values<'a>(file: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-    file.lines()
-        .filter_map(move |line| line.strip_prefix(prefix))
+    file.lines().filter_map(move |line| line.strip_prefix(prefix))
 }
 
 fn value<'a>(file: &'a str, prefix: &'a str) -> &'a str {
-    values(file, prefix)
-        .next()
-        .unwrap_or_else(|| panic!("no line starts with `{prefix}`"))
+    values(file, prefix).next().unwrap_or_else(|| panic!("no line starts with `{prefix}`"))
 }
 
 fn container_command(dockerfile: &str) -> Vec<String> {
@@ -236,9 +221,7 @@ fn only_child(parent: u32) -> Pid {
     let child = fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
         let status = fs::read_to_string(entry.path().join("status")).ok()?;
-        status
-            .contains(&format!("\nPPid:\t{parent}\n"))
-            .then_some(pid)
+        status.contains(&format!("\nPPid:\t{parent}\n")).then_some(pid)
     });
     Pid::from_raw(child.expect("the process has a child"))
 }

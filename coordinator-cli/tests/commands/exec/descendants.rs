@@ -31,10 +31,7 @@ fn lab_with_job() -> Lab {
 }
 
 fn is_job_running(lab: &Lab) -> bool {
-    File::open(lab.0.path().join("guard"))
-        .unwrap()
-        .try_lock()
-        .is_err()
+    File::open(lab.0.path().join("guard")).unwrap().try_lock().is_err()
 }
 
 fn start_cron(lab: &Lab, command: &str, flags: &str) -> Process {
@@ -84,11 +81,7 @@ fn a_job_fails_if_the_command_that_it_left_in_the_background_does() {
     for shell in ["sh", "bash"] {
         writeln!(crontab, "SHELL={shell}").unwrap();
         for (at, (command, _)) in jobs.iter().enumerate() {
-            writeln!(
-                crontab,
-                "# coordinator: name={shell}{at}\n@every 1s {command}"
-            )
-            .unwrap();
+            writeln!(crontab, "# coordinator: name={shell}{at}\n@every 1s {command}").unwrap();
         }
     }
     fs::write(lab.0.path().join("crontab"), crontab).unwrap();
@@ -96,9 +89,7 @@ fn a_job_fails_if_the_command_that_it_left_in_the_background_does() {
     for shell in ["sh", "bash"] {
         for (at, (command, outcome)) in jobs.iter().enumerate() {
             let history = wait_for("a finished run", || {
-                let output = lab
-                    .command(&format!("schedule history {shell}{at}"))
-                    .output();
+                let output = lab.command(&format!("schedule history {shell}{at}")).output();
                 let text = String::from_utf8(output.unwrap().stdout).unwrap();
                 (text.contains("succeeded") || text.contains("exit code")).then_some(text)
             });

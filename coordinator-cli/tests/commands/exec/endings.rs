@@ -87,10 +87,7 @@ fn start(jobs: &Jobs, mode: &str, ending: &str) -> Process {
 
 /// Waits for the first run to end, and checks that it was reported with `code`.
 fn expect_failure(member: &mut Process, mode: &str, code: i32) {
-    if ["--items", "--every", CRON]
-        .iter()
-        .any(|it| mode.contains(it))
-    {
+    if ["--items", "--every", CRON].iter().any(|it| mode.contains(it)) {
         member.until_printed("<again>");
         member.until_printed(&format!("exit code {code}"));
         assert!(!member.seen.contains("interrupted"), "{}", member.seen);
@@ -161,18 +158,10 @@ fn a_daemon_that_is_left_running_is_named_in_the_log() {
         let mut member = start(&jobs, mode, "(setsid ./server 2>&1 &) | head -n 1");
         let pid = member.after("server=");
         let message = member.after("the program exited and left");
-        assert!(
-            message.contains(&format!("`server` (PID {pid})")),
-            "{message}"
-        );
-        let is_service = ["--elect", "--shards", "--dense", "--items"]
-            .iter()
-            .any(|it| mode.contains(it));
-        assert_eq!(
-            message.contains("foreground"),
-            is_service,
-            "{mode}: {message}"
-        );
+        assert!(message.contains(&format!("`server` (PID {pid})")), "{message}");
+        let is_service =
+            ["--elect", "--shards", "--dense", "--items"].iter().any(|it| mode.contains(it));
+        assert_eq!(message.contains("foreground"), is_service, "{mode}: {message}");
         member.child.signal(SIGTERM);
         member.end();
     }
@@ -183,9 +172,7 @@ fn a_daemon_that_is_left_running_is_named_in_the_log() {
 fn a_daemon_that_is_started_under_a_lock_is_not_logged() {
     let jobs = Jobs::new();
     jobs.lab.expect("migrate --backend sqlite:fleet.db", 0, "");
-    let mut deploy = jobs
-        .lab
-        .exec("--lock a --ttl 30s --backend sqlite:fleet.db", START_DAEMON);
+    let mut deploy = jobs.lab.exec("--lock a --ttl 30s --backend sqlite:fleet.db", START_DAEMON);
     assert!(deploy.end().success() && jobs.is_running("a"));
     assert!(!deploy.seen.contains("coordinator:"), "{}", deploy.seen);
 }

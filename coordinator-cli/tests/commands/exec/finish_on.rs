@@ -25,11 +25,7 @@ fn the_run_finishes_and_other_signals_are_still_forwarded() {
     assert!(leader.end().success(), "{}", leader.seen);
     assert_eq!(leader.seen.matches("began").count(), 1);
     lab.expect("schedule history job", 0, "succeeded");
-    lab.expect(
-        "exec --lock a --finish-on usr1 true",
-        2,
-        "cannot be used with",
-    );
+    lab.expect("exec --lock a --finish-on usr1 true", 2, "cannot be used with");
 }
 
 #[test]

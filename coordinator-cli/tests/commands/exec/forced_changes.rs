@@ -83,23 +83,12 @@ fn on_redis() {
 async fn postgres_does_not_allow_fast_takeover_from_a_killed_supervisor() {
     let Some(server) = postgres() else { return };
     let lab = Lab::new();
-    let options = format!(
-        "--backend {}?direct=true --lock job --ttl 30s",
-        server.url()
-    );
+    let options = format!("--backend {}?direct=true --lock job --ttl 30s", server.url());
     let mut holder = lab.exec(&options, "echo held; cat");
     holder.after("held");
-    let contender = Node::builder("default")
-        .url(server.url())
-        .start()
-        .await
-        .unwrap();
+    let contender = Node::builder("default").url(server.url()).start().await.unwrap();
     // Only the releaser knows when the program has stopped. A closed connection proves nothing.
-    kill(
-        crate::exec::killed::helper(&holder, "lease-releaser"),
-        SIGKILL,
-    )
-    .unwrap();
+    kill(crate::exec::killed::helper(&holder, "lease-releaser"), SIGKILL).unwrap();
     holder.child.signal(SIGKILL);
     let attempt = tokio::time::timeout(Duration::from_secs(1), contender.lock("job").acquire());
     assert!(attempt.await.is_err());
@@ -117,13 +106,10 @@ fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())
     let mut fleets = Vec::new();
     for (name, path, flag, script) in programs {
         let Some(path) = path else { continue };
-        let mut command = lab.command(&format!(
-            "exec --group {name} --elect job --ttl 1s -- sh -c"
-        ));
+        let mut command =
+            lab.command(&format!("exec --group {name} --elect job --ttl 1s -- sh -c"));
         command.args([WRAPPER, "sh"]).arg(path).args([flag, script]);
-        command
-            .env("COORDINATOR_URL", url)
-            .env("COORDINATOR_LOG", "off");
+        command.env("COORDINATOR_URL", url).env("COORDINATOR_LOG", "off");
         fleets.push(Fleet::start(name, command));
     }
     // Interleave the faults. Otherwise, hundreds of tombstones would pile up in SQLite and make
@@ -137,14 +123,7 @@ fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())
         restart(&mut || fleets.iter_mut().for_each(Fleet::await_silence));
         fleets.iter_mut().for_each(Fleet::await_change);
     }
-    for Fleet {
-        name,
-        runs,
-        stamps,
-        min_gap,
-        ..
-    } in fleets
-    {
+    for Fleet { name, runs, stamps, min_gap, .. } in fleets {
         let store = url.split(':').next().unwrap();
         println!("{store}, {name}: {runs} runs, {stamps} stamps, at least {min_gap:.3} s apart");
     }
@@ -227,11 +206,9 @@ impl Fleet {
     fn changes_within(&mut self, duration: Duration) -> bool {
         let (runs, began) = (self.runs, Instant::now());
         while self.runs == runs && began.elapsed() < duration {
-            self.supervisors
-                .retain_mut(|process| process.0.try_wait().unwrap().is_none());
+            self.supervisors.retain_mut(|process| process.0.try_wait().unwrap().is_none());
             while self.supervisors.len() < 2 {
-                self.supervisors
-                    .push(Running(self.command.spawn().unwrap()));
+                self.supervisors.push(Running(self.command.spawn().unwrap()));
             }
             self.read(Duration::from_millis(100));
         }
@@ -242,12 +219,7 @@ impl Fleet {
     }
 
     fn await_change(&mut self) {
-        assert!(
-            self.changes_within(MAX_WAIT),
-            "{}: no takeover after {:?}",
-            self.name,
-            self.last
-        );
+        assert!(self.changes_within(MAX_WAIT), "{}: no takeover after {:?}", self.name, self.last);
     }
 
     fn await_silence(&mut self) {
@@ -255,11 +227,7 @@ impl Fleet {
         while self.read(Duration::from_millis(20))
             || kill(Pid::from_raw(self.last.program), None).is_ok()
         {
-            assert!(
-                began.elapsed() < MAX_WAIT,
-                "{} kept running during the outage",
-                self.name
-            );
+            assert!(began.elapsed() < MAX_WAIT, "{} kept running during the outage", self.name);
         }
     }
 

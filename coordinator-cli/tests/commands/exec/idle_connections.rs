@@ -32,11 +32,7 @@ fn response(mut stream: TcpStream) -> String {
 
 /// Opens more connections than the server has descriptors, and checks that a probe gets through.
 fn crowd(address: &str) -> Vec<TcpStream> {
-    let texts = [
-        "",
-        "GET /hea",
-        "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",
-    ];
+    let texts = ["", "GET /hea", "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"];
     let texts = texts.iter().cycle().take(120);
     let idle = texts.map(|text| send(address, text)).collect();
     assert!(response(send(address, "GET /healthz HTTP/1.0\r\n\r\n")).ends_with("ok\n"));
@@ -46,10 +42,8 @@ fn crowd(address: &str) -> Vec<TcpStream> {
 #[test]
 fn jobs_and_probes_continue() {
     let lab = Lab::new();
-    let (mut member, address) = start(
-        &lab,
-        "exec --listen 0 --ttl 30s --every @yearly --name job true",
-    );
+    let (mut member, address) =
+        start(&lab, "exec --listen 0 --ttl 30s --every @yearly --name job true");
     member.after("waiting for the next run");
     let _idle = crowd(&address);
     lab.expect("schedule run job --wait", 0, "succeeded");

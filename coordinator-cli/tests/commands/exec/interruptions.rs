@@ -79,9 +79,7 @@ impl Interruption {
             LostStore,
             Nothing,
         ];
-        let sent = signals
-            .into_iter()
-            .flat_map(|it| [ToSupervisor(it), ToProgram(it)]);
+        let sent = signals.into_iter().flat_map(|it| [ToSupervisor(it), ToProgram(it)]);
         sent.chain(others)
     }
 
@@ -231,11 +229,7 @@ fn check(starts: &[Start], cases: impl IntoIterator<Item = (&'static str, Interr
         for (job, _) in &starts {
             let survived = found.lines().any(|it| it == *job);
             if survived != interruption.spares(job) {
-                writeln!(
-                    wrong,
-                    "{mode}, {interruption:?}, {job}: survived={survived}"
-                )
-                .unwrap();
+                writeln!(wrong, "{mode}, {interruption:?}, {job}: survived={survived}").unwrap();
             }
         }
     }

@@ -45,10 +45,8 @@ fn assert_starts(member: &mut Process, names: &[&str]) {
 
 #[test]
 fn programs_follow_the_list_and_survive_a_failing_source() {
-    for (source, error) in [
-        (FILE, "cannot read --items-file"),
-        (COMMAND, "--items-command failed"),
-    ] {
+    for (source, error) in [(FILE, "cannot read --items-file"), (COMMAND, "--items-command failed")]
+    {
         let lab = lab_with("a\nb\n");
         let mut member = start(&lab, source, POLL);
         assert_starts(&mut member, &["a", "b"]);
@@ -145,12 +143,7 @@ fn a_command_can_list_an_invalid_name_or_nothing() {
     assert_starts(&mut member, &["a"]);
     replace_list(&lab, "");
     member.after("stop=a");
-    assert_eq!(
-        member.seen.matches("line 2: ").count(),
-        1,
-        "{}",
-        member.seen
-    );
+    assert_eq!(member.seen.matches("line 2: ").count(), 1, "{}", member.seen);
 }
 
 #[test]
@@ -211,19 +204,14 @@ fn a_crashing_item_shows_its_error_and_moves_to_a_healthy_member() {
     let mut broken = start(&lab, &format!("{FILE} --member broken"), "exit 3");
     broken.after("restarting in");
     let shows = |command: &str, text: &str| {
-        wait_for(text, || {
-            lab.expect(command, 0, "").contains(text).then_some(())
-        });
+        wait_for(text, || lab.expect(command, 0, "").contains(text).then_some(()));
     };
     shows("status", "failing  tenants/a on broken: exit code 3");
     shows("items tenants", "failing");
     let mut healthy = start(&lab, FILE, POLL);
     assert_starts(&mut healthy, &["a"]);
     shows("status", "tenants/a from broken: exit code 3");
-    shows(
-        "history --member broken",
-        "it kept failing or stalled on broken  a",
-    );
+    shows("history --member broken", "it kept failing or stalled on broken  a");
 }
 
 #[test]
@@ -249,18 +237,12 @@ fn a_stale_file_stops_no_item_when_its_member_becomes_the_planner() {
     planner.child.signal(SIGTERM);
     planner.end();
     stale.until_printed("lacks 3 of the 4 items");
-    wait_for("the warning", || {
-        lab.expect("status", 0, "")
-            .contains("lacks 3 of")
-            .then_some(())
-    });
+    wait_for("the warning", || lab.expect("status", 0, "").contains("lacks 3 of").then_some(()));
 
     replace_list(&lab, "a\nb\nc\nd\ne\n");
     let _current = start(&lab, FILE, POLL);
     wait_for("the current list", || {
-        lab.expect("status", 0, "")
-            .contains("tenants: 5 items")
-            .then_some(())
+        lab.expect("status", 0, "").contains("tenants: 5 items").then_some(())
     });
     assert!(!lab.expect("history", 0, "").contains("items removed"));
 }

@@ -34,11 +34,7 @@ fn unscheduled_jobs_exit_with_their_program_and_leave_no_processes() {
         let lab = Lab::new();
         assert_eq!(lab.exec(job, "sleep 100 & exit 7").end().code(), Some(7));
         assert_eq!(lab.exec(job, "kill -9 $$").end().code(), Some(137));
-        assert_eq!(
-            fs::read_dir(&lab.0).unwrap().count(),
-            1,
-            "only the store should remain"
-        );
+        assert_eq!(fs::read_dir(&lab.0).unwrap().count(), 1, "only the store should remain");
     }
 }
 
@@ -47,11 +43,7 @@ fn a_contended_lock_waits_or_fails_and_reports_its_holder() {
     let lab = Lab::new();
     let mut holder = lab.exec("--lock job --member web-1", "echo held; cat; touch done");
     holder.after("held");
-    lab.expect(
-        "exec --lock job --try true",
-        75,
-        "coordinator: lock `job` is held by web-1\n",
-    );
+    lab.expect("exec --lock job --try true", 75, "coordinator: lock `job` is held by web-1\n");
     lab.expect(
         "exec --lock job --wait 0.1 true",
         75,
@@ -79,12 +71,7 @@ fn a_member_publishes_its_weight_zone_and_metadata() {
 #[test]
 fn programs_are_restarted_with_their_new_shards() {
     let lab = Lab::new();
-    let start = || {
-        lab.exec(
-            "--shards orders --count 4",
-            "echo mine=$COORDINATOR_SHARDS; exec cat",
-        )
-    };
+    let start = || lab.exec("--shards orders --count 4", "echo mine=$COORDINATOR_SHARDS; exec cat");
     let mut first = start();
     first.after("mine=0,1,2,3");
     let mut second = start();
@@ -122,18 +109,10 @@ fn operators_can_transfer_leadership_and_see_it_in_the_history() {
 #[tokio::test]
 async fn a_lock_leaves_a_history_but_no_record_of_a_member() {
     let lab = Lab::new();
-    lab.expect(
-        "exec --backend sqlite:a.db --lock job --member brief true",
-        0,
-        "",
-    );
+    lab.expect("exec --backend sqlite:a.db --lock job --member brief true", 0, "");
     lab.expect("history --backend sqlite:a.db", 0, "brief");
     let url = format!("sqlite:{}/a.db", lab.0.path().display());
-    let store = coordinator_node::connect(&url)
-        .await
-        .unwrap()
-        .members
-        .unwrap();
+    let store = coordinator_node::connect(&url).await.unwrap().members.unwrap();
     assert_eq!(store.snapshot(&"default".into()).await.unwrap().members, []);
 }
 
@@ -168,11 +147,7 @@ fn a_program_that_does_not_ack_is_dead_before_its_shards_move() {
     let options = "--shards orders --count 4 --on-change usr1 --drain-timeout 1s";
     let mut first = lab.exec(options, "trap '' USR1; echo pid=$$; exec cat");
     let pid = first.after("pid=");
-    assert!(
-        lab.exec(options, &format!("! kill -0 {pid}"))
-            .end()
-            .success()
-    );
+    assert!(lab.exec(options, &format!("! kill -0 {pid}")).end().success());
     assert_ne!(first.after("pid="), pid);
     first.until_printed("did not write the revision");
 }
@@ -216,12 +191,7 @@ fn a_program_with_an_at_sign_runs_and_an_empty_log_filter_hides_nothing() {
 #[test]
 fn a_schedule_continues_after_a_failed_run_and_a_failover() {
     let lab = Lab::new();
-    let start = || {
-        lab.exec(
-            "--every *_*_*_*_*_* --name job",
-            "echo due=$COORDINATOR_DUE; exit 4",
-        )
-    };
+    let start = || lab.exec("--every *_*_*_*_*_* --name job", "echo due=$COORDINATOR_DUE; exit 4");
     let mut first = start();
     first.after("exit code 4");
     let mut second = start();
@@ -238,11 +208,7 @@ fn the_store_determines_the_maximum_ttl() {
     let exec = "exec --backend sqlite:fleet.db?max_ttl_seconds=900";
     for job in ["--lock a", "--elect a", "--shards a --count 1", "--dense b"] {
         lab.expect(&format!("{exec} {job} --ttl 15m sh -c exit_7"), 7, "");
-        lab.expect(
-            &format!("{exec} {job} --ttl 16m true"),
-            1,
-            "between 200ms and 900s",
-        );
+        lab.expect(&format!("{exec} {job} --ttl 16m true"), 1, "between 200ms and 900s");
     }
 }
 
@@ -273,23 +239,11 @@ fn errors_explain_how_to_fix_mistakes() {
             1,
             "coordinator: --ttl must be between 200ms and 30s; to raise",
         ),
-        (
-            "--elect a --ttl 1ms true",
-            1,
-            "coordinator: --ttl must be between 200ms and 30s\n",
-        ),
+        ("--elect a --ttl 1ms true", 1, "coordinator: --ttl must be between 200ms and 30s\n"),
         ("--elect= true", 1, "coordinator: invalid --elect: "),
         ("--dense= true", 1, "coordinator: invalid --dense: "),
-        (
-            "--elect a --group= true",
-            1,
-            "coordinator: invalid --group: ",
-        ),
-        (
-            "--elect a --member= true",
-            1,
-            "coordinator: invalid --member: ",
-        ),
+        ("--elect a --group= true", 1, "coordinator: invalid --group: "),
+        ("--elect a --member= true", 1, "coordinator: invalid --member: "),
         (
             "--every @daily --name a --skip-after 0 true",
             1,
@@ -312,36 +266,20 @@ fn errors_explain_how_to_fix_mistakes() {
         ("--semaphore a --limit 0 true", 2, "1..=256"),
         ("--items a true", 2, "--items-file"),
         ("--items= --items-file f true", 1, "invalid --items: "),
-        (
-            "--items a --items-file f --items-command c true",
-            2,
-            "cannot be used with",
-        ),
-        (
-            "--items a --items-file f --refresh-every 0 true",
-            2,
-            "greater than zero",
-        ),
+        ("--items a --items-file f --items-command c true", 2, "cannot be used with"),
+        ("--items a --items-file f --refresh-every 0 true", 2, "greater than zero"),
         ("--elect a --stall-limit 1s true", 2, "cannot be used with"),
         ("--elect a --metadata ssd true", 2, "expected KEY=VALUE"),
         ("--elect a --metadata version=2 true", 2, "sets this key"),
         ("--lock a --metadata a=b true", 2, "cannot be used with"),
-        (
-            "--every 1h --name a --zone UTC true",
-            2,
-            "cannot be used with",
-        ),
+        ("--every 1h --name a --zone UTC true", 2, "cannot be used with"),
         ("--shards a true", 2, "--count"),
         ("--shards a --count 0 true", 2, "1..=16384"),
         ("--dense a --count 2 true", 2, "cannot be used with"),
         ("--dense a --on-change kill true", 2, "usr1"),
         ("--every @daily true", 2, "--name"),
         ("--every 5 --name a true", 1, "`5`"),
-        (
-            "--every @daily --name a --time-zone Berlin true",
-            1,
-            "Europe/Berlin",
-        ),
+        ("--every @daily --name a --time-zone Berlin true", 1, "Europe/Berlin"),
     ] {
         println!("{}", lab.expect(&format!("exec {words}"), code, advice));
     }

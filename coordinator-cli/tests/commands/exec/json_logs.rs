@@ -19,10 +19,7 @@ fn message(log: &str, part: &str) -> Value {
 #[test]
 fn a_failed_run_has_a_level_a_time_and_a_schedule() {
     let lab = Lab::new();
-    lab.script(
-        "crontab",
-        "MAILTO=ops\n# coordinator: name=job\n@every 1s false",
-    );
+    lab.script("crontab", "MAILTO=ops\n# coordinator: name=job\n@every 1s false");
     for words in ["cron crontab", "exec -q --every 1s --name job false"] {
         let mut member = Process::start(lab.command(&format!("--log-format json {words}")));
         member.after("failed after");
@@ -30,11 +27,7 @@ fn a_failed_run_has_a_level_a_time_and_a_schedule() {
         member.end();
         let line = message(&member.seen, "failed after");
         assert_eq!([&line["level"], &line["schedule"]], ["WARN", "job"]);
-        line["timestamp"]
-            .as_str()
-            .unwrap()
-            .parse::<jiff::Timestamp>()
-            .unwrap();
+        line["timestamp"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
     }
 }
 
@@ -52,16 +45,9 @@ fn errors_are_redacted_and_escaped() {
 #[test]
 fn the_variable_selects_the_format_unless_it_is_empty() {
     let lab = Lab::new();
-    for (value, start) in [
-        ("json", "{"),
-        ("", "coordinator: "),
-        ("xml", "error: invalid value"),
-    ] {
-        let output = lab
-            .command("cron missing")
-            .env("COORDINATOR_LOG_FORMAT", value)
-            .output()
-            .unwrap();
+    for (value, start) in [("json", "{"), ("", "coordinator: "), ("xml", "error: invalid value")] {
+        let output =
+            lab.command("cron missing").env("COORDINATOR_LOG_FORMAT", value).output().unwrap();
         assert!(output.stderr.starts_with(start.as_bytes()), "{output:?}");
     }
 }
@@ -79,8 +65,5 @@ fn helper_processes_use_the_same_format() {
     server.crash().unwrap();
     member.child.signal(SIGKILL);
     member.end();
-    assert_eq!(
-        message(&member.seen, "the supervisor is gone")["level"],
-        "ERROR"
-    );
+    assert_eq!(message(&member.seen, "the supervisor is gone")["level"], "ERROR");
 }

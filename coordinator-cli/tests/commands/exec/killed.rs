@@ -99,10 +99,7 @@ fn a_standby_takes_over_on_redis() {
 #[test]
 fn a_killed_reader_and_a_killed_waiting_writer_do_not_block_the_next_writer() {
     let lab = Lab::new();
-    let (read, write) = (
-        options(SQLITE, "--read-lock a"),
-        options(SQLITE, "--write-lock a"),
-    );
+    let (read, write) = (options(SQLITE, "--read-lock a"), options(SQLITE, "--write-lock a"));
     let mut reader = lab.exec(&read, EXCLUSIVE);
     reader.after("ready");
     let mut writer = lab.exec(&write, EXCLUSIVE);
@@ -154,11 +151,7 @@ fn cron_releases_the_leases_of_all_running_jobs() {
     leader.after("ready");
     leader.after("ready");
     let held = || {
-        let leaders = lab.expect(
-            &format!("--backend {SQLITE}?max_ttl_seconds=600 leaders"),
-            0,
-            "",
-        );
+        let leaders = lab.expect(&format!("--backend {SQLITE}?max_ttl_seconds=600 leaders"), 0, "");
         leaders.matches("doomed").count()
     };
     assert_eq!(held(), 2);
@@ -197,9 +190,7 @@ if os.fork(): input(); sys.exit()";
     let exec = format!("exec {options} -- sh -c");
     parent.args(["-c", &wrapper, "sh", &crate::lab::binary()]);
     parent.args(exec.split(' '));
-    parent.arg(format!(
-        "echo supervisor=$(cut -d' ' -f4 /proc/$PPID/stat); {EXCLUSIVE}"
-    ));
+    parent.arg(format!("echo supervisor=$(cut -d' ' -f4 /proc/$PPID/stat); {EXCLUSIVE}"));
     let mut parent = Process::start(parent);
     let supervisor = Pid::from_raw(parent.after("supervisor=").parse().unwrap());
     parent.after("ready");
@@ -221,16 +212,8 @@ fn a_late_releaser_spares_a_successor_with_the_same_name() {
     first.child.signal(SIGKILL);
     first.end();
     assert!(!first.seen.contains("left to expire"), "{}", first.seen);
-    lab.expect(
-        &format!("--backend {SQLITE}?max_ttl_seconds=600 leaders"),
-        0,
-        "same",
-    );
-    lab.expect(
-        &format!("--backend {SQLITE}?max_ttl_seconds=600 members --json"),
-        0,
-        "same",
-    );
+    lab.expect(&format!("--backend {SQLITE}?max_ttl_seconds=600 leaders"), 0, "same");
+    lab.expect(&format!("--backend {SQLITE}?max_ttl_seconds=600 members --json"), 0, "same");
 }
 
 #[test]

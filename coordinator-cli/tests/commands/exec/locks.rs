@@ -7,10 +7,7 @@ use crate::lab::{Lab, Process};
 
 /// Starts a holder that exits when it receives a line. Also returns its slot, if it has one.
 fn hold(lab: &Lab, options: &str) -> (Process, String) {
-    let mut holder = lab.exec(
-        options,
-        "echo slot=$COORDINATOR_SLOT; read line; touch done",
-    );
+    let mut holder = lab.exec(options, "echo slot=$COORDINATOR_SLOT; read line; touch done");
     let slot = holder.after("slot=");
     (holder, slot)
 }
@@ -39,11 +36,7 @@ fn a_full_semaphore_gives_the_next_free_slot_to_a_waiter() {
 fn another_limit_needs_a_flag_while_a_permit_is_held() {
     let lab = Lab::new();
     let (mut holder, _) = hold(&lab, "--semaphore gpu --limit 2");
-    lab.expect(
-        "exec --semaphore gpu --limit 3 true",
-        1,
-        "limit of 2, not 3",
-    );
+    lab.expect("exec --semaphore gpu --limit 3 true", 1, "limit of 2, not 3");
     let flexible = "--semaphore gpu --limit 3 --allow-other-limits --member new";
     let (mut other, _) = hold(&lab, flexible);
     lab.expect("locks", 0, "new");
@@ -60,10 +53,7 @@ fn readers_share_a_lock_and_a_writer_excludes_them() {
     let (reader, _) = hold(&lab, "--read-lock db --member r");
     lab.expect("exec --read-lock db --try true", 0, "");
     lab.expect("exec --write-lock db --try true", 75, "by r (reader)\n");
-    let mut writer = lab.exec(
-        "--write-lock db --member w",
-        "test -e done && echo writing && cat",
-    );
+    let mut writer = lab.exec("--write-lock db --member w", "test -e done && echo writing && cat");
     writer.after("waiting for write lock `db`");
     reader.send("\n");
     writer.after("writing");

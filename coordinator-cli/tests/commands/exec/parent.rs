@@ -37,12 +37,7 @@ pty.spawn(sys.argv[1:])";
         (handles(3), CTRL_C, Some("3"), true),
         (handles(3), CTRL_BACKSLASH, Some("3"), true),
         (handles(130), CTRL_C, Some("130"), false),
-        (
-            "echo ready; read b; exit 130".into(),
-            "\n",
-            Some("130"),
-            false,
-        ),
+        ("echo ready; read b; exit 130".into(), "\n", Some("130"), false),
     ] {
         for shell in ["sh".as_ref(), bash.as_os_str()] {
             let jobs = Jobs::new();

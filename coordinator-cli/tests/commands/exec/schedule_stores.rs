@@ -191,13 +191,7 @@ struct Fleet {
 
 impl Fleet {
     fn new(url: &str, expression: &str, ttl: i64) -> Self {
-        Self {
-            lab: Lab::new(),
-            url: url.into(),
-            expression: expression.into(),
-            ttl,
-            options: "",
-        }
+        Self { lab: Lab::new(), url: url.into(), expression: expression.into(), ttl, options: "" }
     }
 
     /// Stores a daily schedule that was due a minute ago, and returns that due time. Waiting for a
@@ -215,9 +209,7 @@ impl Fleet {
             fence: FencingToken::new(1),
             position: Some(Position::new(record.to_string())),
         };
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.unwrap().block_on(async {
             let backend = coordinator_node::connect(url).await.unwrap();
             let (group, keyspace) = ("default".into(), "schedule/job".into());
@@ -229,9 +221,7 @@ impl Fleet {
     }
 
     fn exec(&self) -> std::process::Command {
-        let mut command = self
-            .lab
-            .command(&format!("exec --name job --ttl {}s", self.ttl));
+        let mut command = self.lab.command(&format!("exec --name job --ttl {}s", self.ttl));
         command.args(self.options.split_whitespace());
         let script = "date +clock=%s; echo job-due=$COORDINATOR_DUE";
         command.args(["--every", &self.expression, "--", "sh", "-c", script]);
@@ -256,21 +246,14 @@ impl Fleet {
 /// Starts a server whose quarantine lasts `max_ttl` seconds, and returns it with its URL.
 fn start_redis(max_ttl: i64) -> Option<(Redis, String)> {
     let server = Redis::start(&found("redis-bin", RedisProgram::find())?, &[]).unwrap();
-    let url = format!(
-        "{}?trust_empty_store=true&max_ttl_seconds={max_ttl}",
-        server.url()
-    );
+    let url = format!("{}?trust_empty_store=true&max_ttl_seconds={max_ttl}", server.url());
     Some((server, url))
 }
 
 /// Waits for the member to start a run, and returns its due time.
 #[track_caller]
 fn next_run(member: &mut Process) -> i64 {
-    member
-        .after("job-due=")
-        .parse::<Timestamp>()
-        .unwrap()
-        .as_second()
+    member.after("job-due=").parse::<Timestamp>().unwrap().as_second()
 }
 
 #[track_caller]

@@ -110,11 +110,7 @@ fn other_modes_exit_if_the_program_cannot_start() {
     let lab = Lab::new();
     lab.script("broken", "#!/bin/sh\r\n");
     for mode in ["--elect a", "--lock a", "--shards a --count 1", "--dense b"] {
-        lab.expect(
-            &format!("exec {mode} ./broken"),
-            126,
-            "Windows line endings",
-        );
+        lab.expect(&format!("exec {mode} ./broken"), 126, "Windows line endings");
     }
 }
 

@@ -62,11 +62,7 @@ fn children_of(parent: Pid) -> Vec<Pid> {
         let status = fs::read_to_string(entry.path().join("status")).ok()?;
         status.contains(&parent).then(|| Pid::from_raw(pid))
     };
-    fs::read_dir("/proc")
-        .unwrap()
-        .flatten()
-        .filter_map(child)
-        .collect()
+    fs::read_dir("/proc").unwrap().flatten().filter_map(child).collect()
 }
 
 /// Sends SIGTERM to the supervisor and some of its children. Suspending it makes that atomic.
@@ -203,11 +199,7 @@ fn sigterm_is_passed_on_if_processes_were_selected_by_executable() {
 
 #[test]
 fn sigterm_is_delayed_only_while_its_sender_may_still_signal_the_program() {
-    for (ending, is_delayed) in [
-        ("exit", false),
-        ("read line", false),
-        ("kill -STOP $$", true),
-    ] {
+    for (ending, is_delayed) in [("exit", false), ("read line", false), ("kill -STOP $$", true)] {
         let lab = Lab::new();
         let wrapper = r#"exec env COORDINATOR_LOG=coordinator::=debug "$@""#;
         let mut process = from_shell(&lab, wrapper, "--lock a --drain-timeout 1h", IDLE);
@@ -218,15 +210,8 @@ fn sigterm_is_delayed_only_while_its_sender_may_still_signal_the_program() {
         sender.args(["-c", &script]);
         let mut sender = Process::start(sender);
         sender.after("sent");
-        let (stat, began) = (
-            format!("/proc/{}/stat", sender.child.0.id()),
-            Instant::now(),
-        );
-        let states = if is_delayed {
-            [") T"; 2]
-        } else {
-            [") S", ") Z"]
-        };
+        let (stat, began) = (format!("/proc/{}/stat", sender.child.0.id()), Instant::now());
+        let states = if is_delayed { [") T"; 2] } else { [") S", ") Z"] };
         let has_settled = |stat: String| states.iter().any(|state| stat.contains(state));
         while !has_settled(fs::read_to_string(&stat).unwrap()) {
             assert!(began.elapsed() < MAX_WAIT, "the sender is still running");
@@ -329,16 +314,10 @@ fn the_program_runs_in_unusual_environments() {
     let has_state = r#"test -s "$COORDINATOR_FILE""#;
     for (setup, script) in [
         ("exec <&- >&- 2>&-", "echo text"),
-        (
-            "exec 3>&1; export LISTEN_PID=$$",
-            "echo >&3 && test $LISTEN_PID = $$",
-        ),
+        ("exec 3>&1; export LISTEN_PID=$$", "echo >&3 && test $LISTEN_PID = $$"),
         ("export TMPDIR=/no/such/directory", has_state),
         ("mkdir gone; cd gone; rmdir ../gone", has_state),
-        (
-            "export COORDINATOR_URL=sqlite:a.db; unset HOME PATH",
-            has_state,
-        ),
+        ("export COORDINATOR_URL=sqlite:a.db; unset HOME PATH", has_state),
     ] {
         let lab = Lab::new();
         let mut process = from_shell(&lab, &format!(r#"{setup}; exec "$@""#), "--lock a", script);

@@ -5,18 +5,11 @@ use crate::lab::{Lab, binary};
 #[test]
 fn the_default_store_is_in_the_state_directory_and_logged_once() {
     let lab = Lab::new();
-    let text = lab.expect(
-        "exec --lock a true",
-        0,
-        ".local/state/coordinator/coordinator.db",
-    );
+    let text = lab.expect("exec --lock a true", 0, ".local/state/coordinator/coordinator.db");
     assert_eq!(text.lines().count(), 1, "{text}");
     let state = lab.0.path().join("100% odd?");
-    let output = lab
-        .command("exec -q --lock a true")
-        .env("XDG_STATE_HOME", &state)
-        .output()
-        .unwrap();
+    let output =
+        lab.command("exec -q --lock a true").env("XDG_STATE_HOME", &state).output().unwrap();
     assert!(output.status.success());
     assert!(state.join("coordinator/coordinator.db").exists());
 }
@@ -28,16 +21,10 @@ fn store_errors_set_the_exit_code_and_hide_passwords() {
     let place = format!("me:secret@{}", server.local_addr().unwrap());
     std::thread::spawn(move || server.incoming().for_each(drop));
     for (words, code) in [
-        (
-            format!("exec --backend postgres://{place}/db --lock a true"),
-            69,
-        ),
+        (format!("exec --backend postgres://{place}/db --lock a true"), 69),
         (format!("exec --backend redis://{place} --lock a true"), 69),
         (format!("exec --backend oracle://{place} --lock a true"), 69),
-        (
-            "exec --backend sqlite:no/folder.db --lock a true".into(),
-            69,
-        ),
+        ("exec --backend sqlite:no/folder.db --lock a true".into(), 69),
         ("exec --backend memory: --lock a true".into(), 69),
         ("exec --backend= --lock a true".into(), 69),
         (format!("exec --lock a redis://{place}"), 127),
@@ -59,10 +46,7 @@ fn store_errors_set_the_exit_code_and_hide_passwords() {
 fn piped_output_has_no_colors_or_control_characters() {
     let lab = Lab::new();
     assert!(!lab.expect("exec --help", 0, "Examples:").contains('\x1b'));
-    assert!(
-        !lab.expect("exec --elect \x1b[2J true", 0, "is now the leader")
-            .contains('\x1b')
-    );
+    assert!(!lab.expect("exec --elect \x1b[2J true", 0, "is now the leader").contains('\x1b'));
 }
 
 #[test]
@@ -101,10 +85,7 @@ fn completions_and_man_pages_include_the_options() {
     let page = std::fs::read_to_string(lab.0.path().join("man1/coordinator-exec.1"));
     let page = page.unwrap();
     assert!(page.contains("COORDINATOR_TOKEN"));
-    assert!(
-        page.contains("Delay each run"),
-        "--jitter has no description"
-    );
+    assert!(page.contains("Delay each run"), "--jitter has no description");
     lab.expect("man --into man1/coordinator.1", 1, "cannot write to");
     lab.expect("man --into", 2, "<DIR>");
 }
@@ -114,11 +95,7 @@ fn a_closed_pipe_is_not_an_error() {
     let lab = Lab::new();
     for words in ["man", "completions bash", "exec --elect a true"] {
         let closed = || std::io::pipe().unwrap().1;
-        let status = lab
-            .command(words)
-            .stdout(closed())
-            .stderr(closed())
-            .status();
+        let status = lab.command(words).stdout(closed()).stderr(closed()).status();
         assert!(status.unwrap().success(), "{words}");
     }
 }
@@ -126,16 +103,9 @@ fn a_closed_pipe_is_not_an_error() {
 #[test]
 fn a_url_passed_as_a_name_is_redacted() {
     let lab = Lab::new();
-    for command in [
-        "shards",
-        "schedules",
-        "history",
-        "locks",
-        "why",
-        "resign",
-        "drain",
-        "checkpoint list",
-    ] {
+    for command in
+        ["shards", "schedules", "history", "locks", "why", "resign", "drain", "checkpoint list"]
+    {
         let words = format!("{command} redis://:hunter2@cache/0");
         let output = lab.command(&words).output().unwrap();
         assert!(!format!("{output:?}").contains("hunter2"), "{output:?}");

@@ -84,11 +84,7 @@ fn a_killed_supervisor_leaves_no_process_and_no_file() {
     process.after("ready");
     process.child.signal(SIGKILL);
     process.end();
-    assert_eq!(
-        std::fs::read_dir(&lab.0).unwrap().count(),
-        1,
-        "only the store should remain"
-    );
+    assert_eq!(std::fs::read_dir(&lab.0).unwrap().count(), 1, "only the store should remain");
 }
 
 #[cfg(target_os = "linux")]
@@ -121,14 +117,7 @@ fn the_program_reads_the_terminal_and_then_the_caller_does() {
     let lab = Lab::new();
     let mut command = lab.program(&python);
     let script = r#"trap '' TTIN; "$0" exec --lock job -- sh -c 'read a; echo inner=$a'; read b; echo outer=$b"#;
-    command.args([
-        "-c",
-        "import pty, sys; pty.spawn(sys.argv[1:])",
-        "sh",
-        "-c",
-        script,
-        &binary(),
-    ]);
+    command.args(["-c", "import pty, sys; pty.spawn(sys.argv[1:])", "sh", "-c", script, &binary()]);
     let mut process = Process::start(command);
     process.send("one\ntwo\n");
     assert_eq!(process.after("inner="), "one");
@@ -164,10 +153,7 @@ fn a_drained_member_exits_successfully() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_code_of_a_real_time_signal_passes_through() {
-    assert_eq!(
-        Lab::new().exec("--lock job", "kill -35 $$").end().code(),
-        Some(128 + 35)
-    );
+    assert_eq!(Lab::new().exec("--lock job", "kill -35 $$").end().code(), Some(128 + 35));
 }
 
 #[test]

@@ -48,10 +48,7 @@ fn quiet_mode_is_silent_if_the_lock_is_busy() {
     let (lab, lock) = (Lab::new(), "--backend sqlite:a.db --ttl 30s --lock a");
     let mut holder = lab.exec(lock, "echo ready; cat");
     holder.after("ready");
-    assert_eq!(
-        lab.expect(&format!("exec {lock} -q --try true"), 75, ""),
-        ""
-    );
+    assert_eq!(lab.expect(&format!("exec {lock} -q --try true"), 75, ""), "");
 }
 
 #[test]
@@ -93,16 +90,10 @@ fn schedule_commands_report_rejected_writes() {
     let options = format!("--backend {url} --ttl 30s --every @yearly --name a");
     let mut member = lab.exec(&options, "true");
     member.after("waiting for the next run");
-    server
-        .ask(&["CONFIG", "SET", "min-replicas-to-write", "1"])
-        .unwrap();
+    server.ask(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
     for action in ["pause", "reset", "run"] {
         let message = format!("cannot {action} schedule `a`");
-        lab.expect(
-            &format!("schedule {action} a --backend {url}"),
-            69,
-            &message,
-        );
+        lab.expect(&format!("schedule {action} a --backend {url}"), 69, &message);
     }
 }
 
@@ -150,22 +141,14 @@ fn commands_can_wait_for_a_store_that_is_still_starting() {
     };
     let (lab, url) = (Lab::new(), server.url());
     server.stop(Stop::Fast).unwrap();
-    lab.expect(
-        &format!("members --backend {url} --wait-for-store 100ms"),
-        69,
-        "cannot connect",
-    );
+    lab.expect(&format!("members --backend {url} --wait-for-store 100ms"), 69, "cannot connect");
     let commands = ["migrate", "exec --every @daily --name a true"];
     let [mut migrate, mut exec] = commands.map(|words| waiting_for_store(&lab, &url, words));
     server.start_again().unwrap();
     assert!(migrate.end().success(), "{}", migrate.seen);
     exec.after("waiting to");
     let url = url.replace(server.password(), "wrong");
-    lab.expect(
-        &format!("members --backend {url} --wait-for-store 1h"),
-        69,
-        "password",
-    );
+    lab.expect(&format!("members --backend {url} --wait-for-store 1h"), 69, "password");
 }
 
 #[test]
@@ -173,10 +156,7 @@ fn a_quarantine_is_explained_once() {
     let Some((server, _)) = start_redis() else {
         return;
     };
-    let exec = format!(
-        "exec --backend {}?max_ttl_seconds=900 --lock a",
-        server.url()
-    );
+    let exec = format!("exec --backend {}?max_ttl_seconds=900 --lock a", server.url());
     let lab = Lab::new();
     let text = lab.expect(&format!("{exec} --wait 100ms true"), 75, "");
     assert_eq!(text.matches("lost data").count(), 1, "{text}");

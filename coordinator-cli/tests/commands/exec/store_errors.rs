@@ -19,16 +19,8 @@ fn programs_keep_running_through_a_restart_on_a_direct_connection() {
         return;
     };
     let lab = Lab::new();
-    let store = format!(
-        "--backend {}?direct=true&connect_timeout=30 --ttl 30s",
-        server.url()
-    );
-    let modes = [
-        "--elect a",
-        "--lock b",
-        "--shards c --count 1",
-        "--every *_*_*_*_*_* --name d",
-    ];
+    let store = format!("--backend {}?direct=true&connect_timeout=30 --ttl 30s", server.url());
+    let modes = ["--elect a", "--lock b", "--shards c --count 1", "--every *_*_*_*_*_* --name d"];
     let mut members = modes.map(|mode| {
         let mut member = lab.exec(&format!("{store} {mode}"), PROGRAM);
         member.after("started ");
@@ -40,12 +32,7 @@ fn programs_keep_running_through_a_restart_on_a_direct_connection() {
     for member in &mut members {
         member.send("still running\n");
         member.after("still running");
-        assert_eq!(
-            member.seen.matches("started ").count(),
-            1,
-            "{}",
-            member.seen
-        );
+        assert_eq!(member.seen.matches("started ").count(), 1, "{}", member.seen);
     }
 }
 
@@ -59,10 +46,7 @@ fn a_leader_returns_with_a_new_token_when_a_privilege_is_restored() {
         &server,
         "create role app login password 'hunter2'; grant create on database postgres to app",
     );
-    let url = format!(
-        "postgres://app:hunter2@{}/postgres?schema=fleet",
-        server.address()
-    );
+    let url = format!("postgres://app:hunter2@{}/postgres?schema=fleet", server.address());
     let lab = Lab::new();
     // By default, startup times out after one TTL, which a busy machine can exceed.
     let options = format!("--backend {url} --wait-for-store 1m --ttl 2s --elect a");
@@ -95,10 +79,7 @@ fn shards_and_items_restart_with_new_tokens_after_a_late_heartbeat() {
     std::fs::write(lab.0.path().join("list"), "a\nb\nc\n").unwrap();
     let program =
         "trap 'echo stopped; exit' TERM; echo started $COORDINATOR_TOKEN; sleep 600 & wait";
-    for (mode, count) in [
-        ("--shards a --count 2", 1),
-        ("--items b --items-file list", 3),
-    ] {
+    for (mode, count) in [("--shards a --count 2", 1), ("--items b --items-file list", 3)] {
         let mut member = lab.exec(&format!("{store} {mode}"), program);
         let tokens = |member: &mut Process| -> BTreeSet<u64> {
             let started = (0..count).map(|_| member.after("started ").parse().unwrap());
@@ -172,10 +153,7 @@ fn a_duplicate_name_is_fatal_once_the_quarantine_has_ended() {
     let mut late = lab.exec(&options, PROGRAM);
     late.after("waiting to become leader");
     late.child.signal(SIGSTOP);
-    psql(
-        &server,
-        "update coordinator.identity set since = since - interval '1 hour'",
-    );
+    psql(&server, "update coordinator.identity set since = since - interval '1 hour'");
     let mut first = lab.exec(&format!("{store} --dense b --member twin"), PROGRAM);
     first.after("started ");
     late.child.signal(SIGCONT);

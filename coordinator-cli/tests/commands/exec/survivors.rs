@@ -16,10 +16,7 @@ const STORE: &str = "--backend sqlite:fleet.db?max_ttl_seconds=600";
 fn start_cron(jobs: &Jobs, settings: &str, command: &str) -> Process {
     let crontab = format!("# coordinator: name=job {settings}\n@every 1s echo '<run>'; {command}");
     fs::write(jobs.path("crontab"), crontab).unwrap();
-    Process::start(
-        jobs.lab
-            .command("cron crontab --ttl 30s --drain-timeout 5m"),
-    )
+    Process::start(jobs.lab.command("cron crontab --ttl 30s --drain-timeout 5m"))
 }
 
 #[test]
@@ -135,17 +132,14 @@ fn an_unstoppable_daemon_does_not_keep_the_lock_after_an_ordinary_exit() {
         };
         let lock = format!("exec {STORE} --ttl 600s --lock a");
         command.args(lock.split(' ')).args(["--", "sh", "-c"]);
-        command.arg(format!(
-            "setsid setpriv --reuid 65534 ./job a & read line; exit {code}"
-        ));
+        command.arg(format!("setsid setpriv --reuid 65534 ./job a & read line; exit {code}"));
         let mut holder = Process::start(command);
         holder.after("<a> began");
         holder.send("\n");
         let status = wait_for("the exit", || holder.child.0.try_wait().unwrap());
         assert_eq!(status.code(), Some(code));
         assert!(jobs.is_running("a"));
-        jobs.lab
-            .expect(&format!("{lock} --try echo free"), 0, "free");
+        jobs.lab.expect(&format!("{lock} --try echo free"), 0, "free");
     }
 }
 
@@ -191,14 +185,10 @@ fn a_run_that_cannot_be_stopped_at_its_timeout_delays_the_next() {
         return;
     };
     member.after(&format!("COORDINATOR_DETAIL=cannot stop {name}"));
-    let mut clock = jobs
-        .lab
-        .exec(&format!("{STORE} --every 1s --name b"), "echo tick");
+    let mut clock = jobs.lab.exec(&format!("{STORE} --every 1s --name b"), "echo tick");
     for _ in 0..5 {
         clock.after("tick");
     }
-    let history = jobs
-        .lab
-        .expect(&format!("{STORE} schedule history a"), 0, "running");
+    let history = jobs.lab.expect(&format!("{STORE} schedule history a"), 0, "running");
     assert!(!history.contains("timed out"), "{history}");
 }

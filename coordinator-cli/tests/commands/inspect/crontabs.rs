@@ -24,10 +24,7 @@ async fn every_view_shows_a_rejected_crontab_until_it_is_repaired() {
     fleet.assert_output("status", 0, ERROR).await;
     assert!(!server.body("/state.json").await.contains("hunter2"));
     if let Some(page) = server.render(&fleet, "").await {
-        assert!(
-            page.contains(">Crontab not applied<") && page.contains(ERROR),
-            "{page}"
-        );
+        assert!(page.contains(">Crontab not applied<") && page.contains(ERROR), "{page}");
     }
     write("@daily true");
     server.until("GET /metrics", &gauge(0)).await;

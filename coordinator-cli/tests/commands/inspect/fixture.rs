@@ -34,22 +34,13 @@ impl Fleet {
     }
 
     pub(crate) fn builder(&self, name: &str) -> NodeBuilder {
-        Node::builder(GROUP)
-            .url(&self.url)
-            .member(name)
-            .ttl(Duration::from_secs(30))
+        Node::builder(GROUP).url(&self.url).member(name).ttl(Duration::from_secs(30))
     }
 
     /// Starts a node that campaigns for `scheduler`, serves the four `orders` shards, and appends
     /// its name to their checkpoints.
     pub(crate) async fn worker(&self, name: &'static str) -> Node {
-        let node = self
-            .builder(name)
-            .keep_history()
-            .drain_on_request()
-            .start()
-            .await
-            .unwrap();
+        let node = self.builder(name).keep_history().drain_on_request().start().await.unwrap();
         tokio::spawn(node.election("scheduler").run(|term| async move {
             term.draining().await;
             Ok(())
@@ -63,10 +54,7 @@ impl Fleet {
             shard.draining().await;
             Ok(())
         }));
-        self.until("history orders", |all| {
-            all.iter().any(|it| it["to"] == name)
-        })
-        .await;
+        self.until("history orders", |all| all.iter().any(|it| it["to"] == name)).await;
         self.until("history scheduler", |all| !all.is_empty()).await;
         node
     }
@@ -98,10 +86,7 @@ impl Fleet {
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{line}: {text}");
         let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();
-        assert!(
-            words.join(" ").contains(part),
-            "{line}: no {part:?} in {text}"
-        );
+        assert!(words.join(" ").contains(part), "{line}: no {part:?} in {text}");
         text
     }
 
@@ -113,27 +98,19 @@ impl Fleet {
     }
 
     pub(crate) async fn json(&self, line: &str) -> Value {
-        let output = with_timeout(self.command(line).arg("--json").output())
-            .await
-            .unwrap();
+        let output = with_timeout(self.command(line).arg("--json").output()).await.unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
     pub(crate) async fn until_positions(&self, wanted: &[&str]) {
-        self.until("checkpoint list", |all| {
-            all.iter().map(|it| &it["position"]).eq(wanted)
-        })
-        .await;
+        self.until("checkpoint list", |all| all.iter().map(|it| &it["position"]).eq(wanted)).await;
     }
 
     /// Waits until the JSON output of a command satisfies `wanted`.
     pub(crate) async fn until(&self, line: &str, wanted: impl Fn(&[Value]) -> bool) {
         let read = async || self.json(line).await.to_string();
-        eventually(read, |text| {
-            wanted(&serde_json::from_str::<Vec<_>>(text).unwrap())
-        })
-        .await;
+        eventually(read, |text| wanted(&serde_json::from_str::<Vec<_>>(text).unwrap())).await;
     }
 }
 

@@ -28,29 +28,16 @@ async fn postgres_accepts_the_urls_of_other_libraries() {
         format!("{address}?max_ttl=90s&{query}")
     };
     for (scheme, query) in [
-        (
-            "postgresql+asyncpg",
-            "ssl=prefer&prepared_statement_cache_size=0",
-        ),
+        ("postgresql+asyncpg", "ssl=prefer&prepared_statement_cache_size=0"),
         ("postgis", "conn_max_age=600&connect_timeout=30s"),
-        (
-            "postgresql",
-            "connection_limit=1&pgbouncer=true&pool_timeout=0&socket_timeout=9",
-        ),
-        (
-            "postgres",
-            "options[search_path]=a,%20b&options%5Bwork_mem%5D=4MB&ssl=false",
-        ),
+        ("postgresql", "connection_limit=1&pgbouncer=true&pool_timeout=0&socket_timeout=9"),
+        ("postgres", "options[search_path]=a,%20b&options%5Bwork_mem%5D=4MB&ssl=false"),
     ] {
         assert_accepted(url(scheme, query)).await;
     }
     // The server has no TLS.
     for (scheme, query, reason) in [
-        (
-            "postgres",
-            "connection_limt=1",
-            "unknown parameter `connection_limt`",
-        ),
+        ("postgres", "connection_limt=1", "unknown parameter `connection_limt`"),
         ("postgresql+ssl", "", "unknown driver"),
         ("postgres", "options[no_such_setting]=1", "no_such_setting"),
         ("postgres", "ssl=require", "TLS"),
@@ -67,10 +54,7 @@ async fn using_the_applications_schema_comes_with_a_warning() {
     let Some(server) = start_postgres(&[]) else {
         return;
     };
-    psql(
-        &server,
-        "create schema app; create table app.users (); create schema own",
-    );
+    psql(&server, "create schema app; create table app.users (); create schema own");
     for (schema, is_shared) in [("public", true), ("app", true), ("own", false)] {
         let fleet = Fleet::at(format!("{}?schema={schema}", server.url()));
         let output = fleet.assert_output("migrate", 0, "").await;

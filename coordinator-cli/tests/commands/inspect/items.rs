@@ -14,26 +14,15 @@ fn names(names: &[&str]) -> Vec<String> {
 
 /// Starts a member in a zone of its own, which appends its name to each tenant's checkpoint.
 async fn poller(fleet: &Fleet, name: &'static str, list: &watch::Sender<Vec<String>>) -> Node {
-    let node = fleet
-        .builder(name)
-        .zone(name)
-        .keep_history()
-        .start()
-        .await
-        .unwrap();
+    let node = fleet.builder(name).zone(name).keep_history().start().await.unwrap();
     let tenants = ItemConfig::new("tenants").reshard_interval(Duration::from_millis(100));
-    tokio::spawn(
-        node.items(tenants, list.subscribe())
-            .run(async move |item| {
-                let before: Option<String> = item.load().await?;
-                item.save(before.unwrap_or_default() + name).await?;
-                item.draining().await;
-                Ok(())
-            }),
-    );
-    fleet
-        .until("items", |all| all.iter().any(|it| it["owner"] == name))
-        .await;
+    tokio::spawn(node.items(tenants, list.subscribe()).run(async move |item| {
+        let before: Option<String> = item.load().await?;
+        item.save(before.unwrap_or_default() + name).await?;
+        item.draining().await;
+        Ok(())
+    }));
+    fleet.until("items", |all| all.iter().any(|it| it["owner"] == name)).await;
     node
 }
 
@@ -59,11 +48,7 @@ async fn items_are_addressed_by_name_even_after_removal() {
             ("owner tenants/0", 1, "no item `tenants/0`"),
             ("checkpoint reset tenants/acne", 1, "no item `tenants/acne`"),
             ("checkpoint reset tenants/acme", 1, "pass --live"),
-            (
-                "checkpoint reset tenants/acme --to 5 --live",
-                0,
-                "position: a",
-            ),
+            ("checkpoint reset tenants/acme --to 5 --live", 0, "position: a"),
             ("pin tenants/acme a", 0, "pinned tenants/acme to a"),
         ])
         .await;
@@ -75,11 +60,7 @@ async fn items_are_addressed_by_name_even_after_removal() {
         .assert_outputs(&[
             ("status", 0, "tenants: 2 items ─"),
             ("checkpoint show tenants/acme", 0, "5a\n"),
-            (
-                "checkpoint reset tenants/acme --to 6",
-                0,
-                "previous position: 5a",
-            ),
+            ("checkpoint reset tenants/acme --to 6", 0, "previous position: 5a"),
             ("checkpoint delete tenants/17", 1, "still in the set"),
             ("checkpoint delete tenants/acme", 0, "previous position: 6"),
             ("checkpoint delete tenants/acme", 0, "has no saved position"),
@@ -93,20 +74,14 @@ async fn items_are_addressed_by_name_even_after_removal() {
 async fn a_pin_to_a_label_moves_an_item() {
     let fleet = Fleet::new();
     let list = watch::Sender::new(names(&["x", "y"]));
-    let _nodes = [
-        poller(&fleet, "a", &list).await,
-        poller(&fleet, "b", &list).await,
-    ];
+    let _nodes = [poller(&fleet, "a", &list).await, poller(&fleet, "b", &list).await];
     let of_a = fleet.json("items --member a").await;
     let item = of_a[0]["item"].as_str().unwrap();
     let line = format!("pin tenants/{item} --label zone=b");
-    fleet
-        .assert_output(&line, 0, &format!("tenants a b 1 {item}"))
-        .await;
+    fleet.assert_output(&line, 0, &format!("tenants a b 1 {item}")).await;
     fleet
         .until("items --member b", |all| {
-            all.iter()
-                .any(|it| it["item"] == item && it["pin"] == "zone=b")
+            all.iter().any(|it| it["item"] == item && it["pin"] == "zone=b")
         })
         .await;
 }
@@ -114,17 +89,12 @@ async fn a_pin_to_a_label_moves_an_item() {
 #[tokio::test]
 async fn the_live_views_show_permits_readers_items_and_controls() {
     let fleet = Fleet::new();
-    let tenants = (0..100)
-        .map(|n| format!("tenant-{n:02}"))
-        .chain([ODD_NAME.to_owned()]);
+    let tenants = (0..100).map(|n| format!("tenant-{n:02}")).chain([ODD_NAME.to_owned()]);
     let list = watch::Sender::new(tenants.collect());
     let a = poller(&fleet, "a", &list).await;
     let (gpu, index) = (a.semaphore("gpu", 3), a.rw_lock("index").read());
     let _permits = [gpu.acquire().await.unwrap(), gpu.acquire().await.unwrap()];
-    let _readers = [
-        index.acquire().await.unwrap(),
-        index.acquire().await.unwrap(),
-    ];
+    let _readers = [index.acquire().await.unwrap(), index.acquire().await.unwrap()];
     let _writer = a.rw_lock("schema").write().acquire().await.unwrap();
     let kinds = ["permit", "permit", "read", "read", "write"];
     fleet
@@ -153,9 +123,7 @@ async fn the_live_views_show_permits_readers_items_and_controls() {
         "1 pinned",
         "frozen",
     ];
-    let status = fleet
-        .assert_output("status", 0, "A 101\n A* tenant-99\n")
-        .await;
+    let status = fleet.assert_output("status", 0, "A 101\n A* tenant-99\n").await;
     assert_contains(&status, &shared);
     assert_contains(
         &watch_until(&fleet, "recent changes").await,
@@ -171,15 +139,7 @@ async fn the_live_views_show_permits_readers_items_and_controls() {
         return;
     };
     assert_contains(&page, &shared);
-    assert_contains(
-        &page,
-        &[
-            ">Live<",
-            "pinned to a",
-            "83 items hidden",
-            ">&lt;img src=x&gt;",
-        ],
-    );
+    assert_contains(&page, &[">Live<", "pinned to a", "83 items hidden", ">&lt;img src=x&gt;"]);
     let filtered = server.render(&fleet, "?item=nant-5").await.unwrap();
     assert_eq!(filtered.matches(">tenant-").count(), 10);
 }
@@ -196,10 +156,7 @@ async fn failing_work_is_explained_in_every_view() {
     let fleet = Fleet::new();
     let node = fleet.builder("a").start().await.unwrap();
     let error = "<i>no\" disk</i>";
-    tokio::spawn(
-        node.items("tenants", ["acme"])
-            .run(async move |_| Err(error.into())),
-    );
+    tokio::spawn(node.items("tenants", ["acme"]).run(async move |_| Err(error.into())));
     let orders = coordinator_node::ShardConfig::new("orders", 4);
     tokio::spawn(node.sharding(orders).run(async move |_| Err(error.into())));
     let server = Server::start(&fleet).await;

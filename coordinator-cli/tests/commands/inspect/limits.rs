@@ -15,20 +15,12 @@ async fn publish_stops_reading_at_the_size_limit() {
     };
     let fleet = Fleet::at(server.url() + "?spill=never");
     fleet.assert_output("migrate", 0, "").await;
-    let start = || {
-        fleet
-            .command("bus publish news")
-            .stdin(Stdio::piped())
-            .spawn()
-            .unwrap()
-    };
+    let start = || fleet.command("bus publish news").stdin(Stdio::piped()).spawn().unwrap();
 
     let mut publish = start();
     // The pipe stays open, so a command that reads to the end would hang.
     let mut input = publish.stdin.take().unwrap();
-    with_timeout(input.write_all(&[b'x'; LIMIT + 1]))
-        .await
-        .unwrap();
+    with_timeout(input.write_all(&[b'x'; LIMIT + 1])).await.unwrap();
     let output = with_timeout(publish.wait_with_output()).await.unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1));
@@ -80,9 +72,7 @@ async fn no_error_echoes_a_huge_argument() {
         ("exec --every HUGE --name a /bin/sh", 1),
         ("exec --lock a ./HUGE", 127),
     ] {
-        let huge = line
-            .replace("SERVER", &server)
-            .replace("HUGE", &"x".repeat(100_000));
+        let huge = line.replace("SERVER", &server).replace("HUGE", &"x".repeat(100_000));
         let output = with_timeout(fleet.command(&huge).output()).await.unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(text.len() < 2_000, "{line}: {} bytes", text.len());

@@ -33,12 +33,7 @@ async fn watch_draws_until_q_and_restores_the_terminal() {
 
 /// Runs `watch` until it draws `wanted`, then quits and checks that the terminal is restored.
 pub(crate) async fn watch_until(fleet: &Fleet, wanted: &str) -> String {
-    let size = Winsize {
-        ws_row: 24,
-        ws_col: 80,
-        ws_xpixel: 0,
-        ws_ypixel: 0,
-    };
+    let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
     let terminal = openpty(&size, None).unwrap();
     let copy = |side: &OwnedFd| std::fs::File::from(side.try_clone().unwrap());
     let mut watch = fleet
@@ -48,10 +43,8 @@ pub(crate) async fn watch_until(fleet: &Fleet, wanted: &str) -> String {
         .spawn()
         .unwrap();
     fcntl(&terminal.master, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
-    let (mut user, mut drawn) = (
-        Receiver::from_file_unchecked(copy(&terminal.master)).unwrap(),
-        Vec::new(),
-    );
+    let (mut user, mut drawn) =
+        (Receiver::from_file_unchecked(copy(&terminal.master)).unwrap(), Vec::new());
     for (text, keys) in [(wanted, "q"), ("\x1b[?1049l", "")] {
         while !String::from_utf8_lossy(&drawn).contains(text) {
             with_timeout(user.read_buf(&mut drawn)).await.unwrap();
@@ -59,12 +52,7 @@ pub(crate) async fn watch_until(fleet: &Fleet, wanted: &str) -> String {
         nix::unistd::write(&terminal.master, keys.as_bytes()).unwrap();
     }
     assert!(with_timeout(watch.wait()).await.unwrap().success());
-    assert!(
-        tcgetattr(&terminal.slave)
-            .unwrap()
-            .local_flags
-            .contains(LocalFlags::ECHO)
-    );
+    assert!(tcgetattr(&terminal.slave).unwrap().local_flags.contains(LocalFlags::ECHO));
     String::from_utf8_lossy(&drawn).into_owned()
 }
 
@@ -77,10 +65,7 @@ impl Server {
     pub(crate) async fn start(fleet: &Fleet) -> Self {
         let mut process = fleet.command("serve --listen 0").spawn().unwrap();
         let line = line_with(process.stdout.as_mut(), "http://127.0.0.1:").await;
-        Self {
-            address: line.rsplit('/').nth(1).unwrap().to_owned(),
-            _process: process,
-        }
+        Self { address: line.rsplit('/').nth(1).unwrap().to_owned(), _process: process }
     }
 
     async fn ask(&self, request: &str, host: &str) -> String {
@@ -88,9 +73,7 @@ impl Server {
         let request = format!("{request} HTTP/1.0\r\nHost: {host}\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut response = String::new();
-        with_timeout(stream.read_to_string(&mut response))
-            .await
-            .unwrap();
+        with_timeout(stream.read_to_string(&mut response)).await.unwrap();
         response
     }
 
@@ -149,12 +132,7 @@ async fn serve_is_not_ready_while_the_store_is_down() {
     server.until("GET /healthz", " 200 ").await;
     let metrics = server.ask("GET /metrics", "localhost").await;
     assert!(metrics.ends_with("} 0\n") && !metrics.contains("members"));
-    assert!(
-        !server
-            .ask("GET /state.json", "localhost")
-            .await
-            .contains(redis.password())
-    );
+    assert!(!server.ask("GET /state.json", "localhost").await.contains(redis.password()));
     redis.start_again().unwrap();
     server.until("GET /readyz", " 200 ").await;
 }
@@ -167,13 +145,8 @@ async fn the_page_shows_names_as_text_in_chromium() {
     let Some(page) = server.render(&fleet, "").await else {
         return;
     };
-    for part in [
-        ">Live<",
-        ">1 member<",
-        ">scheduler<",
-        ">first assignment<",
-        ">&lt;img src=x&gt;",
-    ] {
+    for part in [">Live<", ">1 member<", ">scheduler<", ">first assignment<", ">&lt;img src=x&gt;"]
+    {
         assert!(page.contains(part), "no {part} in {page}");
     }
     assert_eq!(page.matches(r#"class="owned"#).count(), 4);
@@ -186,14 +159,10 @@ async fn moves_with_one_cause_share_a_line() {
     let _b = fleet.worker("b").await;
     let _c = fleet.worker("c").await;
     let heavy = fleet.builder("a").weight(1_000).start().await.unwrap();
-    tokio::spawn(
-        heavy
-            .sharding(ShardConfig::new("orders", 4))
-            .run(|shard| async move {
-                shard.draining().await;
-                Ok(())
-            }),
-    );
+    tokio::spawn(heavy.sharding(ShardConfig::new("orders", 4)).run(|shard| async move {
+        shard.draining().await;
+        Ok(())
+    }));
     let mut watch = fleet.command("watch --json").spawn().unwrap();
     line_with(watch.stdout.as_mut(), r#""from":["b","c"],"to":["a"]"#).await;
 }

@@ -18,20 +18,14 @@ async fn the_state_lists_problems_first_and_omits_the_leases_of_spread_runs() {
     let state: Value = serde_json::from_str(&server.body("/state.json").await).unwrap();
     let schedules = state["schedules"].as_array().unwrap();
     let statuses: Vec<_> = schedules.iter().map(|it| &it["status"]).collect();
-    assert_eq!(
-        statuses,
-        ["failing", "overdue", "paused", "healthy", "running"]
-    );
+    assert_eq!(statuses, ["failing", "overdue", "paused", "healthy", "running"]);
     assert_eq!(schedules[0]["recent"], json!(["failed"]));
     assert!(state["leaders"].to_string().contains("schedule/backup"));
     assert!(!state.to_string().contains("schedule/export"), "{state}");
 
     let runs = server.body("/runs/backup.json").await;
     assert!(runs.contains("succeeded"), "{runs}");
-    scene
-        .fleet
-        .assert_output("schedule history backup --json", 0, &runs)
-        .await;
+    scene.fleet.assert_output("schedule history backup --json", 0, &runs).await;
     server.until("GET /runs/missing.json", " 404 ").await;
 }
 
@@ -87,15 +81,8 @@ async fn the_metrics_cover_every_status_and_the_example_alerts() {
         assert_served(&metrics, &format!("schedule_{gauge}"), end);
     }
 
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../examples/prometheus/alerts.yml"
-    );
-    for rule in std::fs::read_to_string(path)
-        .unwrap()
-        .split("- alert:")
-        .skip(1)
-    {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/prometheus/alerts.yml");
+    for rule in std::fs::read_to_string(path).unwrap().split("- alert:").skip(1) {
         assert_rule_is_served(&metrics, rule);
     }
 }
@@ -121,16 +108,11 @@ fn assert_rule_is_served(metrics: &str, rule: &str) {
 }
 
 fn identifier(text: &str) -> &str {
-    text.split(|it: char| it != '_' && !it.is_alphanumeric())
-        .next()
-        .unwrap()
+    text.split(|it: char| it != '_' && !it.is_alphanumeric()).next().unwrap()
 }
 
 fn assert_served(metrics: &str, name: &str, part: &str) {
     let start = format!("coordinator_group_{name}{{");
     let mut samples = metrics.lines().filter(|line| line.starts_with(&start));
-    assert!(
-        samples.any(|line| line.contains(part)),
-        "no {name} with {part} in {metrics}"
-    );
+    assert!(samples.any(|line| line.contains(part)), "no {name} with {part} in {metrics}");
 }

@@ -11,36 +11,23 @@ use crate::postgres::{psql, start_postgres};
 
 async fn every_command_exits_with_69(url: String) {
     let fleet = Fleet::at(url);
-    for line in [
-        "members",
-        "serve --listen 0",
-        "exec --lock a /bin/sh",
-        "doctor",
-    ] {
+    for line in ["members", "serve --listen 0", "exec --lock a /bin/sh", "doctor"] {
         let text = fleet.assert_output(line, 69, "password").await;
         assert!(!text.contains("hunter2"), "{text}");
     }
-    fleet
-        .assert_output("doctor", 69, "The store is up, but authentication failed")
-        .await;
+    fleet.assert_output("doctor", 69, "The store is up, but authentication failed").await;
 }
 
 async fn reports_a_refused_login(server: &Server) {
-    server
-        .until("GET /state.json", r#""login_refused":true"#)
-        .await;
+    server.until("GET /state.json", r#""login_refused":true"#).await;
     server.until("GET /readyz", "login refused").await;
-    server
-        .until("GET /metrics", "login_refused{group=\"Shop/%*}\"} 1")
-        .await;
+    server.until("GET /metrics", "login_refused{group=\"Shop/%*}\"} 1").await;
     server.until("GET /healthz", " 200 ").await;
 }
 
 async fn recovers(server: &Server) {
     server.until("GET /readyz", " 200 ").await;
-    server
-        .until("GET /state.json", r#""login_refused":false"#)
-        .await;
+    server.until("GET /state.json", r#""login_refused":false"#).await;
 }
 
 #[tokio::test]
@@ -49,10 +36,7 @@ async fn serve_picks_up_a_new_postgres_password_from_its_file() {
         return;
     };
     let address = postgres.address();
-    psql(
-        &postgres,
-        "create role app login superuser password 'first'",
-    );
+    psql(&postgres, "create role app login superuser password 'first'");
     every_command_exits_with_69(format!("postgres://app:hunter2@{address}/postgres")).await;
 
     let mut fleet = Fleet::new();
@@ -60,10 +44,7 @@ async fn serve_picks_up_a_new_postgres_password_from_its_file() {
     let write = |password| fs::write(&file, format!("*:*:*:app:{password}\n")).unwrap();
     write("first");
     fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
-    fleet.url = format!(
-        "postgres://app@{address}/postgres?passfile={}",
-        file.display()
-    );
+    fleet.url = format!("postgres://app@{address}/postgres?passfile={}", file.display());
     fleet.assert_output("migrate", 0, "created").await;
     let server = Server::start(&fleet).await;
     psql(

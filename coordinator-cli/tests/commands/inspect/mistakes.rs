@@ -14,11 +14,7 @@ pub(crate) const COMMANDS: [(&str, i32, &str); 26] = [
     ("schedules", 0, "no schedules (check --group"),
     ("history", 0, "keep_history()"),
     ("why 0", 1, "no keyspaces (check --group"),
-    (
-        "watch orders --json",
-        1,
-        "no keyspace `orders` (check --group",
-    ),
+    ("watch orders --json", 1, "no keyspace `orders` (check --group"),
     ("resign x", 1, "no leader of `x` (check --group"),
     ("transfer x a", 1, "no leader of `x` (check --group"),
     ("drain a", 1, "no live member `a` (check --group"),
@@ -58,12 +54,8 @@ async fn every_command_has_examples_and_rejects_a_bad_url_or_empty_group() {
     let fleet = Fleet::new();
     let others = ["bus tail x", "bus publish x y", "serve --listen 0"];
     for line in COMMANDS.map(|it| it.0).into_iter().chain(others) {
-        fleet
-            .assert_output(&format!("{line} --help"), 0, "Examples:")
-            .await;
-        fleet
-            .assert_output(&format!("{line} --group="), 1, "name must not be empty")
-            .await;
+        fleet.assert_output(&format!("{line} --help"), 0, "Examples:").await;
+        fleet.assert_output(&format!("{line} --group="), 1, "name must not be empty").await;
         let line = format!("{line} --backend postgers://me:secret@localhost/db");
         assert!(
             !fleet
@@ -102,23 +94,14 @@ fn a_store_setting_that_does_not_parse_is_never_quoted() {
         "sqlite:fleet.db\nDB=postgres://app:s3cret@db/app",
         "kubernetes:?token=s3cret",
     ] {
-        for words in [
-            "status --backend",
-            "doctor --backend",
-            "doctor --json --backend",
-            "move",
-        ] {
+        for words in ["status --backend", "doctor --backend", "doctor --json --backend", "move"] {
             let output = lab.command(words).arg(setting).output().unwrap();
             let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
             assert_eq!(output.status.code(), Some(69), "{words} {setting}: {text}");
             assert!(!text.contains("s3cret"), "{words} {setting}: {text}");
         }
     }
-    for misplaced in [
-        r#"{"password":"s3cret"}"#,
-        "TOKEN=s3cret",
-        "prisma://db/?key=s3cret",
-    ] {
+    for misplaced in [r#"{"password":"s3cret"}"#, "TOKEN=s3cret", "prisma://db/?key=s3cret"] {
         for (words, code) in [("migrate", 2), ("exec --lock a --", 127)] {
             let text = lab.expect(&format!("{words} {misplaced}"), code, "***");
             assert!(!text.contains("s3cret"), "{text}");
@@ -146,11 +129,7 @@ async fn wrong_arguments_are_explained() {
         ("resign scheduler --timeout soon", 2, "--timeout"),
         ("transfer scheduler z", 1, "choose from: a"),
         ("drain z", 1, "choose from: a"),
-        (
-            "checkpoint reset 0",
-            1,
-            "cannot reset orders/0 while a owns it",
-        ),
+        ("checkpoint reset 0", 1, "cannot reset orders/0 while a owns it"),
         ("bus tail x --oldest", 1, "durable"),
         ("bus publish", 2, "<TOPIC>"),
         ("serve --listen 127.0.0.1", 2, "a port or IP:PORT"),
@@ -164,12 +143,8 @@ async fn wrong_arguments_are_explained() {
 async fn unsuccessful_requests_are_reported_and_revoke_nothing() {
     let fleet = Fleet::new();
     let _a = fleet.worker("a").await;
-    let plain = fleet
-        .builder("plain")
-        .drain_timeout(Duration::from_secs(600))
-        .start()
-        .await
-        .unwrap();
+    let plain =
+        fleet.builder("plain").drain_timeout(Duration::from_secs(600)).start().await.unwrap();
     let term = plain.election("slow").campaign().await.unwrap();
     for (line, code, part) in [
         ("drain plain --timeout 1s", 1, "drain_on_request()"),
@@ -188,14 +163,7 @@ async fn unsuccessful_requests_are_reported_and_revoke_nothing() {
 async fn control_characters_are_escaped_and_a_closed_pipe_is_not_an_error() {
     let fleet = Fleet::new();
     let _node = fleet.worker(ODD_NAME).await;
-    for line in [
-        "leaders",
-        "members",
-        "members --json",
-        "shards",
-        "history",
-        "why 0",
-    ] {
+    for line in ["leaders", "members", "members --json", "shards", "history", "why 0"] {
         let text = fleet.assert_output(line, 0, "<img src=x>").await;
         assert!(!text.contains(['\x1b', '\u{9b}', '\t']), "{text:?}");
         let (_, closed) = std::io::pipe().unwrap();
@@ -206,8 +174,6 @@ async fn control_characters_are_escaped_and_a_closed_pipe_is_not_an_error() {
                 .success()
         );
     }
-    let error = fleet
-        .assert_output("checkpoint reset 0", 1, "<img src=x>")
-        .await;
+    let error = fleet.assert_output("checkpoint reset 0", 1, "<img src=x>").await;
     assert!(!error.contains('\x1b'), "{error:?}");
 }

@@ -42,9 +42,7 @@ async fn the_commands_work_on_a_version_3_schema_without_migrating_it() {
     let metrics = async || server.body("/metrics").await;
     eventually(&metrics, |it| it.contains(r#",cause="unknown"} 1"#)).await;
 
-    let node = fleet
-        .builder("a")
-        .url(format!("{}&migrate=false", fleet.url));
+    let node = fleet.builder("a").url(format!("{}&migrate=false", fleet.url));
     let error = anyhow::Error::from(node.start().await.map(drop).unwrap_err());
     assert!(format!("{error:#}").contains("version 3"), "{error:#}");
     assert_eq!(psql(&postgres, VERSION_AND_MAX_TTL), "3|600000");

@@ -11,9 +11,7 @@ use crate::inspect::fixture::{Fleet, GROUP, with_timeout};
 /// Starts `a` and `b`, and waits until each owns two shards.
 async fn pair(fleet: &Fleet) -> [Node; 2] {
     let nodes = [fleet.worker("a").await, fleet.worker("b").await];
-    fleet
-        .until("members", |all| all.iter().all(|it| it["shards"] == 2))
-        .await;
+    fleet.until("members", |all| all.iter().all(|it| it["shards"] == 2)).await;
     nodes
 }
 
@@ -22,11 +20,7 @@ async fn a_cordon_moves_what_its_dry_run_predicted() {
     let fleet = Fleet::new();
     let _nodes = pair(&fleet).await;
     let before = fleet.json("shards").await;
-    let of_a = before[0]["shards"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .filter(|it| it["owner"] == "a");
+    let of_a = before[0]["shards"].as_array().unwrap().iter().filter(|it| it["owner"] == "a");
     let moves: Vec<_> = of_a
         .map(|it| json!({"keyspace": "orders", "shard": it["shard"], "item": null, "from": "a", "to": "b"}))
         .collect();
@@ -70,9 +64,7 @@ async fn a_freeze_delays_cordons_and_pins_and_the_commands_say_so() {
         ])
         .await;
     fleet
-        .until("controls", |all| {
-            all.len() == 2 && all.iter().all(|it| it["unmet"].is_null())
-        })
+        .until("controls", |all| all.len() == 2 && all.iter().all(|it| it["unmet"].is_null()))
         .await;
     fleet
         .assert_outputs(&[
@@ -116,18 +108,10 @@ async fn unknown_names_require_force_and_their_controls_can_be_removed() {
 async fn members_that_would_ignore_controls_are_named() {
     let fleet = Fleet::new();
     let _a = fleet.worker("a").await;
-    let members = coordinator_node::connect(&fleet.url)
-        .await
-        .unwrap()
-        .members
-        .unwrap();
+    let members = coordinator_node::connect(&fleet.url).await.unwrap().members.unwrap();
     // A default profile advertises the oldest format.
-    let mut join = Join::new(
-        GROUP.into(),
-        "old".into(),
-        Instance::from_random(1),
-        Duration::from_secs(30),
-    );
+    let mut join =
+        Join::new(GROUP.into(), "old".into(), Instance::from_random(1), Duration::from_secs(30));
     join.profile.keyspaces.insert("orders".into());
     members.join(&join).await.unwrap();
     assert_eq!(fleet.json("freeze").await["ignored_by"], json!(["old"]));
@@ -140,11 +124,7 @@ async fn members_that_would_ignore_controls_are_named() {
 async fn unreadable_controls_are_reported_and_can_be_cleared() {
     let fleet = Fleet::new();
     let _a = fleet.worker("a").await;
-    let store = coordinator_node::connect(&fleet.url)
-        .await
-        .unwrap()
-        .assignments
-        .unwrap();
+    let store = coordinator_node::connect(&fleet.url).await.unwrap().assignments.unwrap();
     let garbage = Swap::new(
         "coordinator:controls".into(),
         GROUP.into(),
@@ -174,18 +154,12 @@ async fn a_live_reset_restarts_the_owner_from_the_new_position() {
         .assert_outputs(&[
             ("checkpoint reset orders", 2, "use --all"),
             ("checkpoint reset --all orders", 1, "pass --live"),
-            (
-                "checkpoint reset 1 --to 7 --live",
-                0,
-                "previous position: a",
-            ),
+            ("checkpoint reset 1 --to 7 --live", 0, "previous position: a"),
         ])
         .await;
     fleet.until_positions(&["a", "7a", "a", "a"]).await;
     assert_eq!(
-        fleet
-            .json("checkpoint reset --all orders --to 9 --live")
-            .await[1],
+        fleet.json("checkpoint reset --all orders --to 9 --live").await[1],
         json!({"keyspace": "orders", "shard": 1, "item": null, "previous": "7a"})
     );
     fleet.until_positions(&["9a"; 4]).await;
@@ -206,16 +180,8 @@ async fn resize_requires_a_stopped_keyspace_and_starting_positions() {
     a.shutdown().await.unwrap();
     fleet
         .assert_outputs(&[
-            (
-                "resize orders --count 5 --keep-positions",
-                0,
-                "from 4 to 5 shards",
-            ),
-            (
-                "resize orders --count 3 --from-beginning",
-                0,
-                "orders/0 a\n",
-            ),
+            ("resize orders --count 5 --keep-positions", 0, "from 4 to 5 shards"),
+            ("resize orders --count 3 --from-beginning", 0, "orders/0 a\n"),
             ("checkpoint show 0", 1, "no saved position"),
             ("resize orders --count 6 --from 5", 0, "from 3 to 6 shards"),
         ])
@@ -236,12 +202,7 @@ async fn resize_requires_a_stopped_keyspace_and_starting_positions() {
 async fn owners_and_leaders_are_found_with_their_metadata() {
     let fleet = Fleet::new();
     let _a = fleet.worker("a").await;
-    let web = fleet
-        .builder("web")
-        .metadata("http", "web:80")
-        .start()
-        .await
-        .unwrap();
+    let web = fleet.builder("web").metadata("http", "web:80").start().await.unwrap();
     let term = with_timeout(web.election("api").campaign()).await.unwrap();
     let token = term.token().unwrap().get();
     assert_eq!(

@@ -223,14 +223,8 @@ async fn inspection_reports_postgres_data_loss_without_recording_it() {
     let fleet = Fleet::at(postgres.url() + "?max_ttl_seconds=3600");
     fleet.assert_output("migrate", 0, "created").await;
     for (loss, cause) in [
-        (
-            "update coordinator.provenance set database_id = 'copy'",
-            "restored",
-        ),
-        (
-            "truncate coordinator.identity, coordinator.history",
-            "empty",
-        ),
+        ("update coordinator.provenance set database_id = 'copy'", "restored"),
+        ("truncate coordinator.identity, coordinator.history", "empty"),
     ] {
         psql(&postgres, loss);
         let before = psql(&postgres, NEXT_TRANSACTION);

@@ -42,31 +42,16 @@ async fn postgres_keeps_its_messages_unless_the_url_sets_a_retention() {
         return;
     };
     let fleet = Fleet::at(server.url() + "?spill=always");
-    let recorded = || {
-        psql(
-            &server,
-            "select retention / 3600000 from coordinator.log_kept",
-        )
-    };
-    let old = || {
-        psql(
-            &server,
-            "select count(*) from coordinator.log where payload = 'old'",
-        )
-    };
+    let recorded = || psql(&server, "select retention / 3600000 from coordinator.log_kept");
+    let old = || psql(&server, "select count(*) from coordinator.log where payload = 'old'");
     fleet.assert_output("migrate", 0, "created").await;
     assert_eq!(recorded(), "");
     publish_as_application(format!("{}&retention=72h", fleet.url)).await;
-    psql(
-        &server,
-        "update coordinator.log set at = at - interval '48 hours'",
-    );
+    psql(&server, "update coordinator.log set at = at - interval '48 hours'");
 
     run_every_command(&fleet).await;
     assert_eq!((old(), recorded()), ("1".into(), "72".into()));
-    fleet
-        .assert_output("bus tail news --oldest -n 1", 0, "old\n")
-        .await;
+    fleet.assert_output("bus tail news --oldest -n 1", 0, "old\n").await;
 
     let _serve = Server::start(&Fleet::at(format!("{}&retention=47h", fleet.url))).await;
     eventually(async || old(), |count| count == "0").await;
@@ -115,17 +100,11 @@ async fn redis_keeps_its_messages_unless_the_url_sets_a_retention() {
         script(ADD_OLD_ENTRIES);
     }
     let before = script(SUMMARY);
-    assert!(
-        before.starts_with("101000 old entries, kept for 72h"),
-        "{before}"
-    );
+    assert!(before.starts_with("101000 old entries, kept for 72h"), "{before}");
 
     run_every_command(&fleet).await;
     assert_eq!(script(SUMMARY), before);
-    assert_eq!(
-        script("return redis.call('HGET', meta, 'entries')"),
-        "500000"
-    );
+    assert_eq!(script("return redis.call('HGET', meta, 'entries')"), "500000");
 
     // Setting only `retention` doesn't enable the default entry limit.
     for (hours, entries) in [(72, 101_000), (47, 0)] {
@@ -148,18 +127,14 @@ async fn a_tool_does_not_choose_the_longest_ttl_of_a_new_redis_namespace() {
     tool.assert_output("members", 0, "no members").await;
     let _serve = Server::start(&tool).await;
     let fleet = Fleet::at(format!("{}&max_ttl_seconds=900", tool.url));
-    fleet
-        .assert_output("exec --lock job --ttl 15m -- /bin/sh -c :", 0, "")
-        .await;
+    fleet.assert_output("exec --lock job --ttl 15m -- /bin/sh -c :", 0, "").await;
 }
 
 #[tokio::test]
 async fn inspecting_a_missing_file_does_not_create_it() {
     let fleet = Fleet::new();
     for (line, code, _) in COMMANDS {
-        fleet
-            .assert_output(line, code, "fleet.db` does not exist")
-            .await;
+        fleet.assert_output(line, code, "fleet.db` does not exist").await;
     }
     assert_eq!(fleet.home.path().read_dir().unwrap().count(), 0);
 }

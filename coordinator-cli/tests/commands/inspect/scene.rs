@@ -68,48 +68,31 @@ impl Scene {
     /// Adds a schedule that has had no members since 2020.
     pub(crate) async fn add_overdue(&self, name: &str) {
         let node = self.fleet.builder(name).start().await.unwrap();
-        tokio::spawn(
-            node.schedule(name, RARELY)
-                .spread()
-                .run(|_| async { Ok(()) }),
-        );
+        tokio::spawn(node.schedule(name, RARELY).spread().run(|_| async { Ok(()) }));
         self.fleet
             .until("schedules", |all| {
-                all.iter()
-                    .any(|it| it["name"] == name && it["leader"].is_null())
+                all.iter().any(|it| it["name"] == name && it["leader"].is_null())
             })
             .await;
         drop(node.shutdown().await);
 
         let store = self.operator.backend().checkpoints.as_ref().unwrap();
         let (group, keyspace) = (self.operator.group(), format!("schedule/{name}").into());
-        let (shard, mut stored) = store
-            .list(group, &keyspace)
-            .await
-            .unwrap()
-            .pop_first()
-            .unwrap();
+        let (shard, mut stored) = store.list(group, &keyspace).await.unwrap().pop_first().unwrap();
         let mut record: Value = stored.position.unwrap().as_str().parse().unwrap();
         record["after"] = "2020-01-01T00:00:00Z".into();
         record["next"] = "2020-02-29T00:00:00Z".into();
         record["ledger"]["overdue_at"] = record["next"].clone();
         stored.position = Some(Position::new(record.to_string()));
         stored.fence = FencingToken::new(stored.fence.get() + 1);
-        assert!(
-            store
-                .replace(group, &keyspace, shard, &stored)
-                .await
-                .unwrap()
-        );
-        self.until(name, |it| it.status == ScheduleStatus::Overdue)
-            .await;
+        assert!(store.replace(group, &keyspace, shard, &stored).await.unwrap());
+        self.until(name, |it| it.status == ScheduleStatus::Overdue).await;
     }
 
     pub(crate) async fn run_until(&self, name: &str, outcome: RunOutcome) {
         self.until(name, |_| true).await;
         self.operator.schedule(name).run_now().await.unwrap();
-        self.until(name, |it| it.runs.iter().any(|run| run.outcome == outcome))
-            .await;
+        self.until(name, |it| it.runs.iter().any(|run| run.outcome == outcome)).await;
     }
 
     pub(crate) async fn until(&self, name: &str, wanted: impl Fn(&ScheduleReport) -> bool) {

@@ -14,9 +14,7 @@ async fn run_set(fleet: &Fleet, rows: &Rows) -> Node {
     let node = fleet.builder("a").start().await.unwrap();
     let rows = rows.subscribe();
     let set = node
-        .schedules("reports", async move || {
-            Ok::<_, BoxError>(rows.borrow().clone())
-        })
+        .schedules("reports", async move || Ok::<_, BoxError>(rows.borrow().clone()))
         .refresh_every(Duration::from_millis(100))
         .keep_removed(Duration::from_hours(1));
     tokio::spawn(set.run(async |_| Ok(())));

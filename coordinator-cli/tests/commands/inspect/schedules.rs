@@ -18,10 +18,7 @@ async fn tables_show_each_status_and_escape_user_text() {
         ("schedules stale", "stale overdue "),
         ("schedule history backup", " UTC 1 (manual) a "),
         ("schedule history mail", "`mail` has not run yet"),
-        (
-            "schedule history export --json",
-            r#""duration":null,"outcome":"running""#,
-        ),
+        ("schedule history export --json", r#""duration":null,"outcome":"running""#),
     ] {
         let text = scene.fleet.assert_output(line, 0, part).await;
         assert!(!text.contains(['\x1b', '\u{9b}', '\t']), "{text:?}");
@@ -54,10 +51,7 @@ async fn a_schedule_can_be_paused_resumed_reset_and_removed() {
 async fn a_missed_run_explains_a_failing_status() {
     let scene = Scene::new().await;
     scene.add_overdue("late").await;
-    let late = scene
-        .node
-        .schedule("late", RARELY)
-        .skip_after(Duration::from_secs(1));
+    let late = scene.node.schedule("late", RARELY).skip_after(Duration::from_secs(1));
     tokio::spawn(late.run(|_| async { Ok(()) }));
     scene.until("late", |it| it.last_outcome.is_some()).await;
     for line in ["schedules", "schedule history late"] {
@@ -73,25 +67,15 @@ async fn a_requested_run_queues_behind_the_current_one() {
     let mut waiter = fleet.command("schedule run backup --wait").spawn().unwrap();
     line_with(waiter.stderr.as_mut(), "when the current run ends").await;
     // These requests merge with the waiter's.
-    fleet
-        .assert_output("schedule run backup", 0, "queued")
-        .await;
-    fleet
-        .assert_output(
-            "schedule run backup --wait --timeout 10ms",
-            75,
-            "not canceled",
-        )
-        .await;
+    fleet.assert_output("schedule run backup", 0, "queued").await;
+    fleet.assert_output("schedule run backup --wait --timeout 10ms", 75, "not canceled").await;
 
     permits.add_permits(1);
     line_with(waiter.stderr.as_mut(), "`backup` started on a").await;
     permits.add_permits(1);
     line_with(waiter.stdout.as_mut(), "`backup` succeeded on a").await;
     assert!(with_timeout(waiter.wait()).await.unwrap().success());
-    fleet
-        .until("schedule history backup", |runs| runs.len() == 2)
-        .await;
+    fleet.until("schedule history backup", |runs| runs.len() == 2).await;
 }
 
 #[tokio::test]
@@ -132,20 +116,12 @@ async fn the_outcome_is_unknown_if_the_schedule_disappears_while_waiting() {
 #[tokio::test]
 async fn last_outcome_keeps_its_released_values() {
     let scene = Scene::new().await;
-    let slow = scene
-        .node
-        .schedule("slow", RARELY)
-        .timeout(Duration::from_secs(1));
+    let slow = scene.node.schedule("slow", RARELY).timeout(Duration::from_secs(1));
     tokio::spawn(slow.run(|_| std::future::pending()));
-    tokio::spawn(
-        scene
-            .node
-            .schedule("stopped", RARELY)
-            .run(|run| async move {
-                run.mark_interrupted();
-                Ok(())
-            }),
-    );
+    tokio::spawn(scene.node.schedule("stopped", RARELY).run(|run| async move {
+        run.mark_interrupted();
+        Ok(())
+    }));
     let check = async |name: &str, released: &str, detailed: &str| {
         scene.until(name, |_| true).await;
         let (fleet, line) = (&scene.fleet, format!("schedule run {name} --wait"));
@@ -178,16 +154,8 @@ async fn previews_and_usage_errors_need_no_store() {
             0,
             r#"["2030-01-01T01:30:00Z"]"#,
         ),
-        (
-            "schedule next @yearly --from 9999-06-01",
-            0,
-            "no more due times",
-        ),
-        (
-            "schedule next @daily --from tomorrow",
-            2,
-            "such as 2030-01-31",
-        ),
+        ("schedule next @yearly --from 9999-06-01", 0, "no more due times"),
+        ("schedule next @daily --from tomorrow", 2, "such as 2030-01-31"),
         ("schedule next @daily -n 0", 2, "--limit"),
         ("schedule next @daily --time-zone Mars", 1, "Mars"),
         ("schedule next 0 3 * * *", 2, "quotes"),
@@ -224,22 +192,12 @@ async fn every_printed_time_is_labeled_with_its_zone() {
     let _worker = scene.fleet.worker("b").await;
     scene.add_gated("backup").await;
     scene.run_until("backup", RunOutcome::Running).await;
-    for line in [
-        "schedules",
-        "schedule history backup",
-        "schedule reset backup",
-        "history",
-        "why 0",
-    ] {
+    for line in
+        ["schedules", "schedule history backup", "schedule reset backup", "history", "why 0"]
+    {
         let output = scene.fleet.command(line).env("TZ", "JST-9").output();
         let text = String::from_utf8(with_timeout(output).await.unwrap().stdout).unwrap();
-        let times = text
-            .split(' ')
-            .filter(|word| word.matches(':').count() == 2);
-        assert_eq!(
-            text.matches(" JST").count(),
-            times.count().max(1),
-            "{line}: {text}"
-        );
+        let times = text.split(' ').filter(|word| word.matches(':').count() == 2);
+        assert_eq!(text.matches(" JST").count(), times.count().max(1), "{line}: {text}");
     }
 }

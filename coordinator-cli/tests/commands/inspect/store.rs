@@ -31,10 +31,7 @@ async fn every_view_shows_a_quarantine_with_its_cause_and_time_left() {
     assert!(metrics.contains(r#",cause="empty"} 1"#), "{metrics}");
     assert!(seconds_left(&metrics) > 300);
     if let Some(page) = server.render(&fleet, "").await {
-        assert!(
-            page.contains(">Quarantined<") && page.contains(REASON),
-            "{page}"
-        );
+        assert!(page.contains(">Quarantined<") && page.contains(REASON), "{page}");
     }
 }
 
@@ -213,7 +210,5 @@ async fn a_quarantined_change_to_the_controls_names_no_keyspace() {
     let fleet = Fleet::at(redis.url() + "?trust_empty_store=true&max_ttl_seconds=600");
     let _worker = fleet.worker("a").await;
     let refusal = "cannot change the controls: the store is quarantined for up to";
-    fleet
-        .assert_outputs(&[("restored", 0, "started"), ("cordon a", 1, refusal)])
-        .await;
+    fleet.assert_outputs(&[("restored", 0, "started"), ("cordon a", 1, refusal)]).await;
 }

@@ -18,9 +18,7 @@ async fn all_commands_work_on_postgres() {
         return;
     };
     let fleet = Fleet::at(server.url());
-    fleet
-        .assert_output("leaders", 69, "schema `coordinator` does not exist")
-        .await;
+    fleet.assert_output("leaders", 69, "schema `coordinator` does not exist").await;
     tour(fleet).await;
 }
 
@@ -56,11 +54,7 @@ async fn exec_keeps_a_history_and_obeys_drain() {
 async fn tour(fleet: Fleet) {
     let _a = fleet.worker("a").await;
     let has_saved = |it: &&serde_json::Value| it["position"] == "a";
-    fleet
-        .until("checkpoint list", |all| {
-            all.iter().filter(has_saved).count() == 4
-        })
-        .await;
+    fleet.until("checkpoint list", |all| all.iter().filter(has_saved).count() == 4).await;
     for (line, part) in [
         ("leaders", "scheduler a "),
         ("members --json", r#""shards":4"#),
@@ -88,9 +82,7 @@ async fn tour(fleet: Fleet) {
             grants.map(|it| &it["cause"]).eq(causes)
         })
         .await;
-    fleet
-        .assert_output("drain a", 0, "a drained and left the group")
-        .await;
+    fleet.assert_output("drain a", 0, "a drained and left the group").await;
     fleet.assert_output("drain b", 0, "left").await;
     bus(&fleet).await;
     reset(&fleet).await;
@@ -104,46 +96,22 @@ async fn bus(fleet: &Fleet) {
     line_with(tail.stderr.as_mut(), "listening").await;
     fleet.assert_output("members", 0, "has no members").await;
     fleet.assert_output("bus publish news hello", 0, "").await;
-    assert_eq!(
-        with_timeout(tail.wait_with_output()).await.unwrap().stdout,
-        b"hello\n"
-    );
+    assert_eq!(with_timeout(tail.wait_with_output()).await.unwrap().stdout, b"hello\n");
 }
 
 async fn reset(fleet: &Fleet) {
-    let store = coordinator_node::connect(&fleet.url)
-        .await
-        .unwrap()
-        .checkpoints
-        .unwrap();
+    let store = coordinator_node::connect(&fleet.url).await.unwrap().checkpoints.unwrap();
     let (group, orders, shard) = (GROUP.into(), "orders".into(), ShardId::new(0));
     let old = store.list(&group, &orders).await.unwrap()[&shard].fence;
-    fleet
-        .assert_output("checkpoint reset 0", 0, "previous position: a")
-        .await;
-    fleet
-        .assert_output("checkpoint show 0", 1, "no saved position")
-        .await;
-    fleet
-        .assert_output("checkpoint reset 1 --to 15", 0, "reset orders/1")
-        .await;
+    fleet.assert_output("checkpoint reset 0", 0, "previous position: a").await;
+    fleet.assert_output("checkpoint show 0", 1, "no saved position").await;
+    fleet.assert_output("checkpoint reset 1 --to 15", 0, "reset orders/1").await;
 
     let fence = store.list(&group, &orders).await.unwrap()[&shard].fence;
-    let contender = StoredCheckpoint {
-        fence,
-        position: None,
-    };
-    assert!(
-        !store
-            .replace(&group, &orders, shard, &contender)
-            .await
-            .unwrap()
-    );
+    let contender = StoredCheckpoint { fence, position: None };
+    assert!(!store.replace(&group, &orders, shard, &contender).await.unwrap());
     let late = Checkpoint::new(group, orders, shard, old, Position::new("late")).number(99);
-    assert_eq!(
-        store.save(&late).await.unwrap(),
-        Save::Fenced { by: Some(fence) }
-    );
+    assert_eq!(store.save(&late).await.unwrap(), Save::Fenced { by: Some(fence) });
 
     let _c = fleet.worker("c").await;
     fleet
@@ -154,12 +122,8 @@ async fn reset(fleet: &Fleet) {
 }
 
 async fn controls(fleet: &Fleet) {
-    fleet
-        .assert_output("checkpoint reset 2 --to 7 --live", 0, "reset orders/2")
-        .await;
-    fleet
-        .until("checkpoint list", |all| all[2]["position"] == "7c")
-        .await;
+    fleet.assert_output("checkpoint reset 2 --to 7 --live", 0, "reset orders/2").await;
+    fleet.until("checkpoint list", |all| all[2]["position"] == "7c").await;
     let _f = fleet.worker("f").await;
     fleet
         .assert_outputs(&[
@@ -183,29 +147,19 @@ async fn locks(fleet: &Fleet) {
         assert_eq!(table.lines().count(), 1 + rows);
     }
     let _permit = node.semaphore("gpu", 3).acquire().await.unwrap();
-    fleet
-        .assert_output("locks gpu", 0, "permit (1 of 3 in use)")
-        .await;
+    fleet.assert_output("locks gpu", 0, "permit (1 of 3 in use)").await;
 }
 
 async fn schedules(fleet: &Fleet) {
     let node = fleet.builder("e").keep_history().start().await.unwrap();
-    tokio::spawn(
-        node.schedule("backup", "* * * * * *")
-            .run(|_| async { Ok(()) }),
-    );
+    tokio::spawn(node.schedule("backup", "* * * * * *").run(|_| async { Ok(()) }));
     fleet
         .until("schedules", |all| {
-            all.iter()
-                .any(|it| it["leader"] == "e" && it["last"]["outcome"] == "succeeded")
+            all.iter().any(|it| it["leader"] == "e" && it["last"]["outcome"] == "succeeded")
         })
         .await;
-    fleet
-        .until("history schedule/backup", |all| !all.is_empty())
-        .await;
+    fleet.until("history schedule/backup", |all| !all.is_empty()).await;
     drop(node.shutdown().await);
-    fleet
-        .until("schedules", |all| all[0]["leader"].is_null())
-        .await;
+    fleet.until("schedules", |all| all[0]["leader"].is_null()).await;
     fleet.assert_output("schedules backup", 0, ") none ").await;
 }

@@ -135,10 +135,7 @@ fn sabotaged(flaw: Flaw) -> (Fixture<Planning>, Stores) {
             number: shared.connections.fetch_add(1, Ordering::SeqCst),
             shared: Arc::clone(shared),
         });
-        Some(Arc::new(Planning {
-            members,
-            assignments,
-        }))
+        Some(Arc::new(Planning { members, assignments }))
     });
     (fixture, stores)
 }
@@ -175,9 +172,7 @@ impl Saboteur {
         };
         let reported = Epoch::new(reported);
         let mut epochs = self.shared.epochs.lock().unwrap();
-        let newest = epochs
-            .entry((group.clone(), keyspace.clone(), reported))
-            .or_insert(epoch);
+        let newest = epochs.entry((group.clone(), keyspace.clone(), reported)).or_insert(epoch);
         *newest = epoch.max(*newest);
         reported
     }
@@ -205,24 +200,17 @@ impl Saboteur {
 
     fn report(&self, group: &Group, keyspace: &Keyspace, stored: StoredDocument) -> StoredDocument {
         let document = match self.flaw {
-            Flaw::KeepsText => String::from_utf8_lossy(&stored.document)
-                .into_owned()
-                .into(),
+            Flaw::KeepsText => String::from_utf8_lossy(&stored.document).into_owned().into(),
             _ => stored.document,
         };
-        StoredDocument {
-            epoch: self.number(group, keyspace, stored.epoch),
-            document,
-        }
+        StoredDocument { epoch: self.number(group, keyspace, stored.epoch), document }
     }
 
     fn report_swapped(&self, swap: &Swap, swapped: Swapped) -> Swapped {
         let number = |epoch| self.number(&swap.group, &swap.keyspace, epoch);
         match swapped {
             Swapped::Stored(epoch) => Swapped::Stored(number(epoch)),
-            Swapped::Conflict { found } => Swapped::Conflict {
-                found: found.map(number),
-            },
+            Swapped::Conflict { found } => Swapped::Conflict { found: found.map(number) },
             refused @ (Swapped::Fenced { .. } | Swapped::NotEnded(_)) => refused,
         }
     }
@@ -273,12 +261,8 @@ impl Saboteur {
             if self.state(&swap.group, id, *incarnation).await == Some(MemberState::Due) {
                 let aside = self.shared.tombstones.fetch_add(1, Ordering::SeqCst);
                 let keyspace = Keyspace::new(format!("aside-{aside}"));
-                let mut tombstone_swap = Swap::new(
-                    swap.group.clone(),
-                    keyspace,
-                    FencingToken::new(1),
-                    Bytes::new(),
-                );
+                let mut tombstone_swap =
+                    Swap::new(swap.group.clone(), keyspace, FencingToken::new(1), Bytes::new());
                 tombstone_swap.ended = vec![(id.clone(), *incarnation)];
                 let _result = self.inner.swap(&tombstone_swap).await;
             }
@@ -326,14 +310,10 @@ impl AssignmentStore for Saboteur {
             }
             return Ok(led);
         }
-        match self
-            .inner
-            .lead(group, keyspace, self.distort_token(token))
-            .await?
-        {
-            PlannerFence::Led(stored) => Ok(PlannerFence::Led(
-                stored.map(|stored| self.report(group, keyspace, stored)),
-            )),
+        match self.inner.lead(group, keyspace, self.distort_token(token)).await? {
+            PlannerFence::Led(stored) => {
+                Ok(PlannerFence::Led(stored.map(|stored| self.report(group, keyspace, stored))))
+            }
             fenced @ PlannerFence::Fenced { .. } => Ok(fenced),
         }
     }

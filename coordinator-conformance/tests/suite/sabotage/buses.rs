@@ -167,10 +167,7 @@ crate::in_real_time! {
 
 impl Flaw {
     fn is_log(self) -> bool {
-        matches!(
-            self,
-            Self::Log | Self::LogStartsEarly | Self::LogSkips | Self::LogForgets
-        )
+        matches!(self, Self::Log | Self::LogStartsEarly | Self::LogSkips | Self::LogForgets)
     }
 }
 
@@ -253,9 +250,7 @@ impl Saboteur {
     async fn wait_for_the_slow(&self) {
         let slow = || {
             let backlogs = self.shared.backlogs.lock().unwrap();
-            backlogs
-                .iter()
-                .any(|backlog| backlog.load(Ordering::SeqCst) > BACKLOG)
+            backlogs.iter().any(|backlog| backlog.load(Ordering::SeqCst) > BACKLOG)
         };
         while slow() {
             sleep(Duration::from_millis(10)).await;
@@ -295,11 +290,7 @@ impl ClusterBus for Saboteur {
             Flaw::Waits => self.wait_for_the_slow().await,
             _ => sent.retain(|_| !self.is_lost()),
         }
-        let limit = self
-            .inner
-            .capabilities()
-            .payload_limit
-            .unwrap_or(usize::MAX);
+        let limit = self.inner.capabilities().payload_limit.unwrap_or(usize::MAX);
         if self.flaw.is_log() && sent.iter().all(|frame| frame.payload.len() <= limit) {
             self.shared.log.lock().unwrap().extend(sent.iter().cloned());
         }
@@ -314,10 +305,7 @@ impl ClusterBus for Saboteur {
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        let mut asked: Vec<Topic> = topics
-            .iter()
-            .map(|topic| self.distort_topic(topic))
-            .collect();
+        let mut asked: Vec<Topic> = topics.iter().map(|topic| self.distort_topic(topic)).collect();
         if self.flaw == Flaw::Leaks {
             asked.push(Topic::named("stray"));
         }
@@ -331,17 +319,9 @@ impl ClusterBus for Saboteur {
             start
         };
         let late = self.flaw == Flaw::SubscribesLate;
-        let inner = if late {
-            None
-        } else {
-            Some(self.inner.subscribe(&asked, from).await?)
-        };
+        let inner = if late { None } else { Some(self.inner.subscribe(&asked, from).await?) };
         let backlog = Arc::new(AtomicUsize::new(0));
-        self.shared
-            .backlogs
-            .lock()
-            .unwrap()
-            .push(Arc::clone(&backlog));
+        self.shared.backlogs.lock().unwrap().push(Arc::clone(&backlog));
         Ok(Box::new(DistortedFeed {
             flaw: self.flaw,
             bus: Arc::clone(&self.inner),
@@ -358,11 +338,7 @@ impl ClusterBus for Saboteur {
 
     fn capabilities(&self) -> Capabilities {
         let capabilities = self.inner.capabilities();
-        if self.flaw.is_log() {
-            capabilities.durable()
-        } else {
-            capabilities
-        }
+        if self.flaw.is_log() { capabilities.durable() } else { capabilities }
     }
 }
 
@@ -383,11 +359,7 @@ struct DistortedFeed {
 impl Drop for DistortedFeed {
     fn drop(&mut self) {
         self.backlog.store(0, Ordering::SeqCst);
-        self.shared
-            .backlogs
-            .lock()
-            .unwrap()
-            .retain(|other| !Arc::ptr_eq(other, &self.backlog));
+        self.shared.backlogs.lock().unwrap().retain(|other| !Arc::ptr_eq(other, &self.backlog));
         if self.flaw == Flaw::DropSilences {
             self.own.silent.store(true, Ordering::SeqCst);
         }
@@ -402,10 +374,7 @@ impl DistortedFeed {
             self.place += 1;
             if self.topics.contains(&frame.topic) {
                 let cursor = Some(Cursor::new(self.place.to_string()));
-                return Some(FeedEvent::Frame {
-                    frame: frame.clone(),
-                    cursor,
-                });
+                return Some(FeedEvent::Frame { frame: frame.clone(), cursor });
             }
         }
         None
@@ -467,8 +436,7 @@ impl Feed for DistortedFeed {
             }
             self.count += 1;
             let backlog = self.backlog.load(Ordering::SeqCst);
-            self.backlog
-                .store(backlog.saturating_sub(1), Ordering::SeqCst);
+            self.backlog.store(backlog.saturating_sub(1), Ordering::SeqCst);
             if self.flaw == Flaw::EndsSlow && backlog > BACKLOG {
                 return None;
             }

@@ -266,9 +266,7 @@ impl CheckpointStore for Saboteur {
             Load::Loaded(position) => position,
             fenced @ Load::Fenced { .. } => return Ok(fenced),
         };
-        let old = note
-            .at
-            .is_some_and(|at| at.elapsed() > Duration::from_hours(24));
+        let old = note.at.is_some_and(|at| at.elapsed() > Duration::from_hours(24));
         Ok(Load::Loaded(match self.flaw {
             Flaw::LoadsTheFirst => note.first.or(position),
             Flaw::Expires if old => None,
@@ -290,17 +288,14 @@ impl CheckpointStore for Saboteur {
         let mut saved = self.inner.save(checkpoint).await?;
         if self.flaw == Flaw::TakesBlindSaves && saved == (Save::Fenced { by: None }) {
             let (group, keyspace) = (&checkpoint.group, &checkpoint.keyspace);
-            self.inner
-                .load(group, keyspace, checkpoint.shard, checkpoint.token)
-                .await?;
+            self.inner.load(group, keyspace, checkpoint.shard, checkpoint.token).await?;
             saved = self.inner.save(checkpoint).await?;
         }
         if saved != Save::Saved {
             return Ok(self.distort_refusal(&shard_key, checkpoint, saved));
         }
         self.change(&shard_key, |note| {
-            note.first
-                .get_or_insert_with(|| checkpoint.position.clone());
+            note.first.get_or_insert_with(|| checkpoint.position.clone());
             note.instead = None;
             note.saved = note.saved.max(Some(checkpoint.token));
             note.number = note.number.max(checkpoint.number);

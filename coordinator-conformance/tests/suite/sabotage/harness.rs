@@ -13,10 +13,7 @@ use crate::support::Stores;
 
 /// These checks are slow because they create thousands of members or leases. They run only for the
 /// saboteurs meant to fail them.
-const LONG_CHECKS: [&str; 2] = [
-    "a_full_group_takes_nobody_more",
-    "thousands_of_leases_are_kept",
-];
+const LONG_CHECKS: [&str; 2] = ["a_full_group_takes_nobody_more", "thousands_of_leases_are_kept"];
 
 /// Asserts that the backend fails the `expected` checks and no others.
 pub(crate) fn assert_rejected_by<P: ?Sized + 'static>(
@@ -56,9 +53,7 @@ pub(crate) fn run<P: ?Sized + 'static>(
     fixture: Fixture<P>,
 ) -> Outcome {
     let check = checks.iter().find(|check| check.name == name).unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     runtime.unwrap().block_on(check.run(fixture))
 }
 
@@ -73,11 +68,7 @@ pub(crate) fn assert_violates(outcome: Outcome, clause: &str, words: &str) {
 
 /// Scales a TTL by a percentage without changing whether it is valid.
 pub(crate) fn percent(ttl: Duration, percent: u32) -> Duration {
-    if (MIN_TTL..=MAX_TTL).contains(&ttl) {
-        (ttl * percent / 100).max(MIN_TTL)
-    } else {
-        ttl
-    }
+    if (MIN_TTL..=MAX_TTL).contains(&ttl) { (ttl * percent / 100).max(MIN_TTL) } else { ttl }
 }
 
 /// Rounds a TTL down to a multiple of 100 ms, unless it exceeds the maximum.

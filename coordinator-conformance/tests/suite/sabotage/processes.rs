@@ -46,11 +46,7 @@ fn leases_with_a_process_local_clock_fail() {
 
 #[test]
 fn members_with_a_process_local_clock_fail() {
-    assert_violates(
-        memberships("lives", process_clock),
-        "members 1",
-        "whole TTL",
-    );
+    assert_violates(memberships("lives", process_clock), "members 1", "whole TTL");
 }
 
 /// Runs both checks in one test, so that the process spawned by the second check has to skip the
@@ -73,11 +69,7 @@ fn leases(name: &str, clock: Clock) -> Outcome {
 
 fn memberships(name: &str, clock: Clock) -> Outcome {
     let fixture = in_files::<dyn MembershipStore>(name, clock, |files| files);
-    run(
-        members::CHECKS,
-        "two_processes_share_their_members",
-        fixture,
-    )
+    run(members::CHECKS, "two_processes_share_their_members", fixture)
 }
 
 fn in_files<P: ?Sized + 'static>(
@@ -116,18 +108,11 @@ impl Files {
     fn read(&self, name: &str) -> (u64, bool) {
         let text = fs::read_to_string(self.folder.join(name)).unwrap_or_default();
         let (number, expiry) = text.split_once(' ').unwrap_or(("0", "0"));
-        (
-            number.parse().unwrap(),
-            (self.clock)().as_micros() < expiry.parse().unwrap(),
-        )
+        (number.parse().unwrap(), (self.clock)().as_micros() < expiry.parse().unwrap())
     }
 
     fn write(&self, name: &str, number: u64, expiry: Duration) {
-        fs::write(
-            self.folder.join(name),
-            format!("{number} {}", expiry.as_micros()),
-        )
-        .unwrap();
+        fs::write(self.folder.join(name), format!("{number} {}", expiry.as_micros())).unwrap();
     }
 
     /// Acquires a name and returns its new token or incarnation. If the name is held, returns the
@@ -143,12 +128,8 @@ impl Files {
 
     fn member(&self, name: &str) -> Member {
         let ((number, held), ttl) = (self.read(name), Duration::from_secs(1));
-        let mut member = Member::new(
-            name.into(),
-            Incarnation::new(number),
-            Instance::from_random(1),
-            ttl,
-        );
+        let mut member =
+            Member::new(name.into(), Incarnation::new(number), Instance::from_random(1), ttl);
         if !held {
             member.state = MemberState::Due;
         }
@@ -165,11 +146,7 @@ impl Drop for Files {
 }
 
 fn holder(token: u64) -> Holder {
-    Holder::new(
-        "somebody".into(),
-        Instance::from_random(1),
-        FencingToken::new(token),
-    )
+    Holder::new("somebody".into(), Instance::from_random(1), FencingToken::new(token))
 }
 
 #[async_trait]

@@ -16,10 +16,8 @@ fn slot(members: u16) -> impl Strategy<Value = Slot> {
     let member = || 0..members;
     prop_oneof![
         option::of(member()).prop_map(|reserved| Slot::Free { reserved }),
-        (member(), 1..=1_000_u64).prop_map(|(member, token)| Slot::Owned {
-            member,
-            token: Epoch::new(token),
-        }),
+        (member(), 1..=1_000_u64)
+            .prop_map(|(member, token)| Slot::Owned { member, token: Epoch::new(token) }),
         (member(), 1..500_u64, 500..=1_000_u64, option::of(member())).prop_map(
             |(member, token, since, next)| Slot::Revoking {
                 member,
@@ -32,11 +30,7 @@ fn slot(members: u16) -> impl Strategy<Value = Slot> {
 }
 
 fn routing() -> impl Strategy<Value = Routing> {
-    prop_oneof![
-        Just(Routing::Fnv1a64),
-        Just(Routing::Fnv1a32),
-        Just(Routing::Xxh3)
-    ]
+    prop_oneof![Just(Routing::Fnv1a64), Just(Routing::Fnv1a32), Just(Routing::Xxh3)]
 }
 
 fn fixed() -> impl Strategy<Value = Document> {
@@ -46,9 +40,7 @@ fn fixed() -> impl Strategy<Value = Document> {
             items: None,
             epoch: EPOCH,
             planner: FencingToken::new(planner),
-            layout: Layout::Fixed {
-                shards: u16::try_from(slots.len()).unwrap(),
-            },
+            layout: Layout::Fixed { shards: u16::try_from(slots.len()).unwrap() },
             routing,
             members: (0..members).map(member_key).collect(),
             slots,
@@ -71,12 +63,7 @@ fn dense() -> impl Strategy<Value = Document> {
                     let token = Epoch::new(token);
                     if revoked {
                         let (since, next) = (Epoch::new(600), None);
-                        Slot::Revoking {
-                            member,
-                            token,
-                            since,
-                            next,
-                        }
+                        Slot::Revoking { member, token, since, next }
                     } else {
                         Slot::Owned { member, token }
                     }
@@ -139,20 +126,13 @@ proptest! {
 /// S10: zero is a placeholder for the document's epoch.
 #[test]
 fn zero_is_read_as_the_epoch_of_the_swap() {
-    let mut document = Document::new(
-        FencingToken::new(7),
-        Layout::Fixed { shards: 2 },
-        Routing::Fnv1a64,
-    );
+    let mut document =
+        Document::new(FencingToken::new(7), Layout::Fixed { shards: 2 }, Routing::Fnv1a64);
     document.members = vec![member_key(0)];
     let token = Epoch::new(0);
     document.slots[0] = Slot::Owned { member: 0, token };
-    document.slots[1] = Slot::Revoking {
-        member: 0,
-        token: Epoch::new(9),
-        since: token,
-        next: None,
-    };
+    document.slots[1] =
+        Slot::Revoking { member: 0, token: Epoch::new(9), since: token, next: None };
     let read = Document::decode(EPOCH, &document.encode().unwrap()).unwrap();
     assert_eq!(read, document.stamped(EPOCH));
     assert_eq!(read.slots[0].token(), Some(EPOCH));
@@ -181,9 +161,7 @@ fn largest(name: impl Fn(u16) -> String) -> Document {
     );
     let incarnation = Incarnation::new(NUMBER_LIMIT - 1);
     document.epoch = Epoch::new(NUMBER_LIMIT - 1);
-    document.members = (0..4_096)
-        .map(|number| (name(number).into(), incarnation))
-        .collect();
+    document.members = (0..4_096).map(|number| (name(number).into(), incarnation)).collect();
     document.slots = (0..u16::MAX)
         .map(|shard| Slot::Revoking {
             member: shard % 4_096,
@@ -214,10 +192,7 @@ fn an_oversized_document_is_rejected() {
     };
     assert!(bytes > MAX_DOCUMENT_BYTES);
     let long = vec![1; MAX_DOCUMENT_BYTES + 1];
-    assert_eq!(
-        Document::decode(EPOCH, &long),
-        Err(BadDocument::TooLarge { bytes: long.len() })
-    );
+    assert_eq!(Document::decode(EPOCH, &long), Err(BadDocument::TooLarge { bytes: long.len() }));
 }
 
 #[test]
@@ -225,10 +200,7 @@ fn a_steady_keyspace_costs_little_more_than_two_bytes_a_shard() {
     let mut document = largest(|number| number.to_string());
     for (at, slot) in (0..u16::MAX).zip(&mut document.slots) {
         let token = Epoch::new(1_700_000_000_000);
-        *slot = Slot::Owned {
-            member: at % 8,
-            token,
-        };
+        *slot = Slot::Owned { member: at % 8, token };
     }
     document.members.truncate(8);
     assert!(document.encode().unwrap().len() < 2 * 65_535 + 200);
@@ -237,26 +209,16 @@ fn a_steady_keyspace_costs_little_more_than_two_bytes_a_shard() {
 /// N1.
 #[test]
 fn an_item_set_appends_validated_names_to_format_1() {
-    let shards = Document::new(
-        FencingToken::new(7),
-        Layout::Fixed { shards: 3 },
-        Routing::Xxh3,
-    )
-    .stamped(EPOCH);
+    let shards = Document::new(FencingToken::new(7), Layout::Fixed { shards: 3 }, Routing::Xxh3)
+        .stamped(EPOCH);
     let with_names = |names: &[u8]| [&[4], &shards.encode().unwrap()[1..], names].concat();
-    let items = shards
-        .clone()
-        .with_items([Some("x".into()), None, Some("yz".into())]);
+    let items = shards.clone().with_items([Some("x".into()), None, Some("yz".into())]);
     let bytes = with_names(b"\x01x\x00\x02yz");
     assert_eq!(items.encode().unwrap(), bytes);
     assert_eq!(Document::decode(EPOCH, &bytes), Ok(items));
     // A duplicate, NUL, invalid UTF-8, and a truncated name.
-    for names in [
-        b"\x01x\x00\x01x",
-        b"\x01x\x00\x01\x00",
-        b"\x01x\x00\x01\xff",
-        b"\x01x\x00\x02y",
-    ] {
+    for names in [b"\x01x\x00\x01x", b"\x01x\x00\x01\x00", b"\x01x\x00\x01\xff", b"\x01x\x00\x02y"]
+    {
         assert!(Document::decode(EPOCH, &with_names(names)).is_err());
     }
 }

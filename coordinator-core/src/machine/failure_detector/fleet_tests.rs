@@ -193,11 +193,7 @@ fn random_faults_never_remove_a_healthy_member() {
             let duration = random.random_range(if short { 1..4_000 } else { 12_000..60_000 });
             let (all, pause) = (random.random_bool(0.3), random.random_bool(0.5));
             let victims: Vec<usize> = if all { (0..6).collect() } else { vec![victim] };
-            let set = if pause {
-                &mut fleet.stopped
-            } else {
-                &mut fleet.partitioned
-            };
+            let set = if pause { &mut fleet.stopped } else { &mut fleet.partitioned };
             set.extend(&victims);
             fleet.drops.clear();
             now = now + Duration::from_millis(duration);
@@ -207,15 +203,8 @@ fn random_faults_never_remove_a_healthy_member() {
             fleet.run(now);
             let context = format!("seed {seed}: {victims:?} for {duration} ms, paused: {pause}");
             for (when, who, whom) in &fleet.drops {
-                assert!(
-                    !short && !all,
-                    "{context}: m{who} dropped {whom} at {when:?}"
-                );
-                assert_eq!(
-                    *whom,
-                    format!("m{victim:02}"),
-                    "{context}: by m{who} at {when:?}"
-                );
+                assert!(!short && !all, "{context}: m{who} dropped {whom} at {when:?}");
+                assert_eq!(*whom, format!("m{victim:02}"), "{context}: by m{who} at {when:?}");
                 assert_ne!(*who, victim, "{context}: the faulty member dropped {whom}");
             }
             assert!(fleet.agrees(now), "{context}");

@@ -113,14 +113,7 @@ impl HeartbeatMessage {
             _ => return Err(WireError::Malformed { field: "kind" }),
         };
         input.close()?;
-        Ok(Self {
-            group: group.clone(),
-            id,
-            instance,
-            beat,
-            age,
-            word,
-        })
+        Ok(Self { group: group.clone(), id, instance, beat, age, word })
     }
 }
 
@@ -182,9 +175,7 @@ fn metadata(input: &mut Reader<'_>) -> Result<BTreeMap<String, String>, WireErro
         left -= key.len();
         let value = input.text(FIELD, 0..=left)?;
         left -= value.len();
-        let is_sorted = metadata
-            .last_key_value()
-            .is_none_or(|(last, _)| last.as_str() < key);
+        let is_sorted = metadata.last_key_value().is_none_or(|(last, _)| last.as_str() < key);
         if !is_sorted {
             return Err(WireError::Malformed { field: FIELD });
         }
@@ -257,10 +248,7 @@ mod tests {
         bytes[0] = 2;
         assert_eq!(HeartbeatMessage::from_bytes(&bytes, &group()), Ok(golden()));
         bytes[1] = 2;
-        let unknown = WireError::UnknownVersion {
-            oldest: 2,
-            known: 1,
-        };
+        let unknown = WireError::UnknownVersion { oldest: 2, known: 1 };
         assert_eq!(HeartbeatMessage::from_bytes(&bytes, &group()), Err(unknown));
     }
 
@@ -269,10 +257,7 @@ mod tests {
     fn a_message_from_another_group_is_rejected() {
         let foreign = Err(WireError::Foreign { field: "group" });
         let bytes = golden().to_bytes();
-        assert_eq!(
-            HeartbeatMessage::from_bytes(&bytes, &Group::from("h")),
-            foreign
-        );
+        assert_eq!(HeartbeatMessage::from_bytes(&bytes, &Group::from("h")), foreign);
     }
 
     #[test]
@@ -286,10 +271,7 @@ mod tests {
         };
         let malformed = |field| Err(WireError::Malformed { field });
         assert_eq!(rejected(|beat| beat.ttl = Duration::ZERO), malformed("ttl"));
-        assert_eq!(
-            rejected(|beat| beat.ttl = Duration::from_hours(1)),
-            malformed("ttl")
-        );
+        assert_eq!(rejected(|beat| beat.ttl = Duration::from_hours(1)), malformed("ttl"));
         let much = |beat: &mut HeartbeatBody| {
             let value = "x".repeat(MAX_METADATA_BYTES);
             beat.profile.metadata.insert("k".into(), value);

@@ -95,12 +95,7 @@ pub(super) struct PeerTable {
 
 impl PeerTable {
     pub(super) fn new(min_timeout: Duration) -> Self {
-        Self {
-            min_timeout,
-            peers: BTreeMap::new(),
-            previous: BTreeMap::new(),
-            last_incarnation: 1,
-        }
+        Self { min_timeout, peers: BTreeMap::new(), previous: BTreeMap::new(), last_incarnation: 1 }
     }
 
     /// Handles a message from a member with a different name than ours.
@@ -136,8 +131,7 @@ impl PeerTable {
     /// that our own connection works.
     pub(super) fn expire(&mut self, now: Moment) -> bool {
         let before = self.peers.len();
-        self.peers
-            .retain(|_, peer| now.since(peer.since) < peer.timeout);
+        self.peers.retain(|_, peer| now.since(peer.since) < peer.timeout);
         self.peers.len() < before
     }
 
@@ -248,8 +242,7 @@ impl PeerTable {
 
     fn remember(&mut self, now: Moment, instance: Instance, left: bool) -> &mut PreviousInstance {
         let duration = self.min_timeout * 2;
-        self.previous
-            .retain(|_, previous| now.since(previous.received_at) <= duration);
+        self.previous.retain(|_, previous| now.since(previous.received_at) <= duration);
         if self.previous.len() >= MAX_MEMBERS && !self.previous.contains_key(&instance) {
             let all = self.previous.iter();
             let oldest = all.min_by_key(|(_, previous)| previous.received_at);

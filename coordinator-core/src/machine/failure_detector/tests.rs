@@ -33,10 +33,7 @@ fn connected_detector() -> FailureDetector {
     let first = step(&mut detector, 0, FailureDetectorEvent::Connected);
     assert_eq!(labels(&first), ["hello from a"]);
     let echo = published(&first).expect("a heartbeat should be sent");
-    assert_eq!(
-        step(&mut detector, 5, FailureDetectorEvent::Heard(echo)),
-        []
-    );
+    assert_eq!(step(&mut detector, 5, FailureDetectorEvent::Heard(echo)), []);
     detector
 }
 
@@ -109,12 +106,7 @@ fn message(
         instance: instance(of),
         beat: number,
         age: Duration::from_secs(age),
-        word: MessageKind::Beat(HeartbeatBody {
-            ttl: TTL,
-            asks,
-            fixed: true,
-            profile,
-        }),
+        word: MessageKind::Beat(HeartbeatBody { ttl: TTL, asks, fixed: true, profile }),
     }
 }
 
@@ -153,10 +145,7 @@ fn a_member_that_never_connected_is_isolated_until_its_heartbeat_is_echoed() {
     let mut detector = disconnected_detector();
     let rejected = step(&mut detector, 0, FailureDetectorEvent::Disconnected);
     assert_eq!(rejected, [FailureDetectorAction::Isolated]);
-    assert_eq!(
-        step(&mut detector, 1_000, FailureDetectorEvent::Disconnected),
-        []
-    );
+    assert_eq!(step(&mut detector, 1_000, FailureDetectorEvent::Disconnected), []);
     let first = step(&mut detector, 2_000, FailureDetectorEvent::Connected);
     assert_eq!(labels(&first), ["hello from a"]);
     let echo = published(&first).expect("a heartbeat should be sent");
@@ -178,11 +167,7 @@ fn a_heartbeat_adds_a_member_and_a_goodbye_removes_it() {
     assert_eq!(step(&mut detector, 400, beat("b", 2, 3, 0)), []);
     assert_eq!(names(&detector, 400), ["a"]);
     let again = step(&mut detector, 500, beat("b", 3, 1, 0));
-    assert_eq!(
-        again,
-        [FailureDetectorAction::Changed],
-        "a new instance should be accepted"
-    );
+    assert_eq!(again, [FailureDetectorAction::Changed], "a new instance should be accepted");
 }
 
 /// G6, M5: two lost heartbeats are tolerated. After a TTL of silence, the peer is removed as soon
@@ -193,20 +178,13 @@ fn a_silent_member_is_suspected_after_a_ttl_and_removed_on_the_next_message() {
     let _joined = step(&mut detector, 1_000, beat("b", 2, 1, 0));
     assert_eq!(step(&mut detector, 2_000, beat("b", 2, 2, 1)), []);
     let quiet = run(&mut detector, 11_999, true);
-    assert!(
-        quiet.iter().all(|(_, label)| label == "heartbeat from a"),
-        "{quiet:?}"
-    );
+    assert!(quiet.iter().all(|(_, label)| label == "heartbeat from a"), "{quiet:?}");
     assert_eq!(detector.peer_status(&"b".into()), Some(PeerStatus::Live));
     assert_eq!(step(&mut detector, 12_000, FailureDetectorEvent::Tick), []);
     assert_eq!(detector.peer_status(&"b".into()), Some(PeerStatus::Suspect));
     let test = run(&mut detector, 13_001, true);
     let labels: Vec<_> = test.iter().map(|(_, label)| label.as_str()).collect();
-    assert_eq!(
-        labels,
-        ["heartbeat from a", "changed"],
-        "the probe should be echoed: {test:?}"
-    );
+    assert_eq!(labels, ["heartbeat from a", "changed"], "the probe should be echoed: {test:?}");
     assert_eq!(detector.peer_status(&"b".into()), None);
     assert_eq!(names(&detector, 13_001), ["a"]);
 }
@@ -247,10 +225,7 @@ fn a_member_that_receives_nothing_suspects_itself_first() {
     assert!(before.iter().all(|(_, label)| label == "heartbeat from a"));
     assert_eq!(names(&detector, 70_000), ["a", "b", "c"]);
     let after = run(&mut detector, 71_500, true);
-    assert!(
-        after.iter().any(|(_, label)| label == "changed"),
-        "{after:?}"
-    );
+    assert!(after.iter().any(|(_, label)| label == "changed"), "{after:?}");
     assert_eq!(names(&detector, 71_500), ["a"]);
 }
 
@@ -264,15 +239,8 @@ fn reconnecting_resets_timeouts_and_jitters_the_next_heartbeat() {
         let _joined = step(&mut detector, 1_000, beat("b", 2, 1, 0));
         let disconnected = step(&mut detector, 2_000, FailureDetectorEvent::Disconnected);
         assert_eq!(disconnected, [FailureDetectorAction::Isolated]);
-        assert_eq!(
-            detector.deadline(),
-            None,
-            "no timers should run while disconnected"
-        );
-        assert_eq!(
-            step(&mut detector, 60_000, FailureDetectorEvent::Connected),
-            []
-        );
+        assert_eq!(detector.deadline(), None, "no timers should run while disconnected");
+        assert_eq!(step(&mut detector, 60_000, FailureDetectorEvent::Connected), []);
         let out = run(&mut detector, 61_000, true);
         let labels: Vec<_> = out.iter().map(|(_, label)| label.as_str()).collect();
         assert_eq!(labels, ["heartbeat from a", "rejoined"]);
@@ -281,11 +249,7 @@ fn reconnecting_resets_timeouts_and_jitters_the_next_heartbeat() {
     };
     let beats: BTreeSet<u64> = (0..20).map(returns).collect();
     assert!(beats.len() > 15, "{beats:?}");
-    assert!(
-        beats
-            .iter()
-            .all(|millis| (60_000..=61_000).contains(millis))
-    );
+    assert!(beats.iter().all(|millis| (60_000..=61_000).contains(millis)));
 }
 
 /// M4, M5: process pauses and clock jumps don't count toward a peer's timeout.
@@ -298,15 +262,9 @@ fn a_stall_is_not_counted_against_others() {
     assert_eq!(labels(&woken), ["heartbeat from a"]);
     assert_eq!(detector.peer_status(&"b".into()), Some(PeerStatus::Live));
     let echo = published(&woken).expect("a heartbeat should be sent");
-    assert_eq!(
-        step(&mut detector, hour + 5, FailureDetectorEvent::Heard(echo)),
-        []
-    );
+    assert_eq!(step(&mut detector, hour + 5, FailureDetectorEvent::Heard(echo)), []);
     let later = run(&mut detector, hour + 9_000, true);
-    assert!(
-        later.iter().all(|(_, label)| label == "heartbeat from a"),
-        "{later:?}"
-    );
+    assert!(later.iter().all(|(_, label)| label == "heartbeat from a"), "{later:?}");
     let gone = run(&mut detector, hour + 12_000, true);
     assert!(gone.iter().any(|(_, label)| label == "changed"), "{gone:?}");
 }
@@ -337,25 +295,15 @@ fn profile_changes_are_sent_immediately_but_rate_limited() {
     };
     let actions = step(&mut detector, 1_000, announce(0));
     assert_eq!(labels(&actions), ["changed", "heartbeat from a"]);
-    assert_eq!(
-        step(&mut detector, 1_000, announce(0)),
-        [],
-        "the profile is unchanged"
-    );
+    assert_eq!(step(&mut detector, 1_000, announce(0)), [], "the profile is unchanged");
     let mut beats = 0;
     for millis in 1_001..=2_000 {
         let actions = labels(&step(&mut detector, millis, announce(millis)));
-        beats += actions
-            .iter()
-            .filter(|label| *label == "heartbeat from a")
-            .count();
+        beats += actions.iter().filter(|label| *label == "heartbeat from a").count();
     }
     assert!((2..=3).contains(&beats), "{beats}");
     let last = run(&mut detector, 2_500, true);
-    assert!(
-        last.len() <= 1,
-        "only the last change should be pending: {last:?}"
-    );
+    assert!(last.len() <= 1, "only the last change should be pending: {last:?}");
     let seen = step(&mut detector, 2_500, beat("b", 2, 1, 0));
     assert_eq!(labels(&seen), ["changed"]);
     let mut profile = Profile::new();
@@ -363,11 +311,7 @@ fn profile_changes_are_sent_immediately_but_rate_limited() {
     let update = FailureDetectorEvent::Heard(message("b", 2, 2, 1, profile, false));
     assert_eq!(labels(&step(&mut detector, 2_600, update)), ["changed"]);
     let late = beat("b", 2, 1, 0);
-    assert_eq!(
-        step(&mut detector, 2_700, late),
-        [],
-        "an older heartbeat should be ignored"
-    );
+    assert_eq!(step(&mut detector, 2_700, late), [], "an older heartbeat should be ignored");
 }
 
 #[test]
@@ -390,10 +334,7 @@ fn a_newer_instance_replaces_an_older_one_with_the_same_name() {
     let mut detector = connected_detector();
     let _joined = step(&mut detector, 1_000, beat("b", 2, 90, 500));
     let before = detector.members(at(1_000))[1].incarnation;
-    assert_eq!(
-        labels(&step(&mut detector, 2_000, beat("b", 3, 1, 0))),
-        ["changed"]
-    );
+    assert_eq!(labels(&step(&mut detector, 2_000, beat("b", 3, 1, 0))), ["changed"]);
     let after = &detector.members(at(2_000))[1];
     assert_eq!(after.instance, instance(3));
     assert!(after.incarnation > before);
@@ -471,18 +412,12 @@ fn a_member_ignores_all_events_after_leaving() {
     let left = step(&mut detector, 1_000, FailureDetectorEvent::Leave);
     assert_eq!(labels(&left), ["goodbye from a"]);
     assert_eq!(detector.deadline(), None);
-    for event in [
-        FailureDetectorEvent::Leave,
-        FailureDetectorEvent::Connected,
-        beat("b", 2, 1, 0),
-    ] {
+    for event in [FailureDetectorEvent::Leave, FailureDetectorEvent::Connected, beat("b", 2, 1, 0)]
+    {
         assert_eq!(step(&mut detector, 2_000, event), []);
     }
     let mut never_connected = disconnected_detector();
-    assert_eq!(
-        step(&mut never_connected, 0, FailureDetectorEvent::Leave),
-        []
-    );
+    assert_eq!(step(&mut never_connected, 0, FailureDetectorEvent::Leave), []);
 }
 
 #[test]
@@ -491,15 +426,8 @@ fn a_heartbeat_never_exceeds_its_size_estimate() {
     let mut profile = Profile::new();
     profile.metadata.insert("k".into(), "v".repeat(500));
     let estimate = detector.config.max_message_bytes(&profile);
-    let actions = step(
-        &mut detector,
-        1_000,
-        FailureDetectorEvent::Announce(profile),
-    );
-    let given = published(&actions)
-        .expect("a heartbeat should be sent")
-        .to_bytes()
-        .len();
+    let actions = step(&mut detector, 1_000, FailureDetectorEvent::Announce(profile));
+    let given = published(&actions).expect("a heartbeat should be sent").to_bytes().len();
     assert!(
         given <= estimate && estimate < given + 40,
         "{given} bytes, but the estimate was {estimate}"

@@ -103,11 +103,7 @@ impl LeaseMachine {
         }
         self.phase = Phase::Acquiring { request };
         let deadline = now + self.config.trust.request_timeout();
-        self.actions.push(Action::Acquire {
-            request,
-            floor: self.config.claim.floor,
-            deadline,
-        });
+        self.actions.push(Action::Acquire { request, floor: self.config.claim.floor, deadline });
     }
 
     pub(super) fn turn(&mut self, now: Moment) {
@@ -125,15 +121,9 @@ impl LeaseMachine {
 
     /// Records a hint and returns how long to delay it for rate limiting.
     pub(super) fn hint_delay(&mut self, now: Moment) -> Duration {
-        let spaced = self
-            .last_hint_at
-            .is_none_or(|at| now.since(at) >= HINT_SPACING);
+        let spaced = self.last_hint_at.is_none_or(|at| now.since(at) >= HINT_SPACING);
         self.last_hint_at = Some(now);
-        self.rapid_hints = if spaced {
-            0
-        } else {
-            self.rapid_hints.saturating_add(1)
-        };
+        self.rapid_hints = if spaced { 0 } else { self.rapid_hints.saturating_add(1) };
         if self.rapid_hints < HINT_BURST {
             self.hint_backoff.reset();
             Duration::ZERO
@@ -179,10 +169,8 @@ impl LeaseMachine {
     pub(super) fn granted(&mut self, now: Moment, request: u64, token: FencingToken) {
         // Ignore responses to abandoned requests. The retry uses the same claim, so it returns the
         // same grant.
-        let Some(sent_at) = self
-            .unresolved
-            .oldest_sent_at()
-            .filter(|_| self.phase == Phase::Acquiring { request })
+        let Some(sent_at) =
+            self.unresolved.oldest_sent_at().filter(|_| self.phase == Phase::Acquiring { request })
         else {
             return;
         };
@@ -204,11 +192,7 @@ impl LeaseMachine {
         if let Phase::Confirming { .. } = self.phase {
             self.set_renewal(renewal);
         } else {
-            self.phase = Phase::Confirming {
-                token,
-                renewal,
-                unconfirmed_since: None,
-            };
+            self.phase = Phase::Confirming { token, renewal, unconfirmed_since: None };
         }
     }
 
@@ -218,10 +202,7 @@ impl LeaseMachine {
     /// off until the lease expires. Without the backoff, a process that never gets a timely
     /// response would keep every other process from acquiring the lease (T3).
     pub(super) fn lets_grant_expire(&mut self, now: Moment, sent_at: Moment) -> bool {
-        let Phase::Confirming {
-            unconfirmed_since, ..
-        } = &mut self.phase
-        else {
+        let Phase::Confirming { unconfirmed_since, .. } = &mut self.phase else {
             return false;
         };
         let ttl = self.config.trust.ttl();
@@ -261,9 +242,7 @@ impl LeaseMachine {
         let ttl = self.config.trust.ttl().min(DEFAULT_TTL);
         let spread = if self.config.wakes { ttl / 4 } else { ttl / 20 };
         let jitter = spread.mul_f64(self.random.random::<f64>());
-        let free_in = holder
-            .free_in
-            .unwrap_or_else(|| (ttl / 2).max(Duration::from_secs(1)));
+        let free_in = holder.free_in.unwrap_or_else(|| (ttl / 2).max(Duration::from_secs(1)));
         LeaseTiming::with_drift(free_in).saturating_add(jitter + Duration::from_millis(1))
     }
 
@@ -287,9 +266,7 @@ impl LeaseMachine {
         if self.is_withdrawal_complete(now) {
             return self.finish(Outcome::Withdrawn);
         }
-        self.phase = Phase::Waiting {
-            retry_at: now + wait,
-        };
+        self.phase = Phase::Waiting { retry_at: now + wait };
         if !self.intent.is_withdrawn() {
             // A hint may arrive sooner, for example when the store recovers or we win a vote.
             self.actions.push(Action::WaitTurn);

@@ -41,11 +41,7 @@ impl LeaseMachine {
         let (token, until) = (term.token, term.until);
         let stalled = self.stalled(now, term);
         if now >= until {
-            let cause = if stalled {
-                LostCause::Stalled
-            } else {
-                LostCause::Expired
-            };
+            let cause = if stalled { LostCause::Stalled } else { LostCause::Expired };
             return self.lose(cause);
         }
         let overran = |draining: &Draining| now >= draining.deadline;
@@ -87,11 +83,7 @@ impl LeaseMachine {
     /// Renews early to find out whether we still hold the lease, unless a renewal is already in
     /// flight. An alarm alone never ends the term.
     pub(super) fn alarmed(&mut self, now: Moment) {
-        let Phase::Leading(Leading {
-            renewal: RenewalState::At(at),
-            ..
-        }) = self.phase
-        else {
+        let Phase::Leading(Leading { renewal: RenewalState::At(at), .. }) = self.phase else {
             return;
         };
         let renew_at = now + self.hint_delay(now);
@@ -103,15 +95,8 @@ impl LeaseMachine {
     pub(super) fn renew(&mut self, now: Moment, token: FencingToken, end: Moment) -> RenewalState {
         let request = self.next_request();
         let deadline = (now + self.config.trust.request_timeout()).min(end);
-        self.actions.push(Action::Renew {
-            request,
-            token,
-            deadline,
-        });
-        RenewalState::InFlight {
-            request,
-            sent_at: now,
-        }
+        self.actions.push(Action::Renew { request, token, deadline });
+        RenewalState::InFlight { request, sent_at: now }
     }
 
     /// Schedules the next renewal one interval into the trust window that ends at `until`.
@@ -190,10 +175,7 @@ impl LeaseMachine {
             return None;
         };
         match renewal {
-            RenewalState::InFlight {
-                request: sent,
-                sent_at,
-            } if *sent == request => Some(*sent_at),
+            RenewalState::InFlight { request: sent, sent_at } if *sent == request => Some(*sent_at),
             RenewalState::InFlight { .. } | RenewalState::At(_) => None,
         }
     }
@@ -221,11 +203,7 @@ impl LeaseMachine {
                 draining.deadline = deadline;
             }
             None => {
-                term.draining = Some(Draining {
-                    since,
-                    deadline,
-                    next,
-                });
+                term.draining = Some(Draining { since, deadline, next });
             }
         }
         self.actions.push(Action::Drain { deadline });
@@ -246,10 +224,7 @@ impl LeaseMachine {
             return;
         };
         let next = term.draining.take().and_then(|draining| draining.next);
-        self.phase = Phase::Ended {
-            token: term.token,
-            next,
-        };
+        self.phase = Phase::Ended { token: term.token, next };
         self.actions.push(Action::Lose { cause });
     }
 }

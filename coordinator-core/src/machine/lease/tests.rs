@@ -20,13 +20,7 @@ fn config(patience: Patience) -> Config {
         ClaimId::new(1),
         trust.ttl(),
     );
-    Config {
-        claim,
-        trust,
-        patience,
-        wakes: true,
-        stall_limit: None,
-    }
+    Config { claim, trust, patience, wakes: true, stall_limit: None }
 }
 
 fn campaign(config: Config) -> LeaseMachine {
@@ -40,9 +34,7 @@ fn request_of(actions: &[Action]) -> u64 {
         | Action::Release { request, .. } => Some(*request),
         _ => None,
     });
-    requests
-        .next_back()
-        .expect("the actions should include a request")
+    requests.next_back().expect("the actions should include a request")
 }
 
 /// Creates a leader whose lease was requested and granted at 0 s, and whose trust window expires at
@@ -54,20 +46,8 @@ fn leader() -> LeaseMachine {
 fn leader_of(config: Config) -> LeaseMachine {
     let mut lease = campaign(config);
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    let actions = lease.step(
-        at(0.0),
-        Event::Granted {
-            request,
-            token: TOKEN,
-        },
-    );
-    assert_eq!(
-        actions,
-        [Action::Elected {
-            token: TOKEN,
-            until: at(9.0)
-        }]
-    );
+    let actions = lease.step(at(0.0), Event::Granted { request, token: TOKEN });
+    assert_eq!(actions, [Action::Elected { token: TOKEN, until: at(9.0) }]);
     lease
 }
 
@@ -81,20 +61,8 @@ fn holder() -> Holder {
 fn trust_is_measured_from_the_request_not_the_response() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    let actions = lease.step(
-        at(3.0),
-        Event::Granted {
-            request,
-            token: TOKEN,
-        },
-    );
-    assert_eq!(
-        actions,
-        [Action::Elected {
-            token: TOKEN,
-            until: at(9.0)
-        }]
-    );
+    let actions = lease.step(at(3.0), Event::Granted { request, token: TOKEN });
+    assert_eq!(actions, [Action::Elected { token: TOKEN, until: at(9.0) }]);
 }
 
 /// T1, W4: the grant may have been created by the first of two acquires.
@@ -102,26 +70,11 @@ fn trust_is_measured_from_the_request_not_the_response() {
 fn trust_is_measured_from_the_oldest_unresolved_acquire() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    let failed = Event::Failed {
-        request,
-        kind: ErrorKind::Indeterminate,
-    };
+    let failed = Event::Failed { request, kind: ErrorKind::Indeterminate };
     assert_eq!(lease.step(at(3.0), failed), [Action::WaitTurn]);
     let request = request_of(&lease.step(lease.deadline().unwrap(), Event::Tick));
-    let actions = lease.step(
-        at(4.0),
-        Event::Granted {
-            request,
-            token: TOKEN,
-        },
-    );
-    assert_eq!(
-        actions,
-        [Action::Elected {
-            token: TOKEN,
-            until: at(9.0)
-        }]
-    );
+    let actions = lease.step(at(4.0), Event::Granted { request, token: TOKEN });
+    assert_eq!(actions, [Action::Elected { token: TOKEN, until: at(9.0) }]);
 }
 
 /// An acquire delayed in the network may succeed after a later one was denied.
@@ -129,64 +82,22 @@ fn trust_is_measured_from_the_oldest_unresolved_acquire() {
 fn a_denial_does_not_resolve_an_earlier_indeterminate_acquire() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    drop(lease.step(
-        at(3.0),
-        Event::Failed {
-            request,
-            kind: ErrorKind::Indeterminate,
-        },
-    ));
+    drop(lease.step(at(3.0), Event::Failed { request, kind: ErrorKind::Indeterminate }));
     let request = request_of(&lease.step(at(3.1), Event::Tick));
-    drop(lease.step(
-        at(3.2),
-        Event::Held {
-            request,
-            holder: holder(),
-        },
-    ));
+    drop(lease.step(at(3.2), Event::Held { request, holder: holder() }));
     let request = request_of(&lease.step(at(5.0), Event::Turn));
-    let actions = lease.step(
-        at(5.1),
-        Event::Granted {
-            request,
-            token: TOKEN,
-        },
-    );
-    assert_eq!(
-        actions,
-        [Action::Elected {
-            token: TOKEN,
-            until: at(9.0)
-        }]
-    );
+    let actions = lease.step(at(5.1), Event::Granted { request, token: TOKEN });
+    assert_eq!(actions, [Action::Elected { token: TOKEN, until: at(9.0) }]);
 }
 
 #[test]
 fn a_denied_acquire_does_not_shorten_the_next_trust_window() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    drop(lease.step(
-        at(0.1),
-        Event::Held {
-            request,
-            holder: holder(),
-        },
-    ));
+    drop(lease.step(at(0.1), Event::Held { request, holder: holder() }));
     let request = request_of(&lease.step(at(2.0), Event::Turn));
-    let actions = lease.step(
-        at(2.1),
-        Event::Granted {
-            request,
-            token: TOKEN,
-        },
-    );
-    assert_eq!(
-        actions,
-        [Action::Elected {
-            token: TOKEN,
-            until: at(11.0)
-        }]
-    );
+    let actions = lease.step(at(2.1), Event::Granted { request, token: TOKEN });
+    assert_eq!(actions, [Action::Elected { token: TOKEN, until: at(11.0) }]);
 }
 
 /// T3.
@@ -207,26 +118,11 @@ fn a_grant_with_little_trust_left_is_renewed_before_its_term_starts() {
 fn a_late_grant_is_trusted_only_after_a_renewal() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    let actions = lease.step(
-        at(20.0),
-        Event::Granted {
-            request,
-            token: TOKEN,
-        },
-    );
+    let actions = lease.step(at(20.0), Event::Granted { request, token: TOKEN });
     let request = request_of(&actions);
-    assert!(
-        matches!(actions[..], [Action::Renew { token: TOKEN, .. }]),
-        "{actions:?}"
-    );
+    assert!(matches!(actions[..], [Action::Renew { token: TOKEN, .. }]), "{actions:?}");
     let actions = lease.step(at(21.0), Event::Renewed { request });
-    assert_eq!(
-        actions,
-        [Action::Elected {
-            token: TOKEN,
-            until: at(29.0)
-        }]
-    );
+    assert_eq!(actions, [Action::Elected { token: TOKEN, until: at(29.0) }]);
 }
 
 /// T3: the store applies every renewal, but the responses are lost or late.
@@ -255,17 +151,10 @@ fn a_grant_that_cannot_be_confirmed_is_left_to_expire() {
             }
         };
         let late_renewal_ends = now + Duration::from_secs(3 + 10);
-        assert!(
-            resumes_at > late_renewal_ends,
-            "renewals resumed before the lease expired"
-        );
+        assert!(resumes_at > late_renewal_ends, "renewals resumed before the lease expired");
         let request = request_of(&lease.step(resumes_at, Event::Tick));
         assert_eq!(lease.step(resumes_at, Event::Gone { request }), []);
-        assert_eq!(
-            lease.deadline(),
-            Some(resumes_at),
-            "the campaign should resume"
-        );
+        assert_eq!(lease.deadline(), Some(resumes_at), "the campaign should resume");
     }
 }
 
@@ -318,9 +207,7 @@ fn an_untrusted_grant_starts_no_term_during_quarantine() {
 fn a_late_response_does_not_revive_an_expired_term() {
     let mut lease = leader();
     let request = request_of(&lease.step(at(4.0), Event::Tick));
-    let lost = [Action::Lose {
-        cause: LostCause::Expired,
-    }];
+    let lost = [Action::Lose { cause: LostCause::Expired }];
     assert_eq!(lease.step(at(9.0), Event::Renewed { request }), lost);
     assert_eq!(lease.step(at(9.1), Event::Renewed { request }), []);
 }
@@ -334,12 +221,7 @@ fn a_renewal_is_sent_after_a_third_of_the_ttl_and_starts_a_new_trust_window() {
     let actions = lease.step(due, Event::Tick);
     let request = request_of(&actions);
     let actions = lease.step(at(5.0), Event::Renewed { request });
-    assert_eq!(
-        actions,
-        [Action::Trust {
-            until: due + Duration::from_secs(9)
-        }]
-    );
+    assert_eq!(actions, [Action::Trust { until: due + Duration::from_secs(9) }]);
 }
 
 /// T6.
@@ -347,10 +229,7 @@ fn a_renewal_is_sent_after_a_third_of_the_ttl_and_starts_a_new_trust_window() {
 fn a_timed_out_renewal_is_retried_and_does_not_extend_trust() {
     let mut lease = leader();
     let first = request_of(&lease.step(at(4.0), Event::Tick));
-    let unknown = Event::Failed {
-        request: first,
-        kind: ErrorKind::Indeterminate,
-    };
+    let unknown = Event::Failed { request: first, kind: ErrorKind::Indeterminate };
     assert_eq!(lease.step(at(6.0), unknown), []);
     let second = request_of(&lease.step(lease.deadline().unwrap(), Event::Tick));
     assert_eq!(
@@ -368,16 +247,11 @@ fn a_timed_out_renewal_is_retried_and_does_not_extend_trust() {
 fn a_superseded_lease_is_lost_once_and_released_after_the_work_stops() {
     let mut lease = leader();
     let request = request_of(&lease.step(at(4.0), Event::Tick));
-    let lost = [Action::Lose {
-        cause: LostCause::Superseded,
-    }];
+    let lost = [Action::Lose { cause: LostCause::Superseded }];
     assert_eq!(lease.step(at(4.1), Event::Gone { request }), lost);
     assert_eq!(lease.step(at(9.5), Event::Tick), []);
     let actions = lease.step(at(9.6), Event::WorkStopped);
-    assert!(
-        matches!(actions[..], [Action::Release { token: TOKEN, .. }]),
-        "{actions:?}"
-    );
+    assert!(matches!(actions[..], [Action::Release { token: TOKEN, .. }]), "{actions:?}");
 }
 
 /// W1.
@@ -388,45 +262,27 @@ fn trust_ends_after_the_work_and_before_the_release() {
     assert!(
         matches!(
             actions[..],
-            [
-                Action::Lose {
-                    cause: LostCause::Released
-                },
-                Action::Release { token: TOKEN, .. }
-            ]
+            [Action::Lose { cause: LostCause::Released }, Action::Release { token: TOKEN, .. }]
         ),
         "{actions:?}"
     );
-    let released = Event::Released {
-        request: request_of(&actions),
-    };
-    assert_eq!(
-        lease.step(at(1.1), released),
-        [Action::Finish(Outcome::Released)]
-    );
+    let released = Event::Released { request: request_of(&actions) };
+    assert_eq!(lease.step(at(1.1), released), [Action::Finish(Outcome::Released)]);
 }
 
 /// W1, W2: renewals continue until the drain deadline.
 #[test]
 fn renewals_continue_until_the_drain_deadline() {
     let mut lease = leader();
-    let drain = Event::Drain {
-        within: Duration::from_secs(20),
-        next: Some("b".into()),
-    };
-    assert_eq!(
-        lease.step(at(1.0), drain),
-        [Action::Drain { deadline: at(21.0) }]
-    );
+    let drain = Event::Drain { within: Duration::from_secs(20), next: Some("b".into()) };
+    assert_eq!(lease.step(at(1.0), drain), [Action::Drain { deadline: at(21.0) }]);
     for second in [4.0, 8.0, 12.0, 16.0] {
         let request = request_of(&lease.step(at(second), Event::Tick));
         drop(lease.step(at(second), Event::Renewed { request }));
     }
     let request = request_of(&lease.step(at(20.0), Event::Tick));
     drop(lease.step(at(20.0), Event::Renewed { request }));
-    let overran = [Action::Lose {
-        cause: LostCause::Overran,
-    }];
+    let overran = [Action::Lose { cause: LostCause::Overran }];
     assert_eq!(lease.step(at(21.0), Event::Tick), overran);
     let actions = lease.step(at(21.1), Event::WorkStopped);
     assert!(
@@ -438,19 +294,8 @@ fn renewals_continue_until_the_drain_deadline() {
 #[test]
 fn work_that_never_stops_keeps_its_lease_from_being_released() {
     let mut lease = leader();
-    drop(lease.step(
-        at(1.0),
-        Event::Drain {
-            within: Duration::from_secs(2),
-            next: None,
-        },
-    ));
-    assert_eq!(
-        lease.step(at(3.0), Event::Tick),
-        [Action::Lose {
-            cause: LostCause::Overran
-        }]
-    );
+    drop(lease.step(at(1.0), Event::Drain { within: Duration::from_secs(2), next: None }));
+    assert_eq!(lease.step(at(3.0), Event::Tick), [Action::Lose { cause: LostCause::Overran }]);
     assert_eq!(lease.step(at(1_000.0), Event::Tick), []);
     assert_eq!(lease.deadline(), None);
 }
@@ -459,10 +304,7 @@ fn work_that_never_stops_keeps_its_lease_from_being_released() {
 #[test]
 fn a_stalled_term_is_not_renewed_and_ends_within_the_limit_and_a_ttl() {
     let stall_limit = Some(Duration::from_secs(5));
-    let mut lease = leader_of(Config {
-        stall_limit,
-        ..config(Patience::Wait)
-    });
+    let mut lease = leader_of(Config { stall_limit, ..config(Patience::Wait) });
     let mut now = at(0.0);
     let lost = loop {
         now = now.max(lease.deadline().unwrap());
@@ -473,12 +315,7 @@ fn a_stalled_term_is_not_renewed_and_ends_within_the_limit_and_a_ttl() {
             break actions;
         }
     };
-    assert_eq!(
-        lost,
-        [Action::Lose {
-            cause: LostCause::Stalled
-        }]
-    );
+    assert_eq!(lost, [Action::Lose { cause: LostCause::Stalled }]);
     assert!(now <= at(15.0), "{now:?}");
 }
 
@@ -487,10 +324,7 @@ fn a_stalled_term_is_not_renewed_and_ends_within_the_limit_and_a_ttl() {
 fn draining_does_not_resume_renewals_for_stalled_work() {
     for (begins, is_renewed) in [(1.0, true), (3.0, false)] {
         let stall_limit = Some(Duration::from_secs(2));
-        let mut lease = leader_of(Config {
-            stall_limit,
-            ..config(Patience::Wait)
-        });
+        let mut lease = leader_of(Config { stall_limit, ..config(Patience::Wait) });
         let (within, next) = (Duration::from_secs(20), None);
         drop(lease.step(at(begins), Event::Drain { within, next }));
         let actions = lease.step(at(4.0), Event::Tick);
@@ -503,10 +337,7 @@ fn draining_does_not_resume_renewals_for_stalled_work() {
 #[test]
 fn a_stalled_term_is_saved_by_progress_before_trust_ends() {
     let stall_limit = Some(Duration::from_secs(2));
-    let mut lease = leader_of(Config {
-        stall_limit,
-        ..config(Patience::Wait)
-    });
+    let mut lease = leader_of(Config { stall_limit, ..config(Patience::Wait) });
     assert_eq!(lease.step(at(4.0), Event::Tick), []);
     assert_eq!(lease.step(at(4.5), Event::Progress { at: at(4.4) }), []);
     let actions = lease.step(lease.deadline().unwrap(), Event::Tick);
@@ -517,10 +348,7 @@ fn a_stalled_term_is_saved_by_progress_before_trust_ends() {
 #[test]
 fn work_that_makes_progress_is_renewed_however_short_its_stall_limit() {
     let stall_limit = Some(Duration::from_millis(100));
-    let mut lease = leader_of(Config {
-        stall_limit,
-        ..config(Patience::Wait)
-    });
+    let mut lease = leader_of(Config { stall_limit, ..config(Patience::Wait) });
     let now = lease.deadline().unwrap();
     let actions = lease.step(now, Event::Progress { at: now });
     assert!(matches!(actions[..], [Action::Renew { .. }]), "{actions:?}");
@@ -532,17 +360,8 @@ fn a_withdrawn_campaign_releases_an_in_flight_grant() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
     assert_eq!(lease.step(at(0.1), Event::Withdraw), []);
-    let actions = lease.step(
-        at(0.2),
-        Event::Granted {
-            request,
-            token: TOKEN,
-        },
-    );
-    assert!(
-        matches!(actions[..], [Action::Release { token: TOKEN, .. }]),
-        "{actions:?}"
-    );
+    let actions = lease.step(at(0.2), Event::Granted { request, token: TOKEN });
+    assert!(matches!(actions[..], [Action::Release { token: TOKEN, .. }]), "{actions:?}");
 }
 
 /// W4, E19.
@@ -550,46 +369,19 @@ fn a_withdrawn_campaign_releases_an_in_flight_grant() {
 fn a_withdrawn_campaign_retries_an_unresolved_acquire() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    drop(lease.step(
-        at(3.0),
-        Event::Failed {
-            request,
-            kind: ErrorKind::Indeterminate,
-        },
-    ));
+    drop(lease.step(at(3.0), Event::Failed { request, kind: ErrorKind::Indeterminate }));
     let actions = lease.step(at(3.0), Event::Withdraw);
     let request = request_of(&actions);
-    let actions = lease.step(
-        at(3.1),
-        Event::Granted {
-            request,
-            token: TOKEN,
-        },
-    );
-    assert!(
-        matches!(actions[..], [Action::Release { token: TOKEN, .. }]),
-        "{actions:?}"
-    );
+    let actions = lease.step(at(3.1), Event::Granted { request, token: TOKEN });
+    assert!(matches!(actions[..], [Action::Release { token: TOKEN, .. }]), "{actions:?}");
 }
 
 #[test]
 fn a_withdrawn_campaign_with_nothing_unresolved_finishes_immediately() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    assert_eq!(
-        lease.step(
-            at(0.1),
-            Event::Held {
-                request,
-                holder: holder()
-            }
-        ),
-        [Action::WaitTurn]
-    );
-    assert_eq!(
-        lease.step(at(0.2), Event::Withdraw),
-        [Action::Finish(Outcome::Withdrawn)]
-    );
+    assert_eq!(lease.step(at(0.1), Event::Held { request, holder: holder() }), [Action::WaitTurn]);
+    assert_eq!(lease.step(at(0.2), Event::Withdraw), [Action::Finish(Outcome::Withdrawn)]);
 }
 
 /// W4.
@@ -601,10 +393,7 @@ fn a_withdrawn_campaign_gives_up_once_any_orphaned_grant_has_expired() {
     while !matches!(actions[..], [Action::Finish(_)]) {
         let request = request_of(&actions);
         now = now + Duration::from_secs(3);
-        let unknown = Event::Failed {
-            request,
-            kind: ErrorKind::Indeterminate,
-        };
+        let unknown = Event::Failed { request, kind: ErrorKind::Indeterminate };
         actions = lease.step(now, unknown);
         if actions.is_empty() {
             now = now.max(lease.deadline().unwrap());
@@ -619,13 +408,7 @@ fn a_withdrawn_campaign_gives_up_once_any_orphaned_grant_has_expired() {
 fn a_single_attempt_reports_the_holder() {
     let mut lease = campaign(config(Patience::Once));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    let actions = lease.step(
-        at(0.1),
-        Event::Held {
-            request,
-            holder: holder(),
-        },
-    );
+    let actions = lease.step(at(0.1), Event::Held { request, holder: holder() });
     assert_eq!(actions, [Action::Finish(Outcome::HeldBy(holder()))]);
 }
 
@@ -637,22 +420,13 @@ fn a_single_attempt_waits_until_an_unconfirmed_holder_renews_or_expires() {
         let request = request_of(&lease.step(at(0.0), Event::Tick));
         let mut holder = holder().free_in(Duration::from_secs(10));
         holder.unconfirmed = true;
-        assert_eq!(
-            lease.step(at(0.1), Event::Held { request, holder }),
-            [Action::WaitTurn]
-        );
+        assert_eq!(lease.step(at(0.1), Event::Held { request, holder }), [Action::WaitTurn]);
         lease
     };
 
     let mut lease = waiting();
     let request = request_of(&lease.step(at(3.0), Event::Turn));
-    let actions = lease.step(
-        at(3.1),
-        Event::Held {
-            request,
-            holder: holder(),
-        },
-    );
+    let actions = lease.step(at(3.1), Event::Held { request, holder: holder() });
     assert_eq!(actions, [Action::Finish(Outcome::HeldBy(holder()))]);
 
     let mut lease = waiting();
@@ -661,10 +435,7 @@ fn a_single_attempt_waits_until_an_unconfirmed_holder_renews_or_expires() {
     let request = request_of(&lease.step(expired, Event::Tick));
     let token = FencingToken::new(holder().token.get() + 1);
     let actions = lease.step(expired, Event::Granted { request, token });
-    assert!(
-        matches!(actions[..], [Action::Elected { .. }]),
-        "{actions:?}"
-    );
+    assert!(matches!(actions[..], [Action::Elected { .. }]), "{actions:?}");
 }
 
 /// I2, I9: a key's quarantine can end early.
@@ -672,9 +443,7 @@ fn a_single_attempt_waits_until_an_unconfirmed_holder_renews_or_expires() {
 fn a_campaign_polls_every_second_during_a_quarantine() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    let kind = ErrorKind::Quarantined {
-        ends_within: Duration::from_secs(30),
-    };
+    let kind = ErrorKind::Quarantined { ends_within: Duration::from_secs(30) };
     let failed = Event::Failed { request, kind };
     assert_eq!(lease.step(at(0.1), failed), [Action::WaitTurn]);
     assert!((at(0.6)..=at(1.1)).contains(&lease.deadline().unwrap()));
@@ -685,13 +454,7 @@ fn a_campaign_polls_every_second_during_a_quarantine() {
 fn a_campaign_sends_the_highest_token_seen_as_its_floor() {
     let mut lease = campaign(config(Patience::Wait));
     let request = request_of(&lease.step(at(0.0), Event::Tick));
-    drop(lease.step(
-        at(0.1),
-        Event::Held {
-            request,
-            holder: holder(),
-        },
-    ));
+    drop(lease.step(at(0.1), Event::Held { request, holder: holder() }));
     let actions = lease.step(at(1.0), Event::Turn);
     assert!(
         matches!(actions[..], [Action::Acquire { floor, .. }] if floor == Some(FencingToken::new(40)))
@@ -716,13 +479,7 @@ fn spurious_hints_do_not_cause_a_busy_loop() {
     let mut request = request_of(&lease.step(at(0.0), Event::Tick));
     let (mut now, mut sent) = (at(0.0), 0);
     while now < at(4.0) {
-        drop(lease.step(
-            now,
-            Event::Held {
-                request,
-                holder: holder(),
-            },
-        ));
+        drop(lease.step(now, Event::Held { request, holder: holder() }));
         let mut actions = lease.step(now, Event::Turn);
         while actions.is_empty() {
             now = lease.deadline().unwrap();
@@ -742,9 +499,7 @@ fn an_alarm_triggers_a_renewal_without_ending_the_term() {
     let request = request_of(&lease.step(at(1.0), Event::Alarm));
     assert_eq!(
         lease.step(at(1.0), Event::Gone { request }),
-        [Action::Lose {
-            cause: LostCause::Superseded
-        }]
+        [Action::Lose { cause: LostCause::Superseded }]
     );
     let mut lease = leader();
     let request = request_of(&lease.step(at(1.0), Event::Alarm));
@@ -781,10 +536,7 @@ fn a_failed_release_is_retried_until_the_lease_expires() {
         tries += 1;
         let request = request_of(&actions);
         now = now + Duration::from_secs(1);
-        let failed = Event::Failed {
-            request,
-            kind: ErrorKind::Unavailable,
-        };
+        let failed = Event::Failed { request, kind: ErrorKind::Unavailable };
         actions = lease.step(now, failed);
         if actions.is_empty() {
             now = now.max(lease.deadline().unwrap());
@@ -807,10 +559,7 @@ fn the_trust_window_never_outlasts_the_lease() {
         history.run();
         terms += history.terms;
     }
-    assert!(
-        terms > 700,
-        "only {terms} terms started, too few for a meaningful test"
-    );
+    assert!(terms > 700, "only {terms} terms started, too few for a meaningful test");
 }
 
 struct History {
@@ -856,10 +605,7 @@ impl History {
             self.network();
             match self.random.random_range(0..200) {
                 0 => self.feed(Event::Withdraw),
-                1 => self.feed(Event::Drain {
-                    within: Duration::from_secs(5),
-                    next: None,
-                }),
+                1 => self.feed(Event::Drain { within: Duration::from_secs(5), next: None }),
                 2 if self.trusted.is_some() => self.feed(Event::WorkStopped),
                 3 => self.feed(Event::Turn),
                 4 => self.feed(Event::Alarm),
@@ -890,10 +636,8 @@ impl History {
                     self.trusted = Some((token, until));
                 }
                 Action::Trust { until } => {
-                    let (_, old) = self
-                        .trusted
-                        .as_mut()
-                        .expect("trust should only be extended during a term");
+                    let (_, old) =
+                        self.trusted.as_mut().expect("trust should only be extended during a term");
                     assert!(until >= *old);
                     *old = until;
                 }
@@ -916,25 +660,13 @@ impl History {
     }
 
     fn send(&mut self, action: Action) {
-        let (Action::Acquire {
-            request, deadline, ..
-        }
-        | Action::Renew {
-            request, deadline, ..
-        }
-        | Action::Release {
-            request, deadline, ..
-        }) = action
+        let (Action::Acquire { request, deadline, .. }
+        | Action::Renew { request, deadline, .. }
+        | Action::Release { request, deadline, .. }) = action
         else {
             unreachable!("only requests are sent")
         };
-        self.replies.push((
-            deadline,
-            Event::Failed {
-                request,
-                kind: ErrorKind::Indeterminate,
-            },
-        ));
+        self.replies.push((deadline, Event::Failed { request, kind: ErrorKind::Indeterminate }));
         if self.random.random_bool(0.9) {
             let arrival = self.now + self.random_delay(0.4);
             self.requests.push((arrival, action));
@@ -944,11 +676,7 @@ impl History {
     /// Applies the requests that have reached the store, each at its arrival time.
     fn store(&mut self) {
         self.requests.sort_by_key(|(arrival, _)| *arrival);
-        while self
-            .requests
-            .first()
-            .is_some_and(|(arrival, _)| *arrival <= self.now)
-        {
+        while self.requests.first().is_some_and(|(arrival, _)| *arrival <= self.now) {
             let (arrival, action) = self.requests.remove(0);
             self.grant = self.grant.filter(|(_, end)| *end > arrival);
             let ttl = Duration::from_secs(10);
@@ -983,11 +711,7 @@ impl History {
 
     fn network(&mut self) {
         self.replies.sort_by_key(|(arrival, _)| *arrival);
-        while self
-            .replies
-            .first()
-            .is_some_and(|(arrival, _)| *arrival <= self.now)
-        {
+        while self.replies.first().is_some_and(|(arrival, _)| *arrival <= self.now) {
             let (_, reply) = self.replies.remove(0);
             self.feed(reply);
         }

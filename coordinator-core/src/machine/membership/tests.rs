@@ -30,21 +30,12 @@ fn member(request: u64, incarnation: u64, memory: &str, expires_in: Duration) ->
 fn taken(request: u64, beat: u64) -> MembershipEvent {
     MembershipEvent::JoinAnswered {
         request,
-        answer: JoinAnswer::Taken {
-            incarnation: Incarnation::new(5),
-            beat,
-            expires_in: TTL,
-        },
+        answer: JoinAnswer::Taken { incarnation: Incarnation::new(5), beat, expires_in: TTL },
     }
 }
 
 fn alive(request: u64, memory: &str) -> MembershipEvent {
-    answered(
-        request,
-        BeatAnswer::Alive {
-            memory: MemoryId::from(memory),
-        },
-    )
+    answered(request, BeatAnswer::Alive { memory: MemoryId::from(memory) })
 }
 
 fn answered(request: u64, answer: BeatAnswer) -> MembershipEvent {
@@ -52,18 +43,11 @@ fn answered(request: u64, answer: BeatAnswer) -> MembershipEvent {
 }
 
 fn beat(request: u64, number: u64) -> MembershipAction {
-    MembershipAction::Beat {
-        request,
-        incarnation: Incarnation::new(7),
-        beat: number,
-    }
+    MembershipAction::Beat { request, incarnation: Incarnation::new(7), beat: number }
 }
 
 fn join(request: u64, floor: Option<u64>) -> MembershipAction {
-    MembershipAction::Join {
-        request,
-        floor: floor.map(Incarnation::new),
-    }
+    MembershipAction::Join { request, floor: floor.map(Incarnation::new) }
 }
 
 fn trusted(until: u64) -> MembershipAction {
@@ -118,10 +102,7 @@ fn a_late_response_does_not_extend_trust() {
 #[test]
 fn an_unanswered_heartbeat_does_not_delay_the_next() {
     let mut membership = joined();
-    assert_eq!(
-        membership.step(at(4_000), MembershipEvent::Tick),
-        [beat(2, 1)]
-    );
+    assert_eq!(membership.step(at(4_000), MembershipEvent::Tick), [beat(2, 1)]);
     let next = membership.deadline().unwrap();
     assert_eq!(next, at(6_500), "half of the remaining trust window");
     assert_eq!(membership.step(next, MembershipEvent::Tick), [beat(3, 2)]);
@@ -135,22 +116,13 @@ fn an_ended_incarnation_is_never_resumed() {
     let end = membership.step(at(9_000), MembershipEvent::Tick);
     assert_eq!(end, [ended(LostCause::Expired)]);
     let again = membership.deadline().unwrap();
-    assert!(
-        again >= at(10_000),
-        "rejoined before the old incarnation expired in the store"
-    );
-    assert_eq!(
-        membership.step(again, MembershipEvent::Tick),
-        [join(2, Some(7))]
-    );
+    assert!(again >= at(10_000), "rejoined before the old incarnation expired in the store");
+    assert_eq!(membership.step(again, MembershipEvent::Tick), [join(2, Some(7))]);
     let left = Duration::from_secs(2);
     assert_eq!(membership.step(again, member(2, 7, "a", left)), []);
     let later = membership.deadline().unwrap();
     assert_eq!(later, again + LeaseTiming::with_drift(left));
-    assert_eq!(
-        membership.step(later, MembershipEvent::Tick),
-        [join(3, Some(7))]
-    );
+    assert_eq!(membership.step(later, MembershipEvent::Tick), [join(3, Some(7))]);
     let entered = membership.step(later, member(3, 8, "a", TTL));
     assert!(matches!(entered[..], [MembershipAction::Entered { .. }]));
 }
@@ -158,20 +130,16 @@ fn an_ended_incarnation_is_never_resumed() {
 /// G1.
 #[test]
 fn an_expired_or_evicted_member_stops_and_rejoins() {
-    for (answer, cause) in [
-        (BeatAnswer::Expired, LostCause::Expired),
-        (BeatAnswer::Evicted, LostCause::Superseded),
-    ] {
+    for (answer, cause) in
+        [(BeatAnswer::Expired, LostCause::Expired), (BeatAnswer::Evicted, LostCause::Superseded)]
+    {
         let mut membership = joined();
         let _sent = membership.step(at(4_000), MembershipEvent::Tick);
         let end = membership.step(at(4_100), answered(2, answer));
         assert_eq!(end, [ended(cause)]);
         let again = membership.deadline().unwrap();
         assert!(again < at(6_000));
-        assert_eq!(
-            membership.step(again, MembershipEvent::Tick),
-            [join(3, Some(7))]
-        );
+        assert_eq!(membership.step(again, MembershipEvent::Tick), [join(3, Some(7))]);
     }
 }
 
@@ -184,10 +152,7 @@ fn an_incumbent_is_a_duplicate_only_if_it_keeps_sending_heartbeats() {
     let end = membership.deadline().unwrap();
     assert!(end >= at(10_000) && end < at(10_100));
     assert_eq!(membership.step(end, MembershipEvent::Tick), [join(2, None)]);
-    assert_eq!(
-        membership.step(end, taken(2, 4)),
-        [MembershipAction::Duplicate]
-    );
+    assert_eq!(membership.step(end, taken(2, 4)), [MembershipAction::Duplicate]);
 
     let mut restarted = not_joined();
     let _asked = restarted.step(at(0), MembershipEvent::Tick);
@@ -228,10 +193,7 @@ fn changes_are_coalesced_into_one_early_heartbeat() {
     assert_eq!(membership.step(at(1_000), MembershipEvent::Urge), []);
     assert_eq!(membership.step(at(1_001), MembershipEvent::Urge), []);
     assert_eq!(membership.deadline(), Some(at(1_002)));
-    assert_eq!(
-        membership.step(at(1_002), MembershipEvent::Tick),
-        [beat(2, 1)]
-    );
+    assert_eq!(membership.step(at(1_002), MembershipEvent::Tick), [beat(2, 1)]);
     // Further changes wait for the in-flight heartbeat to complete.
     assert_eq!(membership.step(at(1_003), MembershipEvent::Urge), []);
     assert_eq!(membership.deadline(), Some(at(2_002)));
@@ -284,17 +246,8 @@ fn after_lost_swaps_the_member_stops_its_work_then_leaves_and_rejoins() {
     let leave = membership.step(at(5_010), MembershipEvent::WorkGone);
     let incarnation = Incarnation::new(7);
     let request = 2;
-    assert_eq!(
-        leave,
-        [MembershipAction::Leave {
-            request,
-            incarnation
-        }]
-    );
-    let left = MembershipEvent::LeaveAnswered {
-        request,
-        confirmed: true,
-    };
+    assert_eq!(leave, [MembershipAction::Leave { request, incarnation }]);
+    let left = MembershipEvent::LeaveAnswered { request, confirmed: true };
     assert_eq!(membership.step(at(5_020), left), [join(3, Some(7))]);
 }
 
@@ -302,10 +255,7 @@ fn after_lost_swaps_the_member_stops_its_work_then_leaves_and_rejoins() {
 #[test]
 fn leaving_ends_trust_first_and_is_retried_until_it_is_confirmed() {
     let mut membership = joined();
-    let leave = |request| MembershipAction::Leave {
-        request,
-        incarnation: Incarnation::new(7),
-    };
+    let leave = |request| MembershipAction::Leave { request, incarnation: Incarnation::new(7) };
     let out = membership.step(at(5_000), MembershipEvent::Leave);
     assert_eq!(out, [ended(LostCause::Released), leave(2)]);
     let answer = |request, confirmed| MembershipEvent::LeaveAnswered { request, confirmed };
@@ -331,18 +281,9 @@ fn trust_never_outlasts_the_membership_in_the_store() {
         for _ in 0..300 {
             let rest = membership.deadline().map_or(TTL, |next| next.since(now));
             let step = random.random_range(Duration::ZERO..=rest.max(Duration::from_millis(1)));
-            now = now
-                + if random.random_bool(0.1) {
-                    step * 3
-                } else {
-                    step
-                };
+            now = now + if random.random_bool(0.1) { step * 3 } else { step };
             let event = if open.is_empty() || random.random_bool(0.5) {
-                if random.random_bool(0.2) {
-                    MembershipEvent::Urge
-                } else {
-                    MembershipEvent::Tick
-                }
+                if random.random_bool(0.2) { MembershipEvent::Urge } else { MembershipEvent::Tick }
             } else {
                 let (action, _) = open.remove(random.random_range(0..open.len()));
                 match action {
@@ -357,11 +298,7 @@ fn trust_never_outlasts_the_membership_in_the_store() {
                         }
                         member(request, newest, "a", lease_end.since(now))
                     }
-                    MembershipAction::Beat {
-                        request,
-                        incarnation,
-                        ..
-                    } => {
+                    MembershipAction::Beat { request, incarnation, .. } => {
                         if incarnation.get() < newest || now >= lease_end {
                             answered(request, BeatAnswer::Expired)
                         } else {

@@ -97,9 +97,7 @@ fn recipients(
 }
 
 fn is_split_for(document: &Document, wanted: &[Participant]) -> bool {
-    owners(document).eq(wanted
-        .iter()
-        .map(|participant| Some(&participant.member_key)))
+    owners(document).eq(wanted.iter().map(|participant| Some(&participant.member_key)))
 }
 
 /// Returns each shard's owner.
@@ -119,10 +117,7 @@ fn with_tombstones(view: &PlanningView<'_>, current: &Document) -> Option<Propos
     (freed > 0).then(|| Proposal {
         document: current.clone(),
         ended,
-        summary: Summary {
-            freed,
-            ..Summary::default()
-        },
+        summary: Summary { freed, ..Summary::default() },
         awaits_more_acks: false,
     })
 }
@@ -161,16 +156,8 @@ fn with_returned_members(
         *document.members.get_mut(usize::from(index))? = participant.member_key.clone();
         ended.push(member_key.clone());
     }
-    let summary = Summary {
-        granted: ended.len(),
-        ..Summary::default()
-    };
-    Some(Proposal {
-        document,
-        ended,
-        summary,
-        awaits_more_acks: false,
-    })
+    let summary = Summary { granted: ended.len(), ..Summary::default() };
+    Some(Proposal { document, ended, summary, awaits_more_acks: false })
 }
 
 /// Returns whether any member may still be working on a shard from the old split.
@@ -188,16 +175,12 @@ fn has_active_owners(view: &PlanningView<'_>, document: &Document) -> bool {
 fn ended_owners(view: &PlanningView<'_>, document: &Document) -> Vec<MemberLife> {
     let owners = document.slots.iter().filter_map(Slot::owner);
     let gone = owners.filter(|member| view.status(*member) == OwnerStatus::Ended);
-    gone.filter_map(|member| document.member(member).cloned())
-        .collect()
+    gone.filter_map(|member| document.member(member).cloned()).collect()
 }
 
 /// Proposes a new split that grants one shard to each of `members`.
 fn new_split(current: &Document, members: &[Participant], ended: Vec<MemberLife>) -> Proposal {
-    let slot = |member| Slot::Owned {
-        member,
-        token: Epoch::default(),
-    };
+    let slot = |member| Slot::Owned { member, token: Epoch::default() };
     let (indexes, granted) = (0..=MemberIndex::MAX, members.len());
     Proposal {
         summary: Summary {
@@ -207,10 +190,7 @@ fn new_split(current: &Document, members: &[Participant], ended: Vec<MemberLife>
             items_changed: false,
         },
         document: Document {
-            members: members
-                .iter()
-                .map(|member| member.member_key.clone())
-                .collect(),
+            members: members.iter().map(|member| member.member_key.clone()).collect(),
             slots: indexes.map(slot).take(granted).collect(),
             ..current.clone()
         },
@@ -232,12 +212,7 @@ fn draining_plan(view: &PlanningView<'_>, current: &Document) -> Proposal {
         match view.status(member) {
             OwnerStatus::Live => {
                 summary.revoked += 1;
-                *slot = Slot::Revoking {
-                    member,
-                    token,
-                    since: Epoch::default(),
-                    next: None,
-                };
+                *slot = Slot::Revoking { member, token, since: Epoch::default(), next: None };
             }
             OwnerStatus::Ended => {
                 summary.freed += 1;
@@ -251,10 +226,5 @@ fn draining_plan(view: &PlanningView<'_>, current: &Document) -> Proposal {
             | OwnerStatus::Unknown => {}
         }
     }
-    Proposal {
-        document,
-        ended,
-        summary,
-        awaits_more_acks: false,
-    }
+    Proposal { document, ended, summary, awaits_more_acks: false }
 }

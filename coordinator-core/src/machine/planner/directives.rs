@@ -39,10 +39,7 @@ impl Directives {
 
     /// Returns directives that only allow failover, for when the real ones are unknown (O2).
     pub fn frozen() -> Self {
-        Self {
-            frozen: true,
-            ..Self::default()
-        }
+        Self { frozen: true, ..Self::default() }
     }
 
     /// Returns whether the member is cordoned.

@@ -88,9 +88,7 @@ pub(super) fn target(
     let pinned = pins::resolve(view, document, participants, &held);
     let stays = |at: &MemberIndex| !participants[usize::from(*at)].cordoned;
     let wanted = pinned.iter().zip(&held);
-    let wanted: Vec<_> = wanted
-        .map(|(pin, held)| pin.or(held.filter(stays)))
-        .collect();
+    let wanted: Vec<_> = wanted.map(|(pin, held)| pin.or(held.filter(stays))).collect();
     let mut target = run_strategy(strategy, participants, &wanted, &pinned);
     let is_frozen = view.is_frozen();
     for ((target, held), pin) in target.iter_mut().zip(held).zip(pinned) {
@@ -202,12 +200,7 @@ impl<'a> AssignmentBuilder<'a> {
                 | OwnerStatus::Missing
                 | OwnerStatus::Unknown => self.keep(member, token),
             },
-            Slot::Revoking {
-                member,
-                token,
-                since,
-                next: _,
-            } => match self.view.status(member) {
+            Slot::Revoking { member, token, since, next: _ } => match self.view.status(member) {
                 OwnerStatus::Live if self.view.acked(shard, member, since) => {
                     self.hand_over(slot, target)
                 }
@@ -226,10 +219,7 @@ impl<'a> AssignmentBuilder<'a> {
     }
 
     fn keep(&mut self, member: MemberIndex, token: Epoch) -> Slot {
-        Slot::Owned {
-            member: self.index(usize::from(member)),
-            token,
-        }
+        Slot::Owned { member: self.index(usize::from(member)), token }
     }
 
     fn revoke(
@@ -306,11 +296,7 @@ impl<'a> AssignmentBuilder<'a> {
     fn finish(self, current: &Document) -> Proposal {
         let incarnations = current.members.iter().zip(self.ended);
         Proposal {
-            document: Document {
-                members: self.members,
-                slots: self.slots,
-                ..current.clone()
-            },
+            document: Document { members: self.members, slots: self.slots, ..current.clone() },
             ended: incarnations
                 .filter(|(_, ended)| *ended)
                 .map(|(member_key, _)| member_key.clone())

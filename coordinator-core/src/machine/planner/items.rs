@@ -40,10 +40,7 @@ pub(super) fn propose(
         add_items(&mut table, list, room);
     }
     let is_listed = |name: &Arc<str>| list.is_none_or(|list| list.contains(name));
-    let listed: Vec<Name> = table
-        .iter()
-        .map(|name| name.clone().filter(is_listed))
-        .collect();
+    let listed: Vec<Name> = table.iter().map(|name| name.clone().filter(is_listed)).collect();
 
     let placed = fixed::target(view, &compacted(&start, &listed), participants, strategy);
     let current = stored.unwrap_or(&empty).clone().with_items(&table[..]);
@@ -65,10 +62,7 @@ pub(super) fn target(
 ) -> Vec<Option<MemberIndex>> {
     let listed = document.items.as_deref().unwrap_or_default();
     let items = compacted(document, listed);
-    expanded(
-        fixed::target(view, &items, &view.participants, strategy),
-        listed,
-    )
+    expanded(fixed::target(view, &items, &view.participants, strategy), listed)
 }
 
 /// Gives each new item a vacant slot, skipping those that don't fit in the document. An item that
@@ -76,10 +70,7 @@ pub(super) fn target(
 fn add_items(table: &mut Vec<Name>, list: &ItemList, mut room: usize) {
     let present: BTreeSet<_> = table.iter().flatten().collect();
     let added: Vec<_> = list.iter().filter(|name| !present.contains(name)).collect();
-    let mut vacant: Vec<_> = (0..table.len())
-        .rev()
-        .filter(|at| table[*at].is_none())
-        .collect();
+    let mut vacant: Vec<_> = (0..table.len()).rev().filter(|at| table[*at].is_none()).collect();
     let mut bytes: usize = table.iter().flatten().map(|name| item_bytes(name)).sum();
     for name in added {
         let still_vacant = vacant.len().saturating_sub(1);
@@ -113,23 +104,13 @@ fn remove_items(table: &mut Vec<Name>, listed: &[Name], slots: &[Slot]) {
 fn compacted(document: &Document, listed: &[Name]) -> Document {
     let slots = document.slots.iter().zip(listed);
     let slots = slots.filter_map(|(slot, name)| name.is_some().then_some(*slot));
-    let names: Vec<_> = listed
-        .iter()
-        .filter(|name| name.is_some())
-        .cloned()
-        .collect();
-    let compacted = Document {
-        slots: slots.collect(),
-        ..document.clone()
-    };
+    let names: Vec<_> = listed.iter().filter(|name| name.is_some()).cloned().collect();
+    let compacted = Document { slots: slots.collect(), ..document.clone() };
     compacted.with_items(names)
 }
 
 /// Maps the targets of a [`compacted`] document back to the original slots.
 fn expanded(placed: Vec<Option<MemberIndex>>, listed: &[Name]) -> Vec<Option<MemberIndex>> {
     let mut placed = placed.into_iter();
-    listed
-        .iter()
-        .map(|name| name.as_ref().and_then(|_| placed.next()?))
-        .collect()
+    listed.iter().map(|name| name.as_ref().and_then(|_| placed.next()?)).collect()
 }

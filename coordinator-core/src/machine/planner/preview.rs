@@ -30,11 +30,8 @@ impl Preview<'_> {
     pub fn owners(&self, directives: &Directives) -> Vec<Option<MemberId>> {
         let (now, document) = (Moment::ZERO, self.document);
         let config = PlannerConfig::new(self.keyspace.clone(), document.layout, document.routing);
-        let reply = SnapshotReply {
-            snapshot: self.snapshot.clone(),
-            sent_at: now,
-            received_at: now,
-        };
+        let reply =
+            SnapshotReply { snapshot: self.snapshot.clone(), sent_at: now, received_at: now };
         let input = PlanningInput {
             now,
             config: &config,
@@ -58,9 +55,6 @@ impl Preview<'_> {
             }
             Layout::Fixed { .. } => fixed::target(&view, document, participants, self.strategy),
         };
-        target
-            .into_iter()
-            .map(|at| name(&participants[usize::from(at?)]))
-            .collect()
+        target.into_iter().map(|at| name(&participants[usize::from(at?)])).collect()
     }
 }

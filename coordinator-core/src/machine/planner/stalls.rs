@@ -37,10 +37,7 @@ impl StallPenalties {
         for (shard, owner) in view.stalled() {
             let penalties = self.0.entry(shard).or_default();
             penalties.retain(|(member, _)| member != owner);
-            penalties.insert(
-                0,
-                (owner.clone(), now + period.saturating_mul(PENALTY_FACTOR)),
-            );
+            penalties.insert(0, (owner.clone(), now + period.saturating_mul(PENALTY_FACTOR)));
             penalties.truncate(MAX_PENALTIES_PER_SHARD);
         }
         let mut ends = BTreeMap::new();
@@ -51,9 +48,7 @@ impl StallPenalties {
         next_deadline.at_any(ends.values().min().copied());
         // If every eligible member is penalized, exempt the ones that stalled the longest ago.
         let until = |participant: &Participant| ends.get(&participant.member_key).copied();
-        let eligible = participants
-            .iter()
-            .filter(|it| it.receives && it.weight > 0);
+        let eligible = participants.iter().filter(|it| it.receives && it.weight > 0);
         let exempt = eligible.map(until).min().flatten();
         for participant in &mut participants {
             participant.receives &= until(participant) <= exempt;

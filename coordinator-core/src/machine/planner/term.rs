@@ -279,10 +279,7 @@ impl PlannerTerm {
         request: u64,
         result: Result<Arc<Snapshot>, ErrorKind>,
     ) {
-        let Some((_, sent_at)) = self
-            .members
-            .in_flight
-            .take_if(|(awaited, _)| *awaited == request)
+        let Some((_, sent_at)) = self.members.in_flight.take_if(|(awaited, _)| *awaited == request)
         else {
             return;
         };
@@ -298,11 +295,7 @@ impl PlannerTerm {
         self.members.read_at = now;
         // If a hint arrived during the read, this snapshot may already be stale.
         self.members.refresh_at = self.members.refresh_at.map(|_| now + MIN_REFRESH_INTERVAL);
-        self.members.cached = Some(SnapshotReply {
-            snapshot,
-            sent_at,
-            received_at: now,
-        });
+        self.members.cached = Some(SnapshotReply { snapshot, sent_at, received_at: now });
         self.plan.dirty = true;
     }
 
@@ -350,18 +343,14 @@ impl PlannerTerm {
     pub(super) fn is_alone(&self, keyspace: &Keyspace) -> bool {
         self.members.cached.as_ref().is_some_and(|reply| {
             let live = reply.snapshot.live();
-            live.filter(|it| it.profile.keyspaces.contains(keyspace))
-                .count()
-                <= 1
+            live.filter(|it| it.profile.keyspaces.contains(keyspace)).count() <= 1
         })
     }
 
     /// Returns when the last full round completed. A round consists of a heartbeat, a snapshot and,
     /// if needed, a swap (S9).
     pub(super) fn last_round(&self, beat: Moment) -> Moment {
-        beat.max(self.started_at)
-            .min(self.members.read_at)
-            .min(self.plan.completed_at)
+        beat.max(self.started_at).min(self.members.read_at).min(self.plan.completed_at)
     }
 
     /// Requests the document and the members if they are due to be read.
@@ -414,16 +403,10 @@ impl PlannerTerm {
         let (now, config) = (view.input.now, view.input.config);
         let ack_timeout = config.drain_timeout + config.ttl;
         let unacked = view.unacked();
-        self.evictions
-            .unacked_since
-            .retain(|key, _| unacked.contains(key));
+        self.evictions.unacked_since.retain(|key, _| unacked.contains(key));
         let mut causes: BTreeMap<MemberLife, EvictCause> = BTreeMap::new();
         for key in unacked {
-            let since = *self
-                .evictions
-                .unacked_since
-                .entry(key.clone())
-                .or_insert(now);
+            let since = *self.evictions.unacked_since.entry(key.clone()).or_insert(now);
             let limit = since + LeaseTiming::with_drift(ack_timeout);
             match view.input.recovery_until {
                 _ if now < limit => next_deadline.at(limit),
@@ -436,21 +419,12 @@ impl PlannerTerm {
         for member_key in view.owners(OwnerStatus::Missing) {
             causes.insert(member_key.clone(), EvictCause::Missing);
         }
-        self.evictions
-            .retry_at
-            .retain(|member_key, _| causes.contains_key(member_key));
+        self.evictions.retry_at.retain(|member_key, _| causes.contains_key(member_key));
         for (member_key, cause) in causes {
-            let again = self
-                .evictions
-                .retry_at
-                .entry(member_key.clone())
-                .or_insert(now);
+            let again = self.evictions.retry_at.entry(member_key.clone()).or_insert(now);
             if now >= *again {
                 *again = now + config.ttl;
-                out.push(PlannerAction::Evict {
-                    life: member_key,
-                    cause,
-                });
+                out.push(PlannerAction::Evict { life: member_key, cause });
             }
             next_deadline.at(*again);
         }
@@ -469,11 +443,9 @@ impl Planner {
         if !term.may_plan(now) {
             return Ok(());
         }
-        let (CachedDocument::Stored { epoch, at }, Some(reply), Some(directives)) = (
-            term.document.cached,
-            term.members.cached.clone(),
-            term.plan.directives.clone(),
-        ) else {
+        let (CachedDocument::Stored { epoch, at }, Some(reply), Some(directives)) =
+            (term.document.cached, term.members.cached.clone(), term.plan.directives.clone())
+        else {
             return Ok(());
         };
         let stored = self.last_document.as_ref().filter(|_| epoch.is_some());
@@ -544,9 +516,7 @@ impl Planner {
         // exceed every incarnation.
         let former = self.last_document.iter().flat_map(|former| &former.members);
         let incarnations = proposal.document.members.iter().chain(former);
-        let highest = incarnations
-            .map(|(_, incarnation)| Epoch::new(incarnation.get()))
-            .max();
+        let highest = incarnations.map(|(_, incarnation)| Epoch::new(incarnation.get())).max();
         let floor = self.floor.max(highest);
         self.requests += 1;
         let request = self.requests;

@@ -34,10 +34,7 @@ fn member(id: &str, incarnation: u64) -> Member {
 }
 
 fn in_state(id: &str, incarnation: u64, state: MemberState) -> Member {
-    Member {
-        state,
-        ..member(id, incarnation)
-    }
+    Member { state, ..member(id, incarnation) }
 }
 
 fn ended(id: &str, incarnation: u64, reason: EndReason, ago: u64, flaps: u32) -> Member {
@@ -171,16 +168,9 @@ impl Harness {
         let end = self.now + millis;
         let mut rest = Vec::new();
         while self.now < end {
-            let due = self
-                .planner
-                .deadline()
-                .map_or(Duration::MAX, |due| due.since(at(self.now)));
+            let due = self.planner.deadline().map_or(Duration::MAX, |due| due.since(at(self.now)));
             let due = u64::try_from(due.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
-            self.now = self
-                .now
-                .saturating_add(due.max(1))
-                .min(end)
-                .min(self.now + 3_000);
+            self.now = self.now.saturating_add(due.max(1)).min(end).min(self.now + 3_000);
             let beat = self.beat("memory");
             rest.extend(self.serve(beat));
             if !rest.is_empty() {
@@ -203,10 +193,7 @@ impl Harness {
     /// Validates and stores the single swap in `actions`.
     fn store(&mut self, actions: &[PlannerAction]) -> (Document, Vec<PlannerAction>) {
         let swap = only_swap(actions);
-        assert_eq!(
-            swap.expected,
-            self.stored.as_ref().map(|document| document.epoch)
-        );
+        assert_eq!(swap.expected, self.stored.as_ref().map(|document| document.epoch));
         self.epoch += 100;
         let document = Document::decode(Epoch::new(self.epoch), &swap.document).unwrap();
         if let Some(stored) = &self.stored {
@@ -214,11 +201,8 @@ impl Harness {
                 versions: crate::member::Versions::default(),
                 members: self.members.clone(),
             };
-            let evidence = Evidence {
-                keyspace: &keyspace(),
-                snapshot: &snapshot,
-                ended: &swap.ended,
-            };
+            let evidence =
+                Evidence { keyspace: &keyspace(), snapshot: &snapshot, ended: &swap.ended };
             document.follows(stored, &evidence).unwrap();
         }
         self.stored = Some(document.clone());
@@ -242,9 +226,7 @@ fn render(document: &Document) -> String {
     let name = |index| document.member(index).unwrap().0.as_str().to_owned();
     let letter = |slot: &Slot| match *slot {
         Slot::Free { reserved: None } => ".".into(),
-        Slot::Free {
-            reserved: Some(kept),
-        } => format!("?{}", name(kept)),
+        Slot::Free { reserved: Some(kept) } => format!("?{}", name(kept)),
         Slot::Owned { member, .. } => name(member),
         Slot::Revoking { member, .. } => name(member).to_uppercase(),
     };
@@ -256,11 +238,7 @@ fn settled(config: PlannerConfig, members: Vec<Member>) -> (Harness, Document) {
     let (mut harness, actions) = Harness::started(config, None, members);
     let (document, rest) = harness.store(&actions);
     assert_eq!(rest, []);
-    assert_eq!(
-        harness.advance(2_000),
-        [],
-        "no actions expected during the reshard interval"
-    );
+    assert_eq!(harness.advance(2_000), [], "no actions expected during the reshard interval");
     (harness, document)
 }
 
@@ -271,18 +249,12 @@ fn a_new_leader_fences_off_older_ones_and_reads_before_planning() {
     assert_eq!(
         actions,
         [
-            PlannerAction::Lead {
-                request: 1,
-                token: TOKEN
-            },
+            PlannerAction::Lead { request: 1, token: TOKEN },
             PlannerAction::ReadSnapshot { request: 2 },
         ]
     );
     let answer = Ok(Arc::new(Snapshot::default()));
-    assert_eq!(
-        harness.step(PlannerEvent::SnapshotAnswered { request: 2, answer }),
-        []
-    );
+    assert_eq!(harness.step(PlannerEvent::SnapshotAnswered { request: 2, answer }), []);
 }
 
 /// H1.
@@ -310,15 +282,9 @@ fn a_shard_moves_only_after_its_owner_acks() {
     assert_eq!(rest, []);
     let since = revoking.epoch.get();
     // S2: a report that predates the revocation is not an ack.
-    assert_eq!(
-        harness.change(vec![acked("a", 1, since - 1, &[]), member("b", 1)]),
-        []
-    );
+    assert_eq!(harness.change(vec![acked("a", 1, since - 1, &[]), member("b", 1)]), []);
     // S4: a report that lists the shard as draining is not an ack.
-    assert_eq!(
-        harness.change(vec![acked("a", 1, since, &[2, 3]), member("b", 1)]),
-        []
-    );
+    assert_eq!(harness.change(vec![acked("a", 1, since, &[2, 3]), member("b", 1)]), []);
     let actions = harness.change(vec![acked("a", 1, since, &[]), member("b", 1)]);
     let (granted, _) = harness.store(&actions);
     assert_eq!(render(&granted), "aabb");
@@ -338,11 +304,7 @@ fn acks_are_batched_for_ten_milliseconds() {
     if actions.is_empty() {
         actions = harness.advance(20);
     }
-    assert!(
-        (10..=16).contains(&(harness.now - seen_at)),
-        "{}",
-        harness.now - seen_at
-    );
+    assert!((10..=16).contains(&(harness.now - seen_at)), "{}", harness.now - seen_at);
     let (next, _) = harness.store(&actions);
     assert_eq!(render(&next), "aabA");
 }
@@ -350,10 +312,7 @@ fn acks_are_batched_for_ten_milliseconds() {
 /// H3, S1: the swap lists the ended members so that the store can verify them.
 #[test]
 fn the_shards_of_a_dead_member_are_granted_in_the_swap_that_ends_it() {
-    let (mut harness, _) = settled(
-        config(6),
-        vec![member("a", 1), member("b", 1), member("c", 1)],
-    );
+    let (mut harness, _) = settled(config(6), vec![member("a", 1), member("b", 1), member("c", 1)]);
     let dead = in_state("b", 1, MemberState::Due);
     let actions = harness.change(vec![member("a", 1), dead, member("c", 1)]);
     assert_eq!(only_swap(&actions).ended, [life("b", 1)]);
@@ -365,11 +324,8 @@ fn the_shards_of_a_dead_member_are_granted_in_the_swap_that_ends_it() {
 #[test]
 fn a_member_that_rejoins_gets_its_shards_back_with_new_tokens() {
     let (mut harness, first) = settled(config(4), vec![member("a", 1), member("b", 1)]);
-    let actions = harness.change(vec![
-        ended("a", 1, EndReason::Left, 0, 0),
-        member("a", 2),
-        member("b", 1),
-    ]);
+    let actions =
+        harness.change(vec![ended("a", 1, EndReason::Left, 0, 0), member("a", 2), member("b", 1)]);
     assert_eq!(only_swap(&actions).ended, [life("a", 1)]);
     let (document, _) = harness.store(&actions);
     assert_eq!(render(&document), "abab");
@@ -401,18 +357,11 @@ fn the_first_join_is_planned_immediately_and_later_ones_are_batched() {
     let (document, _) = harness.store(&actions);
     assert_eq!(render(&document), "aaaaaaAAAAAA");
     let began = harness.now;
-    assert_eq!(
-        harness.change(vec![member("a", 1), member("b", 1), member("c", 1)]),
-        []
-    );
+    assert_eq!(harness.change(vec![member("a", 1), member("b", 1), member("c", 1)]), []);
     let four: Vec<_> = ["a", "b", "c", "d"].map(|id| member(id, 1)).into();
     assert_eq!(harness.change(four), []);
     let actions = harness.advance(2_000);
-    assert!(
-        (980..=1_000).contains(&(harness.now - began)),
-        "{}",
-        harness.now - began
-    );
+    assert!((980..=1_000).contains(&(harness.now - began)), "{}", harness.now - began);
     let (document, _) = harness.store(&actions);
     assert_eq!(render(&document), "aaaAAAAAAAAA");
 }
@@ -443,10 +392,7 @@ fn fixed(mut member: Member) -> Member {
 }
 
 fn with_grace(shards: u16) -> PlannerConfig {
-    PlannerConfig {
-        grace_period: Duration::from_secs(30),
-        ..config(shards)
-    }
+    PlannerConfig { grace_period: Duration::from_secs(30), ..config(shards) }
 }
 
 /// S5, H16.
@@ -483,12 +429,7 @@ fn shards_stay_reserved_until_a_rejoined_member_starts_serving() {
 fn the_store_measures_the_grace_period() {
     let both = vec![fixed(member("a", 1)), fixed(member("b", 1))];
     let (mut harness, _) = settled(with_grace(4), both);
-    let gone = |ago| {
-        vec![
-            fixed(member("a", 1)),
-            fixed(ended("b", 1, EndReason::Left, ago, 0)),
-        ]
-    };
+    let gone = |ago| vec![fixed(member("a", 1)), fixed(ended("b", 1, EndReason::Left, ago, 0))];
     let actions = harness.change(gone(0));
     let (reserved, _) = harness.store(&actions);
     let (mut successor, actions) = Harness::started(with_grace(4), Some(reserved), gone(29_000));
@@ -502,10 +443,9 @@ fn the_store_measures_the_grace_period() {
 /// S5: only statically named members get a grace period, and only if they weren't evicted.
 #[test]
 fn generated_names_and_evicted_members_get_no_grace_period() {
-    for gone in [
-        ended("b", 1, EndReason::Left, 0, 0),
-        fixed(ended("b", 1, EndReason::Evicted, 0, 0)),
-    ] {
+    for gone in
+        [ended("b", 1, EndReason::Left, 0, 0), fixed(ended("b", 1, EndReason::Evicted, 0, 0))]
+    {
         let (mut harness, _) = settled(with_grace(4), vec![member("a", 1), member("b", 1)]);
         let actions = harness.change(vec![member("a", 1), gone]);
         let (document, _) = harness.store(&actions);
@@ -517,20 +457,12 @@ fn generated_names_and_evicted_members_get_no_grace_period() {
 #[test]
 fn a_flapping_member_gets_nothing_new_for_a_while() {
     let (mut harness, _) = settled(config(4), vec![member("a", 1)]);
-    let flapping = vec![
-        member("a", 1),
-        ended("b", 1, EndReason::Expired, 500, 2),
-        member("b", 2),
-    ];
+    let flapping = vec![member("a", 1), ended("b", 1, EndReason::Expired, 500, 2), member("b", 2)];
     assert_eq!(harness.change(flapping), []);
     let began = harness.now;
     // This is the second expiry in ten minutes, so the penalty is 2² TTLs.
     let actions = harness.advance(60_000);
-    assert!(
-        (39_000..39_520).contains(&(harness.now - began)),
-        "{}",
-        harness.now - began
-    );
+    assert!((39_000..39_520).contains(&(harness.now - began)), "{}", harness.now - began);
     let (document, _) = harness.store(&actions);
     assert_eq!(render(&document), "aaAA");
 }
@@ -540,10 +472,7 @@ fn a_flapping_member_gets_nothing_new_for_a_while() {
 fn a_detected_crash_is_penalized_like_an_expiry() {
     let (mut harness, _) = settled(config(4), vec![member("a", 1)]);
     let crashed = ended("b", 1, EndReason::Died, 500, 2);
-    assert_eq!(
-        harness.change(vec![member("a", 1), crashed, member("b", 2)]),
-        []
-    );
+    assert_eq!(harness.change(vec![member("a", 1), crashed, member("b", 2)]), []);
     assert_eq!(harness.advance(38_000), []);
 }
 
@@ -579,10 +508,7 @@ fn a_flap_recorded_by_the_last_swap_applies_within_the_reshard_interval() {
     let all = ["a", "b", "c"].map(|id| member(id, 1));
     let (mut harness, first) = settled(config(4), all.to_vec());
     assert_eq!(render(&first), "abca");
-    let evicted = MemberState::Live {
-        expires_in: TTL,
-        evicted: true,
-    };
+    let evicted = MemberState::Live { expires_in: TTL, evicted: true };
     let (a, b) = (member("a", 1), member("b", 2));
     let due = in_state("b", 1, MemberState::Due);
     let actions = harness.change(vec![a.clone(), due, b.clone(), in_state("c", 1, evicted)]);
@@ -611,28 +537,13 @@ fn a_member_that_misses_its_ack_is_evicted_but_keeps_its_shards_until_expiry() {
     let revoked_at = harness.now;
     let actions = harness.advance(60_000);
     let (life, cause) = (life("a", 1), EvictCause::Overran);
-    assert_eq!(
-        actions,
-        [PlannerAction::Evict {
-            life: life.clone(),
-            cause
-        }]
-    );
+    assert_eq!(actions, [PlannerAction::Evict { life: life.clone(), cause }]);
     let waited = harness.now - revoked_at;
-    assert!(
-        (20_000..20_100).contains(&waited),
-        "drain_timeout + ttl: {waited}"
-    );
+    assert!((20_000..20_100).contains(&waited), "drain_timeout + ttl: {waited}");
     let (expires_in, evicted) = (TTL, true);
-    harness.members[0].state = MemberState::Live {
-        expires_in,
-        evicted,
-    };
+    harness.members[0].state = MemberState::Live { expires_in, evicted };
     // Nothing is granted yet, because the evicted member may still be within its trust window.
-    let event = PlannerEvent::EvictAnswered {
-        life,
-        answer: Ok(Eviction::Marked),
-    };
+    let event = PlannerEvent::EvictAnswered { life, answer: Ok(Eviction::Marked) };
     let actions = harness.step(event);
     assert_eq!(harness.serve(actions), []);
     assert_eq!(harness.advance(5_000), []);
@@ -651,12 +562,7 @@ fn a_holding_member_keeps_a_shard_that_it_reports_as_draining() {
         let (mut harness, _) = settled(config(2), vec![member("a", 1)]);
         let actions = harness.change(vec![member("a", 1), member("b", 1)]);
         harness.store(&actions);
-        holder
-            .report
-            .get_mut(&keyspace())
-            .unwrap()
-            .draining
-            .insert(ShardId::new(1));
+        holder.report.get_mut(&keyspace()).unwrap().draining.insert(ShardId::new(1));
         let mut actions = harness.change(vec![holder, member("b", 1)]);
         actions.extend(harness.advance(60_000));
         let is_evicted = matches!(actions[..], [PlannerAction::Evict { .. }]);
@@ -705,11 +611,7 @@ fn no_member_is_ended_for_one_ttl_after_an_outage() {
     assert_eq!(harness.serve(actions), []);
     let back_at = harness.now;
     let actions = harness.advance(60_000);
-    assert!(
-        (10_000..10_100).contains(&(harness.now - back_at)),
-        "{}",
-        harness.now - back_at
-    );
+    assert!((10_000..10_100).contains(&(harness.now - back_at)), "{}", harness.now - back_at);
     assert_eq!(only_swap(&actions).ended, [life("b", 1)]);
 }
 
@@ -854,21 +756,12 @@ fn an_indeterminate_swap_is_followed_by_a_read() {
     let answer = Err(ErrorKind::Indeterminate);
     let actions = harness.step(PlannerEvent::SwapAnswered { request, answer });
     assert!(
-        matches!(
-            actions[..],
-            [
-                PlannerAction::Load { .. },
-                PlannerAction::ReadSnapshot { .. }
-            ]
-        ),
+        matches!(actions[..], [PlannerAction::Load { .. }, PlannerAction::ReadSnapshot { .. }]),
         "{actions:?}"
     );
     // A late duplicate response is ignored.
     let answer = Ok(Swapped::Stored(Epoch::new(3)));
-    assert_eq!(
-        harness.step(PlannerEvent::SwapAnswered { request, answer }),
-        []
-    );
+    assert_eq!(harness.step(PlannerEvent::SwapAnswered { request, answer }), []);
 }
 
 #[test]
@@ -879,10 +772,7 @@ fn a_not_ended_response_forces_a_new_snapshot() {
     harness.members = vec![member("a", 1), member("b", 1)];
     let answer = Ok(Swapped::NotEnded(vec![life("b", 1)]));
     let actions = harness.step(PlannerEvent::SwapAnswered { request, answer });
-    assert!(
-        matches!(actions[..], [PlannerAction::ReadSnapshot { .. }]),
-        "{actions:?}"
-    );
+    assert!(matches!(actions[..], [PlannerAction::ReadSnapshot { .. }]), "{actions:?}");
     assert_eq!(harness.serve(actions), []);
 }
 
@@ -895,10 +785,7 @@ fn nothing_is_written_that_a_live_member_cannot_read() {
     let [PlannerAction::Resign { cause, .. }] = &actions[..] else {
         panic!("{actions:?}");
     };
-    assert_eq!(
-        *cause,
-        ResignCause::Document(BadDocument::Format { found: 0 })
-    );
+    assert_eq!(*cause, ResignCause::Document(BadDocument::Format { found: 0 }));
 }
 
 /// S11.
@@ -912,10 +799,7 @@ fn a_dense_keyspace_is_split_again_only_after_all_shards_drain() {
     assert_eq!(render(&barrier), "AB");
     let since = barrier.epoch.get();
     // S2: in the dense layout, one ack isn't enough.
-    assert_eq!(
-        harness.change(three(acked("a", 1, since, &[]), member("b", 1))),
-        []
-    );
+    assert_eq!(harness.change(three(acked("a", 1, since, &[]), member("b", 1))), []);
     // A member that joins during the drain is included in the new split, without restarting the
     // drain.
     let mut all = three(acked("a", 1, since, &[]), member("b", 1));
@@ -926,12 +810,7 @@ fn a_dense_keyspace_is_split_again_only_after_all_shards_drain() {
     let (split, _) = harness.store(&actions);
     assert_eq!(render(&split), "Zabc");
     assert!(split.is_stable());
-    assert!(
-        split
-            .slots
-            .iter()
-            .all(|slot| slot.token() == Some(split.epoch))
-    );
+    assert!(split.slots.iter().all(|slot| slot.token() == Some(split.epoch)));
 }
 
 /// S11: a dead owner doesn't hold up the new split.
@@ -943,10 +822,8 @@ fn a_dense_barrier_ends_when_its_last_owner_has_died() {
     let (barrier, _) = harness.store(&actions);
     assert_eq!(render(&barrier), "A.");
     let since = barrier.epoch.get();
-    let actions = harness.change(vec![
-        acked("a", 1, since, &[]),
-        ended("b", 1, EndReason::Expired, 0, 1),
-    ]);
+    let actions =
+        harness.change(vec![acked("a", 1, since, &[]), ended("b", 1, EndReason::Expired, 0, 1)]);
     let (split, _) = harness.store(&actions);
     assert_eq!(render(&split), "a");
 }
@@ -966,27 +843,16 @@ fn a_static_member_reclaims_its_dense_shard() {
     let three = |b: Vec<Member>| [vec![named("a", 1)], b, vec![named("c", 1)]].concat();
     let (mut harness, first) = settled(config.clone(), three(vec![named("b", 1)]));
     assert_eq!(render(&first), "abc");
-    assert_eq!(
-        harness.change(three(vec![gone(0)])),
-        [],
-        "`b` may still return"
-    );
+    assert_eq!(harness.change(three(vec![gone(0)])), [], "`b` may still return");
     let actions = harness.change(three(vec![gone(5_000), named("b", 7_000)]));
     let swap = only_swap(&actions);
     assert_eq!(swap.ended, [life("b", 1)]);
-    assert!(
-        swap.floor >= Some(Epoch::new(7_000)),
-        "the next epoch must exceed this incarnation"
-    );
+    assert!(swap.floor >= Some(Epoch::new(7_000)), "the next epoch must exceed this incarnation");
     let (again, _) = harness.store(&actions);
     assert_eq!(render(&again), "abc");
     assert_eq!(again.members[1], life("b", 7_000));
     let tokens = |document: &Document| document.slots.iter().map(Slot::token).collect::<Vec<_>>();
-    assert_eq!(
-        tokens(&again),
-        tokens(&first),
-        "the split should not change"
-    );
+    assert_eq!(tokens(&again), tokens(&first), "the split should not change");
 
     // If the member doesn't return, the keyspace is split again when the grace period ends or as
     // soon as another member joins.
@@ -1057,10 +923,7 @@ fn an_expired_member_keeps_its_dense_shard_only_for_the_grace_period() {
 /// S11.
 #[test]
 fn the_immediate_handoff_skips_the_barrier() {
-    let config = PlannerConfig {
-        handoff: Handoff::Immediate,
-        ..dense()
-    };
+    let config = PlannerConfig { handoff: Handoff::Immediate, ..dense() };
     let (mut harness, _) = settled(config, vec![member("a", 1)]);
     let actions = harness.change(vec![member("a", 1), member("b", 1)]);
     let swap = only_swap(&actions);
@@ -1072,12 +935,7 @@ fn the_immediate_handoff_skips_the_barrier() {
 #[test]
 fn a_join_revokes_no_more_than_the_newcomers_share() {
     let names: Vec<String> = (0..9).map(|at| format!("m{at}")).collect();
-    let fleet = |count: usize| {
-        names[..count]
-            .iter()
-            .map(|id| member(id, 1))
-            .collect::<Vec<_>>()
-    };
+    let fleet = |count: usize| names[..count].iter().map(|id| member(id, 1)).collect::<Vec<_>>();
     let (mut harness, _) = settled(config(100), fleet(8));
     let actions = harness.change(fleet(9));
     let swap = only_swap(&actions);

@@ -147,10 +147,7 @@ impl<'a> PlanningView<'a> {
 
     /// Returns the store's record for an incarnation.
     pub(super) fn record(&self, member_key: &MemberLife) -> Option<&'a Member> {
-        self.input
-            .reply
-            .snapshot
-            .get(member_key.id(), member_key.incarnation())
+        self.input.reply.snapshot.get(member_key.id(), member_key.incarnation())
     }
 
     /// Returns whether a live owner has seen a shard's revocation and finished draining it.
@@ -210,9 +207,7 @@ impl<'a> PlanningView<'a> {
     /// Returns the shard owners that have `status`, in document order.
     pub(super) fn owners(&self, status: OwnerStatus) -> Vec<&'a MemberLife> {
         let members = self.input.members();
-        let owners = self
-            .named_by(Slot::owner)
-            .filter(|at| self.statuses[*at] == status);
+        let owners = self.named_by(Slot::owner).filter(|at| self.statuses[*at] == status);
         owners.map(|at| &members[at]).collect()
     }
 
@@ -265,10 +260,8 @@ impl<'a> PlanningView<'a> {
             let Some((member, availability)) = participant else {
                 continue;
             };
-            let penalty_until = incarnations
-                .iter()
-                .filter_map(|member| self.input.flap_penalty(member))
-                .max();
+            let penalty_until =
+                incarnations.iter().filter_map(|member| self.input.flap_penalty(member)).max();
             let penalty_until = penalty_until.filter(|_| availability == Availability::Live);
             next_deadline.at_any(penalty_until);
             self.participants.push(Participant {
@@ -390,11 +383,9 @@ impl<'a> PlanningInput<'a> {
                 ..
             } => ago,
             // Evicted members don't get a grace period, since they were evicted for being stuck.
-            MemberState::Live { .. }
-            | MemberState::Ended {
-                reason: EndReason::Evicted,
-                ..
-            } => return false,
+            MemberState::Live { .. } | MemberState::Ended { reason: EndReason::Evicted, .. } => {
+                return false;
+            }
         };
         let until = self.reply.received_at
             + LeaseTiming::with_drift(self.config.grace_period.saturating_sub(gone));
@@ -407,11 +398,8 @@ impl<'a> PlanningInput<'a> {
 
     /// Returns when a flapping member becomes eligible for new shards again (S7).
     fn flap_penalty(&self, member: &Member) -> Option<Moment> {
-        let MemberState::Ended {
-            ago,
-            reason: EndReason::Expired | EndReason::Died,
-            flaps,
-        } = member.state
+        let MemberState::Ended { ago, reason: EndReason::Expired | EndReason::Died, flaps } =
+            member.state
         else {
             return None;
         };

@@ -32,13 +32,7 @@ fn identity() -> MemoryId {
 
 fn runner() -> ShardRunner {
     let mut runner = ShardRunner::new(MemberId::from("me"));
-    assert_eq!(
-        runner.step(
-            at(0),
-            ShardRunnerEvent::Serve(ShardRunnerConfig::new(DRAIN))
-        ),
-        []
-    );
+    assert_eq!(runner.step(at(0), ShardRunnerEvent::Serve(ShardRunnerConfig::new(DRAIN))), []);
     runner
 }
 
@@ -50,20 +44,13 @@ fn member() -> ShardRunner {
 }
 
 fn joined(incarnation: u64, until: u64) -> ShardRunnerEvent {
-    ShardRunnerEvent::Joined {
-        incarnation: Incarnation::new(incarnation),
-        until: at(until),
-    }
+    ShardRunnerEvent::Joined { incarnation: Incarnation::new(incarnation), until: at(until) }
 }
 
 /// Builds a document whose members are `me/7`, `other/3` and `me/6`, in that order.
 fn document(number: u64, layout: Layout, slots: Vec<Slot>) -> Document {
     let mut document = Document::new(FencingToken::new(1), layout, Routing::Fnv1a64);
-    document.members = vec![
-        member_key("me", 7),
-        member_key("other", 3),
-        member_key("me", 6),
-    ];
+    document.members = vec![member_key("me", 7), member_key("other", 3), member_key("me", 6)];
     document.slots = slots;
     document.stamped(epoch(number))
 }
@@ -82,10 +69,7 @@ fn dense(number: u64, slots: Vec<Slot>) -> ShardRunnerEvent {
 }
 
 fn read(document: Document) -> ShardRunnerEvent {
-    ShardRunnerEvent::Read {
-        document: Some(Box::new(document)),
-        under: identity(),
-    }
+    ShardRunnerEvent::Read { document: Some(Box::new(document)), under: identity() }
 }
 
 fn owned(member: MemberIndex, token: u64) -> Slot {
@@ -94,38 +78,21 @@ fn owned(member: MemberIndex, token: u64) -> Slot {
 }
 
 fn revoking(member: MemberIndex, token: u64, since: u64) -> Slot {
-    Slot::Revoking {
-        member,
-        token: epoch(token),
-        since: epoch(since),
-        next: Some(1),
-    }
+    Slot::Revoking { member, token: epoch(token), since: epoch(since), next: Some(1) }
 }
 
 const FREE: Slot = Slot::Free { reserved: None };
 
 fn start(number: u16, token: u64, count: u16) -> ShardRunnerAction {
-    ShardRunnerAction::Start {
-        shard: shard(number),
-        token: epoch(token),
-        count,
-    }
+    ShardRunnerAction::Start { shard: shard(number), token: epoch(token), count }
 }
 
 fn drain(number: u16, token: u64, deadline: u64) -> ShardRunnerAction {
-    ShardRunnerAction::Drain {
-        shard: shard(number),
-        token: epoch(token),
-        deadline: at(deadline),
-    }
+    ShardRunnerAction::Drain { shard: shard(number), token: epoch(token), deadline: at(deadline) }
 }
 
 fn canceled(number: u16, token: u64, cause: LostCause) -> ShardRunnerAction {
-    ShardRunnerAction::Cancel {
-        shard: shard(number),
-        token: epoch(token),
-        cause,
-    }
+    ShardRunnerAction::Cancel { shard: shard(number), token: epoch(token), cause }
 }
 
 fn report(seen: u64, draining: &[u16]) -> ShardRunnerAction {
@@ -136,10 +103,7 @@ fn report(seen: u64, draining: &[u16]) -> ShardRunnerAction {
 }
 
 fn ended(number: u16, token: u64) -> ShardRunnerEvent {
-    ShardRunnerEvent::Ended {
-        shard: shard(number),
-        token: epoch(token),
-    }
+    ShardRunnerEvent::Ended { shard: shard(number), token: epoch(token) }
 }
 
 /// S1, S3.
@@ -147,10 +111,7 @@ fn ended(number: u16, token: u64) -> ShardRunnerEvent {
 fn only_shards_granted_to_this_incarnation_start() {
     let mut runner = member();
     let event = fixed(20, vec![owned(0, 0), owned(1, 0), owned(2, 0), FREE]);
-    assert_eq!(
-        runner.step(at(1), event),
-        [start(0, 20, 4), report(20, &[])]
-    );
+    assert_eq!(runner.step(at(1), event), [start(0, 20, 4), report(20, &[])]);
 }
 
 /// S3: no work starts before joining or after the trust window ends.
@@ -209,11 +170,7 @@ fn a_shard_owned_by_another_member_is_canceled_immediately() {
     let superseded = LostCause::Superseded;
     assert_eq!(
         stopped,
-        [
-            canceled(0, 20, superseded),
-            canceled(1, 20, superseded),
-            report(21, &[])
-        ]
+        [canceled(0, 20, superseded), canceled(1, 20, superseded), report(21, &[])]
     );
 }
 
@@ -259,10 +216,7 @@ fn work_restarts_if_the_incarnation_turns_out_to_be_live() {
     let mut runner = member();
     drop(runner.step(at(1), fixed(20, vec![owned(0, 0)])));
     let expired = canceled(0, 20, LostCause::Expired);
-    assert_eq!(
-        runner.step(at(9), ShardRunnerEvent::Trusted(at(15))),
-        [expired]
-    );
+    assert_eq!(runner.step(at(9), ShardRunnerEvent::Trusted(at(15))), [expired]);
     assert!(!runner.is_member());
     assert_eq!(runner.step(at(9), joined(7, 15)), [ShardRunnerAction::Read]);
     assert_eq!(
@@ -313,10 +267,7 @@ fn a_keyspace_that_is_no_longer_served_is_drained_and_acked() {
     assert_eq!(runner.step(at(3), ended(0, 20)), []);
     let granted = runner.step(at(4), fixed(21, vec![owned(0, 20), owned(0, 0)]));
     assert_eq!(granted, [report(21, &[])], "no new work should start");
-    let revoked = runner.step(
-        at(5),
-        fixed(22, vec![revoking(0, 20, 0), revoking(0, 21, 0)]),
-    );
+    let revoked = runner.step(at(5), fixed(22, vec![revoking(0, 20, 0), revoking(0, 21, 0)]));
     assert_eq!(revoked, [report(22, &[])]);
 }
 
@@ -325,13 +276,7 @@ fn a_keyspace_that_is_served_again_starts_what_is_still_granted() {
     let mut runner = member();
     drop(runner.step(at(1), fixed(20, vec![owned(0, 0)])));
     drop(runner.step(at(2), DRAIN_ALL));
-    assert_eq!(
-        runner.step(
-            at(2),
-            ShardRunnerEvent::Serve(ShardRunnerConfig::new(DRAIN))
-        ),
-        []
-    );
+    assert_eq!(runner.step(at(2), ShardRunnerEvent::Serve(ShardRunnerConfig::new(DRAIN))), []);
     assert_eq!(runner.step(at(3), ended(0, 20)), [start(0, 20, 1)]);
 }
 
@@ -343,16 +288,10 @@ fn losing_an_epoch_we_have_seen_forces_a_rejoin() {
     let other = MemoryId::from("second");
     let changed = runner.step(at(2), ShardRunnerEvent::MemoryChanged(other.clone()));
     assert_eq!(changed, [ShardRunnerAction::Read]);
-    let forgotten = ShardRunnerEvent::Read {
-        document: None,
-        under: other,
-    };
+    let forgotten = ShardRunnerEvent::Read { document: None, under: other };
     assert_eq!(
         runner.step(at(3), forgotten),
-        [
-            canceled(0, 20, LostCause::StoreReset),
-            ShardRunnerAction::LeaveAndRejoin
-        ]
+        [canceled(0, 20, LostCause::StoreReset), ShardRunnerAction::LeaveAndRejoin]
     );
 }
 
@@ -365,14 +304,8 @@ fn a_new_store_identity_is_verified_by_rereading_the_document() {
     drop(runner.step(at(2), ShardRunnerEvent::MemoryChanged(other.clone())));
     assert_eq!(runner.step(at(3), fixed(20, vec![owned(0, 20)])), []);
     let same = document(20, Layout::Fixed { shards: 1 }, vec![owned(0, 20)]);
-    let reread = ShardRunnerEvent::Read {
-        document: Some(Box::new(same)),
-        under: other.clone(),
-    };
-    assert_eq!(
-        runner.step(at(4), reread),
-        [ShardRunnerAction::Verified(other)]
-    );
+    let reread = ShardRunnerEvent::Read { document: Some(Box::new(same)), under: other.clone() };
+    assert_eq!(runner.step(at(4), reread), [ShardRunnerAction::Verified(other)]);
 }
 
 /// S11.
@@ -384,16 +317,9 @@ fn a_dense_shard_starts_once_the_split_is_complete_and_old_work_has_stopped() {
     let barrier = runner.step(at(2), dense(21, vec![revoking(0, 20, 0), FREE]));
     assert_eq!(barrier, [drain(0, 20, 12), report(21, &[0])]);
     let half = runner.step(at(3), dense(22, vec![FREE, owned(0, 0)]));
-    assert_eq!(
-        half,
-        [canceled(0, 20, LostCause::Superseded), report(22, &[])]
-    );
+    assert_eq!(half, [canceled(0, 20, LostCause::Superseded), report(22, &[])]);
     let whole = runner.step(at(4), dense(23, vec![owned(1, 0), owned(0, 0)]));
-    assert_eq!(
-        whole,
-        [report(23, &[])],
-        "the old shard may overlap the new one"
-    );
+    assert_eq!(whole, [report(23, &[])], "the old shard may overlap the new one");
     assert_eq!(runner.step(at(5), ended(0, 20)), [start(1, 23, 2)]);
 }
 
@@ -407,10 +333,7 @@ fn with_overlap_the_new_split_starts_while_the_old_one_drains() {
     drop(runner.step(at(0), joined(7, 9)));
     drop(runner.step(at(1), dense(20, vec![owned(0, 0)])));
     let actions = runner.step(at(2), dense(21, vec![owned(0, 0), owned(1, 0)]));
-    assert_eq!(
-        actions,
-        [drain(0, 20, 12), start(0, 21, 2), report(21, &[])]
-    );
+    assert_eq!(actions, [drain(0, 20, 12), start(0, 21, 2), report(21, &[])]);
 }
 
 /// A simple model of S1 to S4.
@@ -431,10 +354,8 @@ impl Model {
             ShardRunnerAction::Start { shard, token, .. } => {
                 assert!(self.trusted_until.is_some_and(|until| now < until), "trust");
                 let document = self.document.as_ref().expect("a document was read");
-                let Slot::Owned {
-                    member,
-                    token: granted,
-                } = document.slots[usize::from(shard.get())]
+                let Slot::Owned { member, token: granted } =
+                    document.slots[usize::from(shard.get())]
                 else {
                     panic!("started a shard that has no owner");
                 };

@@ -15,12 +15,7 @@ use crate::numbers::Instance;
 use crate::time::Moment;
 use crate::topic::Topic;
 
-const TOPICS: [Topic; 4] = [
-    Topic::new("a"),
-    Topic::new("b"),
-    Topic::new("c"),
-    Topic::new("d"),
-];
+const TOPICS: [Topic; 4] = [Topic::new("a"), Topic::new("b"), Topic::new("c"), Topic::new("d")];
 
 /// Identifies a stream in the model.
 type Id = (Topic, u64);
@@ -258,11 +253,7 @@ impl World {
             let next = probe.stamp(self.now, topic, Bytes::new());
             if next.stream == *stream {
                 let reported = self.position.get(&(topic.clone(), *stream));
-                assert_eq!(
-                    reported,
-                    Some(last),
-                    "the tail of {topic} {stream} was lost silently"
-                );
+                assert_eq!(reported, Some(last), "the tail of {topic} {stream} was lost silently");
             }
         }
     }

@@ -108,11 +108,7 @@ impl Publisher {
             stream.stage = Stage::FirstBeacon;
         }
         let stream = *stream;
-        Frame {
-            kind: FrameKind::Message,
-            payload,
-            ..self.beacon(now, topic.clone(), stream)
-        }
+        Frame { kind: FrameKind::Message, payload, ..self.beacon(now, topic.clone(), stream) }
     }
 
     /// Reclaims the sequence number of a message that was definitely not sent, so that receivers
@@ -280,11 +276,8 @@ impl Publisher {
     /// Asserts the invariants.
     #[cfg(test)]
     pub(super) fn check(&self) {
-        let wakes: BTreeSet<_> = self
-            .streams
-            .iter()
-            .map(|(topic, stream)| (stream.wake, topic.clone()))
-            .collect();
+        let wakes: BTreeSet<_> =
+            self.streams.iter().map(|(topic, stream)| (stream.wake, topic.clone())).collect();
         assert_eq!(self.wakes, wakes, "each stream should have one timer");
         assert!(self.streams.len() <= self.max_streams);
         assert!(self.final_beacons.len() <= self.max_streams);
@@ -363,10 +356,7 @@ mod tests {
     #[test]
     fn a_frame_carries_the_age_of_its_stream() {
         let mut publisher = publisher();
-        assert_eq!(
-            publisher.stamp(at(5), &TOPIC, Bytes::new()).age,
-            Duration::ZERO
-        );
+        assert_eq!(publisher.stamp(at(5), &TOPIC, Bytes::new()).age, Duration::ZERO);
         let age = publisher.stamp(at(25), &TOPIC, Bytes::new()).age;
         assert_eq!(age, Duration::from_millis(20));
     }

@@ -111,10 +111,7 @@ impl Receiver {
         for known in self.streams.values_mut() {
             known.since = gap.cause;
         }
-        Gap {
-            missing: None,
-            ..gap
-        }
+        Gap { missing: None, ..gap }
     }
 
     /// Returns the number of tracked streams.
@@ -143,22 +140,14 @@ impl Receiver {
         if self.streams.len() >= self.max_streams {
             self.evict_oldest();
         }
-        let known = KnownStream {
-            last: frame.sequence,
-            received_at: now,
-            since: GapCause::Lost,
-        };
+        let known = KnownStream { last: frame.sequence, received_at: now, since: GapCause::Lost };
         self.streams.insert((frame.instance, frame.stream), known);
         let missing = frame.sequence.saturating_sub(own_number(frame));
         // Allow for clock drift and delivery delay.
         let drift = frame.age.saturating_mul(2) / RATE;
         let earliest = now - frame.age - drift - MAX_DELAY;
         let latest = now - frame.age.saturating_sub(drift);
-        if missing > 0
-            && self
-                .forgotten
-                .is_some_and(|received_at| earliest <= received_at)
-        {
+        if missing > 0 && self.forgotten.is_some_and(|received_at| earliest <= received_at) {
             return None;
         }
         // When in doubt, assume that the stream started after we subscribed. Messages sent just
@@ -173,9 +162,7 @@ impl Receiver {
     /// every frame starts a new stream.
     fn evict_oldest(&mut self) {
         let streams = self.streams.iter();
-        let mut silent: Vec<_> = streams
-            .map(|(id, known)| (known.received_at, *id))
-            .collect();
+        let mut silent: Vec<_> = streams.map(|(id, known)| (known.received_at, *id)).collect();
         silent.sort_unstable();
         silent.truncate((self.max_streams / 8).max(1));
         for (_, stream) in silent {
@@ -237,18 +224,11 @@ mod tests {
     fn message(began: u64, now: u64, sequence: u64) -> Frame {
         let instance = Instance::from_bytes([1; 16]);
         let frame = Frame::new(Topic::new("t"), MemberId::from("a"), instance, Bytes::new());
-        Frame {
-            age: at(now).since(at(began)),
-            sequence,
-            ..frame
-        }
+        Frame { age: at(now).since(at(began)), sequence, ..frame }
     }
 
     fn beacon(began: u64, now: u64, sequence: u64) -> Frame {
-        Frame {
-            kind: FrameKind::Beacon,
-            ..message(began, now, sequence)
-        }
+        Frame { kind: FrameKind::Beacon, ..message(began, now, sequence) }
     }
 
     fn of_stream(stream: u64, frame: Frame) -> Frame {
@@ -299,36 +279,18 @@ mod tests {
     fn a_beacon_shows_a_lost_tail_once() {
         let mut receiver = receiver();
         receive(&mut receiver, at(20), &message(20, 20, 1));
-        assert_eq!(
-            receiver.accept(at(21), &beacon(20, 21, 1)),
-            Receipt::Nothing
-        );
-        assert_eq!(
-            receiver.accept(at(25), &beacon(20, 25, 4)),
-            Receipt::Missing(lost(3))
-        );
-        assert_eq!(
-            receiver.accept(at(26), &beacon(20, 26, 4)),
-            Receipt::Nothing
-        );
-        assert_eq!(
-            receiver.accept(at(27), &message(20, 27, 5)),
-            Receipt::Deliver
-        );
+        assert_eq!(receiver.accept(at(21), &beacon(20, 21, 1)), Receipt::Nothing);
+        assert_eq!(receiver.accept(at(25), &beacon(20, 25, 4)), Receipt::Missing(lost(3)));
+        assert_eq!(receiver.accept(at(26), &beacon(20, 26, 4)), Receipt::Nothing);
+        assert_eq!(receiver.accept(at(27), &message(20, 27, 5)), Receipt::Deliver);
     }
 
     /// U4.
     #[test]
     fn messages_sent_before_subscribing_are_not_a_gap() {
         let mut receiver = receiver();
-        assert_eq!(
-            receiver.accept(at(20), &message(9, 20, 7)),
-            Receipt::Deliver
-        );
-        assert_eq!(
-            receiver.accept(at(20), &message(9, 20, 9)),
-            Receipt::DeliverAfter(lost(1))
-        );
+        assert_eq!(receiver.accept(at(20), &message(9, 20, 7)), Receipt::Deliver);
+        assert_eq!(receiver.accept(at(20), &message(9, 20, 9)), Receipt::DeliverAfter(lost(1)));
         let mut fresh = self::receiver();
         assert_eq!(fresh.accept(at(20), &beacon(9, 20, 7)), Receipt::Nothing);
         assert_eq!(fresh.accept(at(20), &message(9, 20, 8)), Receipt::Deliver);
@@ -337,28 +299,16 @@ mod tests {
     /// U4.
     #[test]
     fn a_stream_that_began_while_we_were_live_must_start_at_one() {
-        assert_eq!(
-            receiver().accept(at(20), &message(10, 20, 3)),
-            Receipt::DeliverAfter(lost(2))
-        );
-        assert_eq!(
-            receiver().accept(at(20), &beacon(15, 20, 3)),
-            Receipt::Missing(lost(3))
-        );
+        assert_eq!(receiver().accept(at(20), &message(10, 20, 3)), Receipt::DeliverAfter(lost(2)));
+        assert_eq!(receiver().accept(at(20), &beacon(15, 20, 3)), Receipt::Missing(lost(3)));
     }
 
     /// A-RATE: message loss is still detected if a fast clock overstates the stream's age.
     #[test]
     fn clock_drift_never_hides_a_loss() {
         let frame = message(10, 10, 3);
-        let frame = Frame {
-            age: Duration::from_millis(10_010),
-            ..frame
-        };
-        assert_eq!(
-            receiver().accept(at(20), &frame),
-            Receipt::DeliverAfter(lost(2))
-        );
+        let frame = Frame { age: Duration::from_millis(10_010), ..frame };
+        assert_eq!(receiver().accept(at(20), &frame), Receipt::DeliverAfter(lost(2)));
     }
 
     /// U4.
@@ -373,21 +323,12 @@ mod tests {
             Receipt::DeliverAfter(missing(2, GapCause::Disconnected))
         );
         // A later loss is no longer attributed to the disconnect.
-        assert_eq!(
-            receiver.accept(at(31), &message(20, 31, 6)),
-            Receipt::DeliverAfter(lost(1))
-        );
+        assert_eq!(receiver.accept(at(31), &message(20, 31, 6)), Receipt::DeliverAfter(lost(1)));
         // The other stream didn't lose any messages during the disconnect.
-        assert_eq!(
-            receiver.accept(at(31), &of_stream(2, beacon(20, 31, 1))),
-            Receipt::Nothing
-        );
+        assert_eq!(receiver.accept(at(31), &of_stream(2, beacon(20, 31, 1))), Receipt::Nothing);
         // A stream that began during the disconnect is covered by the gap of unknown size. A stream
         // that began later must start at sequence number 1.
-        assert_eq!(
-            receiver.accept(at(40), &of_stream(3, message(25, 40, 5))),
-            Receipt::Deliver
-        );
+        assert_eq!(receiver.accept(at(40), &of_stream(3, message(25, 40, 5))), Receipt::Deliver);
         assert_eq!(
             receiver.accept(at(40), &of_stream(4, message(31, 40, 5))),
             Receipt::DeliverAfter(lost(4))
@@ -460,10 +401,7 @@ mod tests {
         assert_eq!(first, Receipt::DeliverAfter(lost(u64::MAX - 1)));
         assert_eq!(receiver.accept(at(20), &frame), Receipt::Nothing);
         // A frame from a buggy publisher.
-        let ancient = Frame {
-            age: Duration::MAX,
-            ..message(20, 20, 2)
-        };
+        let ancient = Frame { age: Duration::MAX, ..message(20, 20, 2) };
         let ancient = of_stream(3, ancient);
         assert_eq!(receiver.accept(at(20), &ancient), Receipt::Deliver);
         let zero = of_stream(2, message(20, 20, 0));

@@ -52,12 +52,7 @@ enum MaybeSent {
 impl Retry {
     /// Starts tracking a batch of `frames` frames, first sent at `now`.
     pub fn new(now: Moment, frames: usize) -> Self {
-        Self {
-            deadline: now + RETRY_FOR,
-            frames,
-            backoff: BACKOFF,
-            maybe_sent: MaybeSent::Nothing,
-        }
+        Self { deadline: now + RETRY_FOR, frames, backoff: BACKOFF, maybe_sent: MaybeSent::Nothing }
     }
 
     /// Extends the deadline to allow for the batch's size.
@@ -69,10 +64,7 @@ impl Retry {
 
     /// Returns the retry state for a single frame of this batch, keeping the deadline and history.
     pub fn split(&self) -> Self {
-        Self {
-            frames: 1,
-            ..self.clone()
-        }
+        Self { frames: 1, ..self.clone() }
     }
 
     /// Returns the deadline for the final attempt.
@@ -147,14 +139,8 @@ mod tests {
         assert_eq!(unavailable(1), After::Unavailable);
         assert_eq!(unavailable(2), After::Indeterminate);
         let mut uncertain = Retry::new(at(0), 1);
-        assert!(matches!(
-            uncertain.failed(at(0), ErrorKind::Indeterminate, 0),
-            After::Again(_)
-        ));
-        assert_eq!(
-            uncertain.failed(end, ErrorKind::Unavailable, 0),
-            After::Indeterminate
-        );
+        assert!(matches!(uncertain.failed(at(0), ErrorKind::Indeterminate, 0), After::Again(_)));
+        assert_eq!(uncertain.failed(end, ErrorKind::Unavailable, 0), After::Indeterminate);
     }
 
     /// B13: sending frames individually isolates the rejected one.
@@ -168,9 +154,6 @@ mod tests {
         let neighbor = batch.split().failed(at(5_000), ErrorKind::Unavailable, 0);
         assert_eq!(neighbor, After::Indeterminate);
         let mut single = Retry::new(at(0), 1);
-        assert_eq!(
-            single.failed(at(1), ErrorKind::Rejected, 0),
-            After::Rejected
-        );
+        assert_eq!(single.failed(at(1), ErrorKind::Rejected, 0), After::Rejected);
     }
 }

@@ -75,8 +75,7 @@ impl<R: Rng> Vote<R> {
         self.voted = Some((self.config.me.clone(), self.own_id(term)));
         self.leader_of_term = None;
         self.role = Role::Campaigning(ballot);
-        self.actions
-            .push(Action::Broadcast(Body::VoteRequest { term, release }));
+        self.actions.push(Action::Broadcast(Body::VoteRequest { term, release }));
         self.count_votes();
     }
 

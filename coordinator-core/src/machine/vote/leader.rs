@@ -39,19 +39,12 @@ pub(super) struct Confirmation {
 
 impl LeaderState {
     pub(super) fn new(term: u64, requested_at: Moment) -> Self {
-        Self {
-            term,
-            requested_at,
-            trusted_until: None,
-            seq: 0,
-            rounds: BTreeMap::new(),
-        }
+        Self { term, requested_at, trusted_until: None, seq: 0, rounds: BTreeMap::new() }
     }
 
     /// Returns when the term ends unless a quorum acks another heartbeat.
     pub(super) fn deadline(&self, timing: &LeaseTiming) -> Moment {
-        self.trusted_until
-            .unwrap_or(timing.until(self.requested_at))
+        self.trusted_until.unwrap_or(timing.until(self.requested_at))
     }
 
     pub(super) fn check(&self, timing: &LeaseTiming) -> Result<(), String> {
@@ -83,16 +76,11 @@ impl<R: Rng> Vote<R> {
                 self.depose(at.now, term);
             }
             Role::Leading(state) => {
-                state
-                    .rounds
-                    .retain(|_, round| at.now < timing.until(round.sent));
+                state.rounds.retain(|_, round| at.now < timing.until(round.sent));
                 self.repeat(at);
             }
         }
-        for (request, _) in self
-            .confirming
-            .extract_if(.., |_, waiting| at.now >= waiting.until)
-        {
+        for (request, _) in self.confirming.extract_if(.., |_, waiting| at.now >= waiting.until) {
             self.actions.push(Action::Refused { request });
         }
     }
@@ -150,8 +138,7 @@ impl<R: Rng> Vote<R> {
         let leads = state.trusted_until.is_some();
         let acks = BTreeSet::new();
         state.rounds.insert(seq, Round { sent: at.now, acks });
-        self.actions
-            .push(Action::Broadcast(Body::Heartbeat { term, seq, leads }));
+        self.actions.push(Action::Broadcast(Body::Heartbeat { term, seq, leads }));
         // The leader's own ack is subject to the same rule as any other voter's (V1).
         let own = self.own_id(term);
         if self.may_follow(at, own) {
@@ -187,10 +174,7 @@ impl<R: Rng> Vote<R> {
         };
         let first = state.trusted_until.is_none();
         state.trusted_until = state.trusted_until.max(Some(until));
-        for (request, _) in self
-            .confirming
-            .extract_if(.., |_, waiting| waiting.from_seq <= seq)
-        {
+        for (request, _) in self.confirming.extract_if(.., |_, waiting| waiting.from_seq <= seq) {
             self.actions.push(Action::Confirmed { request, term });
         }
         let own = self.own_id(term);
@@ -217,7 +201,6 @@ impl<R: Rng> Vote<R> {
         }
         self.void_promises_to(own);
         self.forget_leader_if(|leader| leader.reign == own);
-        self.actions
-            .push(Action::Broadcast(Body::Resigned { term, next }));
+        self.actions.push(Action::Broadcast(Body::Resigned { term, next }));
     }
 }

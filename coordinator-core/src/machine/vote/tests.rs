@@ -22,11 +22,7 @@ const WALL: u64 = 1_700_000_000_000;
 
 fn at(millis: u64) -> ClockReading {
     let now = Moment::since_origin(Duration::from_millis(millis));
-    ClockReading {
-        now,
-        steady: now,
-        wall_millis: WALL + millis,
-    }
+    ClockReading { now, steady: now, wall_millis: WALL + millis }
 }
 
 fn instance(name: &str) -> Instance {
@@ -34,10 +30,7 @@ fn instance(name: &str) -> Instance {
 }
 
 fn leader_id(name: &str, term: u64) -> LeaderId {
-    LeaderId {
-        instance: instance(name),
-        term,
-    }
+    LeaderId { instance: instance(name), term }
 }
 
 fn config(name: &str, voters: &[&str]) -> Config {
@@ -53,30 +46,18 @@ fn config(name: &str, voters: &[&str]) -> Config {
 /// Creates voter `a` in an electorate of `a`, `b` and `c`. It starts at time 0 and abstains for 1
 /// s.
 fn voter() -> Vote {
-    Vote::new(
-        config("a", &["a", "b", "c"]),
-        at(0),
-        StdRng::seed_from_u64(1),
-    )
+    Vote::new(config("a", &["a", "b", "c"]), at(0), StdRng::seed_from_u64(1))
 }
 
 fn receive(vote: &mut Vote, millis: u64, from: &str, body: Body) -> Vec<Action> {
-    let message = Message {
-        from: from.into(),
-        instance: instance(from),
-        body,
-    };
+    let message = Message { from: from.into(), instance: instance(from), body };
     let actions = vote.step(at(millis), Event::Received(message));
     vote.check().unwrap();
     actions
 }
 
 fn heartbeat(term: u64, seq: u64) -> Body {
-    Body::Heartbeat {
-        term,
-        seq,
-        leads: false,
-    }
+    Body::Heartbeat { term, seq, leads: false }
 }
 
 fn request(term: u64) -> Body {
@@ -91,10 +72,7 @@ fn granted(actions: &[Action]) -> Option<bool> {
             body: Body::VoteReply { granted, .. } | Body::PreVoteReply { granted, .. },
             ..
         } => Some(*granted),
-        Action::Send {
-            body: Body::HeartbeatReply { acked, .. },
-            ..
-        } => Some(*acked),
+        Action::Send { body: Body::HeartbeatReply { acked, .. }, .. } => Some(*acked),
         _ => None,
     })
 }
@@ -113,29 +91,16 @@ fn elect(vote: &mut Vote) -> (u64, u64) {
     let [Action::Broadcast(Body::PreVote { term })] = actions[..] else {
         panic!("{actions:?}");
     };
-    let pre_vote = Body::PreVoteReply {
-        term,
-        granted: true,
-        highest: 0,
-    };
+    let pre_vote = Body::PreVoteReply { term, granted: true, highest: 0 };
     let actions = receive(vote, due, "b", pre_vote);
     assert_eq!(actions, [Action::Broadcast(request(term))]);
-    let voted = Body::VoteReply {
-        term,
-        granted: true,
-        highest: 0,
-    };
+    let voted = Body::VoteReply { term, granted: true, highest: 0 };
     assert_eq!(receive(vote, due, "b", voted), [Action::Won { term }]);
     (term, due)
 }
 
 fn ack(term: u64, seq: u64) -> Body {
-    Body::HeartbeatReply {
-        term,
-        seq,
-        acked: true,
-        highest: term,
-    }
+    Body::HeartbeatReply { term, seq, acked: true, highest: term }
 }
 
 /// V2: only heartbeat acks extend the trust window, which is measured from when the heartbeat was
@@ -144,11 +109,7 @@ fn ack(term: u64, seq: u64) -> Body {
 fn trust_is_measured_from_when_the_acked_heartbeat_was_sent() {
     let mut vote = voter();
     let (term, won) = elect(&mut vote);
-    assert_eq!(
-        vote.trusted_until(),
-        None,
-        "votes alone should not establish trust"
-    );
+    assert_eq!(vote.trusted_until(), None, "votes alone should not establish trust");
     let actions = vote.step(at(won + 10), Event::Confirm { request: 7 });
     assert_eq!(actions, [Action::Broadcast(heartbeat(term, 1))]);
     let actions = receive(&mut vote, won + 150, "b", ack(term, 1));
@@ -160,11 +121,8 @@ fn trust_is_measured_from_when_the_acked_heartbeat_was_sent() {
 /// V2: acks are counted per heartbeat, and acks from non-voters are ignored.
 #[test]
 fn acks_of_different_heartbeats_do_not_add_up() {
-    let mut vote = Vote::new(
-        config("a", &["a", "b", "c", "d", "e"]),
-        at(0),
-        StdRng::seed_from_u64(1),
-    );
+    let mut vote =
+        Vote::new(config("a", &["a", "b", "c", "d", "e"]), at(0), StdRng::seed_from_u64(1));
     drop(vote.step(at(1_000), Event::Stand { floor: None }));
     let due = vote.deadline().unwrap();
     let due = u64::try_from(due.as_duration().as_millis()).unwrap() + 1;
@@ -175,30 +133,12 @@ fn acks_of_different_heartbeats_do_not_add_up() {
     for name in ["b", "c"] {
         let highest = 0;
         let granted = true;
-        receive(
-            &mut vote,
-            due,
-            name,
-            Body::PreVoteReply {
-                term,
-                granted,
-                highest,
-            },
-        );
+        receive(&mut vote, due, name, Body::PreVoteReply { term, granted, highest });
     }
     for name in ["b", "c"] {
         let highest = 0;
         let granted = true;
-        receive(
-            &mut vote,
-            due,
-            name,
-            Body::VoteReply {
-                term,
-                granted,
-                highest,
-            },
-        );
+        receive(&mut vote, due, name, Body::VoteReply { term, granted, highest });
     }
     drop(vote.step(at(due), Event::Confirm { request: 1 }));
     drop(vote.step(at(due + 170), Event::Tick));
@@ -241,10 +181,7 @@ fn a_promise_holds_for_one_window_even_against_higher_terms() {
     let mut vote = voter();
     assert_eq!(ask(&mut vote, 2_000, "b", heartbeat(5, 1)), Some(true));
     assert_eq!(ask(&mut vote, 2_999, "c", request(9)), Some(false));
-    assert_eq!(
-        ask(&mut vote, 2_999, "c", Body::PreVote { term: 9 }),
-        Some(false)
-    );
+    assert_eq!(ask(&mut vote, 2_999, "c", Body::PreVote { term: 9 }), Some(false));
     assert_eq!(ask(&mut vote, 2_999, "c", heartbeat(9, 1)), Some(false));
     assert_eq!(ask(&mut vote, 3_000, "c", request(9)), Some(true));
 }
@@ -253,17 +190,9 @@ fn a_promise_holds_for_one_window_even_against_higher_terms() {
 #[test]
 fn a_clock_jump_does_not_shorten_promises_or_abstention() {
     let mut vote = voter();
-    let jumped = |millis| ClockReading {
-        now: at(60_000 + millis).now,
-        ..at(millis)
-    };
-    let message = |body| {
-        Event::Received(Message {
-            from: "c".into(),
-            instance: instance("c"),
-            body,
-        })
-    };
+    let jumped = |millis| ClockReading { now: at(60_000 + millis).now, ..at(millis) };
+    let message =
+        |body| Event::Received(Message { from: "c".into(), instance: instance("c"), body });
     assert_eq!(
         granted(&vote.step(jumped(900), message(request(9)))),
         Some(false),
@@ -271,11 +200,7 @@ fn a_clock_jump_does_not_shorten_promises_or_abstention() {
     );
     assert_eq!(ask(&mut vote, 1_000, "b", heartbeat(5, 1)), Some(true));
     let actions = vote.step(jumped(1_900), message(request(9)));
-    assert_eq!(
-        granted(&actions),
-        Some(false),
-        "the promise should still hold"
-    );
+    assert_eq!(granted(&actions), Some(false), "the promise should still hold");
     let actions = vote.step(jumped(2_000), message(request(9)));
     assert_eq!(granted(&actions), Some(true));
 }
@@ -301,10 +226,7 @@ fn a_voter_votes_once_per_term_and_repeats_its_vote_on_retry() {
     assert_eq!(ask(&mut vote, 2_000, "c", request(5)), Some(false));
     assert_eq!(ask(&mut vote, 2_000, "c", request(4)), Some(false));
     assert_eq!(ask(&mut vote, 2_001, "b", request(5)), Some(true));
-    assert_eq!(
-        ask(&mut vote, 2_001, "c", Body::PreVote { term: 5 }),
-        Some(false)
-    );
+    assert_eq!(ask(&mut vote, 2_001, "c", Body::PreVote { term: 5 }), Some(false));
     assert_eq!(ask(&mut vote, 2_001, "c", request(6)), Some(true));
 }
 
@@ -354,10 +276,7 @@ fn the_successor_campaigns_immediately_and_forwards_the_resignation() {
     let actions = receive(&mut vote, 2_100, "b", Body::Resigned { term: 5, next });
     let release = Some(leader_id("b", 5));
     let term = WALL + 2_100;
-    assert_eq!(
-        actions,
-        [Action::Broadcast(Body::VoteRequest { term, release })]
-    );
+    assert_eq!(actions, [Action::Broadcast(Body::VoteRequest { term, release })]);
 
     let mut other = voter();
     assert_eq!(ask(&mut other, 2_000, "b", heartbeat(5, 1)), Some(true));
@@ -376,10 +295,7 @@ fn a_leader_resigns_only_its_own_term_and_only_once() {
     assert_eq!(vote.step(at(won + 20), resign(term - 1)), []);
     let actions = vote.step(at(won + 20), resign(term));
     let announcement = Action::Broadcast(Body::Resigned { term, next: None });
-    assert_eq!(
-        actions,
-        [Action::Deposed { term }, Action::Changed, announcement]
-    );
+    assert_eq!(actions, [Action::Deposed { term }, Action::Changed, announcement]);
     assert_eq!(vote.step(at(won + 21), resign(term)), []);
     assert_eq!(ask(&mut vote, won + 22, "c", request(term + 1)), Some(true));
 }
@@ -391,26 +307,13 @@ fn a_newcomer_with_a_higher_term_does_not_depose_the_leader() {
     let (term, won) = elect(&mut vote);
     drop(vote.step(at(won), Event::Confirm { request: 1 }));
     receive(&mut vote, won + 10, "b", ack(term, 1));
-    assert_eq!(
-        ask(&mut vote, won + 20, "c", request(term + 99)),
-        Some(false)
-    );
+    assert_eq!(ask(&mut vote, won + 20, "c", request(term + 99)), Some(false));
     assert_eq!(vote.status(at(won + 20)), VoterStatus::Reigning { term });
     // A rejected heartbeat doesn't depose the leader either, even if the reply has a higher term.
     let acked = false;
     let highest = term + 200;
     let seq = 1;
-    receive(
-        &mut vote,
-        won + 30,
-        "c",
-        Body::HeartbeatReply {
-            term,
-            seq,
-            acked,
-            highest,
-        },
-    );
+    receive(&mut vote, won + 30, "c", Body::HeartbeatReply { term, seq, acked, highest });
     assert_eq!(vote.status(at(won + 30)), VoterStatus::Reigning { term });
 }
 
@@ -423,11 +326,7 @@ fn non_voters_are_ignored_and_only_observe() {
     drop(observer.step(at(2_000), Event::Stand { floor: None }));
     assert_eq!(observer.status(at(2_000)), VoterStatus::Observing);
     assert_eq!(receive(&mut observer, 2_000, "a", request(5)), []);
-    let leads = Body::Heartbeat {
-        term: 5,
-        seq: 2,
-        leads: true,
-    };
+    let leads = Body::Heartbeat { term: 5, seq: 2, leads: true };
     assert_eq!(receive(&mut observer, 2_001, "a", leads), [Action::Changed]);
     assert_eq!(observer.leader(at(2_002).now).unwrap().member, "a".into());
     assert_eq!(
@@ -476,11 +375,7 @@ fn a_dynamic_quorum_is_a_majority_of_visible_members() {
     config.electorate = Electorate::Seen(BTreeSet::new());
     let mut vote = Vote::new(config, at(0), StdRng::seed_from_u64(1));
     assert_eq!(vote.quorum(), 1);
-    for (seen, quorum) in [
-        (vec!["a"], 1),
-        (vec!["b"], 2),
-        (vec!["a", "b", "c", "d"], 3),
-    ] {
+    for (seen, quorum) in [(vec!["a"], 1), (vec!["b"], 2), (vec!["a", "b", "c", "d"], 3)] {
         drop(vote.step(at(1), Event::Seen(names(&seen))));
         assert_eq!(vote.quorum(), quorum, "with {seen:?} visible");
     }

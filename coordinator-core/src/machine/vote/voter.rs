@@ -47,11 +47,8 @@ impl<R: Rng> Vote<R> {
             self.voted = Some((from.clone(), candidate));
             self.postpone_campaign(at.now);
         }
-        let body = Body::VoteReply {
-            term: candidate.term,
-            granted,
-            highest: self.highest.max(self.term),
-        };
+        let body =
+            Body::VoteReply { term: candidate.term, granted, highest: self.highest.max(self.term) };
         self.actions.push(reply(from, candidate, body));
         // Record the term even if we denied the vote, so that our next campaign uses a higher one.
         self.highest = self.highest.max(candidate.term);
@@ -119,10 +116,7 @@ impl<R: Rng> Vote<R> {
         self.enter_term(at.now, leader_id.term);
         self.leader_of_term = Some(leader_id);
         let until = at.steady + self.config.trust.ttl();
-        self.promise = Some(Promise {
-            to: leader_id,
-            until,
-        });
+        self.promise = Some(Promise { to: leader_id, until });
         self.postpone_campaign(at.now);
     }
 
@@ -154,11 +148,7 @@ impl<R: Rng> Vote<R> {
             return;
         }
         let until = now + self.config.trust.ttl();
-        self.leader = Some(Leader {
-            member,
-            reign: leader_id,
-            until,
-        });
+        self.leader = Some(Leader { member, reign: leader_id, until });
         if known != Some(leader_id) {
             self.actions.push(Action::Changed);
         }

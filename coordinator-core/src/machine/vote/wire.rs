@@ -63,9 +63,7 @@ impl ElectionFingerprint {
             }
         }
         hash.update(&timing.ttl().as_micros().to_be_bytes());
-        Self {
-            digest: hash.digest(),
-        }
+        Self { digest: hash.digest() }
     }
 
     /// Encodes a message addressed to one instance, or a broadcast if `to` is `None`.
@@ -79,12 +77,8 @@ impl ElectionFingerprint {
         out.number(message.body.term());
         match &message.body {
             Body::PreVote { .. } => {}
-            Body::PreVoteReply {
-                granted, highest, ..
-            }
-            | Body::VoteReply {
-                granted, highest, ..
-            } => {
+            Body::PreVoteReply { granted, highest, .. }
+            | Body::VoteReply { granted, highest, .. } => {
                 out.flag(*granted);
                 out.number(*highest);
             }
@@ -99,12 +93,7 @@ impl ElectionFingerprint {
                 out.number(*seq);
                 out.flag(*leads);
             }
-            Body::HeartbeatReply {
-                seq,
-                acked,
-                highest,
-                ..
-            } => {
+            Body::HeartbeatReply { seq, acked, highest, .. } => {
                 out.number(*seq);
                 out.flag(*acked);
                 out.number(*highest);
@@ -136,11 +125,7 @@ impl ElectionFingerprint {
         let to = Some(to).filter(|to| to.to_bytes() != [0; 16]);
         let body = body(&mut reader)?;
         reader.close()?;
-        let message = Message {
-            from,
-            instance,
-            body,
-        };
+        let message = Message { from, instance, body };
         Ok((message, to))
     }
 }
@@ -169,21 +154,14 @@ fn body(reader: &mut Reader<'_>) -> Result<Body, WireError> {
         },
         3 => Body::VoteRequest {
             term,
-            release: reader
-                .flag("release")?
-                .then(|| leader_id(reader))
-                .transpose()?,
+            release: reader.flag("release")?.then(|| leader_id(reader)).transpose()?,
         },
         4 => Body::VoteReply {
             term,
             granted: reader.flag("grant")?,
             highest: number(reader, "highest term")?,
         },
-        5 => Body::Heartbeat {
-            term,
-            seq: number(reader, "number")?,
-            leads: reader.flag("lead")?,
-        },
+        5 => Body::Heartbeat { term, seq: number(reader, "number")?, leads: reader.flag("lead")? },
         6 => Body::HeartbeatReply {
             term,
             seq: number(reader, "number")?,
@@ -237,46 +215,26 @@ mod tests {
 
     fn bodies() -> impl Strategy<Value = Body> {
         let number = 0..NUMBER_LIMIT;
-        let leader_id = (any::<[u8; 16]>(), number.clone()).prop_map(|(bytes, term)| LeaderId {
-            instance: Instance::from_bytes(bytes),
-            term,
-        });
+        let leader_id = (any::<[u8; 16]>(), number.clone())
+            .prop_map(|(bytes, term)| LeaderId { instance: Instance::from_bytes(bytes), term });
         let answer = (number.clone(), any::<bool>(), number.clone());
         prop_oneof![
             number.clone().prop_map(|term| Body::PreVote { term }),
-            answer
-                .clone()
-                .prop_map(|(term, granted, highest)| Body::PreVoteReply {
-                    term,
-                    granted,
-                    highest
-                }),
-            (number.clone(), proptest::option::of(leader_id))
-                .prop_map(|(term, release)| Body::VoteRequest { term, release }),
-            answer.prop_map(|(term, granted, highest)| Body::VoteReply {
+            answer.clone().prop_map(|(term, granted, highest)| Body::PreVoteReply {
                 term,
                 granted,
                 highest
             }),
+            (number.clone(), proptest::option::of(leader_id))
+                .prop_map(|(term, release)| Body::VoteRequest { term, release }),
+            answer.prop_map(|(term, granted, highest)| Body::VoteReply { term, granted, highest }),
             (number.clone(), number.clone(), any::<bool>())
                 .prop_map(|(term, seq, leads)| { Body::Heartbeat { term, seq, leads } }),
-            (
-                number.clone(),
-                number.clone(),
-                any::<bool>(),
-                number.clone()
-            )
-                .prop_map(|(term, seq, acked, highest)| Body::HeartbeatReply {
-                    term,
-                    seq,
-                    acked,
-                    highest
-                }),
+            (number.clone(), number.clone(), any::<bool>(), number.clone()).prop_map(
+                |(term, seq, acked, highest)| Body::HeartbeatReply { term, seq, acked, highest }
+            ),
             (number, proptest::option::of("[a-zä]{1,9}")).prop_map(|(term, next)| {
-                Body::Resigned {
-                    term,
-                    next: next.map(MemberId::from),
-                }
+                Body::Resigned { term, next: next.map(MemberId::from) }
             }),
         ]
     }
@@ -308,11 +266,7 @@ mod tests {
         Message {
             from: "a".into(),
             instance: Instance::from_random(1),
-            body: Body::Heartbeat {
-                term: 5,
-                seq: 1,
-                leads: true,
-            },
+            body: Body::Heartbeat { term: 5, seq: 1, leads: true },
         }
     }
 

@@ -87,10 +87,7 @@ impl GroupRecord {
                 // Deleting an evicted entry would restart the planner's wait for it (G7).
                 None => continue,
             };
-            services
-                .entry(record.keyspaces())
-                .or_default()
-                .push((Reverse(departed_at), key));
+            services.entry(record.keyspaces()).or_default().push((Reverse(departed_at), key));
         }
         let mut ranked = Vec::new();
         for mut entries in services.into_values() {
@@ -98,10 +95,7 @@ impl GroupRecord {
             ranked.extend(entries.into_iter().enumerate());
         }
         ranked.sort_unstable();
-        ranked
-            .into_iter()
-            .map(|(_, (_, key))| key.clone())
-            .collect()
+        ranked.into_iter().map(|(_, (_, key))| key.clone()).collect()
     }
 
     /// Deletes an entry, but remembers its incarnation number.

@@ -25,10 +25,7 @@ fn request(name: &str, instance: u8) -> Join {
 
 fn join(members: &mut GroupRecord, name: &str, instance: u8, seconds: u64) -> Incarnation {
     let request = request(name, instance);
-    match members
-        .join(&request, &identity(), context(seconds))
-        .unwrap()
-    {
+    match members.join(&request, &identity(), context(seconds)).unwrap() {
         Joined::Member { incarnation, .. } => incarnation,
         Joined::Taken(by) => panic!("taken by {by:?}"),
     }
@@ -54,26 +51,16 @@ fn a_due_member_must_rejoin_as_a_new_incarnation() {
     let first = join(&mut members, "a", 1, 0);
     assert_eq!(
         state(&members, "a", first, 9),
-        MemberState::Live {
-            expires_in: Duration::from_secs(1),
-            evicted: false
-        }
+        MemberState::Live { expires_in: Duration::from_secs(1), evicted: false }
     );
     assert_eq!(state(&members, "a", first, 10), MemberState::Due);
-    assert_eq!(
-        beat(&mut members, &heartbeat("a", first, 1), 10),
-        HeartbeatOutcome::Expired
-    );
+    assert_eq!(beat(&mut members, &heartbeat("a", first, 1), 10), HeartbeatOutcome::Expired);
     assert_eq!(state(&members, "a", first, 11), MemberState::Due);
     let second = join(&mut members, "a", 1, 11);
     assert!(second > first);
     assert_eq!(
         state(&members, "a", first, 12),
-        MemberState::Ended {
-            ago: Duration::from_secs(2),
-            reason: EndReason::Expired,
-            flaps: 1
-        }
+        MemberState::Ended { ago: Duration::from_secs(2), reason: EndReason::Expired, flaps: 1 }
     );
 }
 
@@ -86,10 +73,7 @@ fn a_live_name_can_only_be_rejoined_by_its_own_instance() {
     assert!(matches!(taken.unwrap(), Joined::Taken(by) if by.incarnation == first));
     assert_eq!(join(&mut members, "a", 1, 9), first);
     // The trust window is measured from the second request.
-    assert!(matches!(
-        state(&members, "a", first, 18),
-        MemberState::Live { .. }
-    ));
+    assert!(matches!(state(&members, "a", first, 18), MemberState::Live { .. }));
     assert!(join(&mut members, "a", 2, 19) > first);
 }
 
@@ -130,10 +114,7 @@ fn versions_increase_only_on_changes() {
     let known = members.versions();
     let mut plain = heartbeat("a", incarnation, 1);
     plain.known = known;
-    assert!(matches!(
-        beat(&mut members, &plain, 1),
-        HeartbeatOutcome::Alive { news: None, .. }
-    ));
+    assert!(matches!(beat(&mut members, &plain, 1), HeartbeatOutcome::Alive { news: None, .. }));
     assert_eq!(members.versions(), known);
 
     let mut reporting = heartbeat("a", incarnation, 2);
@@ -158,10 +139,7 @@ fn versions_increase_only_on_changes() {
     beat(&mut members, &changed, 1);
     assert!(members.versions().members > known.members);
     let before = members.versions();
-    assert_eq!(
-        members.leave(&"a".into(), incarnation, context(2).now),
-        Leave::Left
-    );
+    assert_eq!(members.leave(&"a".into(), incarnation, context(2).now), Leave::Left);
     assert!(members.versions().members > before.members);
 }
 
@@ -176,10 +154,7 @@ fn an_evicted_member_is_rejected_and_becomes_due_after_its_ttl() {
     let before = members.versions();
     assert_eq!(evict(&mut members, 5), Eviction::Marked);
     assert_eq!(members.versions(), before);
-    assert_eq!(
-        beat(&mut members, &heartbeat("a", incarnation, 1), 6),
-        HeartbeatOutcome::Evicted
-    );
+    assert_eq!(beat(&mut members, &heartbeat("a", incarnation, 1), 6), HeartbeatOutcome::Evicted);
     // Even the same instance can't resume an evicted incarnation.
     let again = members.join(&request("a", 1), &identity(), context(6));
     assert!(matches!(again.unwrap(), Joined::Taken(_)));
@@ -188,10 +163,7 @@ fn an_evicted_member_is_rejected_and_becomes_due_after_its_ttl() {
     join(&mut members, "a", 1, 10);
     assert!(matches!(
         state(&members, "a", incarnation, 10),
-        MemberState::Ended {
-            reason: EndReason::Evicted,
-            ..
-        }
+        MemberState::Ended { reason: EndReason::Evicted, .. }
     ));
 }
 
@@ -216,10 +188,7 @@ fn flaps_count_the_expiries_of_the_last_ten_minutes() {
 fn rejoining_during_quarantine_does_not_tombstone_the_old_incarnation() {
     let mut members = GroupRecord::default();
     let first = join(&mut members, "a", 1, 0);
-    let quarantined = RequestContext {
-        quarantine: Some(Duration::from_secs(1)),
-        ..context(20)
-    };
+    let quarantined = RequestContext { quarantine: Some(Duration::from_secs(1)), ..context(20) };
     let joined = members.join(&request("a", 2), &identity(), quarantined);
     assert!(matches!(joined.unwrap(), Joined::Member { .. }));
     assert_eq!(state(&members, "a", first, 20), MemberState::Due);
@@ -250,9 +219,7 @@ fn a_full_group_is_rejected() {
     let (incarnation, record) = members.members.pop_first().unwrap();
     for member in 0..MAX_MEMBERS {
         let name = MemberId::new(format!("m{member}"));
-        members
-            .members
-            .insert((name, incarnation.1), record.clone());
+        members.members.insert((name, incarnation.1), record.clone());
     }
     let result = members.join(&request("one-more", 1), &identity(), context(0));
     assert!(matches!(result, Err(Refusal::GroupFull)), "{result:?}");
@@ -268,11 +235,7 @@ fn a_sweep_keeps_the_newest_tombstones_and_those_of_shard_owners() {
     let others = (0..MAX_MEMBERS + 10).map(|number| request(&number.to_string(), 1));
     for (request, millis) in std::iter::once(owner).chain(others).zip(0..) {
         let incarnation = members.begin(&request, context(0)).unwrap();
-        members.leave(
-            &request.id,
-            incarnation,
-            context(0).now + Duration::from_millis(millis),
-        );
+        members.leave(&request.id, incarnation, context(0).now + Duration::from_millis(millis));
     }
     members.sweep(context(60));
     let is_kept = |name: &str| members.last_incarnation(&name.into()).is_some();
@@ -304,10 +267,7 @@ fn the_limit_spares_live_members_and_announces_deletions() {
     let kept: Vec<_> = snapshot.members.iter().map(|it| it.id.as_str()).collect();
     assert_eq!(kept, ["a", "b"]);
     assert!(snapshot.versions.members > before.members);
-    assert_eq!(
-        members.end_if_due(&"c".into(), oldest, context(20)),
-        Ok(false)
-    );
+    assert_eq!(members.end_if_due(&"c".into(), oldest, context(20)), Ok(false));
 }
 
 /// G7.
@@ -319,9 +279,7 @@ fn unrelated_restarts_do_not_displace_entries_that_a_planner_needs() {
     members.begin(&crashed, context(0)).unwrap();
     // Draining removes a keyspace from the profile, but not from the report.
     let mut last_beat = heartbeat("drained", join(&mut members, "drained", 2, 0), 1);
-    last_beat
-        .report
-        .insert("orders".into(), KeyspaceReport::default());
+    last_beat.report.insert("orders".into(), KeyspaceReport::default());
     beat(&mut members, &last_beat, 1);
     members.leave(&last_beat.id, last_beat.incarnation, context(1).now);
     members.evict(&"evicted".into(), Incarnation::new(1), context(1));
@@ -338,20 +296,11 @@ fn unrelated_restarts_do_not_displace_entries_that_a_planner_needs() {
 #[test]
 fn a_backward_clock_step_does_not_extend_a_membership_beyond_its_ttl() {
     let mut members = GroupRecord::default();
-    let (dead, left) = (
-        join(&mut members, "a", 1, 7_200),
-        join(&mut members, "b", 2, 7_200),
-    );
+    let (dead, left) = (join(&mut members, "a", 1, 7_200), join(&mut members, "b", 2, 7_200));
     members.leave(&"b".into(), left, context(7_200).now);
     assert_eq!(members.clamp_to(context(7_200).now, TTL), Duration::ZERO);
-    assert_eq!(
-        members.clamp_to(context(0).now, TTL),
-        Duration::from_hours(2)
-    );
-    assert_eq!(
-        members.ends_in(&"a".into(), dead, context(0).now),
-        Some(TTL)
-    );
+    assert_eq!(members.clamp_to(context(0).now, TTL), Duration::from_hours(2));
+    assert_eq!(members.ends_in(&"a".into(), dead, context(0).now), Some(TTL));
     let ended = state(&members, "b", left, 10);
     assert!(matches!(ended, MemberState::Ended { ago: TTL, .. }));
 }
@@ -365,8 +314,5 @@ fn a_repeated_join_with_a_shorter_ttl_is_not_mistaken_for_a_clock_step() {
     again.ttl = TTL / 10;
     members.join(&again, &identity(), context(0)).unwrap();
     members.clamp_to(context(0).now, TTL);
-    assert_eq!(
-        members.ends_in(&"a".into(), incarnation, context(0).now),
-        Some(TTL)
-    );
+    assert_eq!(members.ends_in(&"a".into(), incarnation, context(0).now), Some(TTL));
 }

@@ -8,10 +8,7 @@ fn context(seconds: u64) -> RequestContext {
 }
 
 fn quarantined(seconds: u64) -> RequestContext {
-    RequestContext {
-        quarantine: Some(Duration::from_secs(5)),
-        ..context(seconds)
-    }
+    RequestContext { quarantine: Some(Duration::from_secs(5)), ..context(seconds) }
 }
 
 fn claim(owner: u8, id: u64) -> Claim {
@@ -32,10 +29,7 @@ fn granted_token(result: Result<Acquisition, Refusal>) -> FencingToken {
 fn a_lease_is_held_until_exactly_its_expiry() {
     let mut record = LeaseRecord::default();
     granted_token(record.acquire(&claim(1, 1), context(0)));
-    let almost = RequestContext {
-        now: context(10).now - Duration::from_nanos(1),
-        ..context(10)
-    };
+    let almost = RequestContext { now: context(10).now - Duration::from_nanos(1), ..context(10) };
     assert!(matches!(
         record.acquire(&claim(2, 1), almost),
         Ok(Acquisition::HeldBy(holder)) if holder.free_in == Some(Duration::from_nanos(1))
@@ -58,10 +52,7 @@ fn a_repeated_claim_keeps_its_token_and_expiry() {
 fn claim_ids_are_scoped_to_their_instance() {
     let mut record = LeaseRecord::default();
     granted_token(record.acquire(&claim(1, 1), context(0)));
-    assert!(matches!(
-        record.acquire(&claim(2, 1), context(1)),
-        Ok(Acquisition::HeldBy(_))
-    ));
+    assert!(matches!(record.acquire(&claim(2, 1), context(1)), Ok(Acquisition::HeldBy(_))));
 }
 
 /// Clause 4, R1.
@@ -141,10 +132,7 @@ fn an_untrusted_renewal_fails_during_quarantine() {
     // At 5 s the grant looks unexpired, as it could on a new primary with a lagging clock.
     for at in [5, 12] {
         let renewal = record.renew(&claim.clone().untrusted(), token, quarantined(at));
-        assert!(
-            matches!(renewal, Err(Refusal::Quarantined(_))),
-            "{renewal:?}"
-        );
+        assert!(matches!(renewal, Err(Refusal::Quarantined(_))), "{renewal:?}");
     }
     let renewal = record.renew(&claim, token, quarantined(12));
     assert!(matches!(renewal, Ok(Renewal::Renewed)), "{renewal:?}");
@@ -158,21 +146,9 @@ fn a_restored_lease_stays_expired_during_quarantine() {
     record.mark_inherited();
     let renew =
         |record: &mut LeaseRecord, at| record.renew(&claim, token, quarantined(at)).unwrap();
-    assert_eq!(
-        renew(&mut record, 12),
-        Renewal::Renewed,
-        "the lease should be restored"
-    );
-    assert_eq!(
-        renew(&mut record, 21),
-        Renewal::Renewed,
-        "the lease should still be held"
-    );
-    assert_eq!(
-        renew(&mut record, 31),
-        Renewal::Lost,
-        "the lease should have expired"
-    );
+    assert_eq!(renew(&mut record, 12), Renewal::Renewed, "the lease should be restored");
+    assert_eq!(renew(&mut record, 21), Renewal::Renewed, "the lease should still be held");
+    assert_eq!(renew(&mut record, 31), Renewal::Lost, "the lease should have expired");
 }
 
 /// I6: a lost lease can only be restored during the quarantine.
@@ -252,11 +228,7 @@ fn a_backward_clock_step_extends_neither_a_lease_nor_a_reservation_beyond_its_tt
     let mut without_ttl = record.clone();
     without_ttl.grant.as_mut().unwrap().ttl = None;
 
-    for (mut record, left) in [
-        (record, TTL),
-        (handed_over, HAND_OVER),
-        (without_ttl, max_ttl),
-    ] {
+    for (mut record, left) in [(record, TTL), (handed_over, HAND_OVER), (without_ttl, max_ttl)] {
         assert!(record.clamp_to(after.now, max_ttl) > Duration::from_hours(1));
         let held = record.acquire(&claim(2, 1), after);
         assert!(matches!(held, Ok(Acquisition::HeldBy(by)) if by.free_in == Some(left)));

@@ -66,9 +66,7 @@ fn least_moved_by_trial(world: &World) -> usize {
     let choices = (0..all).filter(|choice| choice.count_ones() as usize == extra);
     let cost = |choice: u32| -> usize {
         let quota = |at: usize| base + usize::from(choice >> at & 1 == 1);
-        (0..held.len())
-            .map(|at| held[at].saturating_sub(quota(at)))
-            .sum()
+        (0..held.len()).map(|at| held[at].saturating_sub(quota(at))).sum()
     };
     choices.map(cost).min().unwrap_or_default()
 }
@@ -150,10 +148,7 @@ fn a_survivor_keeps_its_shards() {
 
 #[test]
 fn shards_are_unowned_without_candidates() {
-    assert_eq!(
-        Sticky.target(&PlacementInput::new(&[], &[None, Some(3)])),
-        [None, None]
-    );
+    assert_eq!(Sticky.target(&PlacementInput::new(&[], &[None, Some(3)])), [None, None]);
 }
 
 /// S8: zones break ties.
@@ -183,15 +178,9 @@ fn zones_never_cause_a_move() {
 /// S7: shards that a flapping member would have received go to the other members.
 #[test]
 fn a_member_that_receives_nothing_leaves_its_share_to_the_others() {
-    let all = [
-        Candidate::new("a"),
-        Candidate::new("b").keeps_only(),
-        Candidate::new("c"),
-    ];
-    let target = Sticky.target(&PlacementInput::new(
-        &all,
-        &[Some(1), None, None, None, None, None, None],
-    ));
+    let all = [Candidate::new("a"), Candidate::new("b").keeps_only(), Candidate::new("c")];
+    let target =
+        Sticky.target(&PlacementInput::new(&all, &[Some(1), None, None, None, None, None, None]));
     assert_eq!(counts(&target, 3), [3, 1, 3]);
 }
 

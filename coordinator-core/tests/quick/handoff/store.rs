@@ -39,12 +39,8 @@ impl Store {
         fixed: bool,
         serving: bool,
     ) -> Option<Incarnation> {
-        let incarnations: Vec<MemberLife> = self
-            .members
-            .keys()
-            .filter(|member_key| member_key.0 == *id)
-            .cloned()
-            .collect();
+        let incarnations: Vec<MemberLife> =
+            self.members.keys().filter(|member_key| member_key.0 == *id).cloned().collect();
         for member_key in incarnations {
             if self.is_live(now, &member_key) {
                 return None;
@@ -85,10 +81,7 @@ impl Store {
         record.expires_at = now + TTL;
         record.serving = serving;
         let seen = record.report.seen.max(report.seen);
-        record.report = KeyspaceReport {
-            seen,
-            draining: report.draining.clone(),
-        };
+        record.report = KeyspaceReport { seen, draining: report.draining.clone() };
         true
     }
 
@@ -177,11 +170,9 @@ impl Store {
             }
             member.report.insert(keyspace(), record.report.clone());
             member.state = match record.ended {
-                Some((at, reason, flaps)) => MemberState::Ended {
-                    ago: now.since(at),
-                    reason,
-                    flaps,
-                },
+                Some((at, reason, flaps)) => {
+                    MemberState::Ended { ago: now.since(at), reason, flaps }
+                }
                 None if now >= record.expires_at => MemberState::Due,
                 None => MemberState::Live {
                     expires_in: record.expires_at.since(now),
@@ -191,10 +182,7 @@ impl Store {
             member
         };
         let versions = Versions::default();
-        Snapshot {
-            versions,
-            members: self.members.iter().map(member).collect(),
-        }
+        Snapshot { versions, members: self.members.iter().map(member).collect() }
     }
 
     fn is_live(&self, now: Moment, member_key: &MemberLife) -> bool {
@@ -214,11 +202,7 @@ impl Store {
             && record.ended.is_none()
         {
             let flaps = u32::try_from(before + 1).unwrap_or(u32::MAX);
-            let reason = if record.evicted {
-                EndReason::Evicted
-            } else {
-                EndReason::Expired
-            };
+            let reason = if record.evicted { EndReason::Evicted } else { EndReason::Expired };
             record.ended = Some((now, reason, flaps));
         }
     }

@@ -147,10 +147,7 @@ impl World {
         self.deliver();
         for at in 0..NODES {
             if self.is_awake(at)
-                && self.nodes[at]
-                    .planner
-                    .deadline()
-                    .is_some_and(|due| self.now() >= due)
+                && self.nodes[at].planner.deadline().is_some_and(|due| self.now() >= due)
             {
                 self.plan(at, PlannerEvent::Tick);
             }
@@ -187,10 +184,7 @@ impl World {
     /// Stops the work, leaves the group, and restarts shortly afterward.
     fn restart_cleanly(&mut self, at: usize) {
         let now = self.now();
-        if let Some(life) = self.nodes[at]
-            .member_key()
-            .filter(|_| self.is_connected(at))
-        {
+        if let Some(life) = self.nodes[at].member_key().filter(|_| self.is_connected(at)) {
             self.store.leave(now, &life);
             self.crash(at, Duration::from_millis(500));
         }
@@ -228,10 +222,7 @@ impl World {
                 && world.nodes[at].serving
                 && world.nodes[at].incarnation.is_some()
         };
-        if self
-            .leader
-            .is_some_and(|at| fit(self, at) && self.nodes[at].planner.is_leading())
-        {
+        if self.leader.is_some_and(|at| fit(self, at) && self.nodes[at].planner.is_leading()) {
             return;
         }
         let candidates: Vec<usize> = (0..NODES).filter(|at| fit(self, *at)).collect();
@@ -287,12 +278,7 @@ impl World {
                 node.trusted_until = now + WINDOW;
                 let until = node.trusted_until;
                 self.step_runner(at, ShardRunnerEvent::Joined { incarnation, until });
-                self.plan(
-                    at,
-                    PlannerEvent::Beat {
-                        memory: MemoryId::from("memory"),
-                    },
-                );
+                self.plan(at, PlannerEvent::Beat { memory: MemoryId::from("memory") });
             }
             return;
         };
@@ -305,12 +291,7 @@ impl World {
             node.trusted_until = now + WINDOW;
             let until = node.trusted_until;
             self.step_runner(at, ShardRunnerEvent::Trusted(until));
-            self.plan(
-                at,
-                PlannerEvent::Beat {
-                    memory: MemoryId::from("memory"),
-                },
-            );
+            self.plan(at, PlannerEvent::Beat { memory: MemoryId::from("memory") });
         } else {
             node.incarnation = None;
             self.step_runner(at, ShardRunnerEvent::MembershipLost(LostCause::Expired));
@@ -333,10 +314,7 @@ impl World {
         for action in self.nodes[at].runner.step(now, event) {
             match action {
                 ShardRunnerAction::Start { shard, token, .. } => {
-                    let run = Run {
-                        stops_at: None,
-                        canceled: false,
-                    };
+                    let run = Run { stops_at: None, canceled: false };
                     self.nodes[at].runs.insert((shard, token), run);
                 }
                 ShardRunnerAction::Drain { shard, token, .. } => {
@@ -345,11 +323,7 @@ impl World {
                 }
                 ShardRunnerAction::Cancel { shard, token, .. } => {
                     // Blocking code also takes a while to respond to cancellation.
-                    let reaction_time = if self.nodes[at].ignores_drain {
-                        3_000
-                    } else {
-                        50
-                    };
+                    let reaction_time = if self.nodes[at].ignores_drain { 3_000 } else { 50 };
                     let takes = Duration::from_millis(self.random.random_range(0..reaction_time));
                     self.nodes[at].stop(shard, token, now + takes, true);
                 }
@@ -359,18 +333,12 @@ impl World {
                 | ShardRunnerAction::LeaveAndRejoin => {}
             }
         }
-        self.nodes[at]
-            .runner
-            .check(now)
-            .expect("the shard runner's invariants should hold");
+        self.nodes[at].runner.check(now).expect("the shard runner's invariants should hold");
     }
 
     fn plan(&mut self, at: usize, event: PlannerEvent) {
         // The planner ignores responses to abandoned requests.
-        if let PlannerEvent::SnapshotAnswered {
-            request,
-            answer: Ok(snapshot),
-        } = &event
+        if let PlannerEvent::SnapshotAnswered { request, answer: Ok(snapshot) } = &event
             && *request == self.nodes[at].reading
         {
             self.nodes[at].snapshot = snapshot.clone();
@@ -462,11 +430,7 @@ impl World {
     fn check_step(&self, at: usize, before: &Document, ended: &[MemberLife]) {
         let after = self.stored().expect("it was just stored");
         let keyspace = keyspace();
-        let evidence = Evidence {
-            keyspace: &keyspace,
-            snapshot: &self.nodes[at].snapshot,
-            ended,
-        };
+        let evidence = Evidence { keyspace: &keyspace, snapshot: &self.nodes[at].snapshot, ended };
         if let Err(illegal) = after.follows(before, &evidence) {
             panic!("seed {}: {illegal}", self.seed);
         }
@@ -517,10 +481,7 @@ impl World {
                 return false;
             };
             let runs = |node: &Node| {
-                let run = node
-                    .runs
-                    .get(&(shard, *token))
-                    .is_some_and(|run| run.stops_at.is_none());
+                let run = node.runs.get(&(shard, *token)).is_some_and(|run| run.stops_at.is_none());
                 run && document.owner(shard) == node.member_key().as_ref()
             };
             let Some(at) = self.nodes.iter().position(runs) else {
@@ -537,11 +498,7 @@ impl World {
     }
 
     pub(crate) fn describe(&self) -> String {
-        format!(
-            "{:?}\n{:#?}",
-            self.stored(),
-            self.store.snapshot(self.now()).members
-        )
+        format!("{:?}\n{:#?}", self.stored(), self.store.snapshot(self.now()).members)
     }
 }
 

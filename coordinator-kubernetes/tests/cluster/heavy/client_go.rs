@@ -30,18 +30,11 @@ async fn thirty_alternating_takeovers_never_overlap() -> Tested {
     let Some(sandbox) = Sandbox::new() else {
         return Ok(());
     };
-    let (history, proxy) = (
-        record(&sandbox).await?,
-        Proxy::to(sandbox.server.address())?,
-    );
+    let (history, proxy) = (record(&sandbox).await?, Proxy::to(sandbox.server.address())?);
     let config = sandbox.config().shared_lease("g", "x", "shared");
     let backend =
         KubernetesBackend::connect(config.server(format!("https://{}", proxy.address()))).await?;
-    let node = Node::builder("g")
-        .member(US)
-        .backend(backend)
-        .start()
-        .await?;
+    let node = Node::builder("g").member(US).backend(backend).start().await?;
     let election = node.election(ElectionConfig::new("x").ttl(OUR_TTL));
     let mut scheduler = start_scheduler(&sandbox).await?;
     until_logged(&scheduler, "successfully acquired lease").await;
@@ -65,10 +58,7 @@ async fn thirty_alternating_takeovers_never_overlap() -> Tested {
         };
         let ((began, token, term), ()) = tokio::try_join!(win, stop)?;
         let ended = scheduler_term_end(&history).await;
-        assert!(
-            ended <= began,
-            "round {round}: we led from {began:?}, before {ended:?}"
-        );
+        assert!(ended <= began, "round {round}: we led from {began:?}, before {ended:?}");
         assert!(last_token.replace(token) < Some(token));
 
         let mut ended = began;
@@ -76,12 +66,8 @@ async fn thirty_alternating_takeovers_never_overlap() -> Tested {
         track(&term, &mut ended, sleep(tenure)).await;
         if fails {
             proxy.cut().await;
-            track(
-                &term,
-                &mut ended,
-                until("our lease expires", async || term.token().is_err()),
-            )
-            .await;
+            track(&term, &mut ended, until("our lease expires", async || term.token().is_err()))
+                .await;
         } else {
             ended = ended.min(SystemTime::now());
             term.resign().await?;
@@ -93,16 +79,7 @@ async fn thirty_alternating_takeovers_never_overlap() -> Tested {
         );
         proxy.heal();
     }
-    assert!(
-        sandbox
-            .leases
-            .get("shared")
-            .await?
-            .spec
-            .unwrap()
-            .lease_transitions
-            >= Some(30)
-    );
+    assert!(sandbox.leases.get("shared").await?.spec.unwrap().lease_transitions >= Some(30));
     Ok(())
 }
 
@@ -121,21 +98,12 @@ async fn track<F: Future>(term: &Leadership, end: &mut SystemTime, step: F) -> F
 }
 
 async fn record(sandbox: &Sandbox) -> Tested<History> {
-    let (history, params) = (
-        History::default(),
-        WatchParams::default().fields("metadata.name=shared"),
-    );
-    let version = sandbox
-        .leases
-        .list(&ListParams::default())
-        .await?
-        .metadata
-        .resource_version
-        .unwrap();
-    let (mut events, shared) = (
-        sandbox.leases.watch(&params, &version).await?.boxed(),
-        history.clone(),
-    );
+    let (history, params) =
+        (History::default(), WatchParams::default().fields("metadata.name=shared"));
+    let version =
+        sandbox.leases.list(&ListParams::default()).await?.metadata.resource_version.unwrap();
+    let (mut events, shared) =
+        (sandbox.leases.watch(&params, &version).await?.boxed(), history.clone());
     tokio::spawn(async move {
         while let Some(event) = events.next().await {
             match event.unwrap() {
@@ -158,10 +126,7 @@ async fn scheduler_term_end(history: &History) -> SystemTime {
     let mut last = None;
     until("the takeover is recorded", async || {
         let mut history = history.lock().unwrap();
-        let Some(start) = history
-            .iter()
-            .position(|it| !["", US].contains(&&*holder(it)))
-        else {
+        let Some(start) = history.iter().position(|it| !["", US].contains(&&*holder(it))) else {
             return false;
         };
         let Some(length) = history[start..].iter().position(|it| holder(it) == US) else {
@@ -172,11 +137,7 @@ async fn scheduler_term_end(history: &History) -> SystemTime {
     })
     .await;
     let last = last.unwrap();
-    let held_for = if holder(&last).is_empty() {
-        Duration::ZERO
-    } else {
-        TTL
-    };
+    let held_for = if holder(&last).is_empty() { Duration::ZERO } else { TTL };
     SystemTime::UNIX_EPOCH + last.renew_time.unwrap().0.as_duration().unsigned_abs() + held_for
 }
 
@@ -200,9 +161,6 @@ async fn until_logged(scheduler: &KubernetesComponent, message: &str) -> SystemT
         let line = log.lines().find(|it| it.contains(message))?;
         serde_json::from_str::<Value>(line).ok()?["ts"].as_f64()
     };
-    until(&format!("the scheduler logs `{message}`"), async || {
-        find().is_some()
-    })
-    .await;
+    until(&format!("the scheduler logs `{message}`"), async || find().is_some()).await;
     SystemTime::UNIX_EPOCH + Duration::from_secs_f64(find().unwrap() / 1e3)
 }

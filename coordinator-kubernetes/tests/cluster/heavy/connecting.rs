@@ -25,10 +25,7 @@ async fn failure(config: KubernetesConfig) -> ConnectError {
 
 #[test]
 fn a_url_sets_every_option() -> Tested {
-    assert_eq!(
-        KubernetesConfig::from_url("kubernetes:")?,
-        KubernetesConfig::new()
-    );
+    assert_eq!(KubernetesConfig::from_url("kubernetes:")?, KubernetesConfig::new());
     let url = "kubernetes://shop?kubeconfig=/a%20b&context=c&server=https://s&prefix=p&max_ttl=1m\
         &trust_empty_store=true&cleanup=false&migrate=false&checkpoint_rate=3&shared_lease=g%2Fh/e:l";
     let expected = KubernetesConfig::new()
@@ -67,14 +64,8 @@ fn a_bad_url_is_explained() {
         ("kubernetes:?server=https://me:hunter2@host", "https://"),
         ("kubernetes:?shared_lease=l", "GROUP/ELECTION:LEASE"),
         ("kubernetes:?shared_lease=g/e:../l", "invalid name"),
-        (
-            "kubernetes:?shared_lease=g/e:coordinator-identity",
-            "store identity",
-        ),
-        (
-            "kubernetes:?shared_lease=g/e:l&shared_lease=g/f:l",
-            "only once",
-        ),
+        ("kubernetes:?shared_lease=g/e:coordinator-identity", "store identity"),
+        ("kubernetes:?shared_lease=g/e:l&shared_lease=g/f:l", "only once"),
     ] {
         assert_explains(&KubernetesConfig::from_url(url).unwrap_err(), advice);
     }
@@ -106,14 +97,9 @@ async fn bad_credentials_are_a_refused_login() -> Tested {
         (plugin(0), "ExecCredential"),
         (plugin(1), "plugin failed"),
     ] {
-        let path = sandbox
-            .server
-            .write_kubeconfig(&sandbox.namespace, "default", &user)?;
+        let path = sandbox.server.write_kubeconfig(&sandbox.namespace, "default", &user)?;
         let error = failure(sandbox.config().kubeconfig(path)).await;
-        assert!(
-            error.is_login_refused() && LoginRefused::find(&error).is_some(),
-            "{error:?}"
-        );
+        assert!(error.is_login_refused() && LoginRefused::find(&error).is_some(), "{error:?}");
         assert_explains(&error, advice);
     }
     Ok(())
@@ -125,14 +111,9 @@ async fn each_missing_verb_is_reported_without_leaving_a_lease_behind() -> Teste
     let Some(sandbox) = Sandbox::new() else {
         return Ok(());
     };
-    let path = format!(
-        "/apis/rbac.authorization.k8s.io/v1/namespaces/{}/roles/leases",
-        sandbox.namespace
-    );
-    let leases = format!(
-        "/apis/coordination.k8s.io/v1/namespaces/{}/leases",
-        sandbox.namespace
-    );
+    let path =
+        format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{}/roles/leases", sandbox.namespace);
+    let leases = format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases", sandbox.namespace);
     let count = || {
         let list = sandbox.server.request("GET", &leases, "").unwrap();
         list.matches("\"uid\"").count()
@@ -145,12 +126,10 @@ async fn each_missing_verb_is_reported_without_leaving_a_lease_behind() -> Teste
         sandbox.server.request("PUT", &path, &role)?;
         let denial = format!("cannot {missing} ");
         until(&format!("the error says `{denial}`"), async || {
-            KubernetesBackend::connect(sandbox.config())
-                .await
-                .is_err_and(|error| {
-                    assert_explains(&error, "bind a Role");
-                    error.to_string().contains(&denial)
-                })
+            KubernetesBackend::connect(sandbox.config()).await.is_err_and(|error| {
+                assert_explains(&error, "bind a Role");
+                error.to_string().contains(&denial)
+            })
         })
         .await;
         let before = count();
@@ -176,10 +155,7 @@ async fn a_denial_by_a_starting_server_is_not_final() -> Tested {
         KubernetesBackend::with_client(client, sandbox.config())
     };
     let error = connect(usize::MAX).await.unwrap_err();
-    assert!(
-        error.is_transient() && error.to_string().contains("not ready"),
-        "{error}"
-    );
+    assert!(error.is_transient() && error.to_string().contains("not ready"), "{error}");
     connect(1).await?;
     Ok(())
 }
@@ -190,10 +166,7 @@ async fn a_missing_namespace_is_reported() {
         return;
     };
     let config = sandbox.config().namespace("absent");
-    assert_explains(
-        &failure(config.clone()).await,
-        "check that namespace `absent` exists",
-    );
+    assert_explains(&failure(config.clone()).await, "check that namespace `absent` exists");
     let as_admin = config.kubeconfig(sandbox.server.admin_kubeconfig());
     assert_explains(&failure(as_admin).await, "does not exist; create it");
 }
@@ -206,14 +179,8 @@ async fn a_closed_port_is_transient_but_a_wrong_certificate_is_not() -> Tested {
     let (port, folder) = (Port::free()?, Folder::new(None)?);
     let address = format!("127.0.0.1:{}", port.number());
     let error = failure(sandbox.config().server(format!("https://{address}"))).await;
-    assert!(
-        matches!(error, ConnectError::Unreachable { .. }),
-        "{error:?}"
-    );
-    assert!(
-        error.is_transient() && error.to_string().contains(&address),
-        "{error}"
-    );
+    assert!(matches!(error, ConnectError::Unreachable { .. }), "{error:?}");
+    assert!(error.is_transient() && error.to_string().contains(&address), "{error}");
 
     let text = fs::read_to_string(sandbox.server.kubeconfig())?;
     let path = folder.write(
@@ -221,10 +188,7 @@ async fn a_closed_port_is_transient_but_a_wrong_certificate_is_not() -> Tested {
         &text.replace("server:", "tls-server-name: other, server:"),
         None,
     )?;
-    assert_explains(
-        &failure(sandbox.config().kubeconfig(path)).await,
-        "certificate-authority",
-    );
+    assert_explains(&failure(sandbox.config().kubeconfig(path)).await, "certificate-authority");
     Ok(())
 }
 
@@ -233,10 +197,7 @@ async fn an_empty_store_is_left_alone_unless_migration_is_on() -> Tested {
     let Some(sandbox) = Sandbox::new() else {
         return Ok(());
     };
-    assert_explains(
-        &failure(sandbox.config().migrate(false)).await,
-        "coordinator migrate",
-    );
+    assert_explains(&failure(sandbox.config().migrate(false)).await, "coordinator migrate");
     assert_eq!(sandbox.find("").await, None);
     KubernetesBackend::connect(sandbox.config()).await?;
     let backend = KubernetesBackend::connect(sandbox.config().migrate(false)).await?;

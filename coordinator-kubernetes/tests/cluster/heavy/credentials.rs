@@ -58,9 +58,7 @@ impl Plugin {
 }
 
 fn with_user(sandbox: &Sandbox, user: &str) -> Tested<KubernetesConfig> {
-    let path = sandbox
-        .server
-        .write_kubeconfig(&sandbox.namespace, "default", user)?;
+    let path = sandbox.server.write_kubeconfig(&sandbox.namespace, "default", user)?;
     Ok(sandbox.config().kubeconfig(path))
 }
 
@@ -104,10 +102,7 @@ async fn replacing_silent_connections_does_not_run_the_plugin() -> Tested {
     let config = with_user(&sandbox, &plugin.as_exec())?;
     let locks = connect(config.server(format!("https://{}", proxy.address()))).await?;
     proxy.silence().await;
-    until("a read succeeds", async || {
-        locks.holder(&"job".into()).await.is_ok()
-    })
-    .await;
+    until("a read succeeds", async || locks.holder(&"job".into()).await.is_ok()).await;
     assert_eq!(plugin.runs(), 1);
     Ok(())
 }
@@ -129,10 +124,7 @@ async fn a_token_is_kept_while_the_plugin_fails_and_replaced_without_a_rejection
     })
     .await;
     plugin.print(&issue_token(&sandbox, "new")?, 3_600)?;
-    until("the new token is used", async || {
-        is_account(&client, "new").await
-    })
-    .await;
+    until("the new token is used", async || is_account(&client, "new").await).await;
     Ok(())
 }
 
@@ -144,18 +136,13 @@ async fn whitespace_in_a_token_file_is_ignored_also_after_a_rotation() -> Tested
     let folder = Folder::new(None)?;
     let file = folder.write("token", "\n", None)?;
     let config = with_user(&sandbox, &format!("tokenFile: '{}'", file.display()))?;
-    let error = KubernetesBackend::connect(config.clone())
-        .await
-        .unwrap_err();
+    let error = KubernetesBackend::connect(config.clone()).await.unwrap_err();
     assert!(error.to_string().contains("the file is empty"), "{error}");
 
     fs::write(&file, format!("{}\n", issue_token(&sandbox, "old")?))?;
     let client = KubernetesBackend::connect(config).await?.client();
     assert!(is_account(&client, "old").await);
     fs::write(&file, format!(" {}\r\n\n", issue_token(&sandbox, "new")?))?;
-    until("the new token is used", async || {
-        is_account(&client, "new").await
-    })
-    .await;
+    until("the new token is used", async || is_account(&client, "new").await).await;
     Ok(())
 }

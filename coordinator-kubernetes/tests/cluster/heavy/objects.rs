@@ -20,10 +20,8 @@ async fn the_spec_shows_the_holder() -> Tested {
     let node = node.ttl(Duration::from_millis(29_500)).start().await?;
     let term = node.election("mail").campaign().await?;
     let spec = async |name| sandbox.find(name).await.unwrap().spec.unwrap();
-    let (election, member) = (
-        "coordinator-lease-shop-election-mail-",
-        "coordinator-member-shop-web-1-",
-    );
+    let (election, member) =
+        ("coordinator-lease-shop-election-mail-", "coordinator-member-shop-web-1-");
     assert_eq!(spec(member).await.lease_duration_seconds, Some(31));
     for name in [election, member] {
         assert_eq!(spec(name).await.holder_identity.as_deref(), Some("web_1"));
@@ -50,10 +48,7 @@ async fn a_semaphore_admits_only_its_limit() -> Tested {
     let (first, _second) = (on_a.acquire().await?, on_b.acquire().await?);
     assert!(on_b.try_acquire().await?.is_none());
     first.release().await?;
-    Ok(within("a permit is free", on_b.acquire())
-        .await?
-        .release()
-        .await?)
+    Ok(within("a permit is free", on_b.acquire()).await?.release().await?)
 }
 
 #[tokio::test]
@@ -65,13 +60,8 @@ async fn a_renewal_preserves_other_programs_metadata() -> Tested {
     let (claim, token) = acquire(&locks, "job", "a").await?;
     let mut before = sandbox.find("job").await.unwrap();
     before.labels_mut().insert("team".into(), "billing".into());
-    before
-        .annotations_mut()
-        .insert("note".into(), "keep".into());
-    sandbox
-        .leases
-        .replace(&before.name_any(), &PostParams::default(), &before)
-        .await?;
+    before.annotations_mut().insert("note".into(), "keep".into());
+    sandbox.leases.replace(&before.name_any(), &PostParams::default(), &before).await?;
     assert_ne!(locks.renew(&claim, token).await?, Renewal::Lost);
     let after = sandbox.find("job").await.unwrap();
     assert_eq!(after.labels()["team"], "billing");
@@ -92,15 +82,9 @@ async fn deleting_a_held_lease_does_not_free_it() -> Tested {
     acquire(&holder, "job", "a").await?;
     let standby = connect(sandbox.config()).await?;
     let name = sandbox.find("job").await.unwrap().name_any();
-    sandbox
-        .leases
-        .delete(&name, &DeleteParams::default())
-        .await?;
+    sandbox.leases.delete(&name, &DeleteParams::default()).await?;
     let response = standby.acquire(&claim("job", "b")).await;
-    assert!(
-        matches!(response, Err(LockError::Quarantined { .. })),
-        "{response:?}"
-    );
+    assert!(matches!(response, Err(LockError::Quarantined { .. })), "{response:?}");
     Ok(())
 }
 
@@ -114,10 +98,7 @@ async fn a_lease_without_its_labels_is_not_mistaken_for_data_loss() -> Tested {
     let (claim, _) = acquire(&locks, "job", "a").await?;
     let mut lease = sandbox.find("job").await.unwrap();
     lease.labels_mut().clear();
-    sandbox
-        .leases
-        .replace(&lease.name_any(), &PostParams::default(), &lease)
-        .await?;
+    sandbox.leases.replace(&lease.name_any(), &PostParams::default(), &lease).await?;
     locks.holder(&claim.key).await?;
     assert!(locks.holders(&claim.key).await?.contains_key(&claim.key));
     acquire(&locks, "other", "a").await.map(drop)
@@ -143,10 +124,7 @@ async fn cleanup_deletes_only_free_leases_that_are_not_shared() -> Tested {
     sandbox.backdate("held").await?;
     assert!(sandbox.find("unused").await.is_some());
     let _cleaner = connect(config).await?;
-    until("the free Lease is deleted", async || {
-        sandbox.find("unused").await.is_none()
-    })
-    .await;
+    until("the free Lease is deleted", async || sandbox.find("unused").await.is_none()).await;
     assert!(sandbox.find("held").await.is_some());
     assert!(sandbox.find("shared").await.is_some());
     assert_eq!(sandbox.find("probe").await, None);

@@ -42,10 +42,7 @@ async fn a_full_quota_is_explained_and_does_not_block_cleanup() -> Tested {
 
     sandbox.backdate("unused").await?;
     let _cleaner = connect(sandbox.config()).await?;
-    until("the free Lease is deleted", async || {
-        sandbox.find("unused").await.is_none()
-    })
-    .await;
+    until("the free Lease is deleted", async || sandbox.find("unused").await.is_none()).await;
     Ok(())
 }
 

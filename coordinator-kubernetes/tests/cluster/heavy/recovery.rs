@@ -29,21 +29,14 @@ async fn a_revoked_token_is_reported_and_its_replacement_is_loaded() -> Tested {
     let plugin = json!({ "command": "sh", "args": ["-c", script, file] });
     let by_plugin = server.write_kubeconfig("by-plugin", namespace, &format!("exec: {plugin}"))?;
     let mut holders = Vec::new();
-    for (key, path) in [
-        ("inline", inline(&old)?),
-        ("by-file", by_file),
-        ("by-plugin", by_plugin),
-    ] {
+    for (key, path) in [("inline", inline(&old)?), ("by-file", by_file), ("by-plugin", by_plugin)] {
         let locks = connect(config("kubernetes:").kubeconfig(path)).await?;
         holders.push((acquire(&locks, key, "a").await?, locks));
     }
 
     server.request("DELETE", &format!("{}/old", accounts(&sandbox)), "")?;
     for ((claim, token), locks) in &holders {
-        until("the token is rejected", async || {
-            locks.holder(&claim.key).await.is_err()
-        })
-        .await;
+        until("the token is rejected", async || locks.holder(&claim.key).await.is_err()).await;
         let error = locks.renew(claim, *token).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         assert!(LoginRefused::find(&error).is_some(), "{error:?}");
@@ -52,10 +45,7 @@ async fn a_revoked_token_is_reported_and_its_replacement_is_loaded() -> Tested {
     fs::write(file, &new)?;
     inline(&new)?;
     for ((claim, token), locks) in &holders {
-        until("the new token is used", async || {
-            locks.holder(&claim.key).await.is_ok()
-        })
-        .await;
+        until("the new token is used", async || locks.holder(&claim.key).await.is_ok()).await;
         assert_ne!(locks.renew(claim, *token).await?, Renewal::Lost);
     }
     Ok(())
@@ -71,10 +61,7 @@ async fn a_lease_and_its_waiter_survive_an_api_server_restart() -> Tested {
     let (standby, wanted) = (connect(config(&server.url())).await?, claim("job", "b"));
     let mut turn = standby.wait_turn(&wanted);
     server.crash();
-    assert_ne!(
-        holder.renew(&held, token).await.unwrap_err().kind(),
-        ErrorKind::Rejected
-    );
+    assert_ne!(holder.renew(&held, token).await.unwrap_err().kind(), ErrorKind::Rejected);
     block_in_place(|| server.start_again())?;
     assert_ne!(holder.renew(&held, token).await?, Renewal::Lost);
     assert!((&mut turn).now_or_never().is_none());
@@ -97,18 +84,10 @@ async fn requests_and_watches_work_again_once_a_revoked_role_is_restored() -> Te
     let role = "metadata: {name: leases}\nrules: ";
     sandbox.server.request("PUT", &path, &format!("{role}[]"))?;
     let renew = async || holder.renew(&held, token).await.map_err(|it| it.kind());
-    until("a renewal is denied", async || {
-        renew().await == Err(ErrorKind::Unavailable)
-    })
-    .await;
+    until("a renewal is denied", async || renew().await == Err(ErrorKind::Unavailable)).await;
     let rules = "[{apiGroups: ['*'], resources: [leases], verbs: ['*']}]";
-    sandbox
-        .server
-        .request("PUT", &path, &format!("{role}{rules}"))?;
-    until("the lease is renewed", async || {
-        renew().await == Ok(Renewal::Renewed)
-    })
-    .await;
+    sandbox.server.request("PUT", &path, &format!("{role}{rules}"))?;
+    until("the lease is renewed", async || renew().await == Ok(Renewal::Renewed)).await;
     holder.release(&held, token, None).await?;
     Ok(within("the watch wakes the standby", standby.wait_turn(&wanted)).await?)
 }
@@ -117,9 +96,8 @@ async fn requests_and_watches_work_again_once_a_revoked_role_is_restored() -> Te
 pub(super) fn issue_token(sandbox: &Sandbox, name: &str) -> Tested<String> {
     let (server, accounts) = (sandbox.server, accounts(sandbox));
     server.request("POST", &accounts, &format!("metadata: {{name: {name}}}"))?;
-    let issued: Value = server
-        .request("POST", &format!("{accounts}/{name}/token"), "spec: {}")?
-        .parse()?;
+    let issued: Value =
+        server.request("POST", &format!("{accounts}/{name}/token"), "spec: {}")?.parse()?;
     Ok(issued["status"]["token"].as_str().unwrap().to_owned())
 }
 

@@ -29,37 +29,24 @@ async fn a_throttled_request_is_repeated_after_the_requested_delay() -> Tested {
     let client = sandbox.intercept(move |client, request| {
         let ((not_before, repeats), uri) = (shared.clone(), request.uri().to_string());
         let earliest = not_before.lock().unwrap().remove(&uri);
-        repeats
-            .lock()
-            .unwrap()
-            .extend(earliest.map(|it| Instant::now() >= it));
+        repeats.lock().unwrap().extend(earliest.map(|it| Instant::now() >= it));
         async move {
             let response = client.send(request).await?;
             if response.status() == StatusCode::TOO_MANY_REQUESTS && uri.contains("folder") {
                 let delay =
                     Duration::from_secs(response.headers()["retry-after"].to_str()?.parse()?);
-                not_before
-                    .lock()
-                    .unwrap()
-                    .insert(uri, Instant::now() + delay);
+                not_before.lock().unwrap().insert(uri, Instant::now() + delay);
             }
             Ok(response)
         }
     });
     let backend = KubernetesBackend::with_client(client, sandbox.config()).await?;
-    let (locks, store) = (
-        locks(backend.clone()),
-        Backend::from(backend).checkpoints.unwrap(),
-    );
+    let (locks, store) = (locks(backend.clone()), Backend::from(backend).checkpoints.unwrap());
     let (claim, token) = acquire(&locks, "job", "a").await?;
     let flow_schema = throttle(&sandbox)?;
     let (group, mut numbers) = ("g".into(), 0..);
     until("a request is throttled and repeated", async || {
-        let keys: Vec<_> = numbers
-            .by_ref()
-            .take(8)
-            .map(|it| format!("burst{it}").into())
-            .collect();
+        let keys: Vec<_> = numbers.by_ref().take(8).map(|it| format!("burst{it}").into()).collect();
         for error in join_all(keys.iter().map(|it| store.list(&group, it)))
             .await
             .into_iter()
@@ -72,12 +59,7 @@ async fn a_throttled_request_is_repeated_after_the_requested_delay() -> Tested {
     .await;
     assert!(!repeats.lock().unwrap().contains(&false));
     sandbox.server.request("DELETE", &flow_schema, "")?;
-    let renews = async || {
-        locks
-            .renew(&claim, token)
-            .await
-            .is_ok_and(|it| it != Renewal::Lost)
-    };
+    let renews = async || locks.renew(&claim, token).await.is_ok_and(|it| it != Renewal::Lost);
     until("the lease is renewed", renews).await;
     Ok(())
 }
@@ -154,10 +136,7 @@ async fn a_new_process_does_not_download_recently_freed_locks() -> Tested {
     });
     let second = locks(KubernetesBackend::with_client(client, sandbox.config()).await?);
     let listed = listings.lock().unwrap().clone();
-    assert!(
-        listed.contains("lease-held") && !listed.contains("lease-freed"),
-        "{listed}"
-    );
+    assert!(listed.contains("lease-held") && !listed.contains("lease-freed"), "{listed}");
     acquire(&second, "freed", "b").await?;
     let holder = second.holder(&"held".into()).await?;
     assert_eq!(holder.map(|it| it.token), Some(last_token));
@@ -176,14 +155,8 @@ fn throttle(sandbox: &Sandbox) -> Tested<String> {
          [{{subjects: [{{kind: User, user: {{name: app}}}}], resourceRules: [{{verbs: ['*'], \
          apiGroups: ['*'], resources: ['*'], namespaces: [{name}]}}]}}]}}"
     );
-    sandbox.server.request(
-        "POST",
-        &format!("{api}/prioritylevelconfigurations"),
-        &level,
-    )?;
-    sandbox
-        .server
-        .request("POST", &format!("{api}/flowschemas"), &schema)?;
+    sandbox.server.request("POST", &format!("{api}/prioritylevelconfigurations"), &level)?;
+    sandbox.server.request("POST", &format!("{api}/flowschemas"), &schema)?;
     Ok(format!("{api}/flowschemas/{name}"))
 }
 
@@ -236,10 +209,7 @@ async fn hung_checkpoints_are_bounded_and_do_not_block_renewals() -> Tested {
         }
     });
     let backend = KubernetesBackend::with_client(client, sandbox.config()).await?;
-    let (locks, store) = (
-        locks(backend.clone()),
-        Backend::from(backend).checkpoints.unwrap(),
-    );
+    let (locks, store) = (locks(backend.clone()), Backend::from(backend).checkpoints.unwrap());
     let (claim, token) = acquire(&locks, "job", "a").await?;
     let checkpoints: Vec<_> = (0..100).map(checkpoint).collect();
     tokio::select! {

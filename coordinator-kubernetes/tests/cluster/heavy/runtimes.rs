@@ -20,9 +20,7 @@ fn a_backend_outlives_the_runtime_that_connected_it() -> Tested {
     };
     let locks =
         Runtime::new()?.block_on(connect(config(&server.url_of(&server.create_namespace()?))))?;
-    Runtime::new()?
-        .block_on(acquire(&locks, "job", "a"))
-        .map(drop)
+    Runtime::new()?.block_on(acquire(&locks, "job", "a")).map(drop)
 }
 
 /// Other callers would stall on such a connection whenever the worker's runtime is idle.

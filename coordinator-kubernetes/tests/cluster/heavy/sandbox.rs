@@ -42,12 +42,7 @@ impl Sandbox {
         (config.default_retry, config.proxy_url) = (false, None);
         let client = Client::try_from(config).unwrap();
         let leases = Api::namespaced(client.clone(), &namespace);
-        Some(Self {
-            server,
-            namespace,
-            leases,
-            client,
-        })
+        Some(Self { server, namespace, leases, client })
     }
 
     pub(crate) fn config(&self) -> KubernetesConfig {
@@ -63,10 +58,7 @@ impl Sandbox {
         F: Future<Output = Tested<Response<Body>>> + Send + 'static,
     {
         let client = self.client.clone();
-        Client::new(
-            tower::service_fn(move |it| middleware(client.clone(), it)),
-            &self.namespace,
-        )
+        Client::new(tower::service_fn(move |it| middleware(client.clone(), it)), &self.namespace)
     }
 
     /// Returns the Lease whose name contains `text`.
@@ -78,10 +70,7 @@ impl Sandbox {
     /// Makes a record look as if it was written in 1970.
     pub(crate) async fn backdate(&self, name: &str) -> Tested {
         let mut lease = self.find(name).await.unwrap();
-        let value = lease
-            .annotations_mut()
-            .get_mut("coordinator/value")
-            .unwrap();
+        let value = lease.annotations_mut().get_mut("coordinator/value").unwrap();
         let (header, body) = value.split_once('\n').unwrap();
         let mut header: Value = serde_json::from_str(header)?;
         for field in ["written", "number"] {
@@ -90,18 +79,13 @@ impl Sandbox {
         header["sequence"] = 100.into();
         *value = format!("{header}\n{body}");
         lease.labels_mut().remove("coordinator/freed");
-        self.leases
-            .replace(&lease.name_any(), &PostParams::default(), &lease)
-            .await?;
+        self.leases.replace(&lease.name_any(), &PostParams::default(), &lease).await?;
         Ok(())
     }
 }
 
 pub(crate) fn config(url: &str) -> KubernetesConfig {
-    KubernetesConfig::from_url(url)
-        .unwrap()
-        .max_ttl(TTL)
-        .trust_empty_store(true)
+    KubernetesConfig::from_url(url).unwrap().max_ttl(TTL).trust_empty_store(true)
 }
 
 pub(crate) async fn connect(config: KubernetesConfig) -> Tested<Locks> {
@@ -137,9 +121,7 @@ pub(crate) async fn acquire(
 }
 
 pub(crate) async fn within<F: Future>(what: &str, future: F) -> F::Output {
-    timeout(LONG, future)
-        .await
-        .unwrap_or_else(|_| panic!("timed out waiting until {what}"))
+    timeout(LONG, future).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"))
 }
 
 pub(crate) async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {

@@ -36,11 +36,7 @@ async fn a_read_replaces_every_silent_connection_including_the_watch() -> Tested
     proxy.silence().await;
     holder.release(&held, token, None).await?;
     assert_eq!(standby.holder(&"other".into()).await?, None);
-    Ok(within(
-        "the watch wakes the standby",
-        standby.wait_turn(&claim("job", "b")),
-    )
-    .await?)
+    Ok(within("the watch wakes the standby", standby.wait_turn(&claim("job", "b"))).await?)
 }
 
 /// T8
@@ -54,10 +50,7 @@ async fn a_lost_renewal_fails_before_its_timeout_and_the_retry_succeeds() -> Tes
     proxy.silence().await;
     let error = locks.renew(&held, token).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Indeterminate);
-    assert!(
-        with_causes(&error).contains("did not respond in time"),
-        "{error:?}"
-    );
+    assert!(with_causes(&error).contains("did not respond in time"), "{error:?}");
     assert_eq!(locks.renew(&held, token).await?, Renewal::Renewed);
     Ok(())
 }

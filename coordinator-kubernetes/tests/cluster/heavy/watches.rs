@@ -25,16 +25,9 @@ async fn a_watch_resumes_after_a_timeout_and_lists_again_only_once_it_has_expire
     let seen = Arc::new(Requests::default());
     let shared = seen.clone();
     let client = sandbox.intercept(move |client, mut request| {
-        let mut uri = request
-            .uri()
-            .to_string()
-            .replace("timeoutSeconds=60", "timeoutSeconds=1");
+        let mut uri = request.uri().to_string().replace("timeoutSeconds=60", "timeoutSeconds=1");
         if uri.contains("labelSelector") {
-            let count = if uri.contains("watch=true") {
-                &shared.watches
-            } else {
-                &shared.lists
-            };
+            let count = if uri.contains("watch=true") { &shared.watches } else { &shared.lists };
             count.fetch_add(1, SeqCst);
             if let Some((start, _)) = uri.split_once("resourceVersion=")
                 && shared.expire.swap(false, SeqCst)
@@ -52,12 +45,7 @@ async fn a_watch_resumes_after_a_timeout_and_lists_again_only_once_it_has_expire
     let hand_off = async || -> Tested {
         for key in ["job", "g/election/x"] {
             let ((held, token), wanted) = (acquire(&holder, key, "a").await?, claim(key, "b"));
-            assert!(
-                standby
-                    .holders(&wanted.key)
-                    .await?
-                    .contains_key(&wanted.key)
-            );
+            assert!(standby.holders(&wanted.key).await?.contains_key(&wanted.key));
             let mut turn = standby.wait_turn(&wanted);
             assert!((&mut turn).now_or_never().is_none());
             holder.release(&held, token, None).await?;
@@ -66,18 +54,12 @@ async fn a_watch_resumes_after_a_timeout_and_lists_again_only_once_it_has_expire
         Ok(())
     };
 
-    until("the watch has resumed twice", async || {
-        seen.watches.load(SeqCst) >= 3
-    })
-    .await;
+    until("the watch has resumed twice", async || seen.watches.load(SeqCst) >= 3).await;
     assert_eq!(seen.lists.load(SeqCst), 1);
     hand_off().await?;
 
     let lists = seen.lists.load(SeqCst);
     seen.expire.store(true, SeqCst);
-    until("the backend lists again", async || {
-        seen.lists.load(SeqCst) > lists
-    })
-    .await;
+    until("the backend lists again", async || seen.lists.load(SeqCst) > lists).await;
     hand_off().await
 }

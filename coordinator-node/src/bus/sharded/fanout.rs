@@ -189,11 +189,7 @@ impl Fanout {
             .iter()
             .filter(|(id, lane)| Some(**id) != except && lane.is_lossy == is_lossy);
         lanes.find_map(|(id, lane)| {
-            let next = if is_lossy {
-                lane.buffer.end()
-            } else {
-                lane.buffer.find(position)?
-            };
+            let next = if is_lossy { lane.buffer.end() } else { lane.buffer.find(position)? };
             let leads_on = lane.is_open || (!is_lossy && *position != lane.buffer.tip);
             leads_on.then_some((*id, next))
         })
@@ -264,9 +260,7 @@ impl Fanout {
 
     /// Fails the readers that are waiting at `position`, or all waiting readers if it is `None`.
     pub(super) fn failed(&mut self, position: Option<&Position>, error: &StoreError) {
-        let failed = self
-            .waiting
-            .extract_if(.., |at, _| position.is_none_or(|it| it == at));
+        let failed = self.waiting.extract_if(.., |at, _| position.is_none_or(|it| it == at));
         for (position, ids) in failed {
             for id in ids {
                 if let Some(reader) = self.readers.get_mut(&id) {
@@ -305,11 +299,8 @@ impl Fanout {
                     });
                 }
             } else if !behind.is_empty() {
-                let is_slow = |id| {
-                    self.readers
-                        .get(id)
-                        .is_some_and(|it| it.held_up_for >= PATIENCE)
-                };
+                let is_slow =
+                    |id| self.readers.get(id).is_some_and(|it| it.held_up_for >= PATIENCE);
                 if behind.len() == lane.readers.len() || !behind.iter().all(is_slow) {
                     lane.is_blocked = true;
                     return Room::BlockedBy(behind);
@@ -327,25 +318,19 @@ impl Fanout {
 
     pub(super) fn blame(&mut self, readers: &[ReaderId], waited: Duration) {
         for id in readers {
-            self.readers
-                .entry(*id)
-                .and_modify(|reader| reader.held_up_for += waited);
+            self.readers.entry(*id).and_modify(|reader| reader.held_up_for += waited);
         }
     }
 
     /// Appends an event, and closes the lane if another one has what follows.
     pub(super) fn push(&mut self, id: LaneId, mut entry: Entry) {
         let position = entry.event.cursor().map(Position::after);
-        let merges = position
-            .as_ref()
-            .is_some_and(|at| self.find(at, Some(id)).is_some());
+        let merges = position.as_ref().is_some_and(|at| self.find(at, Some(id)).is_some());
         let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.is_open) else {
             return;
         };
-        let (is_logged, is_message) = (
-            position.is_some(),
-            matches!(entry.event, Event::Message { .. }),
-        );
+        let (is_logged, is_message) =
+            (position.is_some(), matches!(entry.event, Event::Message { .. }));
         if !self.has_unlogged && !lane.is_lossy && is_message && !is_logged {
             self.has_unlogged = true;
             // The message may have been queued here since before these readers left.
@@ -374,12 +359,7 @@ impl Fanout {
 
     /// Lets each of the lane's readers report its position once it has caught up.
     pub(super) fn announce_progress(&mut self, id: LaneId) {
-        for id in self
-            .lanes
-            .get(&id)
-            .into_iter()
-            .flat_map(|lane| lane.readers.keys())
-        {
+        for id in self.lanes.get(&id).into_iter().flat_map(|lane| lane.readers.keys()) {
             if let Some(reader) = self.readers.get_mut(id) {
                 reader.progress_due = true;
                 reader.wake.notify_one();

@@ -41,12 +41,8 @@ impl Shared {
         let to_open = fanout.lane_to_open();
         drop(fanout);
         if let Some((id, origin)) = to_open {
-            let task = LaneTask {
-                shared: self.clone(),
-                id,
-                wake: Arc::default(),
-                is_bus_open: false,
-            };
+            let task =
+                LaneTask { shared: self.clone(), id, wake: Arc::default(), is_bus_open: false };
             // The task exits when its last reader leaves or the node stops.
             drop(self.bus.context.tasks.spawn(task.run(origin)));
         }
@@ -96,8 +92,7 @@ impl LaneTask {
                 self.shared.update(|fanout| fanout.stop_scouting(self.id));
             }
             if progress_at.take_if(|at| now >= *at).is_some() {
-                self.shared
-                    .update(|fanout| fanout.announce_progress(self.id));
+                self.shared.update(|fanout| fanout.announce_progress(self.id));
             }
             let deadline = scout_until.into_iter().chain(progress_at).min();
             match self.shared.update(|fanout| fanout.make_room(self.id)) {
@@ -105,8 +100,7 @@ impl LaneTask {
                 Room::LaneClosed => return Some(()),
                 Room::BlockedBy(readers) => {
                     timeout(PATIENCE / 4, self.wake.notified()).await.ok();
-                    self.shared
-                        .update(|fanout| fanout.blame(&readers, now.elapsed()));
+                    self.shared.update(|fanout| fanout.blame(&readers, now.elapsed()));
                     if subscription.is_closed() {
                         return None;
                     }
@@ -134,14 +128,8 @@ impl LaneTask {
             return Entry { shard: None, event };
         };
         match (self.shared.route)(payload) {
-            Ok(shard) => Entry {
-                shard: Some(shard),
-                event,
-            },
-            Err(error) => Entry {
-                shard: None,
-                event: event.into_malformed(error),
-            },
+            Ok(shard) => Entry { shard: Some(shard), event },
+            Err(error) => Entry { shard: None, event: event.into_malformed(error) },
         }
     }
 }

@@ -43,11 +43,7 @@ impl Candidacies {
             nominated: Arc::default(),
         });
         entry.campaigns += 1;
-        CandidacyGuard {
-            candidacies: self,
-            key,
-            nominated: entry.nominated.clone(),
-        }
+        CandidacyGuard { candidacies: self, key, nominated: entry.nominated.clone() }
     }
 
     /// Returns whether this node can take over. If so, this ends its cool-down, which could outlast
@@ -57,11 +53,7 @@ impl Candidacies {
         let Some(entry) = entries.get(key) else {
             return Readiness::NotCampaigning;
         };
-        if entry
-            .membership
-            .as_ref()
-            .is_some_and(|it| it.trusted().is_none())
-        {
+        if entry.membership.as_ref().is_some_and(|it| it.trusted().is_none()) {
             return Readiness::Disconnected;
         }
         entry.nominated.notify_waiters();

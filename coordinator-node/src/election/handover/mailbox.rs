@@ -56,9 +56,7 @@ impl Mailbox {
         let stored = call_within(CALL_TIMEOUT, load).await;
         let stored =
             stored.map_err(|why| AssignmentError::unavailable("load", &self.keyspace, why))??;
-        Ok(stored.map_or_else(Contents::default, |it| {
-            Contents::decode(it.epoch, it.document)
-        }))
+        Ok(stored.map_or_else(Contents::default, |it| Contents::decode(it.epoch, it.document)))
     }
 
     /// Waits until the mailbox may differ from `known`, and reads it. Retries every error.
@@ -107,9 +105,7 @@ impl Contents {
     }
 
     pub(crate) fn messages(&self) -> impl Iterator<Item = ElectionMessage> {
-        self.entries
-            .iter()
-            .filter_map(|it| ElectionMessage::decode(it))
+        self.entries.iter().filter_map(|it| ElectionMessage::decode(it))
     }
 
     pub(crate) fn reply_to(&self, probe: u32) -> Option<Readiness> {

@@ -7,17 +7,9 @@ pub(crate) enum ElectionMessage {
     /// Asks the leader to drain and hand off to `to`.
     HandOver { key: Key, to: MemberId },
     /// Like `HandOver`, but only applies to one term, so that it can be stored.
-    HandOverTerm {
-        key: Key,
-        token: FencingToken,
-        to: MemberId,
-    },
+    HandOverTerm { key: Key, token: FencingToken, to: MemberId },
     /// Announces that `member` is campaigning with this priority.
-    Candidate {
-        key: Key,
-        member: MemberId,
-        priority: u32,
-    },
+    Candidate { key: Key, member: MemberId, priority: u32 },
     /// Asks the leader of this term to resign.
     Resign { key: Key, token: FencingToken },
     /// Asks this instance to shut down.
@@ -34,11 +26,9 @@ impl ElectionMessage {
     pub(crate) fn encode(&self) -> Bytes {
         let (kind, key, subject, number) = match self {
             Self::HandOver { key, to } => (1, key.as_str(), to.to_string(), 0),
-            Self::Candidate {
-                key,
-                member,
-                priority,
-            } => (2, key.as_str(), member.to_string(), *priority),
+            Self::Candidate { key, member, priority } => {
+                (2, key.as_str(), member.to_string(), *priority)
+            }
             Self::Resign { key, token } => (3, key.as_str(), token.to_string(), 0),
             Self::Drain { instance } => (4, "", instance.to_string(), 0),
             Self::Probe { key, to, id } => (5, key.as_str(), to.to_string(), *id),
@@ -68,23 +58,10 @@ impl ElectionMessage {
         let member = MemberId::from(subject);
         match (version, kind) {
             (Self::VERSION, 1) => Some(Self::HandOver { key, to: member }),
-            (Self::VERSION, 2) => Some(Self::Candidate {
-                key,
-                member,
-                priority: number,
-            }),
-            (Self::VERSION, 3) => Some(Self::Resign {
-                key,
-                token: subject.parse().ok()?,
-            }),
-            (Self::VERSION, 4) => Some(Self::Drain {
-                instance: subject.parse().ok()?,
-            }),
-            (Self::VERSION, 5) => Some(Self::Probe {
-                key,
-                to: member,
-                id: number,
-            }),
+            (Self::VERSION, 2) => Some(Self::Candidate { key, member, priority: number }),
+            (Self::VERSION, 3) => Some(Self::Resign { key, token: subject.parse().ok()? }),
+            (Self::VERSION, 4) => Some(Self::Drain { instance: subject.parse().ok()? }),
+            (Self::VERSION, 5) => Some(Self::Probe { key, to: member, id: number }),
             (Self::VERSION, 6) => Some(Self::ProbeReply {
                 id: number,
                 readiness: *Readiness::ALL.iter().find(|it| it.as_str() == subject)?,
@@ -109,12 +86,7 @@ pub(crate) enum Readiness {
 }
 
 impl Readiness {
-    const ALL: [Self; 4] = [
-        Self::Ready,
-        Self::NotCampaigning,
-        Self::Draining,
-        Self::Disconnected,
-    ];
+    const ALL: [Self; 4] = [Self::Ready, Self::NotCampaigning, Self::Draining, Self::Disconnected];
 
     fn as_str(self) -> &'static str {
         match self {
@@ -134,15 +106,8 @@ mod tests {
     fn messages_round_trip() {
         let key = Key::from("g/election/é");
         let messages = [
-            ElectionMessage::HandOver {
-                key: key.clone(),
-                to: "b".into(),
-            },
-            ElectionMessage::Candidate {
-                key,
-                member: "ü".into(),
-                priority: u32::MAX,
-            },
+            ElectionMessage::HandOver { key: key.clone(), to: "b".into() },
+            ElectionMessage::Candidate { key, member: "ü".into(), priority: u32::MAX },
         ];
         for message in messages {
             assert_eq!(ElectionMessage::decode(&message.encode()), Some(message));
@@ -151,19 +116,12 @@ mod tests {
 
     #[test]
     fn malformed_messages_and_unknown_versions_are_ignored() {
-        let good = ElectionMessage::HandOver {
-            key: "k".into(),
-            to: "b".into(),
-        }
-        .encode();
+        let good = ElectionMessage::HandOver { key: "k".into(), to: "b".into() }.encode();
         for length in 0..10 {
             assert_eq!(ElectionMessage::decode(&good[..length]), None);
         }
         let newer = [&[2], &good[1..]].concat();
         assert_eq!(ElectionMessage::decode(&newer), None);
-        assert_eq!(
-            ElectionMessage::decode(&[1, 1, 0, 0, 0, 0, 255, 255, 255, 255, b'x']),
-            None
-        );
+        assert_eq!(ElectionMessage::decode(&[1, 1, 0, 0, 0, 0, 255, 255, 255, 255, b'x']), None);
     }
 }

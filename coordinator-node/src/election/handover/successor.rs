@@ -67,11 +67,7 @@ impl Successor<'_> {
         let Some(messages) = self.subscribe().await? else {
             return Ok(());
         };
-        if let Some(reply) = self
-            .probe(messages)
-            .await
-            .map_err(|it| self.unavailable(it))?
-        {
+        if let Some(reply) = self.probe(messages).await.map_err(|it| self.unavailable(it))? {
             return self.verdict(reply);
         }
         // Without a store, the successor's first heartbeat may only just have arrived.
@@ -104,10 +100,7 @@ impl Successor<'_> {
         }
         self.look_up().await?;
         self.probe_by_mail(mailbox, contents).await?;
-        mailbox
-            .post(&request)
-            .await
-            .map_err(|it| self.unavailable(it))
+        mailbox.post(&request).await.map_err(|it| self.unavailable(it))
     }
 
     async fn probe_by_mail(
@@ -118,10 +111,7 @@ impl Successor<'_> {
         let id = self.handovers.context.fork_random().random();
         let (key, to) = (self.key.clone(), self.id.clone());
         let probe = ElectionMessage::Probe { key, to, id };
-        mailbox
-            .post(&probe)
-            .await
-            .map_err(|it| self.unavailable(it))?;
+        mailbox.post(&probe).await.map_err(|it| self.unavailable(it))?;
         let reply = timeout(REQUEST_TIMEOUT, async {
             loop {
                 contents = mailbox.next(&contents).await;
@@ -191,11 +181,7 @@ impl Successor<'_> {
 
     fn not_ready(&self, reason: &'static str) -> TransferError {
         let (name, successor) = (self.name(), self.id.clone());
-        TransferError::NotReady {
-            name,
-            successor,
-            reason,
-        }
+        TransferError::NotReady { name, successor, reason }
     }
 
     fn unknown(&self) -> TransferError {

@@ -40,12 +40,7 @@ impl LiveLocks {
         votes: Arc<Votes>,
         store: Arc<dyn LockBackend>,
     ) -> Self {
-        Self {
-            context: context.clone(),
-            votes,
-            store,
-            state: Mutex::default(),
-        }
+        Self { context: context.clone(), votes, store, state: Mutex::default() }
     }
 
     /// Returns the voting term won by `claim`.

@@ -42,15 +42,12 @@ struct CurrentClaim {
 impl CurrentClaim {
     /// Returns `true` if a different claim owns this term.
     fn belongs_to_other(&self, claim: ClaimId, token: FencingToken) -> bool {
-        self.active
-            .is_some_and(|(id, taken)| taken == token && id != claim)
+        self.active.is_some_and(|(id, taken)| taken == token && id != claim)
     }
 
     fn release(&mut self, claim: ClaimId, token: FencingToken) -> bool {
         self.last_released = self.last_released.max(Some(token));
-        self.active
-            .take_if(|taken| *taken == (claim, token))
-            .is_some()
+        self.active.take_if(|taken| *taken == (claim, token)).is_some()
     }
 }
 
@@ -105,9 +102,7 @@ impl Votes {
         }
         let ttl = claim.ttl;
         if ttl != window {
-            return reject(format!(
-                "the TTL is {ttl:?}, but the election's window is {window:?}"
-            ));
+            return reject(format!("the TTL is {ttl:?}, but the election's window is {window:?}"));
         }
         Ok(())
     }
@@ -168,9 +163,7 @@ impl LockBackend for Votes {
             (VoterStatus::Following | VoterStatus::Campaigning, _) => {
                 let error = VoteFailed::new(view.shortfall.as_deref().unwrap_or(UNDECIDED));
                 let undecided = || LockError::unavailable("acquire", &claim.key, error);
-                self.leader(&view)
-                    .map(Acquisition::HeldBy)
-                    .ok_or_else(undecided)
+                self.leader(&view).map(Acquisition::HeldBy).ok_or_else(undecided)
             }
         }
     }
@@ -207,11 +200,7 @@ impl LockBackend for Votes {
             current.release(claim.id, token)
         };
         self.voter.resign(token.get(), next.cloned()).await;
-        Ok(if held {
-            Release::Released
-        } else {
-            Release::NotHeld
-        })
+        Ok(if held { Release::Released } else { Release::NotHeld })
     }
 
     async fn holder(&self, _key: &Key) -> Result<Option<Holder>, LockError> {

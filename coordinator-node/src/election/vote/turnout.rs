@@ -27,12 +27,7 @@ pub(super) struct Turnout {
 
 impl Turnout {
     pub(super) fn new(me: MemberId, electorate: Electorate) -> Self {
-        Self {
-            me,
-            electorate,
-            current: None,
-            previous: None,
-        }
+        Self { me, electorate, current: None, previous: None }
     }
 
     /// Replaces the visible members, in an election that has no fixed voters.

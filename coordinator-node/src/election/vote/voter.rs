@@ -50,11 +50,7 @@ struct LocalCampaigns {
 /// A request to the voter's task.
 enum VoterRequest {
     Confirm(oneshot::Sender<Option<u64>>),
-    Resign {
-        term: u64,
-        next: Option<MemberId>,
-        sent: oneshot::Sender<()>,
-    },
+    Resign { term: u64, next: Option<MemberId>, sent: oneshot::Sender<()> },
 }
 
 /// A handle to the voter's task, which stops with the node.
@@ -69,8 +65,7 @@ pub(crate) struct Candidacy(Arc<watch::Sender<LocalCampaigns>>);
 
 impl Drop for Candidacy {
     fn drop(&mut self) {
-        self.0
-            .send_modify(|local| local.count = local.count.saturating_sub(1));
+        self.0.send_modify(|local| local.count = local.count.saturating_sub(1));
     }
 }
 
@@ -93,11 +88,7 @@ impl Voter {
         let view = driver.view.subscribe();
         // The task exits when the `stopping` token is canceled.
         drop(context.tasks.spawn(driver.run()));
-        Ok(Self {
-            requests,
-            local_campaigns,
-            view,
-        })
+        Ok(Self { requests, local_campaigns, view })
     }
 
     pub(super) fn campaign(&self, floor: Option<FencingToken>) -> Candidacy {
@@ -116,10 +107,7 @@ impl Voter {
     /// term. Returns `None` if this node isn't the leader or the acks don't arrive in time.
     pub(super) async fn confirm(&self) -> Option<u64> {
         let (response, receiver) = oneshot::channel();
-        self.requests
-            .send(VoterRequest::Confirm(response))
-            .await
-            .ok()?;
+        self.requests.send(VoterRequest::Confirm(response)).await.ok()?;
         receiver.await.ok().flatten()
     }
 
@@ -147,10 +135,7 @@ fn check_payload_limit(
     let longest = Message {
         from: context.member_id.clone(),
         instance,
-        body: Body::VoteRequest {
-            term,
-            release: Some(LeaderId { instance, term }),
-        },
+        body: Body::VoteRequest { term, release: Some(LeaderId { instance, term }) },
     };
     let fingerprint =
         ElectionFingerprint::new(&config.key, &config.quorum.electorate(), &config.timing);
@@ -221,11 +206,7 @@ impl Driver {
         };
         let at = read_clocks(context);
         let machine = Vote::new(config, at, context.fork_random());
-        let view = ElectionView {
-            status: machine.status(at),
-            leader: None,
-            shortfall: None,
-        };
+        let view = ElectionView { status: machine.status(at), leader: None, shortfall: None };
         let (group, name) = (&context.group, &vote.name);
         let broadcast_topic = Topic::named(scoped(group, "votes", name));
         // The length prefix makes the boundary between the election name and the member name
@@ -238,9 +219,7 @@ impl Driver {
             ResilientSubscription::new(bus.clone(), topics, backoff, context.fork_random());
         // The election's window may be shorter than the node's trust window, in which case the
         // clock must be checked more often.
-        context
-            .clock
-            .check_at_least_every(vote.timing.clock_check_interval());
+        context.clock.check_at_least_every(vote.timing.clock_check_interval());
         Self {
             machine,
             turnout,
@@ -340,10 +319,7 @@ impl Driver {
     }
 
     fn count_dropped(&self, reason: &'static str, error: &str) {
-        debug!(
-            election = self.label,
-            reason, error, "dropped a vote message"
-        );
+        debug!(election = self.label, reason, error, "dropped a vote message");
         let labels = [("key", self.label.as_str()), ("reason", reason)];
         telemetry::count(telemetry::VOTES_DROPPED, 1, &labels);
     }
@@ -420,11 +396,8 @@ impl Driver {
     }
 
     fn send(&mut self, to: Option<(MemberId, Instance)>, body: Body) {
-        let message = Message {
-            from: self.context.member_id.clone(),
-            instance: self.context.instance,
-            body,
-        };
+        let message =
+            Message { from: self.context.member_id.clone(), instance: self.context.instance, body };
         let (member, instance) = to.unzip();
         let topic = match &member {
             Some(member) => Topic::named(format!("{}{member}", self.member_topic_prefix)),

@@ -51,17 +51,9 @@ impl Driver {
         let state = LeaseState::new(lease, clock, config.stall_limit, until);
         let state = Arc::new(state.keeping(&context.backend));
         let ttl = config.timing.ttl();
-        let begin = || {
-            context
-                .work
-                .begin(config.kind, &config.name, config.drain_timeout)
-        };
+        let begin = || context.work.begin(config.kind, &config.name, config.drain_timeout);
         self.work = config.role.is_work().then(begin);
-        self.pending_release = Some(
-            context
-                .pending_releases
-                .begin(config.kind, &config.name, ttl),
-        );
+        self.pending_release = Some(context.pending_releases.begin(config.kind, &config.name, ttl));
         if !config.is_short_term() {
             self.record = TermRecord::begin(context, state.lease_info());
         }

@@ -18,9 +18,7 @@ impl LeaseSet {
         let earliest = of.own_trusted_until().and_then(|own| {
             self.leases.iter().try_fold(own, |until, lease| {
                 // The guard keeps every state alive, so a missing one means it was dropped.
-                let lease = lease
-                    .upgrade()
-                    .ok_or_else(|| of.lost_by(LostCause::Released))?;
+                let lease = lease.upgrade().ok_or_else(|| of.lost_by(LostCause::Released))?;
                 Ok(until.min(lease.own_trusted_until()?))
             })
         });

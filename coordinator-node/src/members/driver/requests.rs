@@ -111,13 +111,7 @@ impl Driver {
     ) {
         let context = self.shared.context.clone();
         self.requests.push(Box::pin(async move {
-            let unknown = |why| {
-                Err(MembershipError::indeterminate(
-                    operation,
-                    &context.group,
-                    why,
-                ))
-            };
+            let unknown = |why| Err(MembershipError::indeterminate(operation, &context.group, why));
             let response = context.response(sent_at, call).await;
             let response = response.unwrap_or_else(unknown);
             context.logins.observe(Request::Heartbeat, &response);

@@ -35,9 +35,8 @@ impl Driver {
         if snapshot.versions < self.known {
             // Either responses were reordered or the store lost data. The next join or heartbeat
             // will reveal data loss. Until then, poll at the heartbeat interval.
-            self.expiry_check_at = self
-                .expiry_check_at
-                .map(|at| at.max(now + self.heartbeat_interval()));
+            self.expiry_check_at =
+                self.expiry_check_at.map(|at| at.max(now + self.heartbeat_interval()));
             return;
         }
         let is_new = snapshot.versions != self.known;
@@ -47,14 +46,10 @@ impl Driver {
         // members.
         let soonest = now + self.shared.context.timing.clock_check_interval();
         self.expiry_check_delay = expiry_check_delay(&snapshot);
-        self.expiry_check_at = self
-            .expiry_check_delay
-            .map(|delay| (now + delay).max(soonest) + self.hint_delay);
+        self.expiry_check_at =
+            self.expiry_check_delay.map(|delay| (now + delay).max(soonest) + self.hint_delay);
         let member_id = &self.shared.context.member_id;
-        let before = snapshot
-            .live()
-            .filter(|member| member.id < *member_id)
-            .count();
+        let before = snapshot.live().filter(|member| member.id < *member_id).count();
         let rank = u32::try_from(before).unwrap_or(u32::MAX);
         let live = self.shared.publish_members(snapshot);
         self.plan_expiry_check();

@@ -59,11 +59,9 @@ impl Driver {
                     source: error.into(),
                 });
             }
-            Some(error) if silent => self.fail_start(StartError::Unavailable {
-                group,
-                waited,
-                source: error.into(),
-            }),
+            Some(error) if silent => {
+                self.fail_start(StartError::Unavailable { group, waited, source: error.into() })
+            }
             // Wait for the next request to fail, so we have an error to report.
             Some(_) | None => {}
         }

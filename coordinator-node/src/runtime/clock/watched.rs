@@ -180,10 +180,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_jump_wakes_sleepers_within_one_interval() {
-        let jumping = Arc::new(JumpingClock {
-            origin: Instant::now(),
-            ahead: Mutex::default(),
-        });
+        let jumping = Arc::new(JumpingClock { origin: Instant::now(), ahead: Mutex::default() });
         let clock = WatchedClock::new(jumping.clone());
         let began = Instant::now();
         let deadline = clock.now() + Duration::from_secs(60);
@@ -199,9 +196,7 @@ mod tests {
             () = clock.check_for_jumps() => {}
             () = suspended => {}
         }
-        let late = began
-            .elapsed()
-            .saturating_sub(Duration::from_millis(10_500));
+        let late = began.elapsed().saturating_sub(Duration::from_millis(10_500));
         assert!(late <= Duration::from_secs(1), "{late:?}");
     }
 }

@@ -90,11 +90,7 @@ impl HistoryEntry {
     pub(crate) fn from_line(line: &str) -> Option<Self> {
         let mut fields = fields::split(line);
         let member = |name: String| (!name.is_empty()).then(|| name.into());
-        let at = fields
-            .next()?
-            .parse()
-            .ok()
-            .filter(|at| *at < NUMBER_LIMIT)?;
+        let at = fields.next()?.parse().ok().filter(|at| *at < NUMBER_LIMIT)?;
         Some(Self {
             at: UNIX_EPOCH.checked_add(Duration::from_millis(at))?,
             token: fields.next()?.parse().ok()?,

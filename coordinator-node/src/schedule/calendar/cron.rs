@@ -15,9 +15,9 @@ const NO_REBOOT: &str = "a fleet has no single boot time; start the job from you
 pub(super) fn parse(words: &[&str]) -> Result<Cron, String> {
     match words {
         [first, ..] if first.eq_ignore_ascii_case("@reboot") => Err(NO_REBOOT.into()),
-        [first, ..] if first.starts_with('@') => parser(false)
-            .parse(&words.join(" "))
-            .map_err(|_| EXPECTED_NICKNAME.into()),
+        [first, ..] if first.starts_with('@') => {
+            parser(false).parse(&words.join(" ")).map_err(|_| EXPECTED_NICKNAME.into())
+        }
         _ => match words.len() {
             5 => parse_fields(&[&["0"], words].concat()),
             6 | 7 => parse_fields(words),
@@ -28,16 +28,11 @@ pub(super) fn parse(words: &[&str]) -> Result<Cron, String> {
 
 /// Parses six or seven fields, starting with the seconds.
 fn parse_fields(words: &[&str]) -> Result<Cron, String> {
-    let fields = words
-        .iter()
-        .enumerate()
-        .map(|(index, text)| normalize(index, text));
+    let fields = words.iter().enumerate().map(|(index, text)| normalize(index, text));
     let fields = fields.collect::<Result<Vec<_>, _>>()?;
     // As in Vixie cron, the day and weekday must both match if either starts with `*`.
     let both = words[3].starts_with('*') || words[5].starts_with('*');
-    parser(both)
-        .parse(&fields.join(" "))
-        .map_err(|_| EXPECTED_FIELDS.into())
+    parser(both).parse(&fields.join(" ")).map_err(|_| EXPECTED_FIELDS.into())
 }
 
 /// Validates a field, and rewrites it in the syntax that croner accepts.

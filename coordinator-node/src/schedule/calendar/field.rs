@@ -39,33 +39,15 @@ pub(super) const FIELDS: [Field; 7] = [
     Field {
         // Both 0 and 7 are Sunday.
         cycle: Some(7),
-        names: &[
-            "SUNDAY",
-            "MONDAY",
-            "TUESDAY",
-            "WEDNESDAY",
-            "THURSDAY",
-            "FRIDAY",
-            "SATURDAY",
-        ],
+        names: &["SUNDAY", "MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY"],
         ..Field::new("weekday", 0, 7, Some('d'))
     },
-    Field {
-        cycle: None,
-        ..Field::new("year", 1, 5_000, None)
-    },
+    Field { cycle: None, ..Field::new("year", 1, 5_000, None) },
 ];
 
 impl Field {
     const fn new(name: &'static str, min: u64, max: u64, unit: Option<char>) -> Self {
-        Self {
-            name,
-            min,
-            max,
-            cycle: Some(max - min + 1),
-            names: &[],
-            unit,
-        }
+        Self { name, min, max, cycle: Some(max - min + 1), names: &[], unit }
     }
 
     /// Rejects a step that is longer than the field's cycle, since it would match once per cycle.
@@ -156,9 +138,7 @@ impl Field {
                 None => part.into(),
             }
         };
-        text.split_inclusive([',', '-', '/', '#', '+'])
-            .map(shorten)
-            .collect()
+        text.split_inclusive([',', '-', '/', '#', '+']).map(shorten).collect()
     }
 
     fn value(&self, text: &str) -> Option<u64> {

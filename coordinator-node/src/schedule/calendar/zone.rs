@@ -29,9 +29,7 @@ pub(super) fn find(database: &TimeZoneDatabase, name: &str) -> Result<TimeZone, 
             name: excerpt(name).to_string(),
             suggestion: same_city(database, name).unwrap_or_else(|| EXAMPLE.into()),
         },
-        Err(_) => CalendarError::MissingTimeZoneDatabase {
-            name: excerpt(name).to_string(),
-        },
+        Err(_) => CalendarError::MissingTimeZoneDatabase { name: excerpt(name).to_string() },
     })
 }
 
@@ -40,9 +38,7 @@ fn same_city(database: &TimeZoneDatabase, name: &str) -> Option<String> {
     let city = name.rsplit('/').next()?.trim().replace(' ', "_");
     let suffix = format!("/{}", city.to_lowercase());
     let zones = database.available().map(|zone| zone.as_str().to_owned());
-    zones
-        .filter(|zone| zone.to_lowercase().ends_with(&suffix))
-        .min_by_key(String::len)
+    zones.filter(|zone| zone.to_lowercase().ends_with(&suffix)).min_by_key(String::len)
 }
 
 /// Returns the first due time at or after `from`, which must be a whole second.
@@ -59,11 +55,7 @@ pub(super) fn first_due(cron: &Cron, zone: &TimeZone, mut from: Timestamp) -> Op
         let local = local.filter(|it| i32::from(it.year()) < croner::YEAR_UPPER_LIMIT);
         // A match before `from` is in the gap that ends there.
         let due = local.and_then(|local| Some(offset.to_timestamp(local).ok()?.max(from)));
-        let Some(end) = zone
-            .following(from)
-            .map(|it| it.timestamp())
-            .find(|it| *it > from)
-        else {
+        let Some(end) = zone.following(from).map(|it| it.timestamp()).find(|it| *it > from) else {
             return due;
         };
         if due.is_some_and(|due| due < end) {

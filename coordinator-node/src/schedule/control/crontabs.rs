@@ -140,11 +140,7 @@ impl Crontabs {
     ) -> Result<bool> {
         let (store, group, control) = (parts(&self.0)?.0, &self.0.group, self.control(name));
         let keyspace = control.keyspace();
-        let Some(stored) = store
-            .peek(group, &keyspace, SHARD)
-            .await
-            .map_err(store_error)?
-        else {
+        let Some(stored) = store.peek(group, &keyspace, SHARD).await.map_err(store_error)? else {
             return Ok(true);
         };
         let is_unused = stored.position.as_ref().is_none_or(|position| {
@@ -152,10 +148,7 @@ impl Crontabs {
                 let mut report = ScheduleReport::new(name, record, None, &view);
                 report.mark_retired(retired);
                 report.spread
-                    && matches!(
-                        report.status,
-                        ScheduleStatus::Retired | ScheduleStatus::Overdue
-                    )
+                    && matches!(report.status, ScheduleStatus::Retired | ScheduleStatus::Overdue)
             })
         });
         if !is_unused || control.leader().await?.is_some() {
@@ -177,8 +170,7 @@ impl Crontabs {
 
     async fn reading(&self) -> Result<Reading> {
         let read = Reading::read(&self.0, parts(&self.0)?.0);
-        self.within_timeout(async { read.await.map_err(store_error) })
-            .await
+        self.within_timeout(async { read.await.map_err(store_error) }).await
     }
 
     fn control(&self, name: &str) -> ScheduleControl {

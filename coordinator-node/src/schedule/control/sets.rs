@@ -146,8 +146,7 @@ impl StoredSet {
         deleted.extend(with(&[Removal::AlreadyGone]));
         self.unlist(deleted.into_iter().collect()).await?;
         if !kept.is_empty() {
-            self.set_listings(&kept, Listing::removed(reading.now()))
-                .await?;
+            self.set_listings(&kept, Listing::removed(reading.now())).await?;
             let schedules = counted(kept.len());
             info!(set = %self.name, "keeping {schedules} of removed rows for {keep:?}");
         }
@@ -176,11 +175,7 @@ impl StoredSet {
             return Ok(Removal::Skipped);
         }
         let requests = record.ledger.requests.merge(reading.view(name).requests);
-        Ok(if requests.is_paused() {
-            Removal::DeletedWhilePaused
-        } else {
-            Removal::Deleted
-        })
+        Ok(if requests.is_paused() { Removal::DeletedWhilePaused } else { Removal::Deleted })
     }
 
     fn log_deletion(&self, count: usize, paused: &[String]) {
@@ -205,12 +200,8 @@ impl StoredSet {
         }
         // The catalog comes last, so that an interrupted removal is repeated.
         let tables = self.tables();
-        tables
-            .edit::<Requests, _>(|rows| rows.retain(|name, _| !names.contains(name)))
-            .await?;
-        tables
-            .edit::<Listing, _>(|rows| rows.retain(|name, _| !names.contains(name)))
-            .await
+        tables.edit::<Requests, _>(|rows| rows.retain(|name, _| !names.contains(name))).await?;
+        tables.edit::<Listing, _>(|rows| rows.retain(|name, _| !names.contains(name))).await
     }
 
     async fn set_listings(&self, names: &[String], new: Listing) -> Result<(), ScheduleError> {

@@ -154,10 +154,7 @@ impl<'a> Plan<'a> {
         }
         for entry in unknown {
             self.drop_retry(DATA_LOSS);
-            self.report(Entry {
-                detail: Some(DATA_LOSS.into()),
-                ..entry.clone()
-            });
+            self.report(Entry { detail: Some(DATA_LOSS.into()), ..entry.clone() });
             self.record.ledger.retry = self.retry_after_data_loss(&entry, view.now);
             self.record.ledger.last_outcome = Some(Outcome::Unknown);
             self.add_unstarted(entry, DATA_LOSS);
@@ -170,9 +167,7 @@ impl<'a> Plan<'a> {
         let (settings, due) = (&self.definition.settings, entry.last_due());
         let retries = settings.retries.max(settings.interrupted_retries());
         (settings.retry_unknown || settings.retry_interrupted).then(|| Attempt {
-            number: retries
-                .saturating_add(1)
-                .saturating_add(entry.attempt.max(1)),
+            number: retries.saturating_add(1).saturating_add(entry.attempt.max(1)),
             retries_used: retries,
             not_before: now,
             ..Attempt::first(due, entry.manual)

@@ -43,10 +43,7 @@ impl Plan<'_> {
         next.declined_by.clear();
         if self.is_too_late(&next, next.not_before) {
             self.warn_given_up(&next, TOO_LATE);
-        } else if self
-            .next_start(ended)
-            .is_some_and(|at| at <= next.not_before)
-        {
+        } else if self.next_start(ended).is_some_and(|at| at <= next.not_before) {
             self.warn_given_up(&next, SUPERSEDED);
         } else {
             self.record.ledger.retry = Some(next);

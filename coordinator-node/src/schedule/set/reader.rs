@@ -51,10 +51,7 @@ impl RowReader {
 
     /// Returns the function that lists the items during one term as the planner.
     pub(super) fn for_term(self: &Arc<Self>) -> Arc<Fetch> {
-        let term = Arc::new(PlannerTerm {
-            reader: self.clone(),
-            reported: Mutex::default(),
-        });
+        let term = Arc::new(PlannerTerm { reader: self.clone(), reported: Mutex::default() });
         Arc::new(move || Box::pin(term.clone().items()))
     }
 }

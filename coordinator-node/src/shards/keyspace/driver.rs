@@ -148,11 +148,7 @@ impl Driver {
     pub(super) async fn run(mut self) {
         loop {
             let context = &self.served.context;
-            let deadlines = [
-                self.machine_deadline,
-                self.next_read(),
-                self.next_stall_check(),
-            ];
+            let deadlines = [self.machine_deadline, self.next_read(), self.next_stall_check()];
             let deadline = deadlines.into_iter().flatten().min();
             let running = self.shutdown == Shutdown::NotBegun;
             let kept_until = match self.shutdown {
@@ -217,17 +213,9 @@ impl Driver {
         let (membership, keyspace) = (&self.served.membership, &self.served.keyspace);
         match action {
             Action::Read => self.reload(),
-            Action::Start {
-                shard,
-                token,
-                count,
-            } => self.queue_start((shard, token), count),
+            Action::Start { shard, token, count } => self.queue_start((shard, token), count),
             Action::Drain { shard, token, .. } => self.end_run((shard, token), None),
-            Action::Cancel {
-                shard,
-                token,
-                cause,
-            } => self.end_run((shard, token), Some(cause)),
+            Action::Cancel { shard, token, cause } => self.end_run((shard, token), Some(cause)),
             Action::Report(report) => {
                 if let Some(incarnation) = self.incarnation {
                     debug!(%keyspace, epoch = %report.seen, draining = report.draining.len(), "report");
@@ -278,9 +266,7 @@ impl Driver {
                 if let Some(identity) = self.store_identity.clone() {
                     // A new incarnation hasn't acted on any document, so there is nothing to
                     // verify.
-                    self.served
-                        .membership
-                        .verified(&self.served.keyspace, identity);
+                    self.served.membership.verified(&self.served.keyspace, identity);
                 }
                 self.join(incarnation, until);
             }
@@ -422,10 +408,7 @@ impl Driver {
             Shutdown::ReleaseShards => false,
             Shutdown::KeepShards { .. } => return,
         };
-        let left_over = self
-            .runs
-            .values()
-            .any(|run| run.incarnation != self.incarnation);
+        let left_over = self.runs.values().any(|run| run.incarnation != self.incarnation);
         let serves = served && !left_over;
         if serves != self.announced_serving {
             self.announced_serving = serves;

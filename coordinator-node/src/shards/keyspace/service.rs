@@ -27,11 +27,7 @@ pub(crate) struct Keyspaces {
 
 impl Keyspaces {
     pub(crate) fn new(context: &Arc<Context>, membership: &Arc<Membership>) -> Self {
-        Self {
-            context: context.clone(),
-            membership: membership.clone(),
-            handles: Arc::default(),
-        }
+        Self { context: context.clone(), membership: membership.clone(), handles: Arc::default() }
     }
 
     fn served_keyspace(
@@ -44,12 +40,7 @@ impl Keyspaces {
             return served.clone();
         }
         let (context, membership) = (self.context.clone(), self.membership.clone());
-        let served = Arc::new(ServedKeyspace::new(
-            context,
-            membership,
-            store,
-            keyspace.clone(),
-        ));
+        let served = Arc::new(ServedKeyspace::new(context, membership, store, keyspace.clone()));
         // The task exits when the node stops.
         drop(self.context.tasks.spawn(Driver::new(served.clone()).run()));
         handles.insert(keyspace.clone(), served.clone());
@@ -85,18 +76,9 @@ impl Service {
             if !served.reserve() {
                 return Err(rejected("this node already serves the keyspace".into()));
             }
-            let service = Self {
-                state: served.state.subscribe(),
-                served,
-                on_drop,
-            };
+            let service = Self { state: served.state.subscribe(), served, on_drop };
             service.check_document(&config, layout).await?;
-            service.served.serve(ServeRequest {
-                config: Arc::new(config),
-                layout,
-                handler,
-                node,
-            });
+            service.served.serve(ServeRequest { config: Arc::new(config), layout, handler, node });
             Ok(service)
         })
     }
@@ -197,9 +179,7 @@ impl Drop for Service {
 
 impl std::fmt::Debug for Service {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Service")
-            .field("keyspace", &self.served.keyspace)
-            .finish_non_exhaustive()
+        f.debug_struct("Service").field("keyspace", &self.served.keyspace).finish_non_exhaustive()
     }
 }
 

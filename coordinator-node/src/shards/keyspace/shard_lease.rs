@@ -94,9 +94,7 @@ impl ShardLease {
             served: served.clone(),
             claimed: AtomicBool::new(false),
             _node: request.node.clone(),
-            ticket: context
-                .work
-                .begin(WorkKind::Ownership, work_name, drain_timeout),
+            ticket: context.work.begin(WorkKind::Ownership, work_name, drain_timeout),
         })
     }
 

@@ -96,11 +96,8 @@ impl ControlWatcher {
             backend_call::hint_or_never(self.store.changed(&group, &keyspace, self.epoch)).await;
         };
         let timing = self.context.timing;
-        let interval = if self.was_rejected {
-            timing.max_retry_delay()
-        } else {
-            timing.ttl().min(MAX_TTL)
-        };
+        let interval =
+            if self.was_rejected { timing.max_retry_delay() } else { timing.ttl().min(MAX_TTL) };
         let poll_at = self.context.now() + interval;
         self.context.clock.timeout_at(poll_at, hint).await;
     }

@@ -116,10 +116,7 @@ impl Driver {
             hint: CallSlot::new(),
             controls: CallSlot::new(),
             last_known: None,
-            review: Review::new(
-                context.timing.ttl(),
-                list.as_ref().and_then(|it| it.source.key()),
-            ),
+            review: Review::new(context.timing.ttl(), list.as_ref().and_then(|it| it.source.key())),
             list,
             comparison: None,
             items: None,
@@ -255,10 +252,8 @@ impl Driver {
             Ok(Some(held)) => {
                 let token = held.state.lease_info().token;
                 self.floor = self.floor.max(Some(token));
-                self.lease = PlannerLease::Leading {
-                    held,
-                    _wants_reports: self.membership.want_reports(),
-                };
+                self.lease =
+                    PlannerLease::Leading { held, _wants_reports: self.membership.want_reports() };
                 debug!(keyspace = %self.keyspace, member = %self.context.member_id, %token, "planning");
                 self.gauge(1.0);
                 self.comparison = None;
@@ -371,10 +366,7 @@ impl Driver {
         if let Some(moves) = &mut self.moves {
             moves.on_response(&event);
         }
-        if let Event::SnapshotAnswered {
-            answer: Ok(snapshot),
-            ..
-        } = &event
+        if let Event::SnapshotAnswered { answer: Ok(snapshot), .. } = &event
             && matches!(self.lease, PlannerLease::Leading { .. })
             && !self.ending
         {
@@ -505,10 +497,9 @@ impl Driver {
     fn evict(&mut self, (member, incarnation): MemberLife, cause: EvictCause) {
         let (label, why) = match cause {
             EvictCause::Overran => ("overran", "it did not release its shards in time"),
-            EvictCause::Missing => (
-                "missing",
-                "the store has no record of it, so its shards wait for max_ttl",
-            ),
+            EvictCause::Missing => {
+                ("missing", "the store has no record of it, so its shards wait for max_ttl")
+            }
         };
         warn!(keyspace = %self.keyspace, %member, %incarnation, cause = why, "evicting");
         let labels = [("keyspace", self.keyspace.as_str()), ("cause", label)];
@@ -516,10 +507,7 @@ impl Driver {
         let (store, context) = (self.members.clone(), self.context.clone());
         let id = member.clone();
         let call = async move { store.evict(&context.group, &id, incarnation).await };
-        let event = move |answer| Event::EvictAnswered {
-            life: (member, incarnation),
-            answer,
-        };
+        let event = move |answer| Event::EvictAnswered { life: (member, incarnation), answer };
         self.send(call, MembershipError::kind, event);
     }
 

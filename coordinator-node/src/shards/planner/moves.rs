@@ -53,28 +53,18 @@ impl MoveTracker {
 
     pub(super) fn on_response(&mut self, event: &PlannerEvent) {
         match event {
-            PlannerEvent::LeadAnswered {
-                answer: Ok(PlannerFence::Led(stored)),
-                ..
-            } => {
+            PlannerEvent::LeadAnswered { answer: Ok(PlannerFence::Led(stored)), .. } => {
                 self.established.clear();
                 self.loaded(stored.as_ref());
             }
-            PlannerEvent::LoadAnswered {
-                answer: Ok(stored), ..
-            } => self.loaded(stored.as_ref()),
-            PlannerEvent::SnapshotAnswered {
-                answer: Ok(snapshot),
-                ..
-            } => self.snapshot = snapshot.clone(),
-            PlannerEvent::SwapAnswered {
-                request,
-                answer: Ok(Swapped::Stored(epoch)),
-            } => self.stored(*request, *epoch),
-            PlannerEvent::EvictAnswered {
-                life,
-                answer: Ok(Eviction::Marked),
-            } => {
+            PlannerEvent::LoadAnswered { answer: Ok(stored), .. } => self.loaded(stored.as_ref()),
+            PlannerEvent::SnapshotAnswered { answer: Ok(snapshot), .. } => {
+                self.snapshot = snapshot.clone()
+            }
+            PlannerEvent::SwapAnswered { request, answer: Ok(Swapped::Stored(epoch)) } => {
+                self.stored(*request, *epoch)
+            }
+            PlannerEvent::EvictAnswered { life, answer: Ok(Eviction::Marked) } => {
                 self.evicted.insert(life.clone());
             }
             _ => {}
@@ -110,8 +100,7 @@ impl MoveTracker {
             let owners = owners.iter().filter_map(|at| document.member(*at));
             self.established.extend(owners.cloned());
         }
-        self.evicted
-            .retain(|member| document.members.contains(member));
+        self.evicted.retain(|member| document.members.contains(member));
         self.document = Some(document);
     }
 
@@ -150,10 +139,7 @@ impl MoveTracker {
             if token(old) != token(new) {
                 let shard = ShardId::new(shard);
                 let cause = self.slot_cause(old, new, shard);
-                moves
-                    .entry((old.owner(shard), new.owner(shard), cause))
-                    .or_default()
-                    .push(shard);
+                moves.entry((old.owner(shard), new.owner(shard), cause)).or_default().push(shard);
             }
         }
         for ((from, to, cause), shards) in moves {
@@ -196,9 +182,7 @@ impl MoveTracker {
         }
         let (id, incarnation) = new.owner(shard)?;
         let owner = self.snapshot.get(id, *incarnation)?;
-        self.directives
-            .is_pinned_to(&work, owner)
-            .then_some("pinned")
+        self.directives.is_pinned_to(&work, owner).then_some("pinned")
     }
 
     fn cause(&self, from: Option<&MemberLife>, to: Option<&MemberLife>) -> String {

@@ -95,21 +95,15 @@ impl Review {
     pub(super) fn observe(&mut self, event: &PlannerEvent, set: &Keyspace, own: Instance) {
         match event {
             _ if self.phase == Phase::Trusted => {}
-            PlannerEvent::LeadAnswered {
-                answer: Ok(PlannerFence::Led(stored)),
-                ..
-            } => {
-                let document = stored
-                    .as_ref()
-                    .map(|it| Document::decode(it.epoch, &it.document));
+            PlannerEvent::LeadAnswered { answer: Ok(PlannerFence::Led(stored)), .. } => {
+                let document = stored.as_ref().map(|it| Document::decode(it.epoch, &it.document));
                 let document = document.and_then(Result::ok);
                 self.stored = Some(document.map(Stored::new).unwrap_or_default());
                 self.accept_edits();
             }
-            PlannerEvent::SnapshotAnswered {
-                answer: Ok(snapshot),
-                ..
-            } => self.observe_members(snapshot, set, own),
+            PlannerEvent::SnapshotAnswered { answer: Ok(snapshot), .. } => {
+                self.observe_members(snapshot, set, own)
+            }
             _ => {}
         }
     }

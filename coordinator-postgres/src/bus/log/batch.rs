@@ -68,11 +68,7 @@ fn floor(row: &Row) -> Result<Option<Floor>, QueryError> {
     let Some(xid) = row.try_get::<Option<&str>>(2)? else {
         return Ok(None);
     };
-    Ok(Some(Floor {
-        xid: parse_xid(xid),
-        id: row.try_get(3)?,
-        number: row.try_get(4)?,
-    }))
+    Ok(Some(Floor { xid: parse_xid(xid), id: row.try_get(3)?, number: row.try_get(4)? }))
 }
 
 fn log_row(row: &Row, log_topics: &LogTopics) -> Result<Option<LogRow>, QueryError> {
@@ -86,12 +82,8 @@ fn log_row(row: &Row, log_topics: &LogTopics) -> Result<Option<LogRow>, QueryErr
     let origin = String::from_utf8_lossy(row.try_get(11)?);
     let instance = Instance::from_bytes(uuid_bytes(row.try_get(12)?));
     let payload: Vec<u8> = row.try_get(17)?;
-    let mut frame = Frame::new(
-        topic.clone(),
-        MemberId::new(origin),
-        instance,
-        Bytes::from(payload),
-    );
+    let mut frame =
+        Frame::new(topic.clone(), MemberId::new(origin), instance, Bytes::from(payload));
     frame.stream = row.try_get::<i64>(13)?.unsigned_abs();
     frame.sequence = row.try_get::<i64>(14)?.unsigned_abs();
     frame.age = std::time::Duration::from_micros(row.try_get::<i64>(15)?.unsigned_abs());

@@ -67,9 +67,7 @@ pub(super) fn read(
     log_topics: &LogTopics,
 ) -> Result<ParsedCursor, CursorError> {
     let text = cursor.as_str();
-    let none = || CursorError::Invalid {
-        text: text.chars().take(80).collect(),
-    };
+    let none = || CursorError::Invalid { text: text.chars().take(80).collect() };
     let parts: Vec<&str> = text.split('.').collect();
     let &[kind, log, at, third, fourth] = parts.as_slice() else {
         return Err(none());
@@ -143,12 +141,7 @@ mod tests {
         let cursor = write(LogIdentity(1), 0, &position, &log_topics());
         let error = read(&cursor, Cursors::Counter, &log_topics()).unwrap_err();
         assert!(matches!(error, CursorError::OtherKind { .. }));
-        let cursor = write(
-            LogIdentity(1),
-            0,
-            &LogPosition::Numbers(vec![1, 2]),
-            &log_topics(),
-        );
+        let cursor = write(LogIdentity(1), 0, &LogPosition::Numbers(vec![1, 2]), &log_topics());
         let others = LogTopics::new(&[Topic::new("a"), Topic::new("c")]);
         let error = read(&cursor, Cursors::Counter, &others).unwrap_err();
         assert_eq!(error, CursorError::OtherTopics);

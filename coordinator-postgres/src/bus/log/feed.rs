@@ -83,8 +83,7 @@ impl LogFeed {
         topics: &[Topic],
     ) -> Vec<NotificationWaiter> {
         let ids = topics.iter().map(|topic| topic_id(topic.name()).simple());
-        ids.map(|id| connections.listen(NotificationKind::Log, id))
-            .collect()
+        ids.map(|id| connections.listen(NotificationKind::Log, id)).collect()
     }
 
     /// Waits until any of the waiters is notified. This method is cancel safe.
@@ -218,16 +217,12 @@ impl LogFeed {
     /// contain others that were already delivered, so this rereads the last minute and skips
     /// duplicates.
     fn rewind(&mut self, identity: LogIdentity) {
-        self.ready
-            .push_back(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
+        self.ready.push_back(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
         self.state.already_committed = None;
         self.reported_floor = None;
         let (log, log_topics) = (self.log.clone(), self.state.log_topics.clone());
         let since = self.state.at.saturating_sub(REWIND_MS);
-        let rewinding = self
-            .log
-            .runtime
-            .spawn(async move { log.rewind(&log_topics, since).await });
+        let rewinding = self.log.runtime.spawn(async move { log.rewind(&log_topics, since).await });
         self.next = NextStep::Rewind(identity, rewinding);
     }
 }

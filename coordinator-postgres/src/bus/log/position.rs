@@ -17,12 +17,8 @@ pub(super) struct LogTopics {
 
 impl LogTopics {
     pub(super) fn new(topics: &[Topic]) -> Arc<Self> {
-        let topics = topics
-            .iter()
-            .map(|topic| (topic_id(topic.name()), topic.clone()));
-        Arc::new(Self {
-            topics: topics.collect(),
-        })
+        let topics = topics.iter().map(|topic| (topic_id(topic.name()), topic.clone()));
+        Arc::new(Self { topics: topics.collect() })
     }
 
     pub(super) fn ids(&self) -> Vec<String> {
@@ -31,9 +27,7 @@ impl LogTopics {
 
     pub(super) fn names(&self) -> Vec<Vec<u8>> {
         let names = self.topics.values();
-        names
-            .map(|topic| topic.name().as_bytes().to_vec())
-            .collect()
+        names.map(|topic| topic.name().as_bytes().to_vec()).collect()
     }
 
     pub(super) fn index(&self, id: Uuid) -> Option<usize> {
@@ -80,11 +74,7 @@ impl Snapshot {
         let mut number = || parts.next().and_then(|part| part.parse().ok());
         let (xmin, xmax) = (number().unwrap_or(0), number().unwrap_or(0));
         let in_progress = parts.next().unwrap_or_default().split(',');
-        Self {
-            xmin,
-            xmax,
-            in_progress: in_progress.filter_map(|xid| xid.parse().ok()).collect(),
-        }
+        Self { xmin, xmax, in_progress: in_progress.filter_map(|xid| xid.parse().ok()).collect() }
     }
 
     /// Returns the oldest transaction that was still in progress.

@@ -55,10 +55,7 @@ impl Log {
         let key = (log_topics, position, state.identity);
         let mut cache = self.reads.lock();
         if let Some(response) = cache.find(&key) {
-            return PendingRead {
-                response,
-                is_shared: true,
-            };
+            return PendingRead { response, is_shared: true };
         }
         let (sender, response) = watch::channel(None);
         cache.in_flight.insert(key.clone(), response.clone());
@@ -71,10 +68,7 @@ impl Log {
             log.reads.lock().completed(key, &read);
             sender.send_replace(Some(read));
         });
-        PendingRead {
-            response,
-            is_shared: false,
-        }
+        PendingRead { response, is_shared: false }
     }
 }
 
@@ -84,11 +78,9 @@ impl ReadCache {
         match recent {
             Some((_, batch)) => Some(watch::channel(Some(Ok(batch.clone()))).1),
             // Ignore a read whose task has been dropped because it will never produce a result.
-            None => self
-                .in_flight
-                .get(key)
-                .filter(|response| response.has_changed().is_ok())
-                .cloned(),
+            None => {
+                self.in_flight.get(key).filter(|response| response.has_changed().is_ok()).cloned()
+            }
         }
     }
 
@@ -96,8 +88,7 @@ impl ReadCache {
         self.in_flight.remove(&key);
         let Ok(batch) = response else { return };
         // A subscriber must not be served from a log that is known to have been replaced (U15).
-        self.recent
-            .retain(|(_, cached)| cached.identity == batch.identity);
+        self.recent.retain(|(_, cached)| cached.identity == batch.identity);
         if !batch.rows.is_empty() && key.2.is_none_or(|identity| identity == batch.identity) {
             self.recent.push_back((key, batch.clone()));
         }

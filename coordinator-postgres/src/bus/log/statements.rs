@@ -41,14 +41,12 @@ impl Log {
             self.pool.rows(NUMBER, &[&ids]).await?;
         }
         let (function, params): (_, &[&dyn PortableParam]) = match position {
-            LogPosition::Watermark { xid, id } => (
-                READ,
-                &[&ids, &names, &xid.to_string(), id, &MAX_ROWS, &MAX_BYTES],
-            ),
-            LogPosition::Numbers(numbers) => (
-                READ_NUMBERS,
-                &[&ids, &names, numbers, &MAX_ROWS, &MAX_BYTES],
-            ),
+            LogPosition::Watermark { xid, id } => {
+                (READ, &[&ids, &names, &xid.to_string(), id, &MAX_ROWS, &MAX_BYTES])
+            }
+            LogPosition::Numbers(numbers) => {
+                (READ_NUMBERS, &[&ids, &names, numbers, &MAX_ROWS, &MAX_BYTES])
+            }
         };
         let statement = format!("select {COLUMNS} from {function}");
         let rows = self.pool.rows(&statement, params).await?;

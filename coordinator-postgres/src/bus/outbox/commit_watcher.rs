@@ -37,10 +37,7 @@ impl CommitWatcher {
     pub(in crate::bus) fn start(pool: Arc<Pool>, publisher: Arc<Publisher>) -> Self {
         let schedule = Arc::<CheckSchedule>::default();
         let task = tokio::spawn(watch(schedule.clone(), pool, publisher));
-        Self {
-            schedule,
-            _task: AbortOnDropHandle::new(task),
-        }
+        Self { schedule, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Watches a transaction that wrote a message on a topic.

@@ -107,8 +107,6 @@ impl OutboxStatement {
 
 impl fmt::Debug for OutboxStatement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OutboxStatement")
-            .field("topic", &self.topic)
-            .finish_non_exhaustive()
+        f.debug_struct("OutboxStatement").field("topic", &self.topic).finish_non_exhaustive()
     }
 }

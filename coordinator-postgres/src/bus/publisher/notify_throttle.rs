@@ -66,9 +66,7 @@ impl NotifyThrottle {
             return NotifyTime::Now(BTreeSet::new());
         }
         state.adjust_delay(now, received);
-        let next_allowed = state
-            .last_notify
-            .map_or(now, |last_notify| last_notify + state.delay);
+        let next_allowed = state.last_notify.map_or(now, |last_notify| last_notify + state.delay);
         if now >= next_allowed {
             state.last_notify = Some(now);
             state.sent += 1;
@@ -99,11 +97,7 @@ impl State {
             self.delay = (duration / self.sent).mul_f64(excess).min(MAX_DELAY);
         } else if excess < 0.5 {
             let was_idle = duration > PERIOD * 4 || self.delay < MIN_DELAY * 2;
-            self.delay = if was_idle {
-                Duration::ZERO
-            } else {
-                self.delay / 2
-            };
+            self.delay = if was_idle { Duration::ZERO } else { self.delay / 2 };
         }
         (self.period_start, self.received, self.sent) = (Some(now), received, 0);
     }
@@ -178,10 +172,7 @@ mod tests {
             let then = notifications - at_first;
             // Expect the target rate, unless `MAX_DELAY` forces a higher one.
             let wanted = (2 * 200).max(2 * 25 * size as u64);
-            assert!(
-                (wanted / 2..wanted * 5 / 4).contains(&then),
-                "{size}: {at_first} and {then}"
-            );
+            assert!((wanted / 2..wanted * 5 / 4).contains(&then), "{size}: {at_first} and {then}");
             assert!(late <= MAX_DELAY + STEP, "{size}: {late:?}");
         }
     }
@@ -197,14 +188,8 @@ mod tests {
         }
         let rest = begin + Duration::from_secs(10);
         throttle.timer_fired();
-        assert_eq!(
-            throttle.schedule(rest, received * 8, topic()),
-            NotifyTime::Now(topic())
-        );
+        assert_eq!(throttle.schedule(rest, received * 8, topic()), NotifyTime::Now(topic()));
         let next = rest + STEP;
-        assert_eq!(
-            throttle.schedule(next, received * 8, topic()),
-            NotifyTime::Now(topic())
-        );
+        assert_eq!(throttle.schedule(next, received * 8, topic()), NotifyTime::Now(topic()));
     }
 }

@@ -103,8 +103,7 @@ impl Connection {
             if !self.uses_counter || topics.is_empty() {
                 return Ok(());
             }
-            self.execute(&self.number, &[&column(topics, |topic| *topic)])
-                .await
+            self.execute(&self.number, &[&column(topics, |topic| *topic)]).await
         };
         let payload = |topic: &Uuid| NotificationKind::Log.payload(&topic.simple().to_string());
         let payloads = column(topics, payload);

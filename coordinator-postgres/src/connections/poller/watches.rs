@@ -24,11 +24,7 @@ pub(crate) enum Subject {
     /// A lease is granted, released or expires.
     Lease(Uuid),
     /// A queued claim may be able to acquire its lease.
-    Turn {
-        lease: Uuid,
-        instance: Uuid,
-        attempt: i64,
-    },
+    Turn { lease: Uuid, instance: Uuid, attempt: i64 },
     /// A group's members or reports change.
     Group(Uuid),
     /// A keyspace's assignment changes.
@@ -49,9 +45,7 @@ impl Subject {
     /// Returns the instance and ID of the queued claim, or values that match no claim.
     pub(super) fn claim(self) -> (Uuid, i64) {
         match self {
-            Self::Turn {
-                instance, attempt, ..
-            } => (instance, attempt),
+            Self::Turn { instance, attempt, .. } => (instance, attempt),
             Self::Lease(_) | Self::Group(_) | Self::Assignment(_) => (Uuid::nil(), 0),
         }
     }
@@ -105,9 +99,7 @@ impl Watches {
     pub(super) fn next_poll(&mut self) -> Option<Instant> {
         let awaited = self.awaited();
         let schedule = self.schedule(&awaited);
-        schedule
-            .map(|(_, polled_at, delay)| polled_at + delay)
-            .min()
+        schedule.map(|(_, polled_at, delay)| polled_at + delay).min()
     }
 
     /// Returns the subjects to poll now. If any is due, this includes those that are half due, so
@@ -118,9 +110,8 @@ impl Watches {
             let may_resume = !matches!(subject, Subject::Turn { .. });
             awaited.contains(subject) || may_resume && now < watch.polled_at + REMEMBER_FOR
         });
-        let is_any_due = self
-            .schedule(&awaited)
-            .any(|(_, polled_at, delay)| polled_at + delay <= now);
+        let is_any_due =
+            self.schedule(&awaited).any(|(_, polled_at, delay)| polled_at + delay <= now);
         self.schedule(&awaited)
             .filter(|(_, polled_at, delay)| is_any_due && *polled_at + *delay / 2 <= now)
             .map(|(subject, ..)| subject)
@@ -209,11 +200,7 @@ mod tests {
     const GROUP: Subject = Subject::Group(Uuid::nil());
     const ASSIGNMENT: Subject = Subject::Assignment(Uuid::nil());
     const LEASE: Subject = Subject::Lease(Uuid::nil());
-    const TURN: Subject = Subject::Turn {
-        lease: Uuid::nil(),
-        instance: Uuid::nil(),
-        attempt: 1,
-    };
+    const TURN: Subject = Subject::Turn { lease: Uuid::nil(), instance: Uuid::nil(), attempt: 1 };
     const MINUTE: Duration = Duration::from_mins(1);
 
     /// Runs polls that find no change until `end`, and returns how many there were.
@@ -228,10 +215,7 @@ mod tests {
     }
 
     fn version(number: i64) -> Reading {
-        Reading {
-            version: (number, 0),
-            ..Reading::default()
-        }
+        Reading { version: (number, 0), ..Reading::default() }
     }
 
     fn delay_of(watches: &Watches, subject: Subject) -> Duration {
@@ -288,18 +272,12 @@ mod tests {
         let now = start + MINUTE;
         poll_until(&mut watches, now);
         for (token, waiters_ahead, delay) in [(1, 100, LONGEST_DELAY), (2, 0, SHORTEST_DELAY)] {
-            let reading = Reading {
-                waiters_ahead,
-                ..version(token)
-            };
+            let reading = Reading { waiters_ahead, ..version(token) };
             watches.polled(&[TURN], &[reading], now);
             assert_eq!(delay_of(&watches, TURN), delay);
             assert!(waiter.notified().now_or_never().is_none());
         }
-        let turn = Reading {
-            is_turn: true,
-            ..version(2)
-        };
+        let turn = Reading { is_turn: true, ..version(2) };
         for wakes in [true, false] {
             watches.polled(&[TURN], &[turn], now);
             assert_eq!(waiter.notified().now_or_never().is_some(), wakes);

@@ -9,15 +9,8 @@ use coordinator_core::__private::only_scheme;
 const SCHEMES: [&str; 4] = ["postgres", "postgresql", "postgis", "pgsql"];
 
 /// SQLAlchemy's drivers. Any other suffix, such as `+ssl`, could mean something that we'd ignore.
-const DRIVERS: [&str; 7] = [
-    "asyncpg",
-    "psycopg",
-    "psycopg2",
-    "psycopg2cffi",
-    "psycopg_async",
-    "pg8000",
-    "aiopg",
-];
+const DRIVERS: [&str; 7] =
+    ["asyncpg", "psycopg", "psycopg2", "psycopg2cffi", "psycopg_async", "pg8000", "aiopg"];
 
 /// Parameters that tune another library's pool or statements. None of them affects the address, the
 /// login or TLS.
@@ -141,19 +134,10 @@ mod tests {
             ("sslaccept=strict&sslmode=require", SslMode::Require, true),
         ] {
             let read = read(query)?;
-            let found = (
-                read.config.get_ssl_mode(),
-                read.tls.mode == TlsMode::VerifyFull,
-            );
+            let found = (read.config.get_ssl_mode(), read.tls.mode == TlsMode::VerifyFull);
             assert_eq!(found, (mode, verifies), "{query}");
         }
-        for query in [
-            "ssl=ture",
-            "ssl=",
-            "sslaccept=yes",
-            "sslidentity=a.p12",
-            "ssl_mod=require",
-        ] {
+        for query in ["ssl=ture", "ssl=", "sslaccept=yes", "sslidentity=a.p12", "ssl_mod=require"] {
             assert!(read(query).is_err(), "{query}");
         }
         Ok(())

@@ -50,21 +50,15 @@ pub(super) fn take(
 ) -> UrlResult<TlsSettings> {
     query.rename(ALIASES);
     if let Some(name) = UNSUPPORTED.iter().find(|name| query.has(name)) {
-        return Err(UrlError::Other(format!(
-            "`{name}` is not supported; remove it"
-        )));
+        return Err(UrlError::Other(format!("`{name}` is not supported; remove it")));
     }
     let is_strict = query.take("tls_strict")?.unwrap_or(false);
     let mode = take_mode(query, is_strict, uses_tcp)?;
-    add_defaults(
-        query,
-        if uses_tcp { mode } else { Some(Disable) },
-        is_strict,
-    )?;
+    add_defaults(query, if uses_tcp { mode } else { Some(Disable) }, is_strict)?;
     for it in query.take_all(&["gssencmode"])? {
         if it.value == "require" {
             return Err(
-                "`gssencmode=require` is not supported; use `sslmode` for encryption".into(),
+                "`gssencmode=require` is not supported; use `sslmode` for encryption".into()
             );
         }
     }
@@ -95,15 +89,7 @@ pub(super) fn take(
 
 /// The last `sslmode` applies. Other libraries' parameters can only make it stricter.
 fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Option<TlsMode>> {
-    let names = [
-        "sslmode",
-        "ssl",
-        "tls",
-        "ssl_mode",
-        "sslMode",
-        "requiressl",
-        "sslaccept",
-    ];
+    let names = ["sslmode", "ssl", "tls", "ssl_mode", "sslMode", "requiressl", "sslaccept"];
     let (mut own, mut foreign, mut has_tls_flag) = (None, None, false);
     for it in query.take_all(&names)? {
         let mode = Some(match (it.name, bool::parse(&it)) {
@@ -130,11 +116,7 @@ fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Op
         }
     };
     if has_tls_flag && uses_tcp {
-        raise(
-            VerifyFull,
-            "`tls=true` doesn't verify a Postgres server",
-            "verify it",
-        );
+        raise(VerifyFull, "`tls=true` doesn't verify a Postgres server", "verify it");
     }
     if own.is_none() && uses_tcp {
         if let Some((_, value)) = variable("sslmode") {
@@ -204,9 +186,7 @@ fn variable(parameter: &str) -> Option<(String, String)> {
 fn default_file(parameter: &str) -> Option<(String, String)> {
     let (_, file) = DEFAULT_FILES.iter().find(|it| it.0 == parameter)?;
     let path = if cfg!(windows) {
-        PathBuf::from(env::var_os("APPDATA")?)
-            .join("postgresql")
-            .join(file)
+        PathBuf::from(env::var_os("APPDATA")?).join("postgresql").join(file)
     } else {
         env::home_dir()?.join(".postgresql").join(file)
     };

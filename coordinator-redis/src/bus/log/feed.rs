@@ -62,16 +62,11 @@ impl LogFeed {
         let on_ready = Box::new(move || router.add(&added));
         let subscription = pubsub.listen(subscribed, on_ready).await?;
         let readers: Vec<StreamReader> = match start {
-            None => topics
-                .into_iter()
-                .map(StreamReader::from_first_notice)
-                .collect(),
+            None => topics.into_iter().map(StreamReader::from_first_notice).collect(),
             Some(start) => {
                 let positions = start_positions(log, &topics, start).await?;
                 let readers = topics.into_iter().zip(positions);
-                readers
-                    .map(|(topic, position)| StreamReader::new(topic, position))
-                    .collect()
+                readers.map(|(topic, position)| StreamReader::new(topic, position)).collect()
             }
         };
         Ok(Self {
@@ -209,11 +204,7 @@ impl LogFeed {
         if !self.readers.iter().any(|(_, reader)| reader.has_position()) {
             return self.inbox.notified().await;
         }
-        let poll_at = if is_behind {
-            self.retry_at
-        } else {
-            self.poll_at
-        };
+        let poll_at = if is_behind { self.retry_at } else { self.poll_at };
         if poll_at <= Instant::now() {
             if !is_behind {
                 self.set_all_behind();

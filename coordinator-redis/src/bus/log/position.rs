@@ -21,18 +21,12 @@ pub(in crate::bus) struct EntryId {
 impl EntryId {
     /// Returns the lowest ID whose timestamp is `millis` earlier.
     pub(super) fn before(self, millis: u64) -> Self {
-        Self {
-            millis: self.millis.saturating_sub(millis),
-            count: 0,
-        }
+        Self { millis: self.millis.saturating_sub(millis), count: 0 }
     }
 
     /// Returns the next possible ID.
     pub(super) fn next(self) -> Self {
-        Self {
-            count: self.count.saturating_add(1),
-            ..self
-        }
+        Self { count: self.count.saturating_add(1), ..self }
     }
 }
 
@@ -47,10 +41,7 @@ impl FromStr for EntryId {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let (millis, count) = text.split_once('-').ok_or(())?;
-        Ok(Self {
-            millis: millis.parse().map_err(drop)?,
-            count: count.parse().map_err(drop)?,
-        })
+        Ok(Self { millis: millis.parse().map_err(drop)?, count: count.parse().map_err(drop)? })
     }
 }
 
@@ -112,17 +103,12 @@ pub(super) fn write_cursor(positions: &[&LogPosition]) -> Cursor {
 /// Decodes a cursor and checks that it has one position per topic.
 pub(super) fn read_cursor(cursor: &Cursor, topics: usize) -> Result<Vec<LogPosition>, CursorError> {
     let text = cursor.as_str();
-    let malformed = || CursorError::Malformed {
-        text: text.to_owned(),
-    };
+    let malformed = || CursorError::Malformed { text: text.to_owned() };
     let positions = text.strip_prefix(VERSION).ok_or_else(malformed)?;
     let positions: Result<Vec<LogPosition>, ()> = positions.split(',').map(str::parse).collect();
     let positions = positions.map_err(|()| malformed())?;
     if positions.len() != topics {
-        return Err(CursorError::TopicCountMismatch {
-            given: positions.len(),
-            ours: topics,
-        });
+        return Err(CursorError::TopicCountMismatch { given: positions.len(), ours: topics });
     }
     Ok(positions)
 }
@@ -151,15 +137,7 @@ mod tests {
 
     #[test]
     fn malformed_cursors_are_rejected() {
-        for text in [
-            "",
-            "1",
-            "w1.a:1-1:1",
-            "r1.",
-            "r1.a:1:1",
-            "r1.a:1-1:x",
-            "r1.a:1-1",
-        ] {
+        for text in ["", "1", "w1.a:1-1:1", "r1.", "r1.a:1:1", "r1.a:1-1:x", "r1.a:1-1"] {
             assert!(read_cursor(&Cursor::new(text), 1).is_err(), "{text}");
         }
     }

@@ -31,10 +31,7 @@ impl EntryNotice {
         let mut text = || std::str::from_utf8(parts.next()?).ok();
         let (identity, id, first) = (text()?, text()?.parse().ok()?, text()?.parse().ok()?);
         let packet = payload.slice_ref(parts.next()?);
-        Some(Self {
-            identity: identity.into(),
-            entry: Entry { id, first, packet },
-        })
+        Some(Self { identity: identity.into(), entry: Entry { id, first, packet } })
     }
 }
 
@@ -56,10 +53,7 @@ struct InboxState {
 
 impl StreamInbox {
     pub(super) fn new(channels: BTreeSet<Bytes>) -> Self {
-        Self {
-            channels,
-            ..Self::default()
-        }
+        Self { channels, ..Self::default() }
     }
 
     fn push(&self, channel: &Bytes, notice: Option<EntryNotice>) {
@@ -106,10 +100,7 @@ pub(in crate::bus) struct LogRouter {
 
 impl LogRouter {
     pub(in crate::bus) fn new(database: DatabaseHeader) -> Arc<Self> {
-        Arc::new(Self {
-            inboxes: Mutex::default(),
-            database,
-        })
+        Arc::new(Self { inboxes: Mutex::default(), database })
     }
 
     /// Registers an inbox, which receives notices until it is dropped.

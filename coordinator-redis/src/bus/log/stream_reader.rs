@@ -36,23 +36,13 @@ pub(super) struct StreamReader {
 
 impl StreamReader {
     pub(super) fn new(topic: Topic, position: LogPosition) -> Self {
-        Self {
-            topic,
-            position,
-            repeats: Repeats::default(),
-            behind: true,
-            has_position: true,
-        }
+        Self { topic, position, repeats: Repeats::default(), behind: true, has_position: true }
     }
 
     /// Creates a reader that stays idle until the first notice and starts there. This avoids
     /// polling topics that may never have durable messages.
     pub(super) fn from_first_notice(topic: Topic) -> Self {
-        Self {
-            behind: false,
-            has_position: false,
-            ..Self::new(topic, LogPosition::default())
-        }
+        Self { behind: false, has_position: false, ..Self::new(topic, LogPosition::default()) }
     }
 
     pub(super) fn has_position(&self) -> bool {
@@ -132,10 +122,7 @@ impl StreamReader {
             return;
         }
         self.position.number = Some(up_to);
-        let missing = ReadEvent::Missing {
-            count: up_to - last,
-            up_to: self.position.clone(),
-        };
+        let missing = ReadEvent::Missing { count: up_to - last, up_to: self.position.clone() };
         emit(&before, missing);
     }
 
@@ -176,9 +163,7 @@ impl StreamReader {
         let (Some(entry), Some(number)) = (entries.next(), self.position.number) else {
             return false;
         };
-        let end = entries
-            .next()
-            .map_or(page.last, |next| next.first.saturating_sub(1));
+        let end = entries.next().map_or(page.last, |next| next.first.saturating_sub(1));
         birth(known) == birth(&page.identity)
             && entry.id == self.position.id
             && (entry.first..=end).contains(&number)
@@ -223,11 +208,7 @@ mod tests {
             let frame = Frame::new(Topic::new("t"), MemberId::from("a"), instance, Bytes::new());
             packer.whole(&frame.sequence(sequence));
         }
-        Entry {
-            id: id(first),
-            first,
-            packet: packer.finish(),
-        }
+        Entry { id: id(first), first, packet: packer.finish() }
     }
 
     fn id(number: u64) -> EntryId {
@@ -235,28 +216,17 @@ mod tests {
     }
 
     fn notice(identity: &str, entry: Entry) -> EntryNotice {
-        EntryNotice {
-            identity: identity.into(),
-            entry,
-        }
+        EntryNotice { identity: identity.into(), entry }
     }
 
     fn page(identity: &str, last: u64, entries: Vec<Entry>) -> Page {
-        Page {
-            identity: identity.into(),
-            last,
-            more: false,
-            entries,
-        }
+        Page { identity: identity.into(), last, more: false, entries }
     }
 
     /// Returns a reader that is caught up through message `number`.
     fn at(number: u64) -> StreamReader {
-        let position = LogPosition {
-            identity: Some("a".into()),
-            id: id(number),
-            number: Some(number),
-        };
+        let position =
+            LogPosition { identity: Some("a".into()), id: id(number), number: Some(number) };
         let mut reader = StreamReader::new(Topic::new("t"), position);
         reader.begin_read();
         reader
@@ -284,19 +254,10 @@ mod tests {
     #[test]
     fn in_order_notices_are_delivered_and_others_trigger_a_read() {
         let mut reader = at(3);
-        assert_eq!(
-            events(|to| reader.handle_notice(&notice("a", entry(4, 2)), to)),
-            [4, 5]
-        );
-        assert_eq!(
-            events(|to| reader.handle_notice(&notice("a", entry(4, 3)), to)),
-            [6]
-        );
+        assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(4, 2)), to)), [4, 5]);
+        assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(4, 3)), to)), [6]);
         assert!(!reader.is_behind());
-        assert_eq!(
-            events(|to| reader.handle_notice(&notice("a", entry(8, 1)), to)),
-            [0; 0]
-        );
+        assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(8, 1)), to)), [0; 0]);
         assert!(reader.is_behind());
         let read = page("a", 8, vec![entry(7, 1), entry(8, 1)]);
         reader.begin_read();
@@ -309,10 +270,7 @@ mod tests {
         let mut reader = at(3);
         let read = page("a", 9, vec![entry(6, 2)]);
         assert_eq!(events(|to| reader.read(&read, to)), [-2, 6, 7, -2]);
-        assert_eq!(
-            events(|to| reader.handle_notice(&notice("a", entry(10, 1)), to)),
-            [10]
-        );
+        assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(10, 1)), to)), [10]);
         let mut oldest = StreamReader::new(Topic::new("t"), LogPosition::default());
         assert_eq!(events(|to| oldest.read(&read, to)), [6, 7, -2]);
     }
@@ -321,11 +279,7 @@ mod tests {
     #[test]
     fn duplicates_are_delivered_once() {
         let mut reader = at(0);
-        let again = Entry {
-            id: id(3),
-            first: 3,
-            packet: entry(1, 2).packet,
-        };
+        let again = Entry { id: id(3), first: 3, packet: entry(1, 2).packet };
         let read = page("a", 4, vec![entry(1, 2), again]);
         assert_eq!(events(|to| reader.read(&read, to)), [1, 2]);
         assert_eq!(reader.position.number, Some(4));
@@ -335,14 +289,8 @@ mod tests {
     #[test]
     fn a_replaced_log_causes_a_gap_and_a_rewind() {
         let mut reader = at(3);
-        assert_eq!(
-            events(|to| reader.handle_notice(&notice("a", entry(4, 1)), to)),
-            [4]
-        );
-        assert_eq!(
-            events(|to| reader.handle_notice(&notice("b", entry(1, 1)), to)),
-            [0; 0]
-        );
+        assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(4, 1)), to)), [4]);
+        assert_eq!(events(|to| reader.handle_notice(&notice("b", entry(1, 1)), to)), [0; 0]);
         reader.begin_read();
         let read = page("b", 5, vec![entry(3, 3)]);
         assert_eq!(events(|to| reader.read(&read, to)), [0]);
@@ -358,18 +306,12 @@ mod tests {
         let mut reader = StreamReader::from_first_notice(Topic::new("t"));
         reader.set_behind();
         assert!(!reader.is_behind() && !reader.has_position());
-        assert_eq!(
-            events(|to| reader.handle_notice(&notice("a", entry(7, 2)), to)),
-            [0; 0]
-        );
+        assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(7, 2)), to)), [0; 0]);
         assert!(reader.is_behind() && reader.position.id == id(7));
         reader.begin_read();
         let read = page("a", 8, vec![entry(7, 2)]);
         assert_eq!(events(|to| reader.read(&read, to)), [7, 8]);
-        assert_eq!(
-            events(|to| reader.handle_notice(&notice("a", entry(9, 1)), to)),
-            [9]
-        );
+        assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(9, 1)), to)), [9]);
     }
 
     /// U15: a server that loads an older copy of its data without restarting reuses message
@@ -377,14 +319,8 @@ mod tests {
     #[test]
     fn reused_message_numbers_cause_a_reset() {
         let mut reader = at(7);
-        let later = |first, count| Entry {
-            id: id(20 + first),
-            ..entry(first, count)
-        };
-        assert_eq!(
-            events(|to| reader.handle_notice(&notice("a", later(4, 1)), to)),
-            [0; 0]
-        );
+        let later = |first, count| Entry { id: id(20 + first), ..entry(first, count) };
+        assert_eq!(events(|to| reader.handle_notice(&notice("a", later(4, 1)), to)), [0; 0]);
         assert!(reader.is_behind());
         reader.begin_read();
         let read = page("a", 5, vec![later(4, 1), later(5, 1)]);
@@ -418,10 +354,7 @@ mod tests {
             kept(2, vec![entry(2, 1)]),
             kept(9, vec![entry(6, 4)]),
             kept(3, vec![]),
-            Page {
-                identity: "new/2".into(),
-                ..whole
-            },
+            Page { identity: "new/2".into(), ..whole },
         ] {
             let mut reader = reader_at(position(3, id(2)));
             assert_eq!(events(|to| reader.read(&page, to)), [0]);

@@ -20,9 +20,7 @@ async fn open() -> (Arc<PubSubConnection>, FakeConnection, Arc<Router>) {
     let handler = router.clone();
     let opened = tokio::spawn(async move {
         let mode = PubSubMode::Plain.fixed();
-        PubSubConnection::open(client, names, mode, handler)
-            .await
-            .unwrap()
+        PubSubConnection::open(client, names, mode, handler).await.unwrap()
     });
     let mut connection = connections.recv().await.unwrap();
     let (_own, reply) = connection.next_command().await;

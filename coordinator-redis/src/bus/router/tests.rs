@@ -60,10 +60,7 @@ fn a_packet_reaches_all_feeds_of_its_channel() {
 fn a_reference_delays_later_messages() {
     let (router, pending) = router();
     let queue = subscribe(&router);
-    let to = Reference {
-        key: Bytes::from_static(b"k"),
-        bytes: 5,
-    };
+    let to = Reference { key: Bytes::from_static(b"k"), bytes: 5 };
     receive(&router, |packer| {
         packer.whole(&message(1));
         packer.reference(&message(2), &to);
@@ -71,10 +68,7 @@ fn a_reference_delays_later_messages() {
     });
     assert_eq!(sequences(&queue), [1]);
     let requested = pending.lock().pop().unwrap();
-    router
-        .subscribers
-        .lock()
-        .fetched(&requested, Some(Bytes::from_static(b"large")));
+    router.subscribers.lock().fetched(&requested, Some(Bytes::from_static(b"large")));
     assert_eq!(sequences(&queue), [2, 3]);
     receive(&router, |packer| packer.whole(&message(4)));
     assert_eq!(sequences(&queue), [4]);
@@ -85,10 +79,7 @@ fn a_reference_delays_later_messages() {
 fn a_missing_payload_does_not_block_later_messages() {
     let (router, pending) = router();
     let queue = subscribe(&router);
-    let to = Reference {
-        key: Bytes::from_static(b"k"),
-        bytes: 5,
-    };
+    let to = Reference { key: Bytes::from_static(b"k"), bytes: 5 };
     receive(&router, |packer| {
         packer.reference(&message(1), &to);
         packer.whole(&message(2));

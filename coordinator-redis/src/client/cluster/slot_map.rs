@@ -91,11 +91,7 @@ async fn is_sentinel(node: &dyn Client) -> bool {
 fn failed(node: &dyn Client, error: StoreError) -> ConnectError {
     let host = node.address();
     if error.to_string().contains("cluster support disabled") {
-        return ConnectError::OtherKind {
-            host,
-            found: "not a cluster node",
-            wanted: "redis://",
-        };
+        return ConnectError::OtherKind { host, found: "not a cluster node", wanted: "redis://" };
     }
     unusable(&host, error)
 }
@@ -176,21 +172,13 @@ impl SlotMap {
         self.refreshes += 1;
         let rotate = |hosts: BTreeSet<&Host>, count: usize| -> Vec<Host> {
             let first = self.refreshes * count % hosts.len().max(1);
-            let rotated = hosts
-                .iter()
-                .cycle()
-                .skip(first)
-                .take(count.min(hosts.len()));
+            let rotated = hosts.iter().cycle().skip(first).take(count.min(hosts.len()));
             rotated.map(|&host| host.clone()).collect()
         };
         let ranges = self.owners.chunk_by(|one, next| one == next);
         let owners = ranges.filter_map(|range| range.first()?.as_ref());
         let mut hosts = rotate(owners.collect(), max_count.div_ceil(2));
-        let others = self
-            .nodes
-            .keys()
-            .chain(seeds)
-            .filter(|host| !hosts.contains(host));
+        let others = self.nodes.keys().chain(seeds).filter(|host| !hosts.contains(host));
         let others = rotate(others.collect(), max_count - hosts.len());
         hosts.extend(others);
         hosts
@@ -214,8 +202,7 @@ impl SlotMap {
         let has_changed = owners != self.owners || !was_healthy;
         (self.owners, self.epoch) = (owners, view.epoch);
         let used = &view.ranges;
-        self.nodes
-            .retain(|host, _| used.iter().any(|(_, _, known)| known == host));
+        self.nodes.retain(|host, _| used.iter().any(|(_, _, known)| known == host));
         has_changed
     }
 }
@@ -245,16 +232,10 @@ mod tests {
     fn slot_owners_and_health_are_parsed() {
         let info =
             "cluster_state:ok\r\ncluster_slots_assigned:16384\r\ncluster_current_epoch:7\r\n";
-        let ranges = vec![
-            range(0, 100, text("10.0.0.1"), 7),
-            range(101, 16_383, Value::Nil, 8),
-        ];
+        let ranges = vec![range(0, 100, text("10.0.0.1"), 7), range(101, 16_383, Value::Nil, 8)];
         let view = view(info, ranges).unwrap();
         assert!(view.is_healthy && view.epoch == 7);
-        let hosts = [
-            Host::Tcp("10.0.0.1".to_owned(), 7),
-            Host::Tcp("asked".to_owned(), 8),
-        ];
+        let hosts = [Host::Tcp("10.0.0.1".to_owned(), 7), Host::Tcp("asked".to_owned(), 8)];
         let [one, other] = hosts;
         assert_eq!(view.ranges, [(0, 100, one), (101, 16_383, other)]);
     }

@@ -91,9 +91,7 @@ pub(super) fn from_application(
         ..theirs.clone()
     };
     if kind == ServerKind::Sentinel
-        && let ServerConfig::Sentinel {
-            username, password, ..
-        } = &theirs.server
+        && let ServerConfig::Sentinel { username, password, .. } = &theirs.server
     {
         config.username.clone_from(username);
         config.password.clone_from(password);
@@ -118,10 +116,9 @@ pub(super) fn endpoint(theirs: &Config) -> Result<Endpoint, ConnectError> {
     let topology = match &theirs.server {
         ServerConfig::Centralized { .. } => Topology::Server,
         ServerConfig::Clustered { .. } => Topology::Cluster,
-        ServerConfig::Sentinel { service_name, .. } => Topology::Sentinel {
-            name: service_name.clone(),
-            login: Login::default(),
-        },
+        ServerConfig::Sentinel { service_name, .. } => {
+            Topology::Sentinel { name: service_name.clone(), login: Login::default() }
+        }
         #[allow(unreachable_patterns, reason = "other `fred` features add variants")]
         _ => return Err(ConnectError::bad_url(NO_SOCKET)),
     };
@@ -129,10 +126,7 @@ pub(super) fn endpoint(theirs: &Config) -> Result<Endpoint, ConnectError> {
         topology,
         tls: None,
         hosts: theirs.server.hosts().iter().map(host).collect(),
-        login: Login {
-            user: theirs.username.clone(),
-            password: theirs.password.clone(),
-        },
+        login: Login { user: theirs.username.clone(), password: theirs.password.clone() },
         password_files: PasswordFiles::default(),
         database: theirs.database.unwrap_or_default().into(),
     })
@@ -145,10 +139,7 @@ fn server(at: &Host) -> Result<ServerConfig, ConnectError> {
     let server = Server::new(bracketed(name), *port);
     // Verify the certificate against the hostname without brackets.
     #[cfg(feature = "tls")]
-    let server = Server {
-        tls_server_name: Some(name.as_str().into()),
-        ..server
-    };
+    let server = Server { tls_server_name: Some(name.as_str().into()), ..server };
     Ok(ServerConfig::Centralized { server })
 }
 
@@ -181,9 +172,7 @@ pub(super) fn connect_error(host: &Host, error: Error) -> ConnectError {
         let source = error.into();
         return ConnectError::Refused { host, source };
     }
-    let is_closed_by_peer = CLOSED_BY_PEER
-        .iter()
-        .any(|words| error.details().contains(words));
+    let is_closed_by_peer = CLOSED_BY_PEER.iter().any(|words| error.details().contains(words));
     if is_closed_by_peer {
         return error_codes::closed_by_peer(host, error.into());
     }

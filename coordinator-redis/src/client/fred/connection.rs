@@ -165,9 +165,7 @@ impl Connection {
             }
             results
         });
-        completed
-            .await
-            .map_err(|error| self.handle_error((error, true)))
+        completed.await.map_err(|error| self.handle_error((error, true)))
     }
 
     /// Records whether the connection must be closed, and returns the error.

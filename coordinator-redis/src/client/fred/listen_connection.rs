@@ -54,15 +54,8 @@ pub(super) async fn connect(
 ) -> Result<(Sink, Stream), ConnectError> {
     let opened = Connection::connect(options, options.limits.connect, MAX_BUFFERED).await;
     let connection = Arc::new(opened.map_err(|error| connect_error(&options.host, error))?);
-    let stream = Stream {
-        connection: connection.clone(),
-        messages: drain(connection.messages()),
-    };
-    let sink = Sink {
-        connection,
-        mode,
-        last_ping: 0,
-    };
+    let stream = Stream { connection: connection.clone(), messages: drain(connection.messages()) };
+    let sink = Sink { connection, mode, last_ping: 0 };
     Ok((sink, stream))
 }
 
@@ -178,9 +171,9 @@ impl Sink {
             {
                 Ok(())
             }
-            other => Err(StoreError::unavailable(format!(
-                "unexpected reply to SSUBSCRIBE: {other:?}"
-            ))),
+            other => {
+                Err(StoreError::unavailable(format!("unexpected reply to SSUBSCRIBE: {other:?}")))
+            }
         }
     }
 
@@ -252,9 +245,6 @@ mod tests {
             "id=5 addr=127.0.0.1:3 flags=N db=0 sub=0 psub=0 ssub=12 multi=-1 cmd=client|info";
         assert_eq!(parse_count(info, PubSubMode::Sharded), Some(12));
         assert_eq!(parse_count(info, PubSubMode::Plain), Some(0));
-        assert_eq!(
-            parse_count("id=5 sub=0 psub=0 multi=-1", PubSubMode::Sharded),
-            None
-        );
+        assert_eq!(parse_count("id=5 sub=0 psub=0 multi=-1", PubSubMode::Sharded), None);
     }
 }

@@ -19,10 +19,7 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(multiplexed: MultiplexedConnection) -> Self {
-        Self {
-            multiplexed,
-            is_broken: AtomicBool::new(false),
-        }
+        Self { multiplexed, is_broken: AtomicBool::new(false) }
     }
 
     /// Returns whether the server is a replica. A server that rejects `INFO` is assumed to be a

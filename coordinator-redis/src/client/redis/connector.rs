@@ -44,10 +44,7 @@ impl RedisConnector {
         let Ok(client) = Client::open(info.set_redis_settings(login)) else {
             return error;
         };
-        let connector = Self {
-            client,
-            ..self.clone()
-        };
+        let connector = Self { client, ..self.clone() };
         let settings = AsyncConnectionConfig::new();
         match connector.open(self.limits.connect, settings).await {
             Err(server_error) if server_error.code().is_some() => without_arguments(server_error),
@@ -69,9 +66,7 @@ impl RedisConnector {
                 tls_connector::connect(self.client.get_connection_info(), tls, settings);
             return self.with_timeout(connecting, TIMEOUT_MESSAGE).await;
         }
-        let connecting = self
-            .client
-            .get_multiplexed_async_connection_with_config(&settings);
+        let connecting = self.client.get_multiplexed_async_connection_with_config(&settings);
         connecting.await
     }
 
@@ -111,9 +106,7 @@ impl RedisConnector {
         timeout_message: &'static str,
     ) -> Result<T, RedisError> {
         let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, timeout_message);
-        lenient_timeout(self.limits.connect, connecting)
-            .await
-            .map_err(timed_out)?
+        lenient_timeout(self.limits.connect, connecting).await.map_err(timed_out)?
     }
 }
 
@@ -134,10 +127,7 @@ impl Connector for RedisConnector {
         let mut client = self.client.clone();
         if let Some(credentials) = secrets.credentials {
             let info = client.get_connection_info().clone();
-            let mut login = info
-                .redis_settings()
-                .clone()
-                .set_password(credentials.password);
+            let mut login = info.redis_settings().clone().set_password(credentials.password);
             if let Some(user) = credentials.user {
                 login = login.set_username(user);
             }

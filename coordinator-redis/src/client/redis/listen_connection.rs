@@ -103,9 +103,7 @@ fn confirmed(reply: &Value, expected: &PushKind, channel: &Bytes) -> Result<(), 
         Value::Push { kind, data } if kind == expected && first(data) == Some(channel.as_ref()) => {
             Ok(())
         }
-        _ => Err(SubscribeError::Broken(StoreError::unavailable(
-            UNEXPECTED_UNSUBSCRIBE,
-        ))),
+        _ => Err(SubscribeError::Broken(StoreError::unavailable(UNEXPECTED_UNSUBSCRIBE))),
     }
 }
 
@@ -212,20 +210,14 @@ mod tests {
             sender.send(push(kind, channel)).unwrap();
         }
         let (channel, payload) = stream.next().await.unwrap();
-        assert_eq!(
-            (&channel[..], &payload[..]),
-            (&b"kept"[..], &b"payload"[..])
-        );
+        assert_eq!((&channel[..], &payload[..]), (&b"kept"[..], &b"payload"[..]));
         let end = stream.next().await.unwrap_err();
         assert!(end.contains("slot"), "{end}");
     }
 
     #[test]
     fn a_mismatched_reply_breaks_the_connection() {
-        let reply = |kind| Value::Push {
-            kind,
-            data: vec![text("c"), Value::Int(1)],
-        };
+        let reply = |kind| Value::Push { kind, data: vec![text("c"), Value::Int(1)] };
         let (expected, channel) = (PushKind::SSubscribe, Bytes::from_static(b"c"));
         assert!(confirmed(&reply(PushKind::SSubscribe), &expected, &channel).is_ok());
         let other = Bytes::from_static(b"d");

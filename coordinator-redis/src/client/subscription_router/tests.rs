@@ -31,17 +31,10 @@ struct Setup {
 impl Setup {
     fn new() -> Self {
         let ((one, first), (other, second)) = (FakeClient::new(), FakeClient::new());
-        let servers = Arc::new(TwoServers {
-            servers: [one, other],
-            at: watch::Sender::new(0),
-        });
+        let servers = Arc::new(TwoServers { servers: [one, other], at: watch::Sender::new(0) });
         let mode = PubSubMode::Plain.fixed();
         let listener = open(servers.clone(), servers.at.subscribe(), mode, 1_000_000);
-        Self {
-            servers,
-            connections: [first, second],
-            listener,
-        }
+        Self { servers, connections: [first, second], listener }
     }
 
     async fn connection(&mut self, server: usize) -> FakeConnection {
@@ -55,9 +48,7 @@ impl Setup {
 
     async fn next(&mut self) -> String {
         let next = timeout(Duration::from_secs(60), self.listener.events.next()).await;
-        match next
-            .expect("timed out waiting for an event")
-            .expect("the listener should be running")
+        match next.expect("timed out waiting for an event").expect("the listener should be running")
         {
             ListenEvent::Message { .. } => "message",
             ListenEvent::Disconnected(_) => "disconnected",
@@ -85,10 +76,7 @@ fn denied() -> StoreError {
 
 fn denied_event() -> ListenEvent {
     let why = Arc::from("NOPERM");
-    ListenEvent::Denied {
-        channel: CHANNEL,
-        why,
-    }
+    ListenEvent::Denied { channel: CHANNEL, why }
 }
 
 /// Subscribing to a previously denied channel sends a new request to the server.
@@ -99,13 +87,8 @@ async fn a_denied_channel_is_retried_for_a_new_caller() {
     connection.send(denied_event());
     assert_eq!(setup.next().await, "denied");
     let again = setup.subscribe();
-    let requested = timeout(
-        RETRY_DENIED_INTERVAL,
-        connection.respond("+c", Err(denied())),
-    );
-    requested
-        .await
-        .expect("the request should reach the server");
+    let requested = timeout(RETRY_DENIED_INTERVAL, connection.respond("+c", Err(denied())));
+    requested.await.expect("the request should reach the server");
     assert!(again.await.unwrap().is_err_and(|error| is_denied(&error)));
     let again = setup.subscribe();
     let (_again, confirms) = connection.next_command().await;
@@ -147,9 +130,7 @@ async fn a_denied_channel_can_recover_on_another_server() {
     let mut second = setup.connection(1).await;
     second.respond("+c", Ok(())).await;
     let mut events: Vec<String> = Vec::new();
-    while !["connected", "allowed"]
-        .iter()
-        .all(|wanted| events.iter().any(|event| event == wanted))
+    while !["connected", "allowed"].iter().all(|wanted| events.iter().any(|event| event == wanted))
     {
         events.push(setup.next().await);
     }

@@ -49,11 +49,7 @@ impl FakeConnection {
     pub(crate) async fn next_command(
         &mut self,
     ) -> (String, impl FnOnce(Result<(), StoreError>) + use<>) {
-        let command = self
-            .commands
-            .recv()
-            .await
-            .expect("the listener should be open");
+        let command = self.commands.recv().await.expect("the listener should be open");
         let sign = if command.subscribe { '+' } else { '-' };
         let text = format!("{sign}{}", String::from_utf8_lossy(&command.channel));
         (text, move |result| {
@@ -112,12 +108,7 @@ impl Client for FakeClient {
         let (control, commands) = command_queue();
         let event_sender = Arc::new(event_sender);
         *self.last.lock().unwrap() = Some(event_sender.clone());
-        self.connections
-            .send(FakeConnection {
-                event_sender,
-                commands,
-            })
-            .ok();
+        self.connections.send(FakeConnection { event_sender, commands }).ok();
         Ok(Listener { control, events })
     }
 }

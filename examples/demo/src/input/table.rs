@@ -24,21 +24,12 @@ pub(crate) enum TableError {
         "line {line}: header `{found}` must have exactly one column named `{name}`; separate \
          columns with commas, semicolons or tabs"
     )]
-    Column {
-        line: u64,
-        found: String,
-        name: &'static str,
-    },
+    Column { line: u64, found: String, name: &'static str },
     #[error(
         "line {line}: expected {needed} values, found {count} in `{found}`; quote any value \
          that contains the separator"
     )]
-    Count {
-        line: u64,
-        found: String,
-        count: usize,
-        needed: usize,
-    },
+    Count { line: u64, found: String, count: usize, needed: usize },
     #[error("line {line}: unclosed quote in `{found}`; close or remove it")]
     OpenQuote { line: u64, found: String },
 }
@@ -124,11 +115,7 @@ impl Line {
             let is_named = |at: &usize| self.values[*at].eq_ignore_ascii_case(name);
             let mut found = (0..self.values.len()).filter(is_named);
             let (Some(only), None) = (found.next(), found.next()) else {
-                return Err(TableError::Column {
-                    line: self.number,
-                    found: self.excerpt(),
-                    name,
-                });
+                return Err(TableError::Column { line: self.number, found: self.excerpt(), name });
             };
             *index = only;
         }
@@ -188,24 +175,16 @@ fn read_line(reader: &mut csv::Reader<&[u8]>, text: &str) -> Result<Option<Line>
     let raw = raw.trim_end();
     if raw.contains('\n') && raw.matches('"').count() % 2 == 1 {
         // An unclosed quote may have swallowed the following rows.
-        return Err(TableError::OpenQuote {
-            line: number,
-            found: excerpt(raw),
-        });
+        return Err(TableError::OpenQuote { line: number, found: excerpt(raw) });
     }
     let values = record.iter().map(|value| unquoted(value).to_owned());
-    Ok(Some(Line {
-        number,
-        values: values.collect(),
-    }))
+    Ok(Some(Line { number, values: values.collect() }))
 }
 
 /// Trims whitespace and surrounding quotes. The CSV reader treats a quote that follows a space as
 /// literal text.
 fn unquoted(value: &str) -> &str {
     let value = value.trim();
-    let inner = value
-        .strip_prefix('"')
-        .and_then(|rest| rest.strip_suffix('"'));
+    let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     inner.map_or(value, str::trim)
 }

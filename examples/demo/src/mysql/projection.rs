@@ -33,9 +33,8 @@ impl on_store::Projector for Projector {
         let mut position: usize = shard.load_in(&mut tx).await?.unwrap_or(0);
         tx.commit().await?;
         ownership.claimed(position);
-        while let Some(batch) = shard
-            .until_drain(self.tools.source.next_batch(index, position))
-            .await
+        while let Some(batch) =
+            shard.until_drain(self.tools.source.next_batch(index, position)).await
         {
             simulate_work(batch, &ownership).await;
             let mut tx = self.commits.pool.begin().await?;

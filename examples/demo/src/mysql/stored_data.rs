@@ -40,10 +40,7 @@ impl Commits {
              deletions bigint unsigned) engine = InnoDB, charset = utf8mb4",
             self.table
         );
-        sqlx::query(AssertSqlSafe(create))
-            .execute(&self.pool)
-            .await
-            .map(drop)
+        sqlx::query(AssertSqlSafe(create)).execute(&self.pool).await.map(drop)
     }
 
     pub(super) async fn insert(
@@ -76,11 +73,7 @@ pub(crate) struct StoredData {
 
 impl StoredData {
     pub(super) fn new(mysql: &MySqlBackend, commits: Commits) -> Self {
-        Self {
-            backend: mysql.clone().into(),
-            store: mysql.store(),
-            commits,
-        }
+        Self { backend: mysql.clone().into(), store: mysql.store(), commits }
     }
 
     /// Reads the position from the checkpoint and everything else from the rows. The two sources
@@ -88,23 +81,14 @@ impl StoredData {
     async fn ledger(&self, shard: usize) -> anyhow::Result<Ledger> {
         let Commits { pool, table } = &self.commits;
         let mut tx = pool.begin().await?;
-        let position = FakeGuard::last(shard, &self.store)?
-            .load_in(&mut tx)
-            .await?;
+        let position = FakeGuard::last(shard, &self.store)?.load_in(&mut tx).await?;
         tx.commit().await?;
         let select = format!("select {COLUMNS} from {table} where shard = {shard} order by id");
-        let rows: Vec<(u16, _, _, _, _, _)> = sqlx::query_as(AssertSqlSafe(select))
-            .fetch_all(pool)
-            .await?;
+        let rows: Vec<(u16, _, _, _, _, _)> =
+            sqlx::query_as(AssertSqlSafe(select)).fetch_all(pool).await?;
         let mut ledger = Ledger::new();
         for (_, seq, author, files, insertions, deletions) in rows {
-            ledger.fold(&Event {
-                seq,
-                author,
-                files,
-                insertions,
-                deletions,
-            });
+            ledger.fold(&Event { seq, author, files, insertions, deletions });
         }
         ledger.folded = position.unwrap_or(0);
         Ok(ledger)
@@ -128,9 +112,7 @@ impl Store for StoredData {
             deletions: 0,
         };
         let mut tx = self.commits.pool.begin().await?;
-        self.commits
-            .insert(&mut tx, late_write.shard, vec![&event])
-            .await?;
+        self.commits.insert(&mut tx, late_write.shard, vec![&event]).await?;
         match late.save_in(&mut tx, 0).await {
             Ok(()) => {
                 tx.commit().await?;

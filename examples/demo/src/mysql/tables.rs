@@ -26,16 +26,10 @@ impl Sandbox for Tables {
     async fn create(url: &str) -> anyhow::Result<Self> {
         let prefix = format!("coordinator_demo_{:08x}", rand::random::<u32>());
         // A random prefix can't have earlier holders, so it needs no quarantine.
-        let config = MySqlConfig::from_url(url)?
-            .prefix(&prefix)
-            .trust_empty_store(true);
+        let config = MySqlConfig::from_url(url)?.prefix(&prefix).trust_empty_store(true);
         let commits = Commits::new(url, &prefix)?;
         let mysql = MySqlBackend::connect(config.migrate(true)).await?;
-        let tables = Self {
-            prefix,
-            mysql,
-            commits,
-        };
+        let tables = Self { prefix, mysql, commits };
         if let Err(error) = tables.commits.create().await {
             tables.remove().await?;
             return Err(error).context("cannot create the demo table");
@@ -60,10 +54,7 @@ impl Sandbox for Tables {
 }
 
 async fn drop_tables(pool: &MySqlPool, prefix: &str) -> sqlx::Result<()> {
-    let names: Vec<String> = sqlx::query_scalar(LIST_TABLES)
-        .bind(prefix)
-        .fetch_all(pool)
-        .await?;
+    let names: Vec<String> = sqlx::query_scalar(LIST_TABLES).bind(prefix).fetch_all(pool).await?;
     let statement = format!("drop table `{}`", names.join("`, `"));
     sqlx::query(AssertSqlSafe(statement)).execute(pool).await?;
     pool.close().await;

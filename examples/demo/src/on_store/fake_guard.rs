@@ -20,22 +20,12 @@ pub(crate) struct FakeGuard {
 impl FakeGuard {
     /// Creates a guard with the highest possible token, which fences out all other writers.
     pub(crate) fn last(shard: usize, store: &StoreId) -> anyhow::Result<Self> {
-        Self::held(
-            shard,
-            "observer",
-            FencingToken::new(NUMBER_LIMIT - 1),
-            store,
-        )
+        Self::held(shard, "observer", FencingToken::new(NUMBER_LIMIT - 1), store)
     }
 
     /// Creates a guard with a stopped owner's stale token.
     pub(crate) fn late(late_write: &LateWrite, store: &StoreId) -> anyhow::Result<Self> {
-        Self::held(
-            late_write.shard,
-            &late_write.member,
-            late_write.token,
-            store,
-        )
+        Self::held(late_write.shard, &late_write.member, late_write.token, store)
     }
 
     fn held(

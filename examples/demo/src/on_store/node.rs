@@ -84,9 +84,7 @@ impl FromStr for Setup {
     fn from_str(line: &str) -> anyhow::Result<Self> {
         let mut words = line.trim_end().splitn(3, ' ');
         let mut word = || {
-            words
-                .next()
-                .context("expected a start time, a schema or namespace, and a URL on stdin")
+            words.next().context("expected a start time, a schema or namespace, and a URL on stdin")
         };
         Ok(Self {
             began: Duration::from_nanos(word()?.parse()?),
@@ -121,9 +119,7 @@ fn live(name: &str, options: &Options, reporter: &Reporter) -> anyhow::Result<()
     io::stdin().lock().read_line(&mut line)?;
     let setup: Setup = line.parse()?;
     let run = Run::prepare(options)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         tokio::spawn(reporter.clone().keep_reporting());
         match StoreUrl::at(&setup.url)? {
@@ -182,10 +178,7 @@ async fn serve<D: Projector>(
     reporter.send_report(ReportKind::Live);
     let shards = ShardConfig::new(KEYSPACE, run.shards.get()).drain_timeout(DRAIN);
     let projector = Arc::new(projector);
-    node.run_shards(shards, move |shard| {
-        project_and_report(shard, projector.clone())
-    })
-    .await?;
+    node.run_shards(shards, move |shard| project_and_report(shard, projector.clone())).await?;
     Ok(node.shutdown().await?)
 }
 

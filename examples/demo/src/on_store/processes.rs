@@ -86,21 +86,14 @@ impl Processes {
             .process_group(0)
             .spawn()?;
         let mut keepalive = child.stdin.take();
-        let reported = keepalive
-            .as_mut()
-            .map(|keepalive| writeln!(keepalive, "{}", self.setup));
+        let reported = keepalive.as_mut().map(|keepalive| writeln!(keepalive, "{}", self.setup));
         let id = self.recorder.started(name);
         if let Some(output) = child.stdout.take() {
             let recorder = self.recorder.clone();
             let read = move || listen(&recorder, id, BufReader::new(output));
             self.readers.push(thread::spawn(read));
         }
-        let process = Process {
-            name: name.to_owned(),
-            id,
-            child,
-            keepalive,
-        };
+        let process = Process { name: name.to_owned(), id, child, keepalive };
         match reported {
             Some(Err(error)) => Err(error),
             Some(Ok(())) | None => Ok(process),
@@ -113,8 +106,7 @@ impl Processes {
         };
         // The child has not been reaped yet, so its PID cannot have been reused.
         if let Err(error) = kill_process(Pid::from_child(&process.child), signal) {
-            self.world
-                .violated(format!("cannot send {signal:?} to {name}: {error}"));
+            self.world.violated(format!("cannot send {signal:?} to {name}: {error}"));
         }
     }
 
@@ -204,10 +196,7 @@ impl Fleet for Processes {
             sleep(POLL_INTERVAL).await;
         }
         for process in &self.leaving {
-            let what = format!(
-                "{} did not shut down within {SHUTDOWN_TIMEOUT:?}",
-                process.name
-            );
+            let what = format!("{} did not shut down within {SHUTDOWN_TIMEOUT:?}", process.name);
             self.world.violated(what);
         }
         // Dropping `self` kills any remaining processes and reads the rest of their output.

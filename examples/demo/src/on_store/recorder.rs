@@ -79,11 +79,7 @@ impl Source {
 impl Recorder {
     /// Creates a recorder for a run that started at `began` on the monotonic clock.
     pub(super) fn new(world: World, began: Duration) -> Self {
-        Self {
-            world,
-            began,
-            received: Mutex::default(),
-        }
+        Self { world, began, received: Mutex::default() }
     }
 
     /// Registers a new process.
@@ -227,12 +223,7 @@ impl Recorder {
                 self.world.set_phase(name, Phase::Crashed);
                 self.world.violated(format!("{name} failed: {why}"));
             }
-            ReportKind::Begins {
-                ownership,
-                shard,
-                token,
-                trusted_until,
-            } => {
+            ReportKind::Begins { ownership, shard, token, trusted_until } => {
                 let trust = Trust::Reported(trusted_until.saturating_sub(self.began));
                 let token = FencingToken::new(token);
                 let mut record = self.world.record();
@@ -320,10 +311,7 @@ mod tests {
         }
     }
 
-    const ENDED: ReportKind = ReportKind::Ended {
-        ownership: 1,
-        drained: true,
-    };
+    const ENDED: ReportKind = ReportKind::Ended { ownership: 1, drained: true };
 
     #[test]
     fn reports_are_applied_by_their_time_not_by_their_arrival() {
@@ -332,11 +320,7 @@ mod tests {
         send_report(
             &recorder,
             b,
-            &[
-                (2, ReportKind::Tick),
-                (30, begins(2, 200)),
-                (31, ReportKind::Tick),
-            ],
+            &[(2, ReportKind::Tick), (30, begins(2, 200)), (31, ReportKind::Tick)],
         );
         // A report that `a` sent before 30 ms may still be in flight.
         assert_eq!(world.record().observer.owner(0), Some("a"));
@@ -351,11 +335,7 @@ mod tests {
     fn detects_overlapping_owners() {
         let (world, recorder, a, b) = two();
         send_report(&recorder, a, &[(1, begins(1, 100)), (50, ReportKind::Tick)]);
-        send_report(
-            &recorder,
-            b,
-            &[(30, begins(2, 200)), (50, ReportKind::Tick)],
-        );
+        send_report(&recorder, b, &[(30, begins(2, 200)), (50, ReportKind::Tick)]);
         assert_eq!(world.record().observer.stats().overlaps, 1);
     }
 
@@ -396,10 +376,7 @@ mod tests {
     }
 
     fn claimed(position: usize) -> ReportKind {
-        ReportKind::Claimed {
-            ownership: 1,
-            position,
-        }
+        ReportKind::Claimed { ownership: 1, position }
     }
 
     #[test]

@@ -30,12 +30,7 @@ pub(super) enum ReportKind {
     /// The node has joined.
     Live,
     /// Work on a shard started.
-    Begins {
-        ownership: u64,
-        shard: usize,
-        token: u64,
-        trusted_until: Duration,
-    },
+    Begins { ownership: u64, shard: usize, token: u64, trusted_until: Duration },
     /// The shard's trust deadline was extended.
     Trusts { ownership: u64, until: Duration },
     /// The checkpoint was loaded, and work resumes from this position.
@@ -60,27 +55,18 @@ impl fmt::Display for Report {
         match &self.what {
             ReportKind::Tick => f.write_str("tick"),
             ReportKind::Live => f.write_str("live"),
-            ReportKind::Begins {
-                ownership,
-                shard,
-                token,
-                trusted_until,
-            } => {
+            ReportKind::Begins { ownership, shard, token, trusted_until } => {
                 let until = trusted_until.as_nanos();
                 write!(f, "begins {ownership} {shard} {token} {until}")
             }
             ReportKind::Trusts { ownership, until } => {
                 write!(f, "trusts {ownership} {}", until.as_nanos())
             }
-            ReportKind::Claimed {
-                ownership,
-                position,
-            } => write!(f, "claimed {ownership} {position}"),
+            ReportKind::Claimed { ownership, position } => {
+                write!(f, "claimed {ownership} {position}")
+            }
             ReportKind::Folded { ownership } => write!(f, "folded {ownership}"),
-            ReportKind::Saved {
-                ownership,
-                position,
-            } => write!(f, "saved {ownership} {position}"),
+            ReportKind::Saved { ownership, position } => write!(f, "saved {ownership} {position}"),
             ReportKind::Ended { ownership, drained } => write!(f, "ended {ownership} {drained}"),
             ReportKind::Left => f.write_str("left"),
             ReportKind::WorkFailed { shard, why } => {
@@ -121,30 +107,13 @@ fn parse(line: &str) -> Option<Report> {
             token: words.next()?,
             trusted_until: words.time()?,
         },
-        "trusts" => ReportKind::Trusts {
-            ownership: words.next()?,
-            until: words.time()?,
-        },
-        "claimed" => ReportKind::Claimed {
-            ownership: words.next()?,
-            position: words.next()?,
-        },
-        "folded" => ReportKind::Folded {
-            ownership: words.next()?,
-        },
-        "saved" => ReportKind::Saved {
-            ownership: words.next()?,
-            position: words.next()?,
-        },
-        "ended" => ReportKind::Ended {
-            ownership: words.next()?,
-            drained: words.next()?,
-        },
+        "trusts" => ReportKind::Trusts { ownership: words.next()?, until: words.time()? },
+        "claimed" => ReportKind::Claimed { ownership: words.next()?, position: words.next()? },
+        "folded" => ReportKind::Folded { ownership: words.next()? },
+        "saved" => ReportKind::Saved { ownership: words.next()?, position: words.next()? },
+        "ended" => ReportKind::Ended { ownership: words.next()?, drained: words.next()? },
         "left" => ReportKind::Left,
-        "work-failed" => ReportKind::WorkFailed {
-            shard: words.next()?,
-            why: words.rest(),
-        },
+        "work-failed" => ReportKind::WorkFailed { shard: words.next()?, why: words.rest() },
         "failed" => ReportKind::Failed(words.rest()),
         _ => return None,
     };
@@ -186,31 +155,14 @@ mod tests {
         for what in [
             ReportKind::Tick,
             ReportKind::Live,
-            ReportKind::Begins {
-                ownership,
-                shard: 31,
-                token: 1 << 52,
-                trusted_until: until,
-            },
+            ReportKind::Begins { ownership, shard: 31, token: 1 << 52, trusted_until: until },
             ReportKind::Trusts { ownership, until },
-            ReportKind::Claimed {
-                ownership,
-                position: 0,
-            },
+            ReportKind::Claimed { ownership, position: 0 },
             ReportKind::Folded { ownership },
-            ReportKind::Saved {
-                ownership,
-                position: 16,
-            },
-            ReportKind::Ended {
-                ownership,
-                drained: true,
-            },
+            ReportKind::Saved { ownership, position: 16 },
+            ReportKind::Ended { ownership, drained: true },
             ReportKind::Left,
-            ReportKind::WorkFailed {
-                shard: 3,
-                why: "pool timed out".into(),
-            },
+            ReportKind::WorkFailed { shard: 3, why: "pool timed out".into() },
             ReportKind::Failed("no connection left (53300)".into()),
         ] {
             let at = machine_time();
@@ -228,15 +180,7 @@ mod tests {
 
     #[test]
     fn rejects_malformed_lines() {
-        for line in [
-            "",
-            "tick",
-            "5",
-            "5 tick 1",
-            "x tick",
-            "5 folded",
-            "5 ended 1 maybe",
-        ] {
+        for line in ["", "tick", "5", "5 tick 1", "x tick", "5 folded", "5 ended 1 maybe"] {
             let error = line.parse::<Report>().unwrap_err().to_string();
             assert_eq!(error, format!("invalid report from a node: `{line}`"));
         }

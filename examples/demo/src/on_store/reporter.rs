@@ -53,10 +53,7 @@ impl Reporter {
                     && until > open.reported + WORTH_REPORTING
                 {
                     open.reported = until;
-                    news.push(ReportKind::Trusts {
-                        ownership: *ownership,
-                        until,
-                    });
+                    news.push(ReportKind::Trusts { ownership: *ownership, until });
                 }
             }
             news.push(ReportKind::Tick);
@@ -112,18 +109,12 @@ impl Ownership {
         };
         write_line(&reports, begins);
         drop(reports);
-        Ok(Self {
-            reporter: reporter.clone(),
-            id,
-        })
+        Ok(Self { reporter: reporter.clone(), id })
     }
 
     pub(crate) fn claimed(&self, position: usize) {
         let ownership = self.id;
-        self.reporter.send_report(ReportKind::Claimed {
-            ownership,
-            position,
-        });
+        self.reporter.send_report(ReportKind::Claimed { ownership, position });
     }
 
     pub(super) fn folded(&self) {
@@ -133,10 +124,7 @@ impl Ownership {
 
     pub(crate) fn saved(&self, position: usize) {
         let ownership = self.id;
-        self.reporter.send_report(ReportKind::Saved {
-            ownership,
-            position,
-        });
+        self.reporter.send_report(ReportKind::Saved { ownership, position });
     }
 
     pub(crate) fn drained(&self) {

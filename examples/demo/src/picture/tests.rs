@@ -5,15 +5,8 @@ use crate::state::{NodeState, ShardState};
 
 /// Builds a run in which leader `a` enters `fault` at 10 s, and `b` replaces it at 14 s.
 fn run(fault: Phase) -> Vec<State> {
-    let node = |name: &str, phase: Phase| NodeState {
-        name: name.into(),
-        phase,
-        saved: 0,
-    };
-    let shard = |owner: usize| ShardState {
-        owner: Some(owner),
-        ..ShardState::default()
-    };
+    let node = |name: &str, phase: Phase| NodeState { name: name.into(), phase, saved: 0 };
+    let shard = |owner: usize| ShardState { owner: Some(owner), ..ShardState::default() };
     let state = |second: u64| {
         let (phase, planner, token, owners) = match second {
             ..10 => (Phase::Live, "a", 7, [0, 0, 1]),
@@ -51,10 +44,7 @@ fn labels_appear_in_the_right_lane_at_the_right_time() {
         let x = LEFT + PLOT_WIDTH * (second - 4) / 16 + 10;
         let place = format!("x='{x}' y='{y}'");
         let lines: Vec<&str> = svg.lines().filter(|line| line.contains(label)).collect();
-        assert!(
-            matches!(lines[..], [line] if line.contains(&place)),
-            "{label} {place}: {lines:?}"
-        );
+        assert!(matches!(lines[..], [line] if line.contains(&place)), "{label} {place}: {lines:?}");
     }
     // Both of a's shards are highlighted before and after they move.
     assert_eq!(svg.matches(AMBER).count(), 4);
@@ -81,12 +71,9 @@ mod extended {
         crate::draw(run, &file).unwrap();
         let svg = std::fs::read_to_string(&file).unwrap();
         std::fs::remove_file(file).unwrap();
-        for (label, times) in [
-            (">Leader<", 2),
-            (">Crashed<", 1),
-            (">4 shards<", 3),
-            (">6 shards<", 2),
-        ] {
+        for (label, times) in
+            [(">Leader<", 2), (">Crashed<", 1), (">4 shards<", 3), (">6 shards<", 2)]
+        {
             assert_eq!(
                 svg.matches(label).count(),
                 times,

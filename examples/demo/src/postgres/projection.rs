@@ -17,10 +17,8 @@ pub(crate) struct Projector {
 impl on_store::Projector for Projector {
     async fn open(setup: &Setup, name: &str, tools: Tools) -> anyhow::Result<(Self, Backend)> {
         let scratch = Scratch::named(&setup.url, setup.sandbox.as_str())?;
-        let config = scratch
-            .config()?
-            .migrate(false)
-            .application_name(format!("coordinator demo {name}"));
+        let config =
+            scratch.config()?.migrate(false).application_name(format!("coordinator demo {name}"));
         let backend = PostgresBackend::connect(config).await?;
         let pool = scratch.pool().clone();
         Ok((Self { pool, tools }, backend.into()))
@@ -39,9 +37,8 @@ impl on_store::Projector for Projector {
         let mut position: usize = shard.load_in(&mut tx).await?.unwrap_or(0);
         tx.commit().await?;
         ownership.claimed(position);
-        while let Some(batch) = shard
-            .until_drain(self.tools.source.next_batch(index, position))
-            .await
+        while let Some(batch) =
+            shard.until_drain(self.tools.source.next_batch(index, position)).await
         {
             simulate_work(batch, &ownership).await;
             let mut tx = self.pool.begin().await?;

@@ -52,11 +52,7 @@ pub(super) async fn write_batch(
     let events = || batch.iter().map(|timed| &timed.event);
     let seqs = numbers(events().map(|event| event.seq))?;
     let shard = i32::try_from(shard)?;
-    sqlx::query(INSERT_FOLDED)
-        .bind(shard)
-        .bind(seqs)
-        .execute(&mut **tx)
-        .await?;
+    sqlx::query(INSERT_FOLDED).bind(shard).bind(seqs).execute(&mut **tx).await?;
     let authors: Vec<&str> = events().map(|event| event.author.as_str()).collect();
     sqlx::query(UPSERT_TOTALS)
         .bind(shard)
@@ -82,11 +78,7 @@ pub(crate) struct StoredData {
 
 impl StoredData {
     pub(super) fn new(postgres: &PostgresBackend, pool: PgPool) -> Self {
-        Self {
-            backend: postgres.clone().into(),
-            store: postgres.store(),
-            pool,
-        }
+        Self { backend: postgres.clone().into(), store: postgres.store(), pool }
     }
 
     /// Returns a shard's checkpoint position and fences out any further writes.

@@ -33,19 +33,14 @@ pub(super) struct Keys {
 impl Keys {
     pub(super) fn of(redis: &RedisBackend, shard: usize) -> Self {
         let tag = redis.hash_tag(&lease_key(shard));
-        Self {
-            folded: format!("{tag}:folded:{shard}"),
-            totals: format!("{tag}:totals:{shard}"),
-        }
+        Self { folded: format!("{tag}:folded:{shard}"), totals: format!("{tag}:totals:{shard}") }
     }
 
     /// Reads the totals written so far.
     pub(super) async fn totals(&self, client: &redis::Client) -> anyhow::Result<Authors> {
         let mut connection = client.get_multiplexed_async_connection().await?;
         let found: BTreeMap<String, String> = connection.hgetall(&self.totals).await?;
-        let read = found
-            .into_iter()
-            .map(|(author, text)| Ok((author, sums(&text)?)));
+        let read = found.into_iter().map(|(author, text)| Ok((author, sums(&text)?)));
         read.collect()
     }
 
@@ -61,27 +56,17 @@ impl Keys {
             totals.entry(event.author.clone()).or_default().add(event);
             changed.insert(event.author.as_str());
         }
-        let seqs: Vec<String> = batch
-            .iter()
-            .map(|timed| timed.event.seq.to_string())
-            .collect();
+        let seqs: Vec<String> = batch.iter().map(|timed| timed.event.seq.to_string()).collect();
         let fields = changed.into_iter().filter_map(|author| {
             let sums = totals.get(author)?;
             Some((author, text(sums)))
         });
-        writes
-            .xadd(&self.folded, [(SEQS, seqs.join(" "))])
-            .hset(&self.totals, fields)
+        writes.xadd(&self.folded, [(SEQS, seqs.join(" "))]).hset(&self.totals, fields)
     }
 }
 
 fn text(sums: &Totals) -> String {
-    let Totals {
-        commits,
-        files,
-        insertions,
-        deletions,
-    } = sums;
+    let Totals { commits, files, insertions, deletions } = sums;
     format!("{commits} {files} {insertions} {deletions}")
 }
 
@@ -106,12 +91,7 @@ pub(crate) struct StoredData {
 
 impl StoredData {
     pub(super) fn new(redis: RedisBackend, client: redis::Client) -> Self {
-        Self {
-            backend: redis.clone().into(),
-            store: redis.store(),
-            redis,
-            client,
-        }
+        Self { backend: redis.clone().into(), store: redis.store(), redis, client }
     }
 
     /// Returns a shard's checkpoint position and fences out any further writes.
@@ -120,10 +100,7 @@ impl StoredData {
         let store = store.context("the backend does not support checkpoints")?;
         let token = FencingToken::new(NUMBER_LIMIT - 1);
         let (group, keyspace) = (GROUP.into(), KEYSPACE.into());
-        match store
-            .load(&group, &keyspace, shard_id(shard)?, token)
-            .await?
-        {
+        match store.load(&group, &keyspace, shard_id(shard)?, token).await? {
             Load::Loaded(None) => Ok(0),
             Load::Loaded(Some(position)) => Ok(position.as_str().parse()?),
             Load::Fenced { by } => anyhow::bail!("shard {shard} is fenced by {by}"),

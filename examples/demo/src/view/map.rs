@@ -107,18 +107,11 @@ fn node_lines(state: &State, scale: Scale, room: usize) -> Vec<Line> {
         | Phase::Cut => false,
     };
     let all = state.nodes.len() <= room;
-    let shown: Vec<usize> = (0..state.nodes.len())
-        .filter(|index| all || !gone(&state.nodes[*index]))
-        .collect();
-    let fits = if shown.len() <= room {
-        shown.len()
-    } else {
-        room.saturating_sub(1)
-    };
-    let mut lines: Vec<Line> = shown[..fits]
-        .iter()
-        .map(|index| node_line(state, scale, *index))
-        .collect();
+    let shown: Vec<usize> =
+        (0..state.nodes.len()).filter(|index| all || !gone(&state.nodes[*index])).collect();
+    let fits = if shown.len() <= room { shown.len() } else { room.saturating_sub(1) };
+    let mut lines: Vec<Line> =
+        shown[..fits].iter().map(|index| node_line(state, scale, *index)).collect();
     if fits < shown.len() {
         let more = format!("  … and {} more", shown.len() - fits);
         lines.push(Line(vec![span(more).dim()]));
@@ -179,10 +172,7 @@ fn cell(scale: Scale, owned: usize, (block, color): (&'static str, Color)) -> Sp
 fn unowned(state: &State, scale: Scale) -> Line {
     let free = |shard: &&ShardState| shard.owner.is_none();
     let count = state.shards.iter().filter(free).count();
-    let mut spans = vec![
-        span(format!(" {:<18}", "unowned")).dim(),
-        span(format!("{count:>4} ")),
-    ];
+    let mut spans = vec![span(format!(" {:<18}", "unowned")).dim(), span(format!("{count:>4} "))];
     for shards in state.shards.chunks(scale.shards) {
         let free = shards.iter().filter(free).count();
         spans.push(match free {

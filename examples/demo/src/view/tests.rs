@@ -8,13 +8,7 @@ use crate::state::{LogLine, NodeState, Phase, ShardState, State, Tone};
 /// Builds a state with five nodes and 32 shards. Shards 28 to 31 are unowned, and shard 4 is
 /// draining.
 fn state() -> State {
-    let phases = [
-        Phase::Live,
-        Phase::Live,
-        Phase::Paused,
-        Phase::Crashed,
-        Phase::Left,
-    ];
+    let phases = [Phase::Live, Phase::Live, Phase::Paused, Phase::Crashed, Phase::Left];
     let node = |(number, phase): (usize, Phase)| NodeState {
         name: format!("node-{number}"),
         phase,
@@ -59,9 +53,7 @@ fn repeat<T: Clone>(all: &[T], times: usize) -> Vec<T> {
 /// Renders the state on a screen of this size, and returns the lines.
 fn lines(width: usize, height: usize, state: &State) -> Vec<String> {
     let lines = draw(Size { width, height }, state).into_iter();
-    lines
-        .map(|line| line.0.iter().map(|span| span.content().as_str()).collect())
-        .collect()
+    lines.map(|line| line.0.iter().map(|span| span.content().as_str()).collect()).collect()
 }
 
 #[test]
@@ -79,10 +71,8 @@ fn at_80_by_24_each_shard_has_one_column_with_one_block() {
     assert!(row("★node-2").contains("live       7 ·█···█"), "{text}");
     assert!(row(" node-1").contains("live       7 █···▒···█"), "{text}");
     assert!(row(" node-3").contains("paused     7 ··░···░"), "{text}");
-    let blocks: usize = lines[5..10]
-        .iter()
-        .map(|line| line.chars().filter(|c| "█▒░".contains(*c)).count())
-        .sum();
+    let blocks: usize =
+        lines[5..10].iter().map(|line| line.chars().filter(|c| "█▒░".contains(*c)).count()).sum();
     assert_eq!(blocks, 28, "{text}");
     assert!(row(" unowned").contains("4 "), "{text}");
     assert_eq!(row(" unowned").matches('×').count(), 4, "{text}");
@@ -104,20 +94,14 @@ fn at_200_by_50_each_shard_also_has_a_bar_with_its_owner() {
     assert!(text.contains("  31 ███████████"), "{text}");
     assert!(text.contains("█ 100% -"), "{text}");
     assert!(text.contains("░  52% node-1"), "{text}");
-    assert!(
-        lines[4].contains("news"),
-        "the log should be on the right\n{text}"
-    );
+    assert!(lines[4].contains("news"), "the log should be on the right\n{text}");
 }
 
 #[test]
 fn at_40_by_10_the_facts_are_still_shown() {
     let lines = lines(40, 10, &state());
     assert!(lines[0].starts_with("2:07 50% of 9,208"), "{lines:#?}");
-    assert!(
-        lines[1].starts_with("planner node-2, overlaps 0"),
-        "{lines:#?}"
-    );
+    assert!(lines[1].starts_with("planner node-2, overlaps 0"), "{lines:#?}");
     assert!(lines[4].starts_with("node-3 paused 7 shards"), "{lines:#?}");
 }
 
@@ -160,12 +144,6 @@ fn more_nodes_than_lines_are_counted() {
     let mut crowd = state();
     crowd.nodes = repeat(&crowd.nodes, 20);
     let lines = lines(80, 24, &crowd);
-    assert!(
-        lines.iter().any(|line| line.contains("… and ")),
-        "{lines:#?}"
-    );
-    assert!(
-        lines.iter().any(|line| line.contains("news 59")),
-        "{lines:#?}"
-    );
+    assert!(lines.iter().any(|line| line.contains("… and ")), "{lines:#?}");
+    assert!(lines.iter().any(|line| line.contains("news 59")), "{lines:#?}");
 }

@@ -36,10 +36,7 @@ impl Size {
 
     /// Returns the content area of a [`panel`] with this size.
     pub(super) fn inner(self) -> Self {
-        Self {
-            width: self.width.saturating_sub(2),
-            height: self.height.saturating_sub(2),
-        }
+        Self { width: self.width.saturating_sub(2), height: self.height.saturating_sub(2) }
     }
 }
 

@@ -23,18 +23,11 @@ impl Server {
         command.args(["-c", "settings"]).current_dir(folder.path());
         let mut process = command.stderr(Stdio::piped()).spawn().unwrap();
         let cleaner = Cleaner::of_process(process.id()).ok();
-        let mut log = BufReader::new(process.stderr.take().unwrap())
-            .lines()
-            .map_while(Result::ok);
+        let mut log = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
         let url =
             log.find_map(|line| Some(format!("nats://{}", line.split_once("connections on ")?.1)));
         std::thread::spawn(move || log.count());
-        Some(Self {
-            url: url.unwrap(),
-            process,
-            cleaner,
-            _folder: folder,
-        })
+        Some(Self { url: url.unwrap(), process, cleaner, _folder: folder })
     }
 }
 

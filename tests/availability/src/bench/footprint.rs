@@ -51,10 +51,7 @@ pub(super) fn measure(binaries: [&Path; 2], kind: Kind) -> Result<Vec<Row>> {
 fn run(fleets: &mut [Fleet; 2]) -> Result<Vec<(String, [f64; 2])>> {
     let mut results = Vec::new();
     for process in Idle::ALL {
-        let members = [
-            process.start(&mut fleets[0])?,
-            process.start(&mut fleets[1])?,
-        ];
+        let members = [process.start(&mut fleets[0])?, process.start(&mut fleets[1])?];
         let pids = [0, 1].map(|at| fleets[at].pid(members[at]));
         let cpu = Idle::rates(|| Ok([cpu_nanos(pids[0])?, cpu_nanos(pids[1])?]))?;
         let label = process.label();
@@ -117,10 +114,7 @@ fn takeover(fleet: &mut Fleet, name: &str, items: usize, signal: Signal) -> Resu
 }
 
 fn send(fleet: &Fleet, member: Member, signal: Signal) -> Result<()> {
-    Ok(kill(
-        Pid::from_raw(fleet.pid(member).cast_signed()),
-        signal,
-    )?)
+    Ok(kill(Pid::from_raw(fleet.pid(member).cast_signed()), signal)?)
 }
 
 /// Polls far more often than [`Fleet::wait_for`], because a takeover can take milliseconds.

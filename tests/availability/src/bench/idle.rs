@@ -102,9 +102,7 @@ impl Idle {
         let (began, before) = (Instant::now(), counters()?);
         thread::sleep(WINDOW);
         let (elapsed, after) = (began.elapsed().as_secs_f64(), counters()?);
-        Ok(std::array::from_fn(|at| {
-            after[at].saturating_sub(before[at]) as f64 / elapsed
-        }))
+        Ok(std::array::from_fn(|at| after[at].saturating_sub(before[at]) as f64 / elapsed))
     }
 }
 

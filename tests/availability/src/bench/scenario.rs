@@ -126,10 +126,7 @@ fn cells(fleet: &Fleet, work: &Work, outage: Outage) -> Result<Vec<Option<String
 
 fn idle_time(history: &History, resources: &[impl AsRef<str>], outage: Outage) -> Option<String> {
     let mut names = resources.iter().map(AsRef::as_ref);
-    if names
-        .clone()
-        .all(|it| history.is_kept_since(it, outage.start))
-    {
+    if names.clone().all(|it| history.is_kept_since(it, outage.start)) {
         return Some("kept".to_owned());
     }
     let worst = |worst: Duration, it| Some(worst.max(history.idle_since(it, outage.end)?));

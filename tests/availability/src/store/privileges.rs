@@ -31,10 +31,7 @@ impl Store {
             }
             Server::MySql(server) => {
                 let password = mysql_login(server)?.0;
-                mysql(
-                    server,
-                    &format!("CREATE USER app IDENTIFIED BY '{password}'"),
-                )?;
+                mysql(server, &format!("CREATE USER app IDENTIFIED BY '{password}'"))?;
                 url.replacen("//admin:", "//app:", 1)
             }
             Server::Kubernetes(_) | Server::Etcd(_) => bail!("this store has no such user"),
@@ -45,11 +42,7 @@ impl Store {
 
     /// Grants or revokes a privilege that `app` needs for every lease.
     pub fn allow_user(&self, is_allowed: bool) -> Result<()> {
-        let (verb, to) = if is_allowed {
-            ("GRANT", "TO")
-        } else {
-            ("REVOKE", "FROM")
-        };
+        let (verb, to) = if is_allowed { ("GRANT", "TO") } else { ("REVOKE", "FROM") };
         match &self.server {
             Server::Postgres(server, _) => {
                 let sql = format!("{verb} USAGE ON SCHEMA coordinator {to} app");
@@ -63,10 +56,7 @@ impl Store {
                 // Unlike a database's privileges, a table's apply to open connections.
                 let change = |table| format!("{verb} ALL ON app.{table} {to} app;");
                 let tables = mysql(server, "SHOW TABLES FROM app")?;
-                mysql(
-                    server,
-                    &tables.lines().map(change).collect::<Vec<_>>().concat(),
-                )?;
+                mysql(server, &tables.lines().map(change).collect::<Vec<_>>().concat())?;
             }
             Server::Kubernetes(_) | Server::Etcd(_) => bail!("this store has no such user"),
         }

@@ -24,12 +24,7 @@ pub(crate) struct Claimant {
 
 impl Claimant {
     pub(crate) fn new(locks: Arc<dyn LockBackend>, key: &str, instance: u128) -> Self {
-        Self {
-            locks,
-            key: Key::from(key),
-            instance: Instance::from_random(instance),
-            attempts: 0,
-        }
+        Self { locks, key: Key::from(key), instance: Instance::from_random(instance), attempts: 0 }
     }
 
     pub(crate) fn numbered(locks: &Arc<dyn LockBackend>, number: usize) -> Self {

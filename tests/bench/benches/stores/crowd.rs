@@ -155,19 +155,13 @@ impl Crowd {
     async fn wait_until_visible(&mut self, others: usize) -> anyhow::Result<()> {
         let seen = async {
             while self.members.current().len() != others + 1 {
-                ensure!(
-                    self.members.changed().await,
-                    "the measured node has shut down"
-                );
+                ensure!(self.members.changed().await, "the measured node has shut down");
             }
             Ok(())
         };
         let seen = timeout(SETTLED_WITHIN, seen).await;
         seen.with_context(|| {
-            format!(
-                "only {} of {others} members are visible",
-                self.members.current().len()
-            )
+            format!("only {} of {others} members are visible", self.members.current().len())
         })?
     }
 

@@ -51,20 +51,10 @@ pub(crate) async fn handoff(effort: Effort, url: String) -> Result<Vec<Figure>> 
         let label =
             format!("exec --shards: CPU to hand off half of {count} shards; baseline: of {fewest}");
         let target = Target::RatioAtMost((count / fewest) as f64 * LINEAR_SLACK);
-        figures.push(Figure::paired(
-            &label,
-            Unit::Seconds,
-            &[(baseline, ours)],
-            target,
-        ));
+        figures.push(Figure::paired(&label, Unit::Seconds, &[(baseline, ours)], target));
     }
     let label = "exec --shards: handoffs in which the member lost its lease";
-    figures.push(Figure::alone(
-        label,
-        Unit::Count,
-        losses.into(),
-        Target::AtMost(0.0),
-    ));
+    figures.push(Figure::alone(label, Unit::Count, losses.into(), Target::AtMost(0.0)));
     Ok(figures)
 }
 
@@ -76,10 +66,7 @@ pub(crate) async fn idle(effort: Effort, url: String) -> Result<Vec<Figure>> {
     let watched = if effort.is_quick { QUICK } else { WATCHED };
     let (baseline, ours) = (one.usage(), many.usage());
     let cpu = tokio::try_join!(baseline.cpu_percent(watched), ours.cpu_percent(watched))?;
-    let memory = (
-        baseline.resident_mib()? * MB_PER_MIB,
-        ours.resident_mib()? * MB_PER_MIB,
-    );
+    let memory = (baseline.resident_mib()? * MB_PER_MIB, ours.resident_mib()? * MB_PER_MIB);
     tokio::try_join!(stop(one.process), stop(many.process))?;
     let figure = |label, unit, pair, max| {
         let label =
@@ -107,19 +94,13 @@ async fn hand_off_half(
     let incarnation = first.incarnation(members, group).await?;
     let before = first.usage().cpu_seconds()?;
     let mut second = Member::start(url, group, "second", count)?;
-    tokio::try_join!(
-        first.until_owning(count / 2),
-        second.until_owning(count / 2)
-    )?;
+    tokio::try_join!(first.until_owning(count / 2), second.until_owning(count / 2))?;
     let cpu_seconds = first.usage().cpu_seconds()? - before;
     // `exec` stops its program and warns about a late renewal before the store expires the member.
     let kept_lease = first.incarnation(members, group).await? == incarnation
         && !first.warnings().contains("renew");
     tokio::try_join!(stop(first.process), stop(second.process))?;
-    Ok(Handoff {
-        cpu_seconds,
-        kept_lease,
-    })
+    Ok(Handoff { cpu_seconds, kept_lease })
 }
 
 /// An `exec --shards` process.
@@ -137,11 +118,7 @@ impl Member {
             .args(["--shards", "k", "--count", &count.to_string()])
             .args(["--", "sh", "-c", PROGRAM])
             .stderr(stderr.reopen()?);
-        Ok(Self {
-            name,
-            process: Program::start(&mut command)?,
-            stderr,
-        })
+        Ok(Self { name, process: Program::start(&mut command)?, stderr })
     }
 
     async fn owning_all(url: &str, group: &str, count: usize) -> Result<Self> {
@@ -154,12 +131,8 @@ impl Member {
         let mut owned = 0;
         while owned != count {
             let event = timeout(TIMEOUT, self.process.next()).await.ok().flatten();
-            let stuck = || {
-                format!(
-                    "`exec` owns {owned} shards instead of {count}\n{}",
-                    self.warnings()
-                )
-            };
+            let stuck =
+                || format!("`exec` owns {owned} shards instead of {count}\n{}", self.warnings());
             owned = event.with_context(stuck)?.text.parse()?;
         }
         Ok(())

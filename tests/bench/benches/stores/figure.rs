@@ -44,16 +44,11 @@ pub(crate) struct Figure {
 impl Figure {
     /// Creates a figure from `(baseline, ours)` pairs, one per round.
     pub(crate) fn paired(label: &str, unit: Unit, rounds: &[(f64, f64)], target: Target) -> Self {
-        let ratios = rounds
-            .iter()
-            .map(|(baseline, ours)| ours / baseline)
-            .collect();
+        let ratios = rounds.iter().map(|(baseline, ours)| ours / baseline).collect();
         Self {
             label: label.to_owned(),
             unit,
-            baseline: Some(median(
-                rounds.iter().map(|(baseline, _)| *baseline).collect(),
-            )),
+            baseline: Some(median(rounds.iter().map(|(baseline, _)| *baseline).collect())),
             ours: median(rounds.iter().map(|(_, ours)| *ours).collect()),
             ratio: Some(median(ratios)),
             target,
@@ -63,23 +58,12 @@ impl Figure {
 
     /// Creates a figure without a baseline.
     pub(crate) fn alone(label: impl Into<String>, unit: Unit, ours: f64, target: Target) -> Self {
-        Self {
-            label: label.into(),
-            unit,
-            baseline: None,
-            ours,
-            ratio: None,
-            target,
-            judged: None,
-        }
+        Self { label: label.into(), unit, baseline: None, ours, ratio: None, target, judged: None }
     }
 
     /// Sets the value to compare with the target.
     pub(crate) fn judged_by(self, judged: f64) -> Self {
-        Self {
-            judged: Some(judged),
-            ..self
-        }
+        Self { judged: Some(judged), ..self }
     }
 
     fn is_met(&self) -> Option<bool> {
@@ -111,9 +95,7 @@ impl Figure {
             self.label.clone(),
             self.baseline.map(shown).unwrap_or_default(),
             shown(self.ours),
-            self.ratio
-                .map(|ratio| format!("{ratio:.2}"))
-                .unwrap_or_default(),
+            self.ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default(),
             target,
             met.to_owned(),
         ]
@@ -144,9 +126,7 @@ pub(crate) fn table(figures: &[Figure]) -> String {
     let rule = [(); 6].map(|()| "---".to_owned());
     let rows = figures.iter().map(Figure::row);
     let lines = [head, rule].into_iter().chain(rows);
-    let lines: Vec<_> = lines
-        .map(|row| format!("| {} |", row.join(" | ")))
-        .collect();
+    let lines: Vec<_> = lines.map(|row| format!("| {} |", row.join(" | "))).collect();
     lines.join("\n")
 }
 
@@ -162,10 +142,7 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
 
 /// Returns the maximum, in seconds.
 pub(crate) fn max_secs(durations: &[Duration]) -> f64 {
-    durations
-        .iter()
-        .max()
-        .map_or(f64::NAN, Duration::as_secs_f64)
+    durations.iter().max().map_or(f64::NAN, Duration::as_secs_f64)
 }
 
 /// Returns the median, in seconds.

@@ -45,14 +45,7 @@ impl Fleet {
             programs.push(process(url, ttl, &[&command])?);
         }
         let (leader, _) = first_of(&mut programs, None, "elected e ").await?;
-        let fleet = Self {
-            urls,
-            ttl,
-            command,
-            programs,
-            leader,
-            queue: Box::new(queue),
-        };
+        let fleet = Self { urls, ttl, command, programs, leader, queue: Box::new(queue) };
         fleet.all_wait().await?;
         Ok(fleet)
     }
@@ -69,9 +62,7 @@ impl Fleet {
             }
             anyhow::Ok(())
         };
-        timeout(TIMEOUT, waiting)
-            .await
-            .context("timed out waiting for the candidates to queue")?
+        timeout(TIMEOUT, waiting).await.context("timed out waiting for the candidates to queue")?
     }
 
     /// Waits for the next leader. Returns its index and how long after `since` it was elected.
@@ -127,15 +118,8 @@ pub(crate) fn median_and_max(
     targets: (Target, Target),
 ) -> Vec<Figure> {
     let count = durations.len();
-    let p50 = Figure::alone(
-        format!("{label}: p50"),
-        Unit::Seconds,
-        median_secs(durations),
-        targets.0,
-    );
+    let p50 =
+        Figure::alone(format!("{label}: p50"), Unit::Seconds, median_secs(durations), targets.0);
     let last = format!("{label}: max of {count}");
-    vec![
-        p50,
-        Figure::alone(last, Unit::Seconds, max_secs(durations), targets.1),
-    ]
+    vec![p50, Figure::alone(last, Unit::Seconds, max_secs(durations), targets.1)]
 }

@@ -100,9 +100,7 @@ async fn hold(node: &Node, from: usize, to: usize) -> anyhow::Result<Vec<LockGua
 
 async fn release(held: Vec<LockGuard>) -> anyhow::Result<()> {
     let held = stream::iter(held).map(Ok);
-    Ok(held
-        .try_for_each_concurrent(CONCURRENCY, LockGuard::release)
-        .await?)
+    Ok(held.try_for_each_concurrent(CONCURRENCY, LockGuard::release).await?)
 }
 
 /// Returns the median time to acquire and release a lock.

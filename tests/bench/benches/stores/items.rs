@@ -27,24 +27,14 @@ pub(crate) async fn measure(url: String) -> Result<Vec<Figure>> {
         Figure::paired(&label, unit, &[(of(&few), of(&many))], target)
     };
     Ok(vec![
-        figure(
-            "time until even",
-            Unit::Seconds,
-            |it| it.settled,
-            Target::AtMost(10.0),
-        ),
+        figure("time until even", Unit::Seconds, |it| it.settled, Target::AtMost(10.0)),
         figure(
             "moves per necessary move after a join",
             Unit::Count,
             |it| it.moves,
             Target::AtMost(1.2),
         ),
-        figure(
-            "connections",
-            Unit::Count,
-            |it| it.connections,
-            Target::RatioAtMost(1.0),
-        ),
+        figure("connections", Unit::Count, |it| it.connections, Target::RatioAtMost(1.0)),
     ])
 }
 
@@ -106,9 +96,7 @@ impl Fleet {
             running.iter().sum::<usize>() == items
                 && running[..size].iter().all(|it| share.contains(it))
         });
-        timeout(TIMEOUT, even)
-            .await
-            .context("the items did not settle")??;
+        timeout(TIMEOUT, even).await.context("the items did not settle")??;
         let settled = began.elapsed();
         sleep(OBSERVATION).await;
         Ok(settled)

@@ -42,22 +42,14 @@ impl Bench {
     }
 
     fn url(&self, prefix: &str) -> String {
-        format!(
-            "{}&prefix={prefix}&trust_empty_store=true",
-            self.server.url()
-        )
+        format!("{}&prefix={prefix}&trust_empty_store=true", self.server.url())
     }
 
     /// Returns the baseline and Coordinator.
     fn tools(&self, prefix: &str) -> Result<[Tool; 2]> {
         let kubeconfig = self.server.admin_kubeconfig().display().to_string();
         Ok([
-            Tool::library(
-                baseline::CLIENT,
-                current_exe()?,
-                baseline::CLIENT,
-                &kubeconfig,
-            ),
+            Tool::library(baseline::CLIENT, current_exe()?, baseline::CLIENT, &kubeconfig),
             Tool::library("Coordinator", current_exe()?, ELECTION, &self.url(prefix)),
         ])
     }
@@ -68,11 +60,7 @@ impl Bench {
 async fn idle(bench: &Bench) -> Result<Vec<Figure>> {
     let (mut nodes, mut campaigns) = (Vec::new(), Vec::new());
     for _ in 0..MEMBERS {
-        let node = Node::builder("g")
-            .url(bench.url("idle"))
-            .ttl(TTL)
-            .start()
-            .await?;
+        let node = Node::builder("g").url(bench.url("idle")).ttl(TTL).start().await?;
         let election = node.election("x");
         // The winner's result holds the lease until its handle is dropped.
         campaigns.push(tokio::spawn(async move { election.campaign().await }));
@@ -99,12 +87,7 @@ async fn idle(bench: &Bench) -> Result<Vec<Figure>> {
     let rate = (after.0 - before.0) as f64 / (after.1 - before.1).as_secs_f64();
     let label = |what| format!("{what}, {MEMBERS} idle members in one election, TTL {TTL:?}");
     Ok(vec![
-        Figure::alone(
-            label("API requests"),
-            Unit::PerSecond,
-            rate,
-            Target::AtMost(20.0),
-        ),
+        Figure::alone(label("API requests"), Unit::PerSecond, rate, Target::AtMost(20.0)),
         Figure::alone(
             label("conflicts"),
             Unit::Count,
@@ -139,17 +122,11 @@ async fn takeover(bench: &Bench) -> Result<Vec<Figure>> {
         pair.end().await?;
     }
     let rounds: Vec<_> = times.chunks(2).map(|it| (it[0], it[1])).collect();
-    Ok(compare(
-        &format!("takeover after kill -9, TTL {TTL:?}"),
-        &rounds,
-        TTL.as_secs_f64() * 1.1,
-    ))
+    Ok(compare(&format!("takeover after kill -9, TTL {TTL:?}"), &rounds, TTL.as_secs_f64() * 1.1))
 }
 
 fn compare(label: &str, rounds: &[(f64, f64)], limit: f64) -> Vec<Figure> {
-    let worst = rounds.iter().fold((0.0, 0.0), |worst, it| {
-        (it.0.max(worst.0), it.1.max(worst.1))
-    });
+    let worst = rounds.iter().fold((0.0, 0.0), |worst, it| (it.0.max(worst.0), it.1.max(worst.1)));
     let figure = |statistic, rounds| {
         let label = format!(
             "{label}, {statistic}; baseline: {}, polling every {:?}",
@@ -158,8 +135,5 @@ fn compare(label: &str, rounds: &[(f64, f64)], limit: f64) -> Vec<Figure> {
         );
         Figure::paired(&label, Unit::Seconds, rounds, Target::AtMost(limit))
     };
-    vec![
-        figure("median", rounds),
-        figure("worst", std::slice::from_ref(&worst)),
-    ]
+    vec![figure("median", rounds), figure("worst", std::slice::from_ref(&worst))]
 }

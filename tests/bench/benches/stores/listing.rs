@@ -18,11 +18,7 @@ pub(crate) async fn measure(effort: Effort, url: impl Fn(&str) -> String) -> Res
     let names = if effort.is_quick { 2_000 } else { 20_000 };
     let (fresh, used) = (url("listing_fresh"), url("listing_used"));
     let locks = coordinator_node::connect(&used).await?.locks;
-    use_names(
-        &locks.context("the backend does not support locks")?,
-        0..names,
-    )
-    .await?;
+    use_names(&locks.context("the backend does not support locks")?, 0..names).await?;
     let (mut nodes, mut guards) = (Vec::new(), Vec::new());
     for url in [&fresh, &used] {
         let node = Node::builder(GROUP).url(url).start().await?;
@@ -33,18 +29,11 @@ pub(crate) async fn measure(effort: Effort, url: impl Fn(&str) -> String) -> Res
     for command in ["locks", "watch"] {
         let mut rounds = Vec::new();
         for _ in 0..effort.rounds(15) {
-            rounds.push((
-                until_listed(&fresh, command).await?,
-                until_listed(&used, command).await?,
-            ));
+            rounds
+                .push((until_listed(&fresh, command).await?, until_listed(&used, command).await?));
         }
         let label = format!("`{command}` after {names} lock names; baseline: only the held lock");
-        figures.push(Figure::paired(
-            &label,
-            Unit::Seconds,
-            &rounds,
-            Target::RatioAtMost(2.0),
-        ));
+        figures.push(Figure::paired(&label, Unit::Seconds, &rounds, Target::RatioAtMost(2.0)));
     }
     drop(guards);
     shut_down(nodes).await?;

@@ -104,10 +104,7 @@ async fn mysql(effort: Effort) -> Result<Vec<Figure>> {
 
 impl Store {
     async fn measure(&self, effort: Effort) -> Result<Vec<Figure>> {
-        let (worker, bystander) = (
-            client(clients::OURS, &self.url)?,
-            client(ELECTION, &self.url)?,
-        );
+        let (worker, bystander) = (client(clients::OURS, &self.url)?, client(ELECTION, &self.url)?);
         let (mut figures, mut bystanders) = (Vec::new(), Vec::new());
         for (count, condition, target) in ROWS {
             let mut slow_flush = None;
@@ -130,12 +127,7 @@ impl Store {
             drop(slow_flush);
             let noun = if count == 1 { "worker" } else { "workers" };
             let label = format!("{}, {count} {noun}{suffix}", self.name);
-            figures.push(Figure::paired(
-                &label,
-                Unit::PerSecond,
-                &rounds,
-                (self.target)(target),
-            ));
+            figures.push(Figure::paired(&label, Unit::PerSecond, &rounds, (self.target)(target)));
         }
         Ok(figures)
     }
@@ -146,19 +138,10 @@ async fn etcd(effort: Effort) -> Result<Vec<Figure>> {
         return Ok(Vec::new());
     };
     let peer = Tool::library("etcd", programs::peers()?, "etcd-lock", &etcd.url);
-    let rounds = compare(
-        effort,
-        [&peer, &client(clients::OURS, &postgres.url())?],
-        WORKERS,
-    )
-    .await?;
+    let rounds =
+        compare(effort, [&peer, &client(clients::OURS, &postgres.url())?], WORKERS).await?;
     let label = format!("Postgres, {WORKERS} workers; baseline: etcd's lock");
-    Ok(vec![Figure::paired(
-        &label,
-        Unit::PerSecond,
-        &rounds,
-        Target::RatioAtLeast(1.0),
-    )])
+    Ok(vec![Figure::paired(&label, Unit::PerSecond, &rounds, Target::RatioAtLeast(1.0))])
 }
 
 /// Measures an application's own commits on Postgres while the workers take locks. The flush is
@@ -168,19 +151,10 @@ async fn application(effort: Effort) -> Result<Vec<Figure>> {
         return Ok(Vec::new());
     };
     let url = server.url();
-    let (baseline, ours) = (
-        client(clients::POSTGRES, &url)?,
-        client(clients::OURS, &url)?,
-    );
-    let (mut baseline, mut ours) = (
-        start(&baseline, WORKERS).await?,
-        start(&ours, WORKERS).await?,
-    );
+    let (baseline, ours) = (client(clients::POSTGRES, &url)?, client(clients::OURS, &url)?);
+    let (mut baseline, mut ours) = (start(&baseline, WORKERS).await?, start(&ours, WORKERS).await?);
     let (_slow_flush, mut figures) = (SlowFlush::start()?, Vec::new());
-    for (name, what) in [
-        (clients::INSERT, "inserts"),
-        (clients::NOTIFY, "inserts with NOTIFY"),
-    ] {
+    for (name, what) in [(clients::INSERT, "inserts"), (clients::NOTIFY, "inserts with NOTIFY")] {
         let tool = client(name, &url)?;
         let (mut writers, mut rounds) = (start(&tool, APPLICATION_WORKERS).await?, Vec::new());
         for _ in 0..effort.rounds(ROUNDS) {
@@ -190,12 +164,7 @@ async fn application(effort: Effort) -> Result<Vec<Figure>> {
             ));
         }
         let label = format!("an application's {what} beside {WORKERS} workers, slow flush");
-        figures.push(Figure::paired(
-            &label,
-            Unit::PerSecond,
-            &rounds,
-            Target::Nothing,
-        ));
+        figures.push(Figure::paired(&label, Unit::PerSecond, &rounds, Target::Nothing));
     }
     Ok(figures)
 }

@@ -5,15 +5,8 @@
 //!
 //! The baseline and Coordinator alternate rounds, so both see the same noise. The reported ratio is
 //! the median of the per-round ratios. Each run starts its own server.
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "benchmarks print their results"
-)]
-#![allow(
-    clippy::cast_precision_loss,
-    reason = "counts and durations are far below 2^52"
-)]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "benchmarks print their results")]
+#![allow(clippy::cast_precision_loss, reason = "counts and durations are far below 2^52")]
 
 #[cfg(unix)]
 mod claimant;
@@ -72,9 +65,7 @@ fn main() -> anyhow::Result<()> {
     if let Some(outcome) = kubernetes::run_as_client() {
         return outcome;
     }
-    peers::run_as_client()
-        .or_else(lock_fleet::run_as_client)
-        .unwrap_or_else(run::run)
+    peers::run_as_client().or_else(lock_fleet::run_as_client).unwrap_or_else(run::run)
 }
 
 #[cfg(not(unix))]

@@ -4,11 +4,7 @@ use std::time::Duration;
 
 /// Returns a message that is `bytes` long and starts with its sequence number.
 pub(crate) fn message(number: u64, bytes: usize) -> String {
-    format!(
-        "{number:016}{:.<width$}",
-        "",
-        width = bytes.saturating_sub(16)
-    )
+    format!("{number:016}{:.<width$}", "", width = bytes.saturating_sub(16))
 }
 
 /// Parses a message's sequence number.

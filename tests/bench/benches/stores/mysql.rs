@@ -39,17 +39,11 @@ pub(crate) struct Bench {
 
 impl Bench {
     pub(crate) fn new(effort: Effort) -> Result<Self> {
-        Ok(Self {
-            server: MySql::start(&[])?,
-            effort,
-        })
+        Ok(Self { server: MySql::start(&[])?, effort })
     }
 
     fn url(&self, prefix: &str) -> String {
-        format!(
-            "{}?prefix={prefix}&trust_empty_store=true",
-            self.server.url()
-        )
+        format!("{}?prefix={prefix}&trust_empty_store=true", self.server.url())
     }
 
     async fn lock(&self) -> Result<Vec<Figure>> {
@@ -59,18 +53,8 @@ impl Bench {
         let mut same = Claimant::new(locks.clone(), "k", 1);
         let mut figures = Vec::new();
         for (label, is_new, pause, target) in [
-            (
-                "uncontended lock acquire and release",
-                false,
-                None,
-                Target::RatioAtMost(2.0),
-            ),
-            (
-                "the same, with a new name each time",
-                true,
-                None,
-                Target::Nothing,
-            ),
+            ("uncontended lock acquire and release", false, None, Target::RatioAtMost(2.0)),
+            ("the same, with a new name each time", true, None, Target::Nothing),
             // After a pause, a grant also checks whether the tables were recreated.
             (
                 "the same, after 150 ms idle",
@@ -83,11 +67,8 @@ impl Bench {
             for number in 0..self.effort.rounds(pause.map_or(1000, |_| 50)) {
                 let cycle = async { by_hand.release(by_hand.acquire().await?).await };
                 let baseline = timed(pause, cycle).await?;
-                let claimant = if is_new {
-                    &mut Claimant::numbered(&locks, number)
-                } else {
-                    &mut same
-                };
+                let claimant =
+                    if is_new { &mut Claimant::numbered(&locks, number) } else { &mut same };
                 rounds.push((baseline, timed(pause, claimant.round_trip()).await?));
             }
             figures.push(Figure::paired(label, Unit::Seconds, &rounds, target));
@@ -112,12 +93,7 @@ impl Bench {
             rounds.push((baseline, timed(None, relayed.round_trip()).await?));
         }
         let label = "a lock through the TLS relay (baseline: a direct connection)";
-        Ok(vec![Figure::paired(
-            label,
-            Unit::Seconds,
-            &rounds,
-            Target::Nothing,
-        )])
+        Ok(vec![Figure::paired(label, Unit::Seconds, &rounds, Target::Nothing)])
     }
 
     /// Each member has its own connections and the default settings, like a separate process.
@@ -129,12 +105,8 @@ impl Bench {
             nodes.extend(try_join_all(wave).await?);
         }
         let views: Vec<_> = nodes.iter().map(Node::members).collect();
-        let missing = || {
-            views
-                .iter()
-                .map(|it| count.saturating_sub(it.current().len()))
-                .fold(0, usize::max)
-        };
+        let missing =
+            || views.iter().map(|it| count.saturating_sub(it.current().len())).fold(0, usize::max);
         while missing() > 0 {
             sleep(Duration::from_millis(50)).await;
         }
@@ -172,10 +144,7 @@ impl BaselineLock {
         let mut connection = MySqlConnection::connect(url).await?;
         connection.execute(TABLE).await?;
         connection.execute(sqlx::query(CREATE).bind(name)).await?;
-        Ok(Self {
-            connection: connection.into(),
-            name: name.to_owned(),
-        })
+        Ok(Self { connection: connection.into(), name: name.to_owned() })
     }
 }
 
@@ -191,10 +160,7 @@ impl Client for BaselineLock {
     async fn release(&self, token: u64) -> Result<()> {
         let release = sqlx::query(RELEASE).bind(&self.name).bind(token);
         let released = self.connection.lock().await.execute(release).await?;
-        ensure!(
-            released.rows_affected() == 1,
-            "the baseline's lock was not free"
-        );
+        ensure!(released.rows_affected() == 1, "the baseline's lock was not free");
         Ok(())
     }
 }

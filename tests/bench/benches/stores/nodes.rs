@@ -43,10 +43,7 @@ pub(crate) async fn first_of(
     except: Option<usize>,
     prefix: &str,
 ) -> anyhow::Result<(usize, Event)> {
-    let others = programs
-        .iter_mut()
-        .enumerate()
-        .filter(|(which, _)| Some(*which) != except);
+    let others = programs.iter_mut().enumerate().filter(|(which, _)| Some(*which) != except);
     let waiting = others.map(|(which, program)| {
         Box::pin(async move { (which, program.until(prefix, TIMEOUT).await) })
     });

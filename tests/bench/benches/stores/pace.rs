@@ -54,10 +54,7 @@ impl Times {
         if let Some(number) = number(message) {
             let took = Instant::now().saturating_duration_since(self.due(number));
             let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-            self.taken
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .saturating_record(took);
+            self.taken.lock().unwrap_or_else(PoisonError::into_inner).saturating_record(took);
         }
     }
 
@@ -72,10 +69,7 @@ impl Times {
             let _inside = runtime.enter();
             for number in 0..MESSAGES {
                 let due = times.due(number);
-                thread::sleep(
-                    due.saturating_duration_since(Instant::now())
-                        .saturating_sub(SPIN),
-                );
+                thread::sleep(due.saturating_duration_since(Instant::now()).saturating_sub(SPIN));
                 while Instant::now() < due {
                     std::hint::spin_loop();
                 }
@@ -130,14 +124,8 @@ pub(crate) async fn through_nodes(
 
 /// Builds p50 and p99 figures from `(baseline, ours)` rounds.
 pub(crate) fn figures(label: &str, rounds: &[(Round, Round)], target: Target) -> Vec<Figure> {
-    let median_secs: Vec<_> = rounds
-        .iter()
-        .map(|(baseline, ours)| (baseline.0, ours.0))
-        .collect();
-    let late: Vec<_> = rounds
-        .iter()
-        .map(|(baseline, ours)| (baseline.1, ours.1))
-        .collect();
+    let median_secs: Vec<_> = rounds.iter().map(|(baseline, ours)| (baseline.0, ours.0)).collect();
+    let late: Vec<_> = rounds.iter().map(|(baseline, ours)| (baseline.1, ours.1)).collect();
     let (p50, p99) = (format!("{label}: p50"), format!("{label}: p99"));
     vec![
         Figure::paired(&p50, Unit::Seconds, &median_secs, target),

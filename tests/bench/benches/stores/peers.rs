@@ -32,12 +32,8 @@ use crate::run::{Effort, Group};
 pub(crate) const GROUPS: &[Group<Effort>] = &[
     ("advisory", |effort| Box::pin(advisory(*effort))),
     ("redlock", |effort| Box::pin(redlock(*effort))),
-    ("etcd/lock", |effort| {
-        Box::pin(etcd(*effort, "lock", clients::LOCK))
-    }),
-    ("etcd/election", |effort| {
-        Box::pin(etcd(*effort, "election", clients::ELECTION))
-    }),
+    ("etcd/lock", |effort| Box::pin(etcd(*effort, "lock", clients::LOCK))),
+    ("etcd/election", |effort| Box::pin(etcd(*effort, "election", clients::ELECTION))),
     ("exec", |effort| Box::pin(exec(*effort))),
 ];
 
@@ -68,12 +64,8 @@ async fn redlock(effort: Effort) -> Result<Vec<Figure>> {
     let Some(redis) = start_redis().await? else {
         return Ok(Vec::new());
     };
-    let ours = Tool::library(
-        "lock on Redis",
-        current_exe()?,
-        clients::LOCK,
-        &without_quarantine(&redis),
-    );
+    let ours =
+        Tool::library("lock on Redis", current_exe()?, clients::LOCK, &without_quarantine(&redis));
     let peer = Tool::library("rslock", programs::peers()?, "redlock", &redis.url());
     compare(effort, ours, peer).await
 }
@@ -84,12 +76,7 @@ async fn etcd(effort: Effort, service: &str, our_client: &str) -> Result<Vec<Fig
     };
     let label = format!("{service} on Postgres");
     let ours = Tool::library(&label, current_exe()?, our_client, &postgres.url());
-    let peer = Tool::library(
-        "etcd",
-        programs::peers()?,
-        &format!("etcd-{service}"),
-        &etcd.url,
-    );
+    let peer = Tool::library("etcd", programs::peers()?, &format!("etcd-{service}"), &etcd.url);
     compare(effort, ours, peer).await
 }
 
@@ -110,18 +97,12 @@ async fn exec(effort: Effort) -> Result<Vec<Figure>> {
     }
     if let Some(flock) = find("flock") {
         // Without `-o`, the program would inherit the lock and keep it after `flock` is killed.
-        tools.push(Tool::wrapper(
-            "flock -o",
-            flock,
-            &["-o", &format!("{directory}/{NAME}")],
-        ));
+        tools.push(Tool::wrapper("flock -o", flock, &["-o", &format!("{directory}/{NAME}")]));
     }
     let peer_count = tools.len();
     let stores = [
         postgres.as_ref().map(|it| (EXEC_ON_POSTGRES, it.url())),
-        redis
-            .as_ref()
-            .map(|it| ("exec --lock on Redis", without_quarantine(it))),
+        redis.as_ref().map(|it| ("exec --lock on Redis", without_quarantine(it))),
         Some(("exec --lock on SQLite", format!("sqlite:{directory}/store"))),
     ];
     for (label, url) in stores.into_iter().flatten() {
@@ -153,10 +134,7 @@ fn exec_target(metric: Metric, ours: &str, peer: Option<&str>) -> Target {
 }
 
 pub(crate) async fn start_postgres() -> Result<Option<Postgres>> {
-    Ok(report_if_missing(
-        "Postgres",
-        Postgres::start(SETTINGS).await?,
-    ))
+    Ok(report_if_missing("Postgres", Postgres::start(SETTINGS).await?))
 }
 
 pub(crate) async fn start_redis() -> Result<Option<Redis>> {

@@ -92,13 +92,9 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("host", |bench| Box::pin(host::measure(bench))),
     ("leases/free", |bench| Box::pin(locks::free(bench))),
     ("leases/new", |bench| Box::pin(locks::new_names(bench))),
-    ("leases/different", |bench| {
-        Box::pin(locks::different(bench))
-    }),
+    ("leases/different", |bench| Box::pin(locks::different(bench))),
     ("leases/wanted", |bench| Box::pin(locks::wanted(bench))),
-    ("leases/resigned", |bench| {
-        Box::pin(failover::resigned(bench))
-    }),
+    ("leases/resigned", |bench| Box::pin(failover::resigned(bench))),
     ("leases/killed", |bench| Box::pin(failover::killed(bench))),
     ("leases/held", |bench| Box::pin(held::many(bench))),
     ("leases/idle", |bench| Box::pin(held::idle_members(bench))),
@@ -106,52 +102,25 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("leader/cut", |bench| Box::pin(failover::cut(bench))),
     ("leader/proxied", |bench| Box::pin(failover::proxied(bench))),
     ("pooler/locks", |bench| Box::pin(pooler::locks(bench))),
-    ("pooler/deploy-10s", |bench| {
-        Box::pin(pooler::deploy(bench, Duration::from_secs(10)))
-    }),
-    ("pooler/deploy-30s", |bench| {
-        Box::pin(pooler::deploy(bench, Duration::from_secs(30)))
-    }),
+    ("pooler/deploy-10s", |bench| Box::pin(pooler::deploy(bench, Duration::from_secs(10)))),
+    ("pooler/deploy-30s", |bench| Box::pin(pooler::deploy(bench, Duration::from_secs(30)))),
     ("pooler/idle", |bench| Box::pin(pooler::idle(bench))),
     ("shards", |bench| Box::pin(shards::measure(bench))),
     ("shards/topic", |bench| {
         let url = format!("{}&spill=always", bench.namespace("sharded_topic"));
         Box::pin(sharded_topic::measure(bench.effort, url))
     }),
-    ("table/backlog", |bench| {
-        Box::pin(event_table::backlog(bench))
-    }),
+    ("table/backlog", |bench| Box::pin(event_table::backlog(bench))),
     ("table/delay", |bench| Box::pin(event_table::delay(bench))),
-    ("table/writers", |bench| {
-        Box::pin(event_table::writers(bench))
-    }),
-    ("exec/handoff", |bench| {
-        Box::pin(exec_shards::handoff(bench.effort, bench.namespace("exec")))
-    }),
-    ("exec/idle", |bench| {
-        Box::pin(exec_shards::idle(bench.effort, bench.namespace("exec")))
-    }),
-    ("semaphore", |bench| {
-        Box::pin(semaphore::measure(
-            bench.effort,
-            bench.namespace("semaphore"),
-        ))
-    }),
-    ("items", |bench| {
-        Box::pin(items::measure(bench.namespace("items")))
-    }),
-    ("growth", |bench| {
-        Box::pin(growth::measure(bench.effort, bench.url(), backend_at))
-    }),
-    ("members", |bench| {
-        Box::pin(crowd::measure(bench.effort, bench.url(), backend_at))
-    }),
+    ("table/writers", |bench| Box::pin(event_table::writers(bench))),
+    ("exec/handoff", |bench| Box::pin(exec_shards::handoff(bench.effort, bench.namespace("exec")))),
+    ("exec/idle", |bench| Box::pin(exec_shards::idle(bench.effort, bench.namespace("exec")))),
+    ("semaphore", |bench| Box::pin(semaphore::measure(bench.effort, bench.namespace("semaphore")))),
+    ("items", |bench| Box::pin(items::measure(bench.namespace("items")))),
+    ("growth", |bench| Box::pin(growth::measure(bench.effort, bench.url(), backend_at))),
+    ("members", |bench| Box::pin(crowd::measure(bench.effort, bench.url(), backend_at))),
     ("idle", |bench| Box::pin(idle::measure(bench))),
-    ("schedules", |bench| {
-        Box::pin(schedules::idle(bench.effort, |name| bench.namespace(name)))
-    }),
+    ("schedules", |bench| Box::pin(schedules::idle(bench.effort, |name| bench.namespace(name)))),
     // Keep this group last because it saturates the machine and would disturb later groups.
-    ("members/full", |bench| {
-        Box::pin(crowd::fill(bench.effort, bench.url(), backend_at))
-    }),
+    ("members/full", |bench| Box::pin(crowd::fill(bench.effort, bench.url(), backend_at))),
 ];

@@ -47,9 +47,7 @@ impl Bench {
 
     /// Returns the configuration for a namespace. The server is new, so quarantine is skipped.
     fn config(&self, namespace: &str) -> RedisConfig {
-        RedisConfig::new(self.url())
-            .namespace(namespace)
-            .trust_empty_store(true)
+        RedisConfig::new(self.url()).namespace(namespace).trust_empty_store(true)
     }
 
     /// Starts an in-process node.
@@ -67,9 +65,7 @@ async fn backend_at(url: String) -> anyhow::Result<Backend> {
 }
 
 pub(crate) const GROUPS: &[Group<Bench>] = &[
-    ("bus/unpacked", |bench| {
-        Box::pin(throughput::unpacked(bench))
-    }),
+    ("bus/unpacked", |bench| Box::pin(throughput::unpacked(bench))),
     ("bus/packed", |bench| Box::pin(throughput::packed(bench))),
     ("bus/awaited", |bench| Box::pin(throughput::awaited(bench))),
     ("bus/latency", |bench| Box::pin(latency::small(bench))),
@@ -80,33 +76,16 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("lock/names", |bench| Box::pin(locks::new_names(bench))),
     ("lock/turn", |bench| Box::pin(locks::turn(bench))),
     ("leader/killed", |bench| Box::pin(failover::killed(bench))),
-    ("leader/resigned", |bench| {
-        Box::pin(failover::resigned(bench))
-    }),
-    ("semaphore", |bench| {
-        Box::pin(semaphore::measure(
-            bench.effort,
-            bench.namespace("semaphore"),
-        ))
-    }),
-    ("items", |bench| {
-        Box::pin(items::measure(bench.namespace("items")))
-    }),
-    ("growth", |bench| {
-        Box::pin(growth::measure(bench.effort, bench.url(), backend_at))
-    }),
-    ("members", |bench| {
-        Box::pin(crowd::measure(bench.effort, bench.url(), backend_at))
-    }),
+    ("leader/resigned", |bench| Box::pin(failover::resigned(bench))),
+    ("semaphore", |bench| Box::pin(semaphore::measure(bench.effort, bench.namespace("semaphore")))),
+    ("items", |bench| Box::pin(items::measure(bench.namespace("items")))),
+    ("growth", |bench| Box::pin(growth::measure(bench.effort, bench.url(), backend_at))),
+    ("members", |bench| Box::pin(crowd::measure(bench.effort, bench.url(), backend_at))),
     ("idle/vote", |bench| Box::pin(idle::by_vote(bench))),
     ("idle/lease", |bench| Box::pin(idle::by_lease(bench))),
     ("idle/many", |bench| Box::pin(idle::many_elections(bench))),
-    ("schedules", |bench| {
-        Box::pin(schedules::idle(bench.effort, |name| bench.namespace(name)))
-    }),
+    ("schedules", |bench| Box::pin(schedules::idle(bench.effort, |name| bench.namespace(name)))),
     // Keep this group last because its teardown saturates the machine and would disturb later
     // groups.
-    ("members/full", |bench| {
-        Box::pin(crowd::fill(bench.effort, bench.url(), backend_at))
-    }),
+    ("members/full", |bench| Box::pin(crowd::fill(bench.effort, bench.url(), backend_at))),
 ];

@@ -77,9 +77,9 @@ pub(crate) fn run() -> anyhow::Result<()> {
             options.run(crate::kubernetes::GROUPS, crate::kubernetes::Bench::start)
         }
         #[cfg(feature = "mysql")]
-        Suite::Mysql => options.run(crate::mysql::GROUPS, async |effort| {
-            crate::mysql::Bench::new(effort)
-        }),
+        Suite::Mysql => {
+            options.run(crate::mysql::GROUPS, async |effort| crate::mysql::Bench::new(effort))
+        }
         Suite::Fleet => options.run(lock_fleet::GROUPS, async |effort| Ok(effort)),
         Suite::Peers => options.run(peers::GROUPS, async |effort| {
             println!("{}", peers::GUARANTEES);
@@ -102,9 +102,7 @@ impl Options {
             chosen.for_each(|(name, _)| println!("{name}"));
             return Ok(());
         }
-        let effort = Effort {
-            is_quick: self.quick,
-        };
+        let effort = Effort { is_quick: self.quick };
         Runtime::new()?.block_on(async { measure(chosen, &start(effort).await?).await })
     }
 }
@@ -117,11 +115,7 @@ async fn measure<'a, B: 'a>(
     let mut failed = Vec::new();
     for (name, group) in chosen {
         let began = Instant::now();
-        let limit = if *name == "members/full" {
-            FULL_GROUP_LIMIT
-        } else {
-            LIMIT
-        };
+        let limit = if *name == "members/full" { FULL_GROUP_LIMIT } else { LIMIT };
         // If a group fails, keep running the remaining groups.
         match timeout(limit, group(bench)).await {
             Ok(Ok(measured)) => {
@@ -140,10 +134,6 @@ async fn measure<'a, B: 'a>(
         }
     }
     println!("{}", table(&figures));
-    anyhow::ensure!(
-        failed.is_empty(),
-        "some benchmarks failed: {}",
-        failed.join("; ")
-    );
+    anyhow::ensure!(failed.is_empty(), "some benchmarks failed: {}", failed.join("; "));
     Ok(())
 }

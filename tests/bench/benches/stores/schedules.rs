@@ -44,12 +44,7 @@ pub(crate) async fn idle(effort: Effort, url: impl Fn(&str) -> String) -> Result
         figure("resident MiB", Unit::Count, memory, Target::Nothing),
     ];
     if connections.1 > 0.0 {
-        figures.push(figure(
-            "connections",
-            Unit::Count,
-            connections,
-            Target::Nothing,
-        ));
+        figures.push(figure("connections", Unit::Count, connections, Target::Nothing));
     }
     Ok(figures)
 }
@@ -57,9 +52,7 @@ pub(crate) async fn idle(effort: Effort, url: impl Fn(&str) -> String) -> Result
 /// Starts `coordinator cron`, and waits until it has stored all its schedules.
 async fn start_cron(url: &str, jobs: usize) -> Result<Program> {
     let crontab = NamedTempFile::new()?;
-    let lines: Vec<_> = (0..jobs)
-        .map(|job| format!("0 0 1 1 * true {job}"))
-        .collect();
+    let lines: Vec<_> = (0..jobs).map(|job| format!("0 0 1 1 * true {job}")).collect();
     fs::write(&crontab, lines.join("\n"))?;
     let mut member = Program::start(cli(url)?.args(["cron", "-q"]).arg(crontab.path()))?;
     loop {

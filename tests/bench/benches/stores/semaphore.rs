@@ -35,12 +35,7 @@ pub(crate) async fn measure(effort: Effort, url: String) -> Result<Vec<Figure>> 
     let mut figures = uncontended(effort, &nodes[0], &nodes[1]).await?;
     shut_down(nodes).await?;
     let label = format!("{JOBS} jobs of {JOB:?} with {LIMIT} permits; baseline: tokio's semaphore");
-    figures.push(Figure::paired(
-        &label,
-        Unit::Seconds,
-        &rounds,
-        Target::AtMost(1.15),
-    ));
+    figures.push(Figure::paired(&label, Unit::Seconds, &rounds, Target::AtMost(1.15)));
     Ok(figures)
 }
 

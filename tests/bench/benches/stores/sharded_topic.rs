@@ -41,9 +41,7 @@ pub(crate) async fn measure(effort: Effort, url: String) -> Result<Vec<Figure>> 
         let readers = shards.iter().map(|(_, keys)| read_separately(&bus, keys));
         let baseline = counter.cost_of(readers).await?;
         let topic = bus.sharded(&TOPIC, String::clone);
-        let readers = shards
-            .iter()
-            .map(|(shard, keys)| read_shared(shard, &topic, keys));
+        let readers = shards.iter().map(|(shard, keys)| read_shared(shard, &topic, keys));
         let ours = counter.cost_of(readers).await?;
         reads.push((baseline.0, ours.0));
         seconds.push((baseline.1, ours.1));
@@ -56,12 +54,7 @@ pub(crate) async fn measure(effort: Effort, url: String) -> Result<Vec<Figure>> 
         )
     };
     Ok(vec![
-        Figure::paired(
-            &label("reads"),
-            Unit::Count,
-            &reads,
-            Target::AtMost(1.2 * EVENTS as f64),
-        ),
+        Figure::paired(&label("reads"), Unit::Count, &reads, Target::AtMost(1.2 * EVENTS as f64)),
         Figure::paired(&label("time"), Unit::Seconds, &seconds, Target::Nothing),
     ])
 }
@@ -90,11 +83,7 @@ async fn read_shared(
     while let [key, rest @ ..] = expected {
         let event = events.next().await.context("the subscription ended")?;
         if let ShardEvent::Message(message) = event {
-            ensure!(
-                message.payload == *key,
-                "expected event {key}, received {}",
-                message.payload
-            );
+            ensure!(message.payload == *key, "expected event {key}, received {}", message.payload);
             expected = rest;
         }
     }

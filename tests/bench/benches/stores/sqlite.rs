@@ -24,16 +24,12 @@ const NO_TARGETS: (Target, Target) = (Target::Nothing, Target::Nothing);
 pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("lock/round", |bench| Box::pin(bench.lock())),
     ("lock/names", |bench| Box::pin(bench.names())),
-    ("lock/listing", |bench| {
-        Box::pin(listing::measure(bench.effort, |name| bench.url(name)))
-    }),
+    ("lock/listing", |bench| Box::pin(listing::measure(bench.effort, |name| bench.url(name)))),
     ("writes", |bench| Box::pin(bench.writes())),
     ("leader/resigned", |bench| Box::pin(bench.resigned())),
     ("leader/killed", |bench| Box::pin(bench.killed())),
     ("bus", |bench| Box::pin(bench.bus())),
-    ("schedules", |bench| {
-        Box::pin(schedules::idle(bench.effort, |name| bench.url(name)))
-    }),
+    ("schedules", |bench| Box::pin(schedules::idle(bench.effort, |name| bench.url(name)))),
 ];
 
 pub(crate) struct Bench {
@@ -54,10 +50,7 @@ impl Queue for BlindQueue {
 
 impl Bench {
     pub(crate) fn new(effort: Effort) -> Result<Self> {
-        Ok(Self {
-            folder: TempDir::new()?,
-            effort,
-        })
+        Ok(Self { folder: TempDir::new()?, effort })
     }
 
     fn url(&self, name: &str) -> String {
@@ -138,10 +131,8 @@ impl Bench {
             return Ok(Vec::new());
         }
         let backend = coordinator_node::connect(&self.url("writes")).await?;
-        let (locks, members) = backend
-            .locks
-            .zip(backend.members)
-            .context("the backend is incomplete")?;
+        let (locks, members) =
+            backend.locks.zip(backend.members).context("the backend is incomplete")?;
         let mut leader = Claimant::new(locks.clone(), "k", 1);
         let claim = leader.claim();
         let (token, before) = (leader.acquire(&claim).await?, written_megabytes()?);
@@ -169,49 +160,25 @@ impl Bench {
         }
         let per_round = written_megabytes()? - before;
         let figure = |label, megabytes: f64, goal| {
-            Figure::alone(
-                label,
-                Unit::Count,
-                megabytes * RENEWALS_PER_HOUR,
-                Target::AtMost(goal),
-            )
+            Figure::alone(label, Unit::Count, megabytes * RENEWALS_PER_HOUR, Target::AtMost(goal))
         };
         Ok(vec![
-            figure(
-                "disk writes of an idle leader, MB per hour",
-                per_renewal,
-                8.1,
-            ),
-            figure(
-                "disk writes of 30 idle members, MB per hour",
-                per_round,
-                150.0,
-            ),
+            figure("disk writes of an idle leader, MB per hour", per_renewal, 8.1),
+            figure("disk writes of 30 idle members, MB per hour", per_round, 150.0),
         ])
     }
 
     async fn resigned(&self) -> Result<Vec<Figure>> {
-        let mut fleet = Fleet::start(
-            BlindQueue,
-            vec![self.url("resigned"); 3],
-            Duration::from_secs(10),
-        )
-        .await?;
+        let mut fleet =
+            Fleet::start(BlindQueue, vec![self.url("resigned"); 3], Duration::from_secs(10))
+                .await?;
         let durations = fleet.resign(self.effort.rounds(50)).await?;
-        Ok(median_and_max(
-            "handoff after resigning",
-            &durations,
-            NO_TARGETS,
-        ))
+        Ok(median_and_max("handoff after resigning", &durations, NO_TARGETS))
     }
 
     async fn killed(&self) -> Result<Vec<Figure>> {
-        let mut fleet = Fleet::start(
-            BlindQueue,
-            vec![self.url("killed"); 3],
-            Duration::from_secs(10),
-        )
-        .await?;
+        let mut fleet =
+            Fleet::start(BlindQueue, vec![self.url("killed"); 3], Duration::from_secs(10)).await?;
         let durations = fleet.kill(self.effort.rounds(30)).await?;
         Ok(median_and_max(
             "failover after kill -9, TTL 10 s",
@@ -224,23 +191,11 @@ impl Bench {
         let baseline = self.baseline("CREATE TABLE message (payload)")?;
         let node = || Node::builder("bench").url(self.url("bus")).start();
         let nodes = vec![node().await?, node().await?];
-        let (bus, flow) = (
-            nodes[0].bus(),
-            Flow {
-                in_flight: BATCH,
-                step: 256,
-            },
-        );
+        let (bus, flow) = (nodes[0].bus(), Flow { in_flight: BATCH, step: 256 });
         let (mut single, mut many) = (Vec::new(), Vec::new());
         for _ in 0..self.effort.rounds(3) {
-            single.push((
-                inserts(&baseline, 1)?,
-                awaited(&bus, &Topic::named("one")).await?,
-            ));
-            many.push((
-                inserts(&baseline, BATCH)?,
-                flow.concurrently(&bus, &nodes[1..]).await?,
-            ));
+            single.push((inserts(&baseline, 1)?, awaited(&bus, &Topic::named("one")).await?));
+            many.push((inserts(&baseline, BATCH)?, flow.concurrently(&bus, &nodes[1..]).await?));
         }
         shut_down(nodes).await?;
         let figure =
@@ -254,9 +209,7 @@ impl Bench {
 
 fn written_megabytes() -> Result<f64> {
     let counters = std::fs::read_to_string("/proc/self/io")?;
-    let bytes = counters
-        .lines()
-        .find_map(|it| it.strip_prefix("write_bytes: "));
+    let bytes = counters.lines().find_map(|it| it.strip_prefix("write_bytes: "));
     Ok(bytes.context("no write counter")?.parse::<f64>()? / 1e6)
 }
 

@@ -31,19 +31,13 @@ impl Usage {
     pub(crate) fn cpu_seconds(&self) -> Result<f64> {
         let stat = fs::read_to_string(self.proc("stat"))?;
         let (_, fields) = stat.rsplit_once(')').context("malformed process status")?;
-        let ticks = fields
-            .split_whitespace()
-            .skip(11)
-            .take(2)
-            .map(str::parse::<f64>);
+        let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
         Ok(ticks.sum::<Result<f64, _>>()? / TICKS_PER_SECOND)
     }
 
     pub(crate) fn resident_mib(&self) -> Result<f64> {
         let status = fs::read_to_string(self.proc("status"))?;
-        let mut words = status
-            .split_whitespace()
-            .skip_while(|word| *word != "VmRSS:");
+        let mut words = status.split_whitespace().skip_while(|word| *word != "VmRSS:");
         Ok(words.nth(1).context("the process exited")?.parse::<f64>()? / 1024.0)
     }
 
@@ -52,9 +46,7 @@ impl Usage {
         let files = fs::read_dir(self.proc("fd"))?.flatten();
         let files: BTreeSet<_> = files.flat_map(|file| file.path().read_link()).collect();
         let table = fs::read_to_string(self.proc("net/tcp"))?;
-        let inodes = table
-            .lines()
-            .filter_map(|line| line.split_whitespace().nth(9));
+        let inodes = table.lines().filter_map(|line| line.split_whitespace().nth(9));
         let sockets = inodes.map(|inode| PathBuf::from(format!("socket:[{inode}]")));
         Ok(sockets.filter(|socket| files.contains(socket)).count() as f64)
     }

@@ -88,10 +88,7 @@ impl<'a> Chaos<'a> {
         // Each seed has its own weights, so that some seeds concentrate on a few kinds of fault.
         let mut deck = vec![FAULTS[0]];
         for fault in FAULTS.into_iter().filter(|it| it.0.is_allowed(&scenario)) {
-            deck.extend(std::iter::repeat_n(
-                fault,
-                pick(&mut self.random, &[0, fault.2]),
-            ));
+            deck.extend(std::iter::repeat_n(fault, pick(&mut self.random, &[0, fault.2])));
         }
         for _ in 0..scenario.faults {
             self.backups.push(self.ledger.server.backup());
@@ -131,15 +128,7 @@ impl<'a> Chaos<'a> {
             Fault::DelayedWrite => {
                 let prefix = pick(
                     random,
-                    &[
-                        "",
-                        "lease",
-                        "lease",
-                        "member",
-                        "assignment",
-                        "checkpoint",
-                        "identity",
-                    ],
+                    &["", "lease", "lease", "member", "assignment", "checkpoint", "identity"],
                 );
                 // The longest delay outlasts a quarantine and the cleanup of free records (Y3).
                 let very_late = up_to(random, Duration::from_mins(5));
@@ -152,8 +141,7 @@ impl<'a> Chaos<'a> {
                 self.longest_lag = self.longest_lag.max(duration);
                 connection.configure(|it| it.watch_delay = duration / pick(random, &[1, 4, 16]));
                 self.undo(host, duration, |it| {
-                    it.connection
-                        .configure(|it| it.watch_delay = Duration::ZERO);
+                    it.connection.configure(|it| it.watch_delay = Duration::ZERO);
                 });
             }
             Fault::StalledWatch => connection.stall_watches(),
@@ -165,9 +153,7 @@ impl<'a> Chaos<'a> {
             }
             Fault::Kill => host.machine.crash(),
             Fault::Shutdown => host.terminate.notify_waiters(),
-            Fault::ClockStep => host
-                .machine
-                .wall_step(random.random_range(-MAX_SKEW..=MAX_SKEW)),
+            Fault::ClockStep => host.machine.wall_step(random.random_range(-MAX_SKEW..=MAX_SKEW)),
             Fault::Wipe => self.restore(&Backup::default()),
             Fault::Restore => {
                 let backup = self.backups[random.random_range(0..self.backups.len())].clone();
@@ -185,8 +171,7 @@ impl<'a> Chaos<'a> {
     /// Restores a backup. Each watch ends, hangs or reports the changes.
     fn restore(&mut self, backup: &Backup) {
         for host in self.hosts.iter().filter(|_| self.random.random_bool(0.3)) {
-            self.ledger
-                .log(format_args!("h{}'s watch stalls", host.index));
+            self.ledger.log(format_args!("h{}'s watch stalls", host.index));
             host.connection.stall_watches();
         }
         if self.random.random_bool(0.5) {

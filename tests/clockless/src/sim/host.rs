@@ -40,11 +40,7 @@ impl Host {
     ) -> Arc<Self> {
         let (scenario, machine) = (ledger.scenario, machines.link(format!("h{index}")));
         let small_skew = i64::try_from(scenario.max_ttl.as_millis() / 3).unwrap_or_default();
-        let skew = if scenario.is_skewed {
-            MAX_SKEW
-        } else {
-            small_skew
-        };
+        let skew = if scenario.is_skewed { MAX_SKEW } else { small_skew };
         machine.wall_step(random.random_range(-skew..=skew));
         machine.clock_rate(pick(random, &[0.999, 1.0, 1.001]));
         let connection = Connection::new(server, random.random());
@@ -59,10 +55,7 @@ impl Host {
             node: Mutex::default(),
             ledger: ledger.clone(),
         });
-        tokio::spawn(
-            host.clone()
-                .supervise(machines.clone(), StdRng::from_rng(random)),
-        );
+        tokio::spawn(host.clone().supervise(machines.clone(), StdRng::from_rng(random)));
         host
     }
 
@@ -75,25 +68,19 @@ impl Host {
     /// Restarts the process whenever it exits or is killed.
     async fn supervise(self: Arc<Self>, machines: MemoryStore, mut random: StdRng) {
         loop {
-            let base = Backend {
-                bus: None,
-                ..machines.connect(self.machine.name().clone())
-            };
+            let base = Backend { bus: None, ..machines.connect(self.machine.name().clone()) };
             let process = Box::pin(self.run_process(base, StdRng::from_rng(&mut random)));
             let exit = self.machine.run(process).await;
             self.machine.crash();
             *self.node.lock() = None;
-            self.ledger
-                .log(format_args!("h{} exits: {exit:?}", self.index));
+            self.ledger.log(format_args!("h{} exits: {exit:?}", self.index));
             sleep(up_to(&mut random, self.ledger.scenario.ttl)).await;
         }
     }
 
     async fn run_process(&self, base: Backend, random: StdRng) -> Result<(), BoxError> {
         let scenario = self.ledger.scenario;
-        let kit = ClocklessBackend::new("sim")
-            .max_ttl(scenario.max_ttl)
-            .based_on(base);
+        let kit = ClocklessBackend::new("sim").max_ttl(scenario.max_ttl).based_on(base);
         let backend = kit.connect(self.connection.for_new_process()).await?;
         let mut builder = Node::builder(GROUP)
             .backend(backend.clone())
@@ -104,8 +91,7 @@ impl Host {
             builder = builder.member(self.machine.name().clone());
         }
         let node = Box::pin(builder.start()).await?;
-        self.ledger
-            .log(format_args!("h{} starts as {}", self.index, node.id()));
+        self.ledger.log(format_args!("h{} starts as {}", self.index, node.id()));
         *self.node.lock() = Some(node.clone());
         let application = Arc::new(Application {
             host: self.index,

@@ -157,9 +157,7 @@ impl Ledger {
 
     pub(super) fn has_worked(&self, since: Instant, matches: impl Fn(Resource) -> bool) -> bool {
         let worked = &self.state.lock().last_worked;
-        worked
-            .iter()
-            .any(|(resource, at)| *at > since && matches(*resource))
+        worked.iter().any(|(resource, at)| *at > since && matches(*resource))
     }
 
     /// Checks work that is about to start. Returns `None` if its lease is already lost.
@@ -170,12 +168,7 @@ impl Ledger {
         view: LeaseView,
     ) -> Option<Hold> {
         let (token, began) = (view.token().ok()?, Instant::now());
-        let grant = Grant {
-            resource,
-            token,
-            host,
-            began,
-        };
+        let grant = Grant { resource, token, host, began };
         self.log(format_args!("h{host} begins {resource:?} with {token}"));
         self.count(resource.labels().0, 1);
         let held = self.state.lock().held.clone();
@@ -213,27 +206,20 @@ impl Ledger {
             && (new.token < old.token || new.position < old.position)
         {
             let (old, new) = ((old.token, old.position), (new.token, new.position));
-            self.violate(
-                "FENCED",
-                format_args!("shard {shard} went from {old:?} to {new:?}"),
-            );
+            self.violate("FENCED", format_args!("shard {shard} went from {old:?} to {new:?}"));
         }
     }
 
     fn is_intact(&self, shard: ShardId, progress: &Progress) -> bool {
         let record = RecordName::from(format!("checkpoint.{GROUP}.{KEYSPACE}.{shard}"));
-        self.server
-            .history(|it| it.last_loss.get(&record) < Some(&progress.sent))
+        self.server.history(|it| it.last_loss.get(&record) < Some(&progress.sent))
     }
 
     fn on_overlap(&self, old: Grant, new: Grant) {
         if self.was_overwritten(old, |write| !write.was_quarantined) {
             return self.count("exception: overlap after an unseen deletion", 1);
         }
-        let details = format!(
-            "h{} and h{} both hold {:?}",
-            old.host, new.host, new.resource
-        );
+        let details = format!("h{} and h{} both hold {:?}", old.host, new.host, new.resource);
         self.violate(new.resource.labels().1, details);
     }
 
@@ -246,10 +232,7 @@ impl Ledger {
         } else if self.was_overwritten(old, |it| self.scenario.is_skewed || !it.was_quarantined) {
             self.count("exception: lower token after an unseen loss", 1);
         } else {
-            let details = format!(
-                "{:?} went from {} to {}",
-                new.resource, old.token, new.token
-            );
+            let details = format!("{:?} went from {} to {}", new.resource, old.token, new.token);
             self.violate("TOKENS-RISE", details);
         }
     }
@@ -259,11 +242,7 @@ impl Ledger {
         let record = grant.resource.record();
         // Work can start up to a TTL after its grant was stored.
         let applies = |it: &BlindWrite| it.at + self.scenario.ttl >= grant.began && matches(it);
-        let find = |it: &History| {
-            it.blind_writes
-                .iter()
-                .any(|it| it.0 == record && applies(&it.1))
-        };
+        let find = |it: &History| it.blind_writes.iter().any(|it| it.0 == record && applies(&it.1));
         self.server.history(find)
     }
 }

@@ -46,10 +46,7 @@ impl Simulation {
                 previous(info);
             }));
         });
-        let runtime = Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()?;
+        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
         runtime.block_on(self.simulate(seed))
     }
 
@@ -92,10 +89,7 @@ impl Simulation {
         ledger.count("seeds: clocks hours apart", scenario.is_skewed.into());
         ledger.count("store: requests", server.take_traffic().requests);
         ledger.count("store: quarantines", server.quarantines());
-        ledger.count(
-            "store: cleaned-up records",
-            server.history(|it| it.cleanups),
-        );
+        ledger.count("store: cleaned-up records", server.history(|it| it.cleanups));
         for host in &hosts {
             host.machine.crash();
         }
@@ -135,18 +129,12 @@ fn check_quarantines(ledger: &Ledger, longest_lag: Duration) {
             return;
         }
         if history.has_early_cleanup && ledger.scenario.is_skewed {
-            ledger.count(
-                "exception: quarantine after a new process's early cleanup",
-                1,
-            );
+            ledger.count("exception: quarantine after a new process's early cleanup", 1);
         } else if history.cleanups > 0 && longest_lag + ledger.scenario.ttl > Duration::from_mins(1)
         {
             ledger.count("exception: quarantine after a long lag and a cleanup", 1);
         } else {
-            ledger.violate(
-                "NO-FALSE-QUARANTINE",
-                "the identity was replaced without data loss",
-            );
+            ledger.violate("NO-FALSE-QUARANTINE", "the identity was replaced without data loss");
         }
     });
 }

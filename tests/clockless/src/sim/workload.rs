@@ -54,10 +54,7 @@ impl Application {
     }
 
     async fn run_term(self: Arc<Self>, term: Leadership) -> WorkResult {
-        if let Some(hold) = self
-            .ledger
-            .begin(self.host, Resource::Leadership, term.view())
-        {
+        if let Some(hold) = self.ledger.begin(self.host, Resource::Leadership, term.view()) {
             while term.tick(self.ledger.scenario.ttl).await && !self.chance(0.1) {
                 hold.worked();
             }
@@ -69,9 +66,7 @@ impl Application {
         let name = pick(&mut self.random.lock(), &LOCKS);
         let lock = self.node.lock(name);
         if let Some(guard) = self.acquire(lock.try_acquire(), lock.acquire()).await?
-            && let Some(hold) = self
-                .ledger
-                .begin(self.host, Resource::Lock(name), guard.view())
+            && let Some(hold) = self.ledger.begin(self.host, Resource::Lock(name), guard.view())
         {
             hold.worked();
             let _finished = guard.until_drain(sleep(self.ttls(1))).await;
@@ -83,8 +78,7 @@ impl Application {
         let pool = self.node.semaphore(Resource::SEMAPHORE, 2);
         if let Some(permit) = self.acquire(pool.try_acquire(), pool.acquire()).await?
             && let Some(hold) =
-                self.ledger
-                    .begin(self.host, Resource::Permit(permit.slot()), permit.view())
+                self.ledger.begin(self.host, Resource::Permit(permit.slot()), permit.view())
         {
             hold.worked();
             let _finished = permit.until_drain(sleep(self.ttls(2))).await;
@@ -117,9 +111,7 @@ impl Application {
             .grace_period(ttl)
             .restart_after(ttl / 4)
             .restart_at_most(ttl);
-        let served = self
-            .node
-            .run_shards(config, move |shard| this.clone().run_shard(shard));
+        let served = self.node.run_shards(config, move |shard| this.clone().run_shard(shard));
         tokio::select! {
             biased;
             result = served => self.check(result),
@@ -135,15 +127,7 @@ impl Application {
         self.grants.lock().push((id, token));
         let (before, sent) = (ledger.progress(id), Instant::now());
         let mut position: u64 = shard.load().await?.unwrap_or_default();
-        ledger.confirm(
-            id,
-            before,
-            Progress {
-                token,
-                position,
-                sent,
-            },
-        );
+        ledger.confirm(id, before, Progress { token, position, sent });
         // Frequent saves would reveal data loss before the rules under test have to.
         let rate = pick(&mut self.random.lock(), &[0.0, 0.3, 1.0]);
         while shard.tick(ledger.scenario.ttl).await {
@@ -154,15 +138,7 @@ impl Application {
             position += 1;
             let (before, sent) = (ledger.progress(id), Instant::now());
             shard.save(position).await?;
-            ledger.confirm(
-                id,
-                before,
-                Progress {
-                    token,
-                    position,
-                    sent,
-                },
-            );
+            ledger.confirm(id, before, Progress { token, position, sent });
         }
         Ok(())
     }
@@ -171,9 +147,7 @@ impl Application {
     async fn send_stale_saves(&self) {
         let ledger = &self.ledger;
         let is_stale = |it: &mut (ShardId, FencingToken)| {
-            ledger
-                .progress(it.0)
-                .is_some_and(|newest| newest.token > it.1)
+            ledger.progress(it.0).is_some_and(|newest| newest.token > it.1)
         };
         while let Some(store) = &self.backend.checkpoints {
             sleep(self.ttls(2)).await;
@@ -186,15 +160,9 @@ impl Application {
             let text = Position::new(position.to_string());
             let stale = Checkpoint::new(GROUP.into(), KEYSPACE.into(), id, token, text);
             match store.save(&stale.number(1_000)).await {
-                Ok(Save::Saved) => ledger.check_fence(
-                    id,
-                    before,
-                    Progress {
-                        token,
-                        position,
-                        sent,
-                    },
-                ),
+                Ok(Save::Saved) => {
+                    ledger.check_fence(id, before, Progress { token, position, sent })
+                }
                 Ok(Save::Fenced { .. }) => ledger.count("checkpoint: stale save fenced", 1),
                 Ok(Save::Superseded) | Err(_) => {}
             }
@@ -205,8 +173,7 @@ impl Application {
         if let Err(error) = result
             && !self.node.health().draining
         {
-            self.ledger
-                .violate("NO-STRAY-ERROR", format_args!("{error:?}"));
+            self.ledger.violate("NO-STRAY-ERROR", format_args!("{error:?}"));
         }
     }
 

@@ -64,8 +64,7 @@ struct Link {
 
 impl Link {
     fn latency(&mut self) -> Duration {
-        self.random
-            .random_range(Duration::ZERO..=self.network.latency)
+        self.random.random_range(Duration::ZERO..=self.network.latency)
     }
 }
 
@@ -88,16 +87,9 @@ pub struct Connection {
 impl Connection {
     /// Connects a new host. `seed` determines its latencies and losses.
     pub fn new(server: &Server, seed: u64) -> Self {
-        let link = Link {
-            network: Network::default(),
-            random: StdRng::seed_from_u64(seed),
-            stalls: 0,
-        };
-        Self {
-            server: server.clone(),
-            link: Arc::new(Mutex::new(link)),
-            process: Arc::default(),
-        }
+        let link =
+            Link { network: Network::default(), random: StdRng::seed_from_u64(seed), stalls: 0 };
+        Self { server: server.clone(), link: Arc::new(Mutex::new(link)), process: Arc::default() }
     }
 
     /// Changes the condition of the host's network.
@@ -112,10 +104,7 @@ impl Connection {
 
     /// Connects another process on the same host.
     pub(crate) fn for_new_process(&self) -> Self {
-        Self {
-            process: Arc::default(),
-            ..self.clone()
-        }
+        Self { process: Arc::default(), ..self.clone() }
     }
 
     async fn request<T: Send + 'static>(
@@ -171,18 +160,12 @@ impl Connection {
         };
         let listing = self.request(None, open).await?;
         self.note_all(&listing);
-        self.process
-            .lock()
-            .first_watch
-            .get_or_insert_with(Instant::now);
+        self.process.lock().first_watch.get_or_insert_with(Instant::now);
         let stalls = self.link.lock().stalls;
-        let changes = unfold(
-            (self.clone(), events),
-            move |(this, mut events)| async move {
-                let change = this.next_change(&mut events, stalls).await?;
-                Some((change, (this, events)))
-            },
-        );
+        let changes = unfold((self.clone(), events), move |(this, mut events)| async move {
+            let change = this.next_change(&mut events, stalls).await?;
+            Some((change, (this, events)))
+        });
         Ok((listing, Box::pin(changes)))
     }
 
@@ -273,13 +256,7 @@ impl ClocklessStore for Connection {
             let targeted = network.next_swap.take_if(is_targeted);
             targeted.map(|it| it.1).or(usual)
         };
-        let seen = self
-            .process
-            .lock()
-            .seen
-            .get(name)
-            .copied()
-            .unwrap_or_default();
+        let seen = self.process.lock().seen.get(name).copied().unwrap_or_default();
         let (key, expected) = (name.clone(), expected.cloned());
         let swap = move |state: &mut State| {
             let revision = state.swap(&key, expected.as_ref(), write.value, seen)?;

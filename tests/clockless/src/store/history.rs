@@ -59,18 +59,10 @@ impl History {
             && previous
                 .is_some_and(|(lost, _)| seen.revision < lost || (is_outdated && !was_quarantined))
         {
-            self.blind_writes.push((
-                name.clone(),
-                BlindWrite {
-                    at,
-                    was_quarantined,
-                },
-            ));
+            self.blind_writes.push((name.clone(), BlindWrite { at, was_quarantined }));
         }
         if *name == RecordName::identity() {
-            let header = serde_json::Deserializer::from_slice(value)
-                .into_iter::<Value>()
-                .next();
+            let header = serde_json::Deserializer::from_slice(value).into_iter::<Value>().next();
             let identity = header.and_then(|it| it.ok()?.get("lineage").cloned());
             if self.identity.is_some() && self.identity != identity {
                 self.quarantines += 1;

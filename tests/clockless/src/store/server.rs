@@ -178,13 +178,8 @@ pub(super) struct State {
 impl State {
     pub(super) fn list(&self, includes: impl Fn(&RecordName) -> bool) -> Listing {
         let is_hidden = |name: &RecordName| matches!(self.defect, Some(Defect::Hides(it)) if it == name.folder());
-        let records = self
-            .records
-            .iter()
-            .filter(|it| includes(it.0) && !is_hidden(it.0));
-        records
-            .map(|(name, entry)| (name.clone(), entry.clone()))
-            .collect()
+        let records = self.records.iter().filter(|it| includes(it.0) && !is_hidden(it.0));
+        records.map(|(name, entry)| (name.clone(), entry.clone())).collect()
     }
 
     pub(super) fn is_recently_freed(&self, name: &RecordName, entry: &Entry) -> bool {

@@ -21,12 +21,7 @@ async fn a_dead_process_is_cleaned_up_without_a_quarantine() {
     x.swap(|_| ()).await.unwrap();
     drop(x);
     let counts = || ["lease", "member", "assignment"].map(|it| world.server.records(it).len());
-    for (minutes, expected) in [
-        (2, [1, 1, 1]),
-        (2, [0, 1, 1]),
-        (55, [0, 1, 1]),
-        (3, [0, 0, 1]),
-    ] {
+    for (minutes, expected) in [(2, [1, 1, 1]), (2, [0, 1, 1]), (55, [0, 1, 1]), (3, [0, 0, 1])] {
         sleep(MINUTE * minutes).await;
         assert_eq!(counts(), expected);
     }

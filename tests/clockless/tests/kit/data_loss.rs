@@ -27,15 +27,13 @@ async fn a_create_that_is_delayed_past_a_wipe_grants_nothing() {
 async fn a_grant_that_is_restored_after_the_identity_read_is_not_repeated() {
     let (world, x, y) = World::with_two().await;
     x.stop_background();
-    x.connection
-        .configure(|it| it.next_swap = Some(("lease", Fate::ResponseLost)));
+    x.connection.configure(|it| it.next_swap = Some(("lease", Fate::ResponseLost)));
     assert_eq!(x.acquire().await, Err(ErrorKind::Indeterminate));
     let backup = world.server.backup();
     sleep(TTL + SECOND).await;
     y.granted().await;
     y.stop_background();
-    x.connection
-        .configure(|it| it.next_load = Some(("lease", Fate::Delayed(SECOND))));
+    x.connection.configure(|it| it.next_load = Some(("lease", Fate::Delayed(SECOND))));
     tokio::join!(x.quarantined(), async {
         settle().await;
         world.server.restore(&backup);
@@ -127,15 +125,9 @@ async fn a_restored_record_resumes_neither_a_claim_nor_a_membership() {
     let (token, _) = (x.granted().await, x.joined().await);
     let backup = world.server.backup();
     world.server.restore(&backup);
-    assert!(matches!(
-        x.members.join(&x.join).await,
-        Ok(Joined::Taken(_))
-    ));
+    assert!(matches!(x.members.join(&x.join).await, Ok(Joined::Taken(_))));
     let untrusted = x.claim.clone().untrusted();
-    assert_eq!(
-        x.locks.renew(&untrusted, token).await.unwrap(),
-        Renewal::Lost
-    );
+    assert_eq!(x.locks.renew(&untrusted, token).await.unwrap(), Renewal::Lost);
     x.quarantined().await;
 }
 
@@ -154,10 +146,7 @@ async fn an_assignment_that_lands_after_a_wipe_is_withheld_through_every_quarant
     let changed = || y.assignments.changed(&group, &keyspace, None);
     for _ in 0..3 {
         timeout(SECOND, changed()).await.unwrap_err();
-        assert!(matches!(
-            y.epoch().await,
-            Err(ErrorKind::Quarantined { .. })
-        ));
+        assert!(matches!(y.epoch().await, Err(ErrorKind::Quarantined { .. })));
         world.server.erase(&RecordName::identity());
     }
     changed().await.unwrap();
@@ -183,9 +172,7 @@ async fn a_damaged_record_is_rejected_until_it_is_deleted_as_advised() {
         for damage in damages {
             let (world, x, y) = World::with_two().await;
             x.granted().await;
-            world
-                .server
-                .edit(&name, |it| it.value = damage(&it.value).into());
+            world.server.edit(&name, |it| it.value = damage(&it.value).into());
             let error = y.locks.acquire(&y.claim).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Rejected);
             assert!(format!("{error:?}").contains(&format!("`{name}` is corrupt")));
@@ -200,15 +187,11 @@ async fn a_damaged_record_is_rejected_until_it_is_deleted_as_advised() {
 #[tokio::test(start_paused = true)]
 async fn a_damaged_assignment_does_not_wake_its_waiters() {
     let (world, x, _) = World::with_two().await;
-    world
-        .server
-        .edit(&"assignment.g.s".to_owned().into(), |it| {
-            it.value = "junk".into();
-        });
+    world.server.edit(&"assignment.g.s".to_owned().into(), |it| {
+        it.value = "junk".into();
+    });
     assert_eq!(x.epoch().await, Err(ErrorKind::Rejected));
-    timeout(TTL, x.assignments.changed(&"g".into(), &"s".into(), None))
-        .await
-        .unwrap_err();
+    timeout(TTL, x.assignments.changed(&"g".into(), &"s".into(), None)).await.unwrap_err();
 }
 
 /// Y3.

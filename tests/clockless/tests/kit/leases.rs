@@ -84,11 +84,7 @@ async fn try_acquire_waits_until_a_stale_looking_holder_renews_or_expires() {
         let began = Instant::now();
         let guard = rival.lock("k").try_acquire().await.unwrap();
         assert_eq!(guard.is_none(), is_alive);
-        assert!(
-            seconds.contains(&began.elapsed().as_secs()),
-            "{:?}",
-            began.elapsed()
-        );
+        assert!(seconds.contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
     }
 }
 
@@ -96,11 +92,7 @@ async fn try_acquire_waits_until_a_stale_looking_holder_renews_or_expires() {
 #[tokio::test(start_paused = true)]
 async fn only_one_new_process_waits_out_an_abandoned_quarantine() {
     let world = World::new();
-    world
-        .start_with(0, |kit| kit.trust_empty_store(false))
-        .await
-        .quarantined()
-        .await;
+    world.start_with(0, |kit| kit.trust_empty_store(false)).await.quarantined().await;
     sleep(MAX_TTL * 10).await;
     let x = world.start_with(0, |kit| kit.cleanup(false)).await;
     assert!(x.blocked().await.unconfirmed);
@@ -170,8 +162,7 @@ async fn a_renewal_during_the_identity_read_confirms_the_holder() {
     let world = World::new();
     let x = world.start(0).await;
     let (token, y) = (x.granted().await, world.start(5).await);
-    y.connection
-        .configure(|it| it.next_load = Some(("identity", Fate::Delayed(SECOND * 4))));
+    y.connection.configure(|it| it.next_load = Some(("identity", Fate::Delayed(SECOND * 4))));
     let (holder, _) = tokio::join!(y.blocked(), async {
         sleep(SECOND * 3).await;
         x.renew(token).await

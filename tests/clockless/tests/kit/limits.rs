@@ -15,24 +15,13 @@ use crate::support::{Process, SECOND, TTL, World, settle};
 #[tokio::test(start_paused = true)]
 async fn checkpoints_are_paced_after_a_burst_and_canceled_saves_are_free() {
     let world = World::new();
-    let x = world
-        .start_with(0, |kit| kit.checkpoint_rate(2.try_into().unwrap()))
-        .await;
-    let (store, shard, token) = (
-        x.backend.checkpoints.unwrap(),
-        ShardId::new(0),
-        FencingToken::new(1),
-    );
-    store
-        .load(&"g".into(), &"s".into(), shard, token)
-        .await
-        .unwrap();
+    let x = world.start_with(0, |kit| kit.checkpoint_rate(2.try_into().unwrap())).await;
+    let (store, shard, token) =
+        (x.backend.checkpoints.unwrap(), ShardId::new(0), FencingToken::new(1));
+    store.load(&"g".into(), &"s".into(), shard, token).await.unwrap();
     let save = async |number| {
         let checkpoint = Checkpoint::new("g".into(), "s".into(), shard, token, Position::new("p"));
-        assert_eq!(
-            store.save(&checkpoint.number(number)).await.unwrap(),
-            Save::Saved
-        );
+        assert_eq!(store.save(&checkpoint.number(number)).await.unwrap(), Save::Saved);
     };
     world.server.take_traffic();
     let began = Instant::now();
@@ -66,10 +55,7 @@ struct Poller {
 impl Poller {
     async fn start(process: &Process, list: &watch::Sender<Vec<String>>) -> Self {
         let node = Node::builder("g").backend(process.backend.clone());
-        let (node, running) = (
-            node.start().await.unwrap(),
-            Arc::<Mutex<BTreeSet<_>>>::default(),
-        );
+        let (node, running) = (node.start().await.unwrap(), Arc::<Mutex<BTreeSet<_>>>::default());
         let names = running.clone();
         tokio::spawn(node.items("set", list.subscribe()).run(async move |item| {
             names.lock().insert(item.name().to_owned());
@@ -91,16 +77,9 @@ async fn an_item_set_that_outgrows_the_store_still_fails_over_and_rebalances() {
     for (width, least) in [(36, 150), (3, 650)] {
         let (world, x, y) = World::with_two().await;
         world.server.limit_values(8 * 1024);
-        let names = |count| {
-            (0..count)
-                .map(|it: usize| format!("{it:0width$x}"))
-                .collect()
-        };
+        let names = |count| (0..count).map(|it: usize| format!("{it:0width$x}")).collect();
         let list = watch::Sender::new(names(20));
-        let (_first, second) = (
-            Poller::start(&x, &list).await,
-            Poller::start(&y, &list).await,
-        );
+        let (_first, second) = (Poller::start(&x, &list).await, Poller::start(&y, &list).await);
         // Items that arrive one by one share no tokens, so a failover changes the most bytes.
         for count in (20..100).chain([1_500]) {
             list.send_replace(names(count));
@@ -133,10 +112,7 @@ async fn a_restart_loop_discards_the_oldest_tombstones() {
     let mut incarnations = Vec::new();
     for _ in 0..30 {
         let incarnation = x.joined().await;
-        x.members
-            .leave(&x.join.group, &x.join.id, incarnation)
-            .await
-            .unwrap();
+        x.members.leave(&x.join.group, &x.join.id, incarnation).await.unwrap();
         assert!(world.server.records("member")[0].1.value.len() <= 2_000);
         incarnations.push(incarnation);
     }
@@ -149,24 +125,13 @@ async fn a_restart_loop_discards_the_oldest_tombstones() {
 #[tokio::test(start_paused = true)]
 async fn large_positions_cost_more_but_do_not_starve_another_keyspace() {
     let world = World::new();
-    let x = world
-        .start_with(0, |kit| kit.checkpoint_rate(1.try_into().unwrap()))
-        .await;
+    let x = world.start_with(0, |kit| kit.checkpoint_rate(1.try_into().unwrap())).await;
     let (store, began) = (x.backend.checkpoints.unwrap(), Instant::now());
     let save = async |keyspace: &str, bytes| {
-        let (shard, token, position) = (
-            ShardId::new(0),
-            FencingToken::new(1),
-            Position::new("p".repeat(bytes)),
-        );
+        let (shard, token, position) =
+            (ShardId::new(0), FencingToken::new(1), Position::new("p".repeat(bytes)));
         store
-            .save(&Checkpoint::new(
-                "g".into(),
-                keyspace.into(),
-                shard,
-                token,
-                position,
-            ))
+            .save(&Checkpoint::new("g".into(), keyspace.into(), shard, token, position))
             .await
             .unwrap();
         began.elapsed().as_secs()

@@ -38,9 +38,7 @@ async fn either_a_late_heartbeat_or_the_tombstone_wins() {
         planner.delay_next_swap("member", SECOND * 2);
         let (beat, swapped) = tokio::join!(x.heartbeat(incarnation, 1), async {
             sleep(SECOND).await;
-            planner
-                .swap(|it| it.ended = vec![(x.join.id.clone(), incarnation)])
-                .await
+            planner.swap(|it| it.ended = vec![(x.join.id.clone(), incarnation)]).await
         });
         assert_eq!(matches!(swapped.unwrap(), Swapped::Stored(_)), is_ended);
         assert_eq!(beat == HeartbeatOutcome::Expired, is_ended);
@@ -79,10 +77,7 @@ async fn a_new_identity_refreshes_the_mirror() {
     y.connection.stall_watches();
     world.server.restore(&backup);
     y.quarantined().await;
-    timeout(SECOND * 3, y.members.changed(&group, known))
-        .await
-        .unwrap()
-        .unwrap();
+    timeout(SECOND * 3, y.members.changed(&group, known)).await.unwrap().unwrap();
     assert_eq!(world.server.quarantines(), 1);
 }
 
@@ -96,7 +91,5 @@ async fn a_damaged_member_is_neither_listed_nor_ended() {
     sleep(MAX_TTL * 2).await;
     let snapshot = y.members.snapshot(&"g".into()).await.unwrap();
     assert!(snapshot.members.iter().map(|it| &it.id).eq([&y.join.id]));
-    y.swap(|it| it.ended = vec![(x.join.id.clone(), incarnation)])
-        .await
-        .unwrap_err();
+    y.swap(|it| it.ended = vec![(x.join.id.clone(), incarnation)]).await.unwrap_err();
 }

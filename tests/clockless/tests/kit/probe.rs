@@ -21,10 +21,7 @@ async fn each_kind_of_broken_compare_and_swap_is_rejected() {
     for (defect, reason) in [
         (Defect::CreatesTwice, "created a record twice"),
         (Defect::AcceptsStaleWrites, "a write with an old revision"),
-        (
-            Defect::AcceptsStaleDeletes,
-            "a deletion with an old revision",
-        ),
+        (Defect::AcceptsStaleDeletes, "a deletion with an old revision"),
         (Defect::Resurrects, "an update of a deleted record"),
         (Defect::ReusesRevisions, "reused a revision"),
     ] {

@@ -12,9 +12,7 @@ use crate::support::{Process, SECOND, TTL, World};
 
 async fn start(world: &World) -> (Process, Node) {
     let process = world.start(0).await;
-    process
-        .connection
-        .configure(|it| it.latency = Duration::from_millis(3));
+    process.connection.configure(|it| it.latency = Duration::from_millis(3));
     let builder = Node::builder("g").backend(process.backend.clone());
     (process, builder.start().await.unwrap())
 }
@@ -89,10 +87,7 @@ async fn requests_grow_linearly_with_the_fleet_and_listings_do_not_grow() {
 
 /// Starts a process like `exec --lock`, which doesn't join the group.
 async fn start_locker(world: &World) -> Node {
-    let backend = Backend {
-        members: None,
-        ..world.start(0).await.backend
-    };
+    let backend = Backend { members: None, ..world.start(0).await.backend };
     Node::builder("g").backend(backend).start().await.unwrap()
 }
 

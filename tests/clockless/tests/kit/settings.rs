@@ -31,10 +31,7 @@ async fn reporting_a_restore_starts_a_quarantine_that_each_process_times_itself(
     sleep(SECOND * 5).await;
     assert_eq!(quarantine(&x).await, Some((QuarantineCause::Restored, 25)));
     let new = world.start(0).await;
-    assert_eq!(
-        quarantine(&new).await,
-        Some((QuarantineCause::Restored, 30))
-    );
+    assert_eq!(quarantine(&new).await, Some((QuarantineCause::Restored, 30)));
     assert_eq!(x.renew(token).await, Renewal::Renewed);
     assert_eq!(world.server.quarantines(), 1);
 }
@@ -46,10 +43,9 @@ async fn a_raise_reaches_running_processes_without_a_quarantine() {
     let (mut x, y) = (with_raised_url(&world).await, with_raised_url(&world).await);
     assert_eq!(x.locks.ttl_limit(), MAX_TTL);
     let raise = StoreChange::RaiseMaxTtl(RAISED);
-    for (change, advice) in [
-        (raise, "every process's URL"),
-        (StoreChange::Lossless(true), "doesn't quarantine"),
-    ] {
+    for (change, advice) in
+        [(raise, "every process's URL"), (StoreChange::Lossless(true), "doesn't quarantine")]
+    {
         let error = unset.locks.change_store(change).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Rejected);
         assert!(with_causes(&error).contains(advice), "{error:?}");
@@ -86,9 +82,7 @@ async fn a_quarantine_covers_a_raise_that_its_creator_missed() {
 async fn a_higher_max_ttl_extends_a_quarantine_that_has_ended() {
     for is_raised in [false, true] {
         let world = World::new();
-        let low = world
-            .start_with(0, |kit| kit.trust_empty_store(false))
-            .await;
+        let low = world.start_with(0, |kit| kit.trust_empty_store(false)).await;
         sleep(MAX_TTL + SECOND).await;
         low.release(low.granted().await).await;
         let inspect = |kit: ClocklessBackend| inspect_clockless(kit.max_ttl(RAISED), true);
@@ -112,9 +106,7 @@ async fn a_higher_max_ttl_extends_a_quarantine_that_has_ended() {
 #[tokio::test(start_paused = true)]
 async fn a_higher_max_ttl_does_not_extend_an_old_quarantine() {
     let world = World::new();
-    let low = world
-        .start_with(0, |kit| kit.trust_empty_store(false))
-        .await;
+    let low = world.start_with(0, |kit| kit.trust_empty_store(false)).await;
     // The janitor doesn't run while the store has no records.
     low.joined().await;
     sleep(RAISED * 2 + SECOND * 60).await;
@@ -125,9 +117,7 @@ async fn a_higher_max_ttl_does_not_extend_an_old_quarantine() {
 #[tokio::test(start_paused = true)]
 async fn a_new_quarantine_does_not_shorten_an_extended_one() {
     let world = World::new();
-    let low = world
-        .start_with(0, |kit| kit.trust_empty_store(false))
-        .await;
+    let low = world.start_with(0, |kit| kit.trust_empty_store(false)).await;
     drop(with_raised_url(&world).await);
     low.locks.change_store(StoreChange::Restored).await.unwrap();
     let left = quarantine(&low).await.map(|it| it.1);

@@ -34,18 +34,13 @@ fn assert_violates(simulation: Simulation, invariants: &[&str]) {
 
 #[test]
 fn a_split_store_is_caught() {
-    let simulation = Simulation {
-        is_split: true,
-        ..Simulation::default()
-    };
+    let simulation = Simulation { is_split: true, ..Simulation::default() };
     assert_violates(simulation, &["ONE-LEADER", "ONE-OWNER", "TOKENS-RISE"]);
 }
 
 #[test]
 fn a_store_that_accepts_stale_writes_is_caught() {
-    let simulation = Simulation {
-        defect: Some(Defect::AcceptsStaleWrites),
-        ..Simulation::default()
-    };
+    let simulation =
+        Simulation { defect: Some(Defect::AcceptsStaleWrites), ..Simulation::default() };
     assert_violates(simulation, &["FENCED", "NO-FALSE-QUARANTINE", "RECOVERS"]);
 }

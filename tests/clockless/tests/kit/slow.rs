@@ -73,10 +73,7 @@ fn running(fleet: &[Worker]) -> [Vec<LeaseView>; 2] {
     let terms = fleet.iter().flat_map(|it| it.terms.lock().clone());
     let shards = fleet.iter().flat_map(|it| it.shards.lock().clone());
     let is_held = |it: &LeaseView| it.token().is_ok();
-    [
-        terms.filter(is_held).collect(),
-        shards.filter(is_held).collect(),
-    ]
+    [terms.filter(is_held).collect(), shards.filter(is_held).collect()]
 }
 
 /// Checks that all the work is running, and that none of it has to stop during the next minute.
@@ -85,10 +82,7 @@ async fn assert_steady(fleet: &[Worker], stop: Option<EarlyStop>, case: &str) {
     assert_eq!((terms.len(), shards.len()), (1, SHARDS), "{case}");
     for _ in 0..600 {
         sleep(SECOND / 10).await;
-        for (views, kind) in [
-            (&terms, EarlyStop::Leases),
-            (&shards, EarlyStop::Membership),
-        ] {
+        for (views, kind) in [(&terms, EarlyStop::Leases), (&shards, EarlyStop::Membership)] {
             let lead = TTL / 5 * u32::from(stop == Some(kind));
             assert!(views.iter().all(|it| it.trust_left() > lead), "{case}");
         }

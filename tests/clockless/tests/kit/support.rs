@@ -27,11 +27,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new() -> Self {
-        Self {
-            server: Server::default(),
-            machines: MemoryStore::new(),
-            processes: Cell::new(0),
-        }
+        Self { server: Server::default(), machines: MemoryStore::new(), processes: Cell::new(0) }
     }
 
     pub(crate) async fn with_two() -> (Self, Process, Process) {
@@ -54,13 +50,8 @@ impl World {
         let machine = self.machines.link(format!("p{number}"));
         machine.wall_step(hours * HOUR_MILLIS);
         let name = machine.name().clone();
-        let base = Backend {
-            bus: None,
-            ..self.machines.connect(name.clone())
-        };
-        let kit = ClocklessBackend::new("test")
-            .trust_empty_store(number == 0)
-            .based_on(base);
+        let base = Backend { bus: None, ..self.machines.connect(name.clone()) };
+        let kit = ClocklessBackend::new("test").trust_empty_store(number == 0).based_on(base);
         let connection = Connection::new(&self.server, number);
         let backend = configure(kit).connect(connection.clone()).await.unwrap();
         settle().await;
@@ -92,8 +83,7 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn delay_next_swap(&self, prefix: &'static str, delay: Duration) {
-        self.connection
-            .configure(|it| it.next_swap = Some((prefix, Fate::Delayed(delay))));
+        self.connection.configure(|it| it.next_swap = Some((prefix, Fate::Delayed(delay))));
     }
 
     /// Stops the watch and the janitor. Calls from the test still run.
@@ -102,34 +92,25 @@ impl Process {
     }
 
     pub(crate) async fn acquire(&self) -> Result<Acquisition, ErrorKind> {
-        self.locks
-            .acquire(&self.claim)
-            .await
-            .map_err(|it| it.kind())
+        self.locks.acquire(&self.claim).await.map_err(|it| it.kind())
     }
 
     pub(crate) async fn granted(&self) -> FencingToken {
         let result = self.acquire().await;
-        let Ok(Acquisition::Granted(token)) = result else {
-            panic!("{result:?}")
-        };
+        let Ok(Acquisition::Granted(token)) = result else { panic!("{result:?}") };
         settle().await;
         token
     }
 
     pub(crate) async fn blocked(&self) -> Holder {
         let result = self.acquire().await;
-        let Ok(Acquisition::HeldBy(holder)) = result else {
-            panic!("{result:?}")
-        };
+        let Ok(Acquisition::HeldBy(holder)) = result else { panic!("{result:?}") };
         holder
     }
 
     pub(crate) async fn quarantined(&self) -> Duration {
         let result = self.acquire().await;
-        let Err(ErrorKind::Quarantined { ends_within }) = result else {
-            panic!("{result:?}")
-        };
+        let Err(ErrorKind::Quarantined { ends_within }) = result else { panic!("{result:?}") };
         ends_within
     }
 
@@ -145,9 +126,7 @@ impl Process {
 
     pub(crate) async fn joined(&self) -> Incarnation {
         let joined = self.members.join(&self.join).await;
-        let Ok(Joined::Member { incarnation, .. }) = joined else {
-            panic!("{joined:?}")
-        };
+        let Ok(Joined::Member { incarnation, .. }) = joined else { panic!("{joined:?}") };
         settle().await;
         incarnation
     }

@@ -32,16 +32,8 @@ async fn assert_cheap(work: impl Fn(&Node)) -> Vec<Node> {
     let (world, mut nodes) = (World::new(), Vec::new());
     for number in 0..50 {
         let process = world.start(number % 3).await;
-        process
-            .connection
-            .configure(|it| it.latency = Duration::from_millis(3));
-        nodes.push(
-            Node::builder("g")
-                .backend(process.backend)
-                .start()
-                .await
-                .unwrap(),
-        );
+        process.connection.configure(|it| it.latency = Duration::from_millis(3));
+        nodes.push(Node::builder("g").backend(process.backend).start().await.unwrap());
     }
     nodes.iter().for_each(work);
     sleep(SECOND * 20).await;
@@ -75,17 +67,14 @@ async fn shards_rosters_and_standbys_fit_in_the_same_budget() {
                 pending().await
             }
         }));
-        tokio::spawn(
-            node.sharding(ShardConfig::new("orders", 64))
-                .run(move |shard| {
-                    let running = running.upgrade();
-                    async move {
-                        let _drained = shard.until_drain(pending::<()>()).await;
-                        drop(running);
-                        Ok(())
-                    }
-                }),
-        );
+        tokio::spawn(node.sharding(ShardConfig::new("orders", 64)).run(move |shard| {
+            let running = running.upgrade();
+            async move {
+                let _drained = shard.until_drain(pending::<()>()).await;
+                drop(running);
+                Ok(())
+            }
+        }));
     })
     .await;
     assert_eq!(Arc::strong_count(&running) - 1, 64 + 1);
@@ -135,8 +124,7 @@ async fn a_heartbeat_takes_three_requests_after_a_lost_response() {
     let (world, x, _) = World::with_two().await;
     let incarnation = x.joined().await;
     x.stop_background();
-    x.connection
-        .configure(|it| it.next_swap = Some(("member", Fate::ResponseLost)));
+    x.connection.configure(|it| it.next_swap = Some(("member", Fate::ResponseLost)));
     let beat = Heartbeat::new("g".into(), x.join.id.clone(), incarnation, 1, TTL);
     x.members.heartbeat(&beat).await.unwrap_err();
     sleep(TTL / 2 + SECOND).await;

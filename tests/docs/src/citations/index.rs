@@ -24,11 +24,7 @@ pub struct Definition {
 pub fn rules(text: &str) -> Vec<Definition> {
     let heads = text.lines().filter_map(|line| line.strip_prefix("- **"));
     let ids = heads.filter_map(|head| Some(head.split_once(" — ")?.0.to_owned()));
-    ids.map(|id| Definition {
-        id,
-        marks: String::new(),
-    })
-    .collect()
+    ids.map(|id| Definition { id, marks: String::new() }).collect()
 }
 
 /// Parses the IDs in the "Retired rules" table.
@@ -36,21 +32,14 @@ pub fn retired_rules(text: &str) -> Vec<&str> {
     let lines = text.lines().skip_while(|line| *line != "## Retired rules");
     let section = lines.skip(1).take_while(|line| !line.starts_with("## "));
     let rows = section.filter_map(|line| line.strip_prefix('|')).skip(2);
-    rows.filter_map(|row| Some(row.split_once('|')?.0.trim()))
-        .collect()
+    rows.filter_map(|row| Some(row.split_once('|')?.0.trim())).collect()
 }
 
 /// Parses scenarios, which are table rows of the form `| E1 | C | …`.
 pub fn scenarios(text: &str) -> Vec<Definition> {
-    let rows = text
-        .lines()
-        .map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
+    let rows = text.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
     let rows = rows.filter(|cells| cells.len() == 5 && is_marks(cells[2]));
-    rows.map(|cells| Definition {
-        id: cells[1].to_owned(),
-        marks: cells[2].to_owned(),
-    })
-    .collect()
+    rows.map(|cells| Definition { id: cells[1].to_owned(), marks: cells[2].to_owned() }).collect()
 }
 
 fn is_marks(cell: &str) -> bool {

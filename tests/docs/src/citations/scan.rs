@@ -41,11 +41,7 @@ impl Citation {
 
     /// Returns whether this is in the simulator or in a model.
     pub fn simulates(&self) -> bool {
-        let directories = [
-            "tests/sim/src/",
-            "tests/models/src/",
-            "tests/clockless/src/",
-        ];
+        let directories = ["tests/sim/src/", "tests/models/src/", "tests/clockless/src/"];
         self.place == Place::Code && directories.iter().any(|it| self.file.starts_with(it))
     }
 }
@@ -158,9 +154,7 @@ impl<'a> Reader<'a> {
         let (name, rest) = line.split_once(" [\"")?;
         let (covers, _) = rest.split_once(']')?;
         let name = name.rsplit("::").next().unwrap_or(name);
-        let is_name = name
-            .chars()
-            .all(|letter| letter.is_alphanumeric() || letter == '_');
+        let is_name = name.chars().all(|letter| letter.is_alphanumeric() || letter == '_');
         is_name.then_some((name, covers))
     }
 
@@ -172,19 +166,14 @@ impl<'a> Reader<'a> {
         // A comment belongs to the function below it, even with attributes or other comments in
         // between.
         let own_line = self.lines[number].trim_start().starts_with("//");
-        let below = || {
-            self.lines[number..]
-                .iter()
-                .position(|line| !is_above_function(line))
-        };
+        let below = || self.lines[number..].iter().position(|line| !is_above_function(line));
         if own_line
             && let Some(offset) = below()
             && let Some(name) = function_name(self.lines[number + offset])
         {
             return test(name, self.is_test_function(number + offset));
         }
-        self.function
-            .map_or(Place::TestHelper, |(name, is_test)| test(name, is_test))
+        self.function.map_or(Place::TestHelper, |(name, is_test)| test(name, is_test))
     }
 
     /// Returns whether an attribute above this line makes its function a test.
@@ -199,11 +188,7 @@ impl<'a> Reader<'a> {
 }
 
 fn test(name: &str, is_test: bool) -> Place {
-    if is_test {
-        Place::Test(name.to_owned())
-    } else {
-        Place::TestHelper
-    }
+    if is_test { Place::Test(name.to_owned()) } else { Place::TestHelper }
 }
 
 /// Returns whether this line is a comment or an attribute, which may precede a function.
@@ -234,9 +219,7 @@ pub fn ids(text: &str) -> impl Iterator<Item = String> {
 
 fn is_id(word: &str) -> bool {
     let mut letters = word.chars();
-    let letter = letters
-        .next()
-        .is_some_and(|letter| LETTERS.contains(letter));
+    let letter = letters.next().is_some_and(|letter| LETTERS.contains(letter));
     let number = letters.as_str();
     let digits = number.chars().all(|digit| digit.is_ascii_digit());
     letter && digits && matches!(number.len(), 1 | 2) && !number.starts_with('0')
@@ -247,10 +230,7 @@ mod tests {
     use super::*;
 
     fn found(path: &str, text: &str) -> Vec<(String, Place)> {
-        in_file(path, text)
-            .into_iter()
-            .map(|cited| (cited.id, cited.place))
-            .collect()
+        in_file(path, text).into_iter().map(|cited| (cited.id, cited.place)).collect()
     }
 
     #[test]
@@ -270,10 +250,7 @@ mod tests {
     #[test]
     fn a_comment_in_a_helper_is_not_attributed_to_a_test() {
         let text = "fn helper() {\n    // T1\n    x();\n}\n";
-        assert_eq!(
-            found("x/tests/a.rs", text),
-            [("T1".to_owned(), Place::TestHelper)]
-        );
+        assert_eq!(found("x/tests/a.rs", text), [("T1".to_owned(), Place::TestHelper)]);
         assert_eq!(found("x/src/a.rs", text), [("T1".to_owned(), Place::Code)]);
     }
 

@@ -59,22 +59,14 @@ fn no_violations(violations: &[String]) -> TestResult {
 #[test]
 fn every_conformance_scenario_is_tested_unless_exempt() -> TestResult {
     let scenarios = index::scenarios(&document("scenarios.md")?);
-    let conformance = scenarios
-        .iter()
-        .filter(|scenario| scenario.marks.contains('C'));
-    check_coverage(
-        &conformance.collect::<Vec<_>>(),
-        &[""],
-        EXEMPT_FROM_CONFORMANCE,
-    )
+    let conformance = scenarios.iter().filter(|scenario| scenario.marks.contains('C'));
+    check_coverage(&conformance.collect::<Vec<_>>(), &[""], EXEMPT_FROM_CONFORMANCE)
 }
 
 #[test]
 fn every_simulated_scenario_has_a_test_named_after_it_unless_exempt() -> TestResult {
     let scenarios = index::scenarios(&document("scenarios.md")?);
-    let simulated = scenarios
-        .iter()
-        .filter(|scenario| scenario.marks.contains('S'));
+    let simulated = scenarios.iter().filter(|scenario| scenario.marks.contains('S'));
     let simulated = simulated.collect::<Vec<_>>();
     check_coverage(&simulated, &[SIMULATION], NOT_SIMULATED)?;
     let citations = scan::citations(&root())?;
@@ -93,9 +85,7 @@ fn every_simulated_scenario_has_a_test_named_after_it_unless_exempt() -> TestRes
 #[test]
 fn every_fault_scenario_is_tested_on_a_real_server_unless_exempt() -> TestResult {
     let scenarios = index::scenarios(&document("scenarios.md")?);
-    let faulted = scenarios
-        .iter()
-        .filter(|scenario| scenario.marks.contains('F'));
+    let faulted = scenarios.iter().filter(|scenario| scenario.marks.contains('F'));
     let faulted = faulted.collect::<Vec<_>>();
     check_coverage(&faulted, FAULTS, EXEMPT_ON_POSTGRES)?;
     check_coverage(&faulted, FAULTS_ON_REDIS, EXEMPT_ON_REDIS)
@@ -116,16 +106,9 @@ fn check_coverage(
     let citations = scan::citations(&root())?;
     let tests = citations.iter().filter(|cited| {
         matches!(cited.place, Place::Test(_) | Place::Check(_))
-            && directories
-                .iter()
-                .any(|directory| cited.file.starts_with(directory))
+            && directories.iter().any(|directory| cited.file.starts_with(directory))
     });
-    no_violations(&uncovered(
-        wanted,
-        &tests.collect::<Vec<_>>(),
-        "test",
-        exceptions,
-    ))
+    no_violations(&uncovered(wanted, &tests.collect::<Vec<_>>(), "test", exceptions))
 }
 
 /// Reports uncited IDs and obsolete exceptions. `source` describes the citations in messages.
@@ -142,9 +125,9 @@ fn uncovered(
         match (is_cited, exceptions.iter().find(|(it, _)| it == id)) {
             (false, None) => violations.push(format!("{id}: no {source} cites it")),
             (false, Some(_)) | (true, None) => {}
-            (true, Some((_, reason))) => violations.push(format!(
-                "{id} is cited now: remove its exception (\"{reason}\")"
-            )),
+            (true, Some((_, reason))) => {
+                violations.push(format!("{id} is cited now: remove its exception (\"{reason}\")"))
+            }
         }
     }
     for (id, _) in exceptions {

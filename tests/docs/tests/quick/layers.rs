@@ -60,19 +60,15 @@ fn read(folder: &Path, parent: &[&str], imports: &mut Imports) -> Result<(), Box
 
 /// Records each path in `code` as an edge at the level where it diverges from `module`.
 fn record_imports(module: &[&str], code: &str, imports: &mut Imports) {
-    let code = code
-        .lines()
-        .filter(|line| !line.trim_start().starts_with("//"));
+    let code = code.lines().filter(|line| !line.trim_start().starts_with("//"));
     let code = code.collect::<Vec<_>>().join(" ");
     for path in paths(&code) {
         let supers = path.iter().take_while(|name| **name == "super").count();
         let target = match path.as_slice() {
             ["crate", rest @ ..] => rest.to_vec(),
-            ["super", ..] => [
-                &module[..module.len().saturating_sub(supers)],
-                &path[supers..],
-            ]
-            .concat(),
+            ["super", ..] => {
+                [&module[..module.len().saturating_sub(supers)], &path[supers..]].concat()
+            }
             _ => continue,
         };
         let (module, target) = (layer(module), layer(&target));
@@ -149,16 +145,8 @@ fn modules_have_no_import_cycles() -> Result<(), Box<dyn Error>> {
 fn cycles_are_found_at_any_depth_and_with_any_import_syntax() {
     let mut imports = Imports::new();
     record_imports(&["a", "b"], "use super::{Parent, c::{D, E}};", &mut imports);
-    record_imports(
-        &["a", "c", "f"],
-        "fn g() { crate::a::b::h() }",
-        &mut imports,
-    );
-    record_imports(
-        &["a", "i"],
-        "// use super::b::J;\nuse crate::k::L;",
-        &mut imports,
-    );
+    record_imports(&["a", "c", "f"], "fn g() { crate::a::b::h() }", &mut imports);
+    record_imports(&["a", "i"], "// use super::b::J;\nuse crate::k::L;", &mut imports);
     let found: Vec<_> = find_cycles(imports).into_keys().collect();
     assert_eq!(found, ["a::b", "a::c"]);
 }
@@ -167,11 +155,7 @@ fn cycles_are_found_at_any_depth_and_with_any_import_syntax() {
 fn a_separate_layer_may_not_use_its_parent() {
     let mut imports = Imports::new();
     record_imports(&["shards"], "use crate::node::inner::A;", &mut imports);
-    record_imports(
-        &["node", "inner"],
-        "use crate::shards::keyspace::B;",
-        &mut imports,
-    );
+    record_imports(&["node", "inner"], "use crate::shards::keyspace::B;", &mut imports);
     assert!(find_cycles(imports.clone()).is_empty());
 
     record_imports(&["shards", "keyspace"], "use super::C;", &mut imports);

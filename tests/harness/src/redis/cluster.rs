@@ -41,8 +41,7 @@ impl Cluster {
         let cluster = Self::start(count, settings).await?;
         // A long timeout slows down startup, so set it afterward.
         for node in cluster.iter().flat_map(Self::nodes) {
-            node.ask(&["CONFIG", "SET", "cluster-node-timeout", "3600000"])
-                .await?;
+            node.ask(&["CONFIG", "SET", "cluster-node-timeout", "3600000"]).await?;
         }
         Ok(cluster)
     }
@@ -54,11 +53,8 @@ impl Cluster {
 
     /// Returns a cluster URL that includes the password and lists every node as a seed.
     pub fn url(&self) -> String {
-        let hosts: Vec<_> = self
-            .nodes
-            .iter()
-            .map(|node| format!("127.0.0.1:{}", node.port()))
-            .collect();
+        let hosts: Vec<_> =
+            self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port())).collect();
         let password = self.nodes.first().map(Redis::password).unwrap_or_default();
         format!("redis-cluster://:{password}@{}", hosts.join(","))
     }
@@ -114,24 +110,13 @@ impl Cluster {
         let slot = slot_of(from, key).await?;
         let (port, password) = (to.port().to_string(), to.password());
         loop {
-            let keys = from
-                .ask(&["CLUSTER", "GETKEYSINSLOT", &slot, "100"])
-                .await?;
+            let keys = from.ask(&["CLUSTER", "GETKEYSINSLOT", &slot, "100"]).await?;
             let keys: Vec<String> = keys.list().iter().map(local::Reply::text).collect();
             if keys.is_empty() {
                 return Ok(());
             }
-            let mut command = vec![
-                "MIGRATE",
-                "127.0.0.1",
-                &port,
-                "",
-                "0",
-                "5000",
-                "AUTH",
-                &password,
-                "KEYS",
-            ];
+            let mut command =
+                vec!["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "AUTH", &password, "KEYS"];
             command.extend(keys.iter().map(String::as_str));
             from.ask(&command).await?;
         }

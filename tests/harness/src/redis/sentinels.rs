@@ -42,9 +42,7 @@ impl Sentinels {
                     break;
                 }
                 if started_at.elapsed() >= MAX_WAIT {
-                    return Err(Error::Missing(format!(
-                        "Sentinel discovery timed out: {output}"
-                    )));
+                    return Err(Error::Missing(format!("Sentinel discovery timed out: {output}")));
                 }
                 sleep(POLL_INTERVAL).await;
             }

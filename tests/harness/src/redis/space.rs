@@ -76,9 +76,7 @@ impl Drop for Space {
         // Avoid the test's runtime, which may be paused or single-threaded.
         let removed = thread::scope(|scope| {
             let removed = scope.spawn(|| self.remove().map_err(|error| error.to_string()));
-            removed
-                .join()
-                .unwrap_or_else(|_| Err("cleanup panicked".to_owned()))
+            removed.join().unwrap_or_else(|_| Err("cleanup panicked".to_owned()))
         });
         if let Err(why) = removed {
             let name = &self.name;

@@ -16,9 +16,7 @@ async fn commits_survive_restarts_and_crashes() -> TestResult {
     };
     let client = connect(&server.url()).await?;
     assert_eq!(value(&client, "SHOW work_mem").await?, "5MB");
-    client
-        .batch_execute("CREATE TABLE t (a int); INSERT INTO t VALUES (1)")
-        .await?;
+    client.batch_execute("CREATE TABLE t (a int); INSERT INTO t VALUES (1)").await?;
 
     server.restart(Stop::Fast).await?;
     assert!(client.batch_execute(COUNT).await.is_err());
@@ -34,11 +32,7 @@ async fn commits_survive_restarts_and_crashes() -> TestResult {
     server.start_again().await?;
     let client = connect(&server.url()).await?;
     assert_eq!(value(&client, COUNT).await?, "3");
-    assert!(
-        server
-            .log()
-            .contains("database system was not properly shut down")
-    );
+    assert!(server.log().contains("database system was not properly shut down"));
     Ok(())
 }
 
@@ -65,11 +59,7 @@ async fn a_suspended_server_responds_only_after_resuming() -> TestResult {
     server.freeze().await?;
     let response = client.simple_query("SELECT 1");
     tokio::pin!(response);
-    assert!(
-        timeout(Duration::from_millis(200), &mut response)
-            .await
-            .is_err()
-    );
+    assert!(timeout(Duration::from_millis(200), &mut response).await.is_err());
     server.thaw().await?;
     timeout(TIMEOUT, response).await??;
     // A suspended server can be stopped too.
@@ -85,13 +75,8 @@ async fn a_standby_replicates_and_can_be_promoted() -> TestResult {
     let client = connect(&primary.url()).await?;
     client.batch_execute("CREATE TABLE t (a int)").await?;
     let standby = Postgres::standby_of(&primary, primary.port(), &[]).await?;
-    primary
-        .make_standby_synchronous()
-        .await
-        .map_err(anyhow::Error::from_boxed)?;
-    client
-        .batch_execute("SET synchronous_commit = remote_apply; INSERT INTO t VALUES (1)")
-        .await?;
+    primary.make_standby_synchronous().await.map_err(anyhow::Error::from_boxed)?;
+    client.batch_execute("SET synchronous_commit = remote_apply; INSERT INTO t VALUES (1)").await?;
 
     let copy = connect(&standby.url()).await?;
     assert_eq!(value(&copy, "SELECT pg_is_in_recovery()").await?, "t");
@@ -122,10 +107,7 @@ async fn login_requires_the_password() -> TestResult {
     let Some(server) = Postgres::start(&[]).await? else {
         return Ok(());
     };
-    let url = format!(
-        "postgres://postgres:wrong@127.0.0.1:{}/postgres",
-        server.port()
-    );
+    let url = format!("postgres://postgres:wrong@127.0.0.1:{}/postgres", server.port());
     let error = connect(&url).await.unwrap_err();
     assert!(format!("{error:#}").contains("password"), "{error:#}");
     Ok(())

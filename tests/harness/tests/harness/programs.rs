@@ -18,10 +18,7 @@ fn shell(script: &str) -> Command {
 async fn events_arrive_in_order_with_their_timestamps() -> TestResult {
     let mut program = Program::start(&mut shell("echo 5000000000 began; echo plain; exit 3"))?;
     let started_at = program.next().await.unwrap();
-    assert_eq!(
-        (started_at.at, started_at.text.as_str()),
-        (Duration::from_secs(5), "began")
-    );
+    assert_eq!((started_at.at, started_at.text.as_str()), (Duration::from_secs(5), "began"));
     let before = now();
     let plain = program.until("pl", TIMEOUT).await?;
     assert_eq!(plain.text, "plain");
@@ -37,11 +34,7 @@ async fn skipped_events_can_still_be_read_and_a_missing_one_is_reported() -> Tes
     assert_eq!(program.until("three", TIMEOUT).await?.text, "three");
     assert_eq!(program.until("one", TIMEOUT).await?.text, "one");
     assert_eq!(program.next().await.unwrap().text, "two");
-    let missing = program
-        .until("four", TIMEOUT)
-        .await
-        .unwrap_err()
-        .to_string();
+    let missing = program.until("four", TIMEOUT).await.unwrap_err().to_string();
     assert!(missing.contains("stdout was closed"), "{missing}");
     Ok(())
 }
@@ -53,12 +46,7 @@ async fn a_suspended_program_prints_nothing_until_resumed() -> TestResult {
     program.until("first", TIMEOUT).await?;
     program.suspend()?;
     program.send("second")?;
-    assert!(
-        program
-            .until("second", Duration::from_millis(200))
-            .await
-            .is_err()
-    );
+    assert!(program.until("second", Duration::from_millis(200)).await.is_err());
     program.resume()?;
     program.until("second", TIMEOUT).await?;
     Ok(())
@@ -71,9 +59,6 @@ async fn a_killed_program_exits_with_sigkill() -> TestResult {
     let at = program.kill()?;
     assert!(at <= now());
     let ended = program.end().await?;
-    assert_eq!(
-        std::os::unix::process::ExitStatusExt::signal(&ended),
-        Some(9)
-    );
+    assert_eq!(std::os::unix::process::ExitStatusExt::signal(&ended), Some(9));
     Ok(())
 }

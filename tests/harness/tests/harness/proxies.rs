@@ -26,12 +26,7 @@ async fn proxied() -> anyhow::Result<ProxiedConnection> {
     let proxy = Proxy::to(listener.local_addr()?)?;
     let client = TcpStream::connect(proxy.address()).await?;
     let (server, _) = timeout(TIMEOUT, listener.accept()).await??;
-    Ok(ProxiedConnection {
-        proxy,
-        listener,
-        client,
-        server,
-    })
+    Ok(ProxiedConnection { proxy, listener, client, server })
 }
 
 /// Reads the next `count` bytes.
@@ -197,14 +192,8 @@ async fn close_is_graceful_and_reset_is_not() -> TestResult {
 
     let mut reset = proxied().await?;
     reset.proxy.reset_all().await;
-    assert_eq!(
-        end(&mut reset.client).await,
-        Err(ErrorKind::ConnectionReset)
-    );
-    assert_eq!(
-        end(&mut reset.server).await,
-        Err(ErrorKind::ConnectionReset)
-    );
+    assert_eq!(end(&mut reset.client).await, Err(ErrorKind::ConnectionReset));
+    assert_eq!(end(&mut reset.server).await, Err(ErrorKind::ConnectionReset));
     Ok(())
 }
 
@@ -260,12 +249,7 @@ async fn a_connection_opened_during_a_hold_can_be_resumed_or_closed() -> TestRes
 #[tokio::test]
 async fn clients_are_disconnected_when_the_server_or_proxy_is_gone() -> TestResult {
     let link = proxied().await?;
-    let ProxiedConnection {
-        proxy,
-        listener,
-        mut client,
-        mut server,
-    } = link;
+    let ProxiedConnection { proxy, listener, mut client, mut server } = link;
     drop(listener);
     let mut other = TcpStream::connect(proxy.address()).await?;
     assert_eq!(end(&mut other).await, Err(ErrorKind::ConnectionReset));

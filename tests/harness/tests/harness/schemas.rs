@@ -46,9 +46,7 @@ async fn a_failed_test_drops_its_schema_even_with_a_paused_clock() -> TestResult
     let name = schema.name().to_owned();
     // A paused clock does not work with a real socket, so another thread does the I/O.
     let query = move |schema: Option<Schema>| {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             let client = connect(&url).await?;
             if let Some(schema) = &schema {
@@ -58,9 +56,7 @@ async fn a_failed_test_drops_its_schema_even_with_a_paused_clock() -> TestResult
         })
     };
     let first_query = query.clone();
-    let (found, schema) = std::thread::spawn(move || first_query(Some(schema)))
-        .join()
-        .unwrap()?;
+    let (found, schema) = std::thread::spawn(move || first_query(Some(schema))).join().unwrap()?;
     assert!(found);
     let failed = catch_unwind(AssertUnwindSafe(|| {
         let _schema = schema;
@@ -81,8 +77,7 @@ async fn a_leftover_transaction_does_not_block_cleanup() -> TestResult {
     create(&client, &schema).await?;
     let left = connect(schema.url()).await?;
     let name = schema.name().to_owned();
-    left.batch_execute(&format!("BEGIN; INSERT INTO {name}.t VALUES (1)"))
-        .await?;
+    left.batch_execute(&format!("BEGIN; INSERT INTO {name}.t VALUES (1)")).await?;
     let started_at = Instant::now();
     drop(schema);
     assert!(started_at.elapsed() < TIMEOUT);

@@ -44,15 +44,9 @@ fn with_parameters(url: &str, parameter: &str, name: &str) -> String {
 /// The process that gets woken starts first, so an old one is already listening during the migration.
 async fn check(store: &str, url: &str, kind: &str, wakes_old: bool) {
     let old = env::var("COORDINATOR_TEST_OLD_CLIENT").unwrap_or_else(|_| NEW.to_owned());
-    let (version, woken, holder) = if wakes_old {
-        ("old", &*old, NEW)
-    } else {
-        ("new", NEW, &*old)
-    };
-    let (mut woken, mut holder) = (
-        start(woken, url, kind).await,
-        start(holder, url, kind).await,
-    );
+    let (version, woken, holder) =
+        if wakes_old { ("old", &*old, NEW) } else { ("new", NEW, &*old) };
+    let (mut woken, mut holder) = (start(woken, url, kind).await, start(holder, url, kind).await);
     let mut delays = Vec::new();
     for _ in 0..ROUNDS {
         ask(&mut holder, "acquire", "acquired").await;
@@ -89,12 +83,7 @@ async fn ask(program: &mut Program, command: &str, response: &str) {
 async fn release(holder: &mut Program, woken: &mut Program, event: &str) -> Duration {
     let began = now();
     ask(holder, "release", "released").await;
-    woken
-        .until(event, LONG)
-        .await
-        .unwrap()
-        .at
-        .saturating_sub(began)
+    woken.until(event, LONG).await.unwrap().at.saturating_sub(began)
 }
 
 fn report(label: &str, delays: &mut [Duration]) {

@@ -52,12 +52,8 @@ fn expect_refusal(result: Result<()>) -> Result<()> {
 
 /// Returns whether the error tells the caller that the store can't do this, so a retry won't help.
 fn is_refusal(error: &Error) -> bool {
-    matches!(
-        error.downcast_ref(),
-        Some(RunError::Acquire(AcquireError::MissingPart { .. }))
-    ) || matches!(
-        error.downcast_ref(),
-        Some(TransferError::MissingPart { .. })
-    ) || matches!(error.downcast_ref(), Some(BusError::Rejected { .. }))
+    matches!(error.downcast_ref(), Some(RunError::Acquire(AcquireError::MissingPart { .. })))
+        || matches!(error.downcast_ref(), Some(TransferError::MissingPart { .. }))
+        || matches!(error.downcast_ref(), Some(BusError::Rejected { .. }))
         || matches!(error.downcast_ref(), Some(FenceError::OtherStore { .. }))
 }

@@ -74,9 +74,7 @@ impl Fleet {
             error = self.failed_task() => Err(error),
             () = sleep(MAX_WAIT) => Err(anyhow!("timed out after {MAX_WAIT:?}")),
         };
-        result
-            .and_then(|()| self.ledger.check())
-            .with_context(|| self.state())
+        result.and_then(|()| self.ledger.check()).with_context(|| self.state())
     }
 
     pub(crate) fn builder(&self, member: &str) -> NodeBuilder {
@@ -121,9 +119,7 @@ impl Fleet {
 
     async fn shut_down(&self) -> Result<()> {
         let nodes = self.nodes.borrow().clone();
-        try_join_all(nodes.iter().map(stop))
-            .await
-            .context("cannot shut down")?;
+        try_join_all(nodes.iter().map(stop)).await.context("cannot shut down")?;
         for result in self.tasks.take().join_all().await {
             result?;
         }
@@ -132,14 +128,8 @@ impl Fleet {
 
     fn state(&self) -> String {
         let nodes = self.nodes.borrow();
-        let health = nodes
-            .iter()
-            .map(|node| format!("\n{}: {:?}", node.id(), node.health()));
-        format!(
-            "owners: {:?}{}",
-            self.ledger.owners(),
-            health.collect::<Vec<_>>().concat()
-        )
+        let health = nodes.iter().map(|node| format!("\n{}: {:?}", node.id(), node.health()));
+        format!("owners: {:?}{}", self.ledger.owners(), health.collect::<Vec<_>>().concat())
     }
 }
 

@@ -37,22 +37,13 @@ impl Ledger {
         resources: Vec<String>,
     ) -> WorkResult {
         let token = lease.token()?;
-        let holder = Holder {
-            member,
-            token,
-            lease: lease.clone(),
-            is_working: true,
-        };
+        let holder = Holder { member, token, lease: lease.clone(), is_working: true };
         self.0.send_modify(|state| {
             for resource in &resources {
                 state.record(resource, &holder);
             }
         });
-        let _working = Working {
-            ledger: self,
-            resources,
-            token,
-        };
+        let _working = Working { ledger: self, resources, token };
         lease.draining().await;
         Ok(())
     }
@@ -63,10 +54,7 @@ impl Ledger {
 
     pub(crate) async fn until(&self, condition: impl Fn(&Owners) -> bool) -> Result<Owners> {
         let mut states = self.0.subscribe();
-        Ok(states
-            .wait_for(|state| condition(&state.owners()))
-            .await?
-            .owners())
+        Ok(states.wait_for(|state| condition(&state.owners())).await?.owners())
     }
 
     /// Waits until exactly these members are working, on `count` resources in total.
@@ -81,10 +69,7 @@ impl Ledger {
 
     /// Waits for a violation, and returns it as an error.
     pub(crate) async fn until_violated(&self) -> Result<()> {
-        self.0
-            .subscribe()
-            .wait_for(|state| state.violation.is_some())
-            .await?;
+        self.0.subscribe().wait_for(|state| state.violation.is_some()).await?;
         self.check()
     }
 
@@ -114,9 +99,7 @@ impl State {
 
     fn owners(&self) -> Owners {
         let working = self.holders.iter().filter(|(_, holder)| holder.is_working);
-        working
-            .map(|(resource, holder)| (resource.clone(), holder.member.clone()))
-            .collect()
+        working.map(|(resource, holder)| (resource.clone(), holder.member.clone())).collect()
     }
 }
 

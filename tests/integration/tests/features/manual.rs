@@ -15,16 +15,10 @@ const END: &str = "<!-- features: end -->";
 
 #[test]
 fn the_support_table_matches_the_suite() -> Result<()> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
-        .join(PAGE);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);
     let text = fs::read_to_string(&path)?;
-    let (before, rest) = text
-        .split_once(BEGIN)
-        .context("the table's begin marker is missing")?;
-    let (_, after) = rest
-        .split_once(END)
-        .context("the table's end marker is missing")?;
+    let (before, rest) = text.split_once(BEGIN).context("the table's begin marker is missing")?;
+    let (_, after) = rest.split_once(END).context("the table's end marker is missing")?;
     let expected = [before, BEGIN, &table(), END, after].concat();
     if env::var_os("COORDINATOR_UPDATE_DOCS").is_some() {
         return Ok(fs::write(path, expected)?);

@@ -68,15 +68,9 @@ impl Store {
         static SERVERS: Mutex<Servers> = Mutex::const_new(BTreeMap::new());
         let server = Arc::clone(SERVERS.lock().await.entry((self, round_trip)).or_default());
         let start = || async {
-            let mut network = Network {
-                round_trip,
-                proxies: Vec::new(),
-            };
+            let mut network = Network { round_trip, proxies: Vec::new() };
             let url = Box::pin(self.start(&mut network)).await?;
-            Ok(Server {
-                url,
-                proxies: network.proxies,
-            })
+            Ok(Server { url, proxies: network.proxies })
         };
         // Errors aren't cached, so every test reports its own skip.
         server.get_or_try_init(start).await.cloned()
@@ -104,10 +98,7 @@ impl Store {
             Self::Cluster => cluster(network).await,
             Self::MySql => {
                 let url = MySql::shared().ok_or(NotInstalled)?.url();
-                let address = url
-                    .split(['@', '/'])
-                    .nth(3)
-                    .context("the URL has no host")?;
+                let address = url.split(['@', '/']).nth(3).context("the URL has no host")?;
                 network.reroute(&url, address.parse()?)
             }
             Self::Kubernetes => {
@@ -128,10 +119,7 @@ pub(crate) struct Server {
 impl Server {
     /// Returns the number of bytes that clients have sent through the proxies.
     pub(crate) fn proxied_bytes(&self) -> u64 {
-        self.proxies
-            .iter()
-            .map(|proxy| proxy.passed(Direction::ToServer))
-            .sum()
+        self.proxies.iter().map(|proxy| proxy.passed(Direction::ToServer)).sum()
     }
 }
 
@@ -157,12 +145,8 @@ impl Network {
     /// because Postgres only detects crashes on a direct connection.
     fn route(&mut self, server: SocketAddr) -> Result<SocketAddr> {
         // The proxies outlive the runtime of the test that starts them.
-        static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
-            Builder::new_multi_thread()
-                .worker_threads(1)
-                .enable_all()
-                .build()
-        });
+        static RUNTIME: LazyLock<io::Result<Runtime>> =
+            LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).enable_all().build());
         if self.round_trip.is_zero() {
             return Ok(server);
         }
@@ -201,21 +185,14 @@ fn sentinel(network: &mut Network) -> Result<String> {
 
 /// Clients connect to the ports that the nodes announce, so each node must announce its proxy.
 async fn cluster(network: &mut Network) -> Result<String> {
-    let cluster = keep(
-        Cluster::without_failover(3, &[])
-            .await?
-            .ok_or(NotInstalled)?,
-    );
+    let cluster = keep(Cluster::without_failover(3, &[]).await?.ok_or(NotInstalled)?);
     let (mut url, mut routes) = (cluster.url(), Vec::new());
     for node in cluster.nodes() {
         let route = network.route(node.address())?;
         if route != node.address() {
             let (port, timeout) = (route.port().to_string(), NO_FAILOVER.to_string());
-            node.set(&[
-                ("cluster-announce-port", &port),
-                ("cluster-node-timeout", &timeout),
-            ])
-            .await?;
+            node.set(&[("cluster-announce-port", &port), ("cluster-node-timeout", &timeout)])
+                .await?;
             // Redis 6.2 only updates its own entry in the slot map at startup.
             node.restart().await?;
             url = url.replace(&node.address().to_string(), &route.to_string());
@@ -223,9 +200,7 @@ async fn cluster(network: &mut Network) -> Result<String> {
         routes.push(route);
     }
     let announced = timeout(Duration::from_secs(60), until_announced(cluster, &routes));
-    announced
-        .await
-        .context("the nodes did not announce their proxies")??;
+    announced.await.context("the nodes did not announce their proxies")??;
     cluster.until_well().await?;
     Ok(url)
 }
@@ -234,10 +209,7 @@ async fn until_announced(cluster: &Cluster, routes: &[SocketAddr]) -> Result<()>
     for node in cluster.nodes() {
         loop {
             let known = node.ask(&["CLUSTER", "NODES"]).await?.text();
-            if routes
-                .iter()
-                .all(|route| known.contains(&format!(" {route}@")))
-            {
+            if routes.iter().all(|route| known.contains(&format!(" {route}@"))) {
                 break;
             }
             sleep(Duration::from_millis(20)).await;

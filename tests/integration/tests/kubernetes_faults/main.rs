@@ -12,10 +12,6 @@
 )]
 
 mod heavy;
-#[allow(
-    dead_code,
-    unused_imports,
-    reason = "some helpers are only used with other stores"
-)]
+#[allow(dead_code, unused_imports, reason = "some helpers are only used with other stores")]
 #[path = "../faults/kit/mod.rs"]
 mod kit;

@@ -22,9 +22,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Asserts that this build reads exactly what the release read from the same data.
 pub(crate) async fn everything_is_read_back(backend: &Backend, manifest: &Manifest) {
-    let found = inventory(backend)
-        .await
-        .expect("the data should be readable");
+    let found = inventory(backend).await.expect("the data should be readable");
     is_the_same(&found, &manifest.inventory);
 }
 
@@ -45,11 +43,7 @@ pub(crate) async fn the_group_is_read_back(backend: &Backend, manifest: &Manifes
 
 pub(crate) fn is_the_same(found: &[String], recorded: &[String]) {
     let only_in = |these: &[String], those: &[String]| -> Vec<String> {
-        these
-            .iter()
-            .filter(|line| !those.contains(line))
-            .cloned()
-            .collect()
+        these.iter().filter(|line| !those.contains(line)).cloned().collect()
     };
     assert!(
         found == recorded,
@@ -82,20 +76,14 @@ pub(crate) async fn the_live_member_stays(backend: &Backend, manifest: &Manifest
     let incarnation = Incarnation::new(manifest.numbers.living);
     let beat = Heartbeat::new(FLEET.into(), "living".into(), incarnation, 2, MAX_TTL);
     let outcome = members.heartbeat(&beat).await.expect("heartbeat failed");
-    assert!(
-        matches!(outcome, HeartbeatOutcome::Alive { .. }),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, HeartbeatOutcome::Alive { .. }), "{outcome:?}");
 }
 
 pub(crate) async fn nothing_is_granted(backend: &Backend) {
     let locks = backend.locks.as_ref().expect("locks");
     for name in ["released", "unknown"] {
         let response = locks.acquire(&claim(name)).await;
-        assert!(
-            matches!(response, Err(LockError::Quarantined { .. })),
-            "{name}: {response:?}"
-        );
+        assert!(matches!(response, Err(LockError::Quarantined { .. })), "{name}: {response:?}");
     }
 }
 
@@ -111,12 +99,7 @@ pub(crate) async fn numbers_keep_rising(backend: &Backend, manifest: &Manifest) 
 
 pub(crate) async fn rejoins_above(backend: &Backend, recorded: u64) {
     let members = backend.members.as_ref().expect("members");
-    let join = Join::new(
-        FLEET.into(),
-        "left".into(),
-        Instance::from_random(2),
-        MAX_TTL,
-    );
+    let join = Join::new(FLEET.into(), "left".into(), Instance::from_random(2), MAX_TTL);
     match members.join(&join).await.expect("join failed") {
         Joined::Member { incarnation, .. } => is_above(incarnation.get(), recorded),
         Joined::Taken(member) => panic!("the name is taken by {member:?}"),
@@ -127,9 +110,7 @@ pub(crate) async fn swaps_above(backend: &Backend, recorded: u64) {
     let assignments = backend.assignments.as_ref().expect("assignments");
     let (group, keyspace) = (Group::from(FLEET), Keyspace::from("invoices"));
     let stored = assignments.load(&group, &keyspace).await;
-    let stored = stored
-        .expect("load failed")
-        .expect("a document should be stored");
+    let stored = stored.expect("load failed").expect("a document should be stored");
     let mut swap = Swap::new(group, keyspace, FencingToken::new(5), stored.document);
     swap.expected = Some(stored.epoch);
     match assignments.swap(&swap).await.expect("swap failed") {
@@ -142,19 +123,12 @@ pub(crate) async fn swaps_above(backend: &Backend, recorded: u64) {
 pub(crate) async fn old_tokens_stay_fenced(backend: &Backend) {
     let (group, keyspace) = (Group::from(FLEET), Keyspace::from("invoices"));
     let assignments = backend.assignments.as_ref().expect("assignments");
-    let lead = assignments
-        .lead(&group, &keyspace, FencingToken::new(4))
-        .await;
-    assert!(
-        matches!(lead, Ok(PlannerFence::Fenced { by }) if by.get() == 5),
-        "{lead:?}"
-    );
+    let lead = assignments.lead(&group, &keyspace, FencingToken::new(4)).await;
+    assert!(matches!(lead, Ok(PlannerFence::Fenced { by }) if by.get() == 5), "{lead:?}");
 
     let checkpoints = backend.checkpoints.as_ref().expect("checkpoints");
     let (shard, owner) = (ShardId::new(0), FencingToken::new(10));
-    let load = checkpoints
-        .load(&group, &keyspace, shard, FencingToken::new(9))
-        .await;
+    let load = checkpoints.load(&group, &keyspace, shard, FencingToken::new(9)).await;
     assert_eq!(load.expect("load failed"), Load::Fenced { by: owner });
     let outdated = Checkpoint::new(group, keyspace, shard, owner, Position::new("invoice 41"));
     let save = checkpoints.save(&outdated.number(2)).await;
@@ -168,10 +142,7 @@ pub(crate) async fn a_reader_resumes(backend: &Backend, cursor: Cursor, server: 
     let topic = Topic::<String>::new("events");
     let events = operator.bus().subscribe(&topic).start(Start::After(cursor));
     let mut events = events.await.expect("the cursor should be accepted");
-    let published = operator
-        .bus()
-        .publish(&topic, &"new event".to_owned())
-        .await;
+    let published = operator.bus().publish(&topic, &"new event".to_owned()).await;
     published.expect("publish failed");
     let mut received = Vec::<String>::new();
     while received.last().is_none_or(|last| last != "new event") {
@@ -206,32 +177,17 @@ pub(crate) async fn a_new_message_arrives(backend: &Backend) {
 /// appends to their history.
 pub(crate) async fn a_node_takes_over(backend: &Backend, manifest: &Manifest) {
     let node = Node::builder(SHOP).backend(backend.clone()).member("carl");
-    let node = node
-        .keep_history()
-        .start()
-        .await
-        .expect("the node should start");
+    let node = node.keep_history().start().await.expect("the node should start");
     let running = owns_the_recorded_orders(&node).await;
-    drop(
-        in_time(node.election("leader").campaign())
-            .await
-            .expect("the campaign failed"),
-    );
+    drop(in_time(node.election("leader").campaign()).await.expect("the campaign failed"));
     node.shutdown().await.expect("shutdown failed");
-    running
-        .await
-        .expect("the task panicked")
-        .expect("`run_shards` failed");
+    running.await.expect("the task panicked").expect("`run_shards` failed");
 
-    let history = history(backend, SHOP)
-        .await
-        .expect("the history should be readable");
+    let history = history(backend, SHOP).await.expect("the history should be readable");
     let is_recorded = |line: &&String| manifest.inventory.contains(line);
     let (old, new): (Vec<_>, Vec<_>) = history.iter().partition(is_recorded);
     let recorded = manifest.inventory.iter();
-    let recorded: Vec<_> = recorded
-        .filter(|line| line.starts_with("history"))
-        .collect();
+    let recorded: Vec<_> = recorded.filter(|line| line.starts_with("history")).collect();
     assert_eq!(old, recorded);
     let has_term = |line: &&String| line.contains("election leader [] from - to carl");
     assert!(new.iter().any(has_term), "{new:#?}");
@@ -255,9 +211,7 @@ pub(crate) async fn owns_the_recorded_orders(node: &Node) -> JoinHandle<Result<(
     });
     let mut positions = BTreeMap::new();
     while positions.len() < 4 {
-        positions.extend([in_time(shards.recv())
-            .await
-            .expect("`run_shards` stopped early")]);
+        positions.extend([in_time(shards.recv()).await.expect("`run_shards` stopped early")]);
     }
     let recorded = (0..4).map(|shard| (shard, Some(format!("order {shard}"))));
     assert_eq!(positions, recorded.collect());
@@ -271,13 +225,7 @@ pub(crate) async fn operator(backend: &Backend, group: &str) -> Operator {
 
 pub(crate) fn claim(name: &str) -> Claim {
     let key = Key::scoped(&FLEET.into(), "lock", name);
-    Claim::new(
-        key,
-        "carl".into(),
-        Instance::from_random(2),
-        ClaimId::new(1),
-        MAX_TTL,
-    )
+    Claim::new(key, "carl".into(), Instance::from_random(2), ClaimId::new(1), MAX_TTL)
 }
 
 pub(crate) async fn is_granted_above(backend: &Backend, name: &str, recorded: u64) {

@@ -46,19 +46,11 @@ async fn imports_without_loss(recording: &Recording) {
 async fn a_changed_format_fails_the_import() {
     let recording = Recording::of("ce084ac7", "sqlite");
     for (text, replacement, reason) in [
-        (
-            "coordinator_export",
-            "export",
-            "is not an uncompressed file",
-        ),
+        ("coordinator_export", "export", "is not an uncompressed file"),
         (r#""version":1"#, r#""version":0"#, "format version 0"),
         ("item_set", "item_list", "unknown variant `item_list`"),
         ("all_frozen", "is_frozen", "missing field `all_frozen`"),
-        (
-            r#""position""#,
-            r#""progress""#,
-            "the checksum doesn't match",
-        ),
+        (r#""position""#, r#""progress""#, "the checksum doesn't match"),
     ] {
         let file = recording.export(PLANT).replace(text, replacement);
         let backend = memory_store(&recording.manifest);

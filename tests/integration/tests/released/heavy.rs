@@ -40,11 +40,7 @@ macro_rules! recording {
 }
 
 #[cfg(feature = "kubernetes")]
-recording!(
-    kubernetes_ce084ac7,
-    "ce084ac7",
-    super::kubernetes::Kubernetes
-);
+recording!(kubernetes_ce084ac7, "ce084ac7", super::kubernetes::Kubernetes);
 #[cfg(feature = "mysql")]
 recording!(mysql_ce084ac7, "ce084ac7", super::mysql::MySql);
 recording!(postgres_ce084ac7, "ce084ac7", super::postgres::Postgres);
@@ -52,11 +48,7 @@ recording!(redis_ce084ac7, "ce084ac7", super::redis::Redis);
 recording!(sqlite_ce084ac7, "ce084ac7", super::sqlite::Sqlite);
 
 #[cfg(feature = "kubernetes")]
-recording!(
-    kubernetes_0ddda720,
-    "0ddda720",
-    super::kubernetes::Kubernetes
-);
+recording!(kubernetes_0ddda720, "0ddda720", super::kubernetes::Kubernetes);
 #[cfg(feature = "mysql")]
 recording!(mysql_0ddda720, "0ddda720", super::mysql::MySql);
 recording!(postgres_0ddda720, "0ddda720", super::postgres::Postgres);
@@ -64,11 +56,7 @@ recording!(redis_0ddda720, "0ddda720", super::redis::Redis);
 recording!(sqlite_0ddda720, "0ddda720", super::sqlite::Sqlite);
 
 #[cfg(feature = "kubernetes")]
-recording!(
-    kubernetes_39d64bfd,
-    "39d64bfd",
-    super::kubernetes::Kubernetes
-);
+recording!(kubernetes_39d64bfd, "39d64bfd", super::kubernetes::Kubernetes);
 #[cfg(feature = "mysql")]
 recording!(mysql_39d64bfd, "39d64bfd", super::mysql::MySql);
 recording!(postgres_39d64bfd, "39d64bfd", super::postgres::Postgres);

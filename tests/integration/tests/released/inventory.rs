@@ -84,10 +84,8 @@ async fn layouts(backend: &Backend, group: &Group) -> Lines {
         let document = Document::decode(stored.epoch, &stored.document)?;
         match document.items() {
             Some(items) => lines.extend(items.map(|(_, it)| format!("item of {keyspace}: {it}"))),
-            None => lines.push(format!(
-                "keyspace {keyspace}: {} by {}",
-                document.layout, document.routing
-            )),
+            None => lines
+                .push(format!("keyspace {keyspace}: {} by {}", document.layout, document.routing)),
         }
     }
     lines.sort();
@@ -177,10 +175,7 @@ async fn origins(node: &Node) -> Lines {
             list(it.command),
             list(it.starts_after),
             list(it.retired),
-            list(
-                it.successor
-                    .map(|(name, version)| format!("{name} in {version}"))
-            ),
+            list(it.successor.map(|(name, version)| format!("{name} in {version}"))),
             it.is_certain,
             it.is_fallback,
             it.is_removed
@@ -270,11 +265,7 @@ async fn assignments(backend: &Backend, group: &Group) -> Lines {
         let stored = store.load(group, &keyspace).await?.ok_or("no document")?;
         let document = Document::decode(stored.epoch, &stored.document)?;
         let name = format!("assignment {group}/{keyspace}");
-        let layout = if document.layout == Layout::Dense {
-            "dense"
-        } else {
-            "fixed"
-        };
+        let layout = if document.layout == Layout::Dense { "dense" } else { "fixed" };
         lines.push(format!(
             "{name}: {layout}, epoch {}, planner {}",
             stored.epoch, document.planner

@@ -28,11 +28,7 @@ pub(crate) async fn the_items_resume_under_their_controls(backend: &Backend) {
         while !is_placed(&owners) {
             let grant: Option<Grant> = in_time(grants.recv()).await;
             let (item, member, position) = grant.expect("the sender is still alive");
-            assert_eq!(
-                position,
-                Some(recorded_position(&item)),
-                "`{item}` has the wrong position"
-            );
+            assert_eq!(position, Some(recorded_position(&item)), "`{item}` has the wrong position");
             owners.insert(item, member);
         }
     };

@@ -100,11 +100,7 @@
 //! as cleanup would have done an hour later. The test derives the data's age from the final
 //! message, `last`.
 
-#![allow(
-    clippy::expect_used,
-    clippy::panic,
-    reason = "test helpers panic on failure"
-)]
+#![allow(clippy::expect_used, clippy::panic, reason = "test helpers panic on failure")]
 
 mod checks;
 mod exports;

@@ -39,10 +39,7 @@ pub(crate) trait Store: Sized {
     fn url(&self) -> String;
 
     fn url_with_max_ttl(&self) -> String {
-        with_query(
-            &self.url(),
-            &format!("max_ttl_seconds={}", MAX_TTL.as_secs()),
-        )
+        with_query(&self.url(), &format!("max_ttl_seconds={}", MAX_TTL.as_secs()))
     }
 
     async fn connect(&self) -> Backend {
@@ -140,23 +137,13 @@ impl Recording {
         let parse =
             |text: &[u8]| serde_json::from_slice::<Manifest>(text).expect("invalid manifest");
         let manifest = parse(&text);
-        let Numbers {
-            held,
-            released,
-            expired,
-            living,
-            left,
-            epoch,
-        } = manifest.numbers;
+        let Numbers { held, released, expired, living, left, epoch } = manifest.numbers;
         let replacements = [held, released, expired, living, left, epoch]
             .into_iter()
             .chain(manifest.plant.iter().flat_map(Plant::tokens))
             .map(|number| (number.to_string(), (number + AHEAD).to_string()))
             .collect();
-        let now = UNIX_EPOCH
-            .elapsed()
-            .expect("the clock is after 1970")
-            .as_micros();
+        let now = UNIX_EPOCH.elapsed().expect("the clock is after 1970").as_micros();
         let now = i64::try_from(now).expect("the time fits in an i64");
         let mut recording = Self {
             age_micros: now - manifest.recorded_at_micros.cast_signed(),
@@ -202,8 +189,7 @@ impl Recording {
             Some(time.to_string().into_bytes())
         };
         let runs = data.chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
-        runs.flat_map(|run| moved(run).unwrap_or_else(|| run.to_vec()))
-            .collect()
+        runs.flat_map(|run| moved(run).unwrap_or_else(|| run.to_vec())).collect()
     }
 }
 
@@ -224,10 +210,7 @@ pub(crate) fn with_query(url: &str, parameters: &str) -> String {
 /// Like `str::replace`, for data that is not UTF-8.
 pub(crate) fn replace(mut data: &[u8], from: &str, to: &str) -> Vec<u8> {
     let mut replaced = Vec::new();
-    while let Some(at) = data
-        .windows(from.len())
-        .position(|it| it == from.as_bytes())
-    {
+    while let Some(at) = data.windows(from.len()).position(|it| it == from.as_bytes()) {
         replaced.extend([&data[..at], to.as_bytes()].concat());
         data = &data[at + from.len()..];
     }

@@ -14,34 +14,15 @@ use crate::{checks, moves, schedule_set, shared_locks};
 /// Text in a position, a member's metadata, a history entry and a schedule's last run.
 const TEXTS: &[&str] = &["order 2", "192.0.2.7", "released it", "printer"];
 /// Text in an item's name, an item's position, a cordon, a pin, a run's error and a lock's holder.
-const PLANT_TEXTS: &[&str] = &[
-    "initech",
-    "7 of acme",
-    "gustav",
-    "roomy",
-    "disk is full",
-    "(reader)",
-];
+const PLANT_TEXTS: &[&str] =
+    &["initech", "7 of acme", "gustav", "roomy", "disk is full", "(reader)"];
 /// Text in the errors of an item, a shard and a list, in a description, and in a run's output.
-const DEPOT_TEXTS: &[&str] = &[
-    "feed is malformed",
-    "meter is offline",
-    "list differs",
-    "last month",
-    "such customer",
-];
+const DEPOT_TEXTS: &[&str] =
+    &["feed is malformed", "meter is offline", "list differs", "last month", "such customer"];
 /// Fields of an origin, each with a new name and the inventory's text if the field isn't read.
 const ORIGIN_FIELDS: [(&str, &str, &str); 2] = [
-    (
-        "starts_after",
-        "begins_after",
-        "command [sync.sh-ffe900b3], starts after []",
-    ),
-    (
-        "is_certain",
-        "is_assured",
-        "certain false, fallback false, removed true",
-    ),
+    ("starts_after", "begins_after", "command [sync.sh-ffe900b3], starts after []"),
+    ("is_certain", "is_assured", "certain false, fallback false, removed true"),
 ];
 /// Changes to a row's run, a mark's location and phase, and two fields of a schedule's record.
 const GROUP_DAMAGE: [(&str, &str); 5] = [
@@ -187,10 +168,8 @@ async fn the_damaged_groups_fail<S: Store>(backend: &Backend, recording: &Record
     let manifest = &recording.manifest;
     let check = checks::the_group_is_read_back(backend, manifest, OFFICE);
     fails(&["the mailbox is open"], check).await;
-    let reasons = [
-        "`the old cluster`".to_owned(),
-        format!("has closed group `{}`", INTERRUPTED_MOVE.1),
-    ];
+    let reasons =
+        ["`the old cluster`".to_owned(), format!("has closed group `{}`", INTERRUPTED_MOVE.1)];
     fails(&reasons, moves::the_marks_turn_nodes_away(backend)).await;
     let check = moves::the_import_keeps_its_doubt::<S>(backend, manifest);
     fails(&["the doubt was lost"], check).await;
@@ -219,18 +198,11 @@ fn damage_the_depot<S: Store>(recording: &mut Recording) -> Vec<String> {
 
 /// Lowers each recorded number and changes two times, and asserts that the check for each one fails.
 pub(crate) async fn damaged_numbers_fail_the_checks<S: Store>(release: &str) {
-    let (mut recording, manifest) = (
-        Recording::open::<S>(release),
-        &Recording::open::<S>(release).manifest,
-    );
+    let (mut recording, manifest) =
+        (Recording::open::<S>(release), &Recording::open::<S>(release).manifest);
     let numbers = manifest.numbers;
     let tokens = manifest.plant.iter().flat_map(Plant::tokens);
-    for number in tokens.chain([
-        numbers.released,
-        numbers.expired,
-        numbers.left,
-        numbers.epoch,
-    ]) {
+    for number in tokens.chain([numbers.released, numbers.expired, numbers.left, numbers.epoch]) {
         recording.damage(&number.to_string(), "1000000000000");
     }
     let mut lines = manifest.inventory.iter();
@@ -247,22 +219,10 @@ pub(crate) async fn damaged_numbers_fail_the_checks<S: Store>(release: &str) {
     let backend = &store.connect().await;
     let below = |number: u64| [format!("is not above {number}")];
     for (name, token) in [("released", numbers.released), ("expired", numbers.expired)] {
-        fails(
-            &below(token),
-            checks::is_granted_above(backend, name, token),
-        )
-        .await;
+        fails(&below(token), checks::is_granted_above(backend, name, token)).await;
     }
-    fails(
-        &below(numbers.left),
-        checks::rejoins_above(backend, numbers.left),
-    )
-    .await;
-    fails(
-        &below(numbers.epoch),
-        checks::swaps_above(backend, numbers.epoch),
-    )
-    .await;
+    fails(&below(numbers.left), checks::rejoins_above(backend, numbers.left)).await;
+    fails(&below(numbers.epoch), checks::swaps_above(backend, numbers.epoch)).await;
     let check = the_schedule_resumes::<S>(backend, manifest);
     fails(&["the first due time"], check).await;
     if let Some(plant) = &manifest.plant {
@@ -300,13 +260,8 @@ pub(crate) async fn a_damaged_copy_is_misread<S: Store>(
 pub(crate) async fn fails(reasons: &[impl AsRef<str>], check: impl Future<Output = ()>) {
     let outcome = AssertUnwindSafe(Box::pin(check)).catch_unwind().await;
     let panic = outcome.expect_err("the check should detect the damage");
-    let message = panic
-        .downcast_ref::<String>()
-        .expect("the panic payload should be a String");
+    let message = panic.downcast_ref::<String>().expect("the panic payload should be a String");
     for reason in reasons.iter().map(AsRef::as_ref) {
-        assert!(
-            message.contains(reason),
-            "expected `{reason}` in: {message}"
-        );
+        assert!(message.contains(reason), "expected `{reason}` in: {message}");
     }
 }

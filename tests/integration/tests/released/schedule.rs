@@ -19,12 +19,8 @@ pub(crate) async fn the_schedule_resumes<S: Store>(backend: &Backend, manifest: 
     let backend = rewind::<S>(backend, manifest.last_due_millis);
     let first_run = run_once(&backend, SHOP, every_second).await;
 
-    let runs = report(&operator(&backend, SHOP).await.schedule("report"))
-        .await
-        .runs;
-    let by_bob = runs
-        .iter()
-        .rposition(|run| run.member == Some("bob".into()));
+    let runs = report(&operator(&backend, SHOP).await.schedule("report")).await.runs;
+    let by_bob = runs.iter().rposition(|run| run.member == Some("bob".into()));
     let runs = &runs[by_bob.expect("the history should have a recorded run")..];
     let next_due = runs[1].due.as_millisecond();
     assert_eq!(next_due, last_due + 1_000, "the first due time is wrong");
@@ -54,11 +50,7 @@ pub(crate) async fn the_requests_apply<S: Store>(
     let mut attempts: Vec<_> = lines.filter(is_attempt).collect();
     let new = attempts.pop().expect("the history should have an attempt");
     assert!(new.contains("on [dora]"), "{new}");
-    let recorded = manifest
-        .inventory
-        .iter()
-        .filter(|it| is_attempt(it))
-        .cloned();
+    let recorded = manifest.inventory.iter().filter(|it| is_attempt(it)).cloned();
     assert_eq!(attempts, recorded.collect::<Vec<_>>());
 
     backup.resume().await.expect("resume failed");
@@ -80,8 +72,7 @@ pub(crate) async fn outcome_of_the_missed_run(
 }
 
 fn every_second(node: &Node) -> Schedule {
-    node.schedule("report", "* * * * * *")
-        .time_zone("Europe/Berlin")
+    node.schedule("report", "* * * * * *").time_zone("Europe/Berlin")
 }
 
 async fn report(schedule: &ScheduleControl) -> ScheduleReport {
@@ -119,11 +110,7 @@ async fn run_once(backend: &Backend, group: &str, schedule: impl Fn(&Node) -> Sc
 }
 
 pub(crate) fn rewind<S: Store>(backend: &Backend, start_millis: u64) -> Backend {
-    let clock = Rewound {
-        has_clock: S::HAS_CLOCK,
-        start_millis,
-        first_read: OnceLock::new(),
-    };
+    let clock = Rewound { has_clock: S::HAS_CLOCK, start_millis, first_read: OnceLock::new() };
     intercept_with(backend.clone(), Arc::new(clock))
 }
 

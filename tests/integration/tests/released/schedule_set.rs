@@ -85,7 +85,5 @@ async fn until(backend: &Backend, texts: &[&str]) {
 }
 
 fn has_line(lines: &[String], texts: &[&str]) -> bool {
-    lines
-        .iter()
-        .any(|line| texts.iter().all(|text| line.contains(text)))
+    lines.iter().any(|line| texts.iter().all(|text| line.contains(text)))
 }

@@ -29,15 +29,8 @@ impl Model for Clockless {
     type Action = Action;
 
     fn start(&self) -> State {
-        let identity = Identity {
-            id: 1,
-            ..Identity::default()
-        };
-        let mut state = State {
-            identity: Some(identity),
-            identities: 1,
-            ..State::default()
-        };
+        let identity = Identity { id: 1, ..Identity::default() };
+        let mut state = State { identity: Some(identity), identities: 1, ..State::default() };
         for at in 0..self.processes {
             self.connect(&mut state, at);
         }
@@ -76,18 +69,13 @@ impl Model for Clockless {
             let known = process.identity;
             let is_over =
                 |it: Identity| it.id == known.id && it.quarantine > 0 && known.quarantine == 0;
-            actions.extend(
-                state
-                    .identity
-                    .is_some_and(is_over)
-                    .then_some(Action::EndQuarantine(at)),
-            );
+            actions
+                .extend(state.identity.is_some_and(is_over).then_some(Action::EndQuarantine(at)));
         }
         for (index, task) in state.stalled.iter().enumerate() {
             if task.phase != Phase::Abandoned {
                 actions.extend(
-                    self.stall_points(state, *task)
-                        .map(|stall| Action::Resume(index, stall)),
+                    self.stall_points(state, *task).map(|stall| Action::Resume(index, stall)),
                 );
             }
             if matches!(task.phase, Phase::Swap | Phase::Abandoned) {
@@ -135,11 +123,7 @@ impl Model for Clockless {
     }
 
     fn digest(&self, state: &State) -> u128 {
-        if self.is_final(state) {
-            0
-        } else {
-            state.digest()
-        }
+        if self.is_final(state) { 0 } else { state.digest() }
     }
 
     /// This model only checks safety, because a run stops writing when its budget is spent.
@@ -171,25 +155,16 @@ impl Clockless {
         if self.workload == Workload::Shard {
             let is_member = at == 0;
             let under = term.unverified.map(|it| it.0);
-            allow(
-                Request::Join,
-                is_member && !is_trusted && !state.has_membership_ended,
-            );
+            allow(Request::Join, is_member && !is_trusted && !state.has_membership_ended);
             allow(Request::Heartbeat, is_member && is_trusted);
             allow(Request::LoadAssignment(under), !is_member || is_trusted);
             allow(Request::Assign, !is_member || term.claim.is_some());
             let is_member_owner =
                 process.mirror[ASSIGNMENT].is_some_and(|it| it.record.holder == Some(0));
-            allow(
-                Request::EndMember,
-                !is_member && is_member_owner && !process.knows_ended,
-            );
+            allow(Request::EndMember, !is_member && is_member_owner && !process.knows_ended);
             return requests;
         }
-        allow(
-            Request::Acquire,
-            !is_trusted && !self.is_symmetric(state, at),
-        );
+        allow(Request::Acquire, !is_trusted && !self.is_symmetric(state, at));
         if let Some(token) = term.token {
             allow(Request::Renew(token), is_trusted);
             allow(Request::RenewUntrusted(token), !is_trusted);
@@ -236,9 +211,7 @@ impl Clockless {
                 key == ASSIGNMENT && newest.is_some() && self.assumes(Assumption::WitnessIsCurrent);
             processes.all(|it| {
                 let is_current = !it.predates_identity[key]
-                    && state
-                        .identity
-                        .is_some_and(|stored| stored.id == it.identity.id);
+                    && state.identity.is_some_and(|stored| stored.id == it.identity.id);
                 revision(it.mirror[key]) == newest && (is_current || !needs_current)
             }) || !self.assumes(Assumption::LossIsWitnessed)
         };
@@ -248,9 +221,8 @@ impl Clockless {
                 actions.push(Action::Backup);
             }
             Fault::Restart => {
-                let is_unnoticed = state
-                    .identity
-                    .is_some_and(|it| Some(it.id) == state.kept_identity);
+                let is_unnoticed =
+                    state.identity.is_some_and(|it| Some(it.id) == state.kept_identity);
                 if !is_unnoticed || !self.assumes(Assumption::NoNewProcess) {
                     actions.extend((0..self.processes).map(inject));
                 }
@@ -260,11 +232,7 @@ impl Clockless {
             }
             Fault::DeleteRecord => {
                 let may_delete = |key: usize| state.records[key].is_some() && is_witnessed(key);
-                actions.extend(
-                    (0..2_u8)
-                        .filter(|key| may_delete((*key).into()))
-                        .map(inject),
-                );
+                actions.extend((0..2_u8).filter(|key| may_delete((*key).into())).map(inject));
             }
             Fault::Wipe | Fault::Restore | Fault::DeleteIdentity => actions.push(inject(0)),
         }

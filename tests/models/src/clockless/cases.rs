@@ -49,85 +49,32 @@ pub fn large_scopes() -> Vec<Clockless> {
 
 fn defects() -> Vec<Case> {
     let cleanup = |writes| scope(LeaseWithCleanup, writes, &[]).delayed_swaps(1);
-    let fork = |faults| {
-        scope(Shard, 3, faults)
-            .delayed_swaps(1)
-            .opening(Opening::DelayedAssignment)
-    };
+    let fork =
+        |faults| scope(Shard, 3, faults).delayed_swaps(1).opening(Opening::DelayedAssignment);
     let cases = [
-        (
-            Defect::ComparesWallClocks,
-            scope(Lease, 3, &[]).skew(3),
-            ONE_LEADER,
-        ),
-        (
-            Defect::RenewalKeepsAge,
-            scope(Lease, 3, &[]).skew(3),
-            ONE_LEADER,
-        ),
-        (
-            Defect::SkipsConfirmation,
-            scope(Lease, 2, &[Wipe]).stalls(1),
-            ONE_LEADER,
-        ),
-        (
-            Defect::SkipsReload,
-            scope(Lease, 2, &[DeleteRecord]).stalls(1),
-            ONE_LEADER,
-        ),
+        (Defect::ComparesWallClocks, scope(Lease, 3, &[]).skew(3), ONE_LEADER),
+        (Defect::RenewalKeepsAge, scope(Lease, 3, &[]).skew(3), ONE_LEADER),
+        (Defect::SkipsConfirmation, scope(Lease, 2, &[Wipe]).stalls(1), ONE_LEADER),
+        (Defect::SkipsReload, scope(Lease, 2, &[DeleteRecord]).stalls(1), ONE_LEADER),
         (Defect::NoHighWater, cleanup(3), TOKENS_RISE),
         (Defect::RepeatsOvertakenGrant, cleanup(3), TOKENS_RISE),
         (Defect::StaleSwapCreates, cleanup(4), TOKENS_RISE),
-        (
-            Defect::IgnoresDeletion,
-            scope(Lease, 2, &[DeleteRecord]).stalls(1),
-            ONE_LEADER,
-        ),
-        (
-            Defect::IgnoresRollback,
-            scope(Lease, 4, &[Rollback]),
-            ONE_LEADER,
-        ),
-        (
-            Defect::ForgetsLoss,
-            scope(Lease, 2, &[DeleteIdentity, DeleteRecord]),
-            ONE_LEADER,
-        ),
-        (
-            Defect::ShortQuarantine,
-            scope(Lease, 2, &[Wipe]).stalls(1),
-            ONE_LEADER,
-        ),
+        (Defect::IgnoresDeletion, scope(Lease, 2, &[DeleteRecord]).stalls(1), ONE_LEADER),
+        (Defect::IgnoresRollback, scope(Lease, 4, &[Rollback]), ONE_LEADER),
+        (Defect::ForgetsLoss, scope(Lease, 2, &[DeleteIdentity, DeleteRecord]), ONE_LEADER),
+        (Defect::ShortQuarantine, scope(Lease, 2, &[Wipe]).stalls(1), ONE_LEADER),
+        (Defect::ResumesInherited, scope(Lease, 3, &[Restore]).delayed_swaps(1), TOKENS_RISE),
         (
             Defect::ResumesInherited,
-            scope(Lease, 3, &[Restore]).delayed_swaps(1),
-            TOKENS_RISE,
-        ),
-        (
-            Defect::ResumesInherited,
-            scope(Shard, 5, &[Restore])
-                .delayed_swaps(1)
-                .opening(Opening::LostJoin),
+            scope(Shard, 5, &[Restore]).delayed_swaps(1).opening(Opening::LostJoin),
             ONE_OWNER,
         ),
         (Defect::ServesInherited, fork(&[Wipe]), ONE_OWNER),
         (Defect::BackdatesOwnSwap, fork(&[Wipe]), ONE_OWNER),
-        (
-            Defect::ForgetsFirstIdentity,
-            fork(&[Wipe, DeleteIdentity]),
-            ONE_OWNER,
-        ),
-        (
-            Defect::StaleIdentity,
-            scope(Shard, 4, &[Restore]),
-            ONE_OWNER,
-        ),
+        (Defect::ForgetsFirstIdentity, fork(&[Wipe, DeleteIdentity]), ONE_OWNER),
+        (Defect::StaleIdentity, scope(Shard, 4, &[Restore]), ONE_OWNER),
         (Defect::SkipsTombstone, scope(Shard, 4, &[]), ONE_OWNER),
-        (
-            Defect::NoFleetTime,
-            scope(Lease, 2, &[Wipe]).skew(3),
-            TOKENS_RISE,
-        ),
+        (Defect::NoFleetTime, scope(Lease, 2, &[Wipe]).skew(3), TOKENS_RISE),
     ];
     cases
         .map(|(defect, scope, property)| Case {
@@ -140,46 +87,18 @@ fn defects() -> Vec<Case> {
 
 fn assumptions() -> Vec<Case> {
     let cases = [
-        (
-            Assumption::LossIsWitnessed,
-            scope(Lease, 2, &[DeleteRecord]),
-            ONE_LEADER,
-        ),
-        (
-            Assumption::LossIsWitnessed,
-            scope(Lease, 4, &[Rollback]),
-            ONE_LEADER,
-        ),
-        (
-            Assumption::LossIsWitnessed,
-            scope(Shard, 3, &[DeleteRecord]),
-            ONE_OWNER,
-        ),
-        (
-            Assumption::WitnessIsCurrent,
-            scope(Shard, 4, &[DeleteIdentity, DeleteRecord]),
-            ONE_OWNER,
-        ),
-        (
-            Assumption::NoNewProcess,
-            scope(Lease, 2, &[DeleteRecord, Restart]),
-            ONE_LEADER,
-        ),
+        (Assumption::LossIsWitnessed, scope(Lease, 2, &[DeleteRecord]), ONE_LEADER),
+        (Assumption::LossIsWitnessed, scope(Lease, 4, &[Rollback]), ONE_LEADER),
+        (Assumption::LossIsWitnessed, scope(Shard, 3, &[DeleteRecord]), ONE_OWNER),
+        (Assumption::WitnessIsCurrent, scope(Shard, 4, &[DeleteIdentity, DeleteRecord]), ONE_OWNER),
+        (Assumption::NoNewProcess, scope(Lease, 2, &[DeleteRecord, Restart]), ONE_LEADER),
         (
             Assumption::IdentityIsLostToo,
             scope(Lease, 3, &[DeleteRecord]).delayed_swaps(1),
             TOKENS_RISE,
         ),
-        (
-            Assumption::SkewIsBounded,
-            scope(Lease, 2, &[Wipe]).skew(3),
-            TOKENS_RISE,
-        ),
-        (
-            Assumption::NoForeignElector,
-            scope(SharedLease, 2, &[Wipe]),
-            ONE_LEADER,
-        ),
+        (Assumption::SkewIsBounded, scope(Lease, 2, &[Wipe]).skew(3), TOKENS_RISE),
+        (Assumption::NoForeignElector, scope(SharedLease, 2, &[Wipe]), ONE_LEADER),
         (
             Assumption::EmptyStoreIsQuarantined,
             scope(Lease, 2, &[Wipe, Restart]).skew(1),
@@ -207,11 +126,7 @@ fn goals() -> Vec<Case> {
         (Goal::ShardSurvives, scope(Shard, 4, &[Restore])),
     ];
     cases
-        .map(|(goal, scope)| Case {
-            scope,
-            variant: Variant::Reaches(goal),
-            property: "REACHED",
-        })
+        .map(|(goal, scope)| Case { scope, variant: Variant::Reaches(goal), property: "REACHED" })
         .into()
 }
 
@@ -236,11 +151,7 @@ impl Clockless {
     }
 
     fn delayed_swaps(self, stalls: u8) -> Self {
-        Self {
-            stalls,
-            only_swaps_stall: true,
-            ..self
-        }
+        Self { stalls, only_swaps_stall: true, ..self }
     }
 
     fn opening(self, opening: Opening) -> Self {

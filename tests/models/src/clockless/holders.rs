@@ -64,11 +64,8 @@ impl Clockless {
             return Ok(());
         }
         state.writes += 1;
-        state.records[HELD] = Some(Record {
-            revision: state.writes,
-            foreign_ttl: Some(ttl),
-            ..record
-        });
+        state.records[HELD] =
+            Some(Record { revision: state.writes, foreign_ttl: Some(ttl), ..record });
         if state.foreign_trust == 0 {
             self.start_work(state, FOREIGN)?;
         }
@@ -118,10 +115,7 @@ impl Clockless {
         if matches!(self.variant, Some(Variant::Reaches(_)))
             && let Some(last) = state.last_worker.replace(at).filter(|last| *last != at)
         {
-            self.reach(
-                Goal::Takeover,
-                usize::from(state.faults) == self.faults.len(),
-            )?;
+            self.reach(Goal::Takeover, usize::from(state.faults) == self.faults.len())?;
             self.reach(Goal::ForeignTakeover, at == FOREIGN)?;
             self.reach(Goal::TakeoverFromForeign, last == FOREIGN)?;
         }
@@ -136,9 +130,7 @@ impl Clockless {
         let is_exempt = (is_clock_behind && self.assumes(Assumption::SkewIsBounded))
             || (state.kept_identity.is_some() && self.assumes(Assumption::IdentityIsLostToo));
         if token <= highest && !is_exempt {
-            return Err(format!(
-                "TOKENS-RISE: process {at} used token {token} after {highest}"
-            ));
+            return Err(format!("TOKENS-RISE: process {at} used token {token} after {highest}"));
         }
         state.highest_used = highest.max(token);
         Ok(())

@@ -6,10 +6,8 @@ use super::state::{ASSIGNMENT, HELD, Identity, Process, State, TTL, revision};
 impl Clockless {
     /// Starts a process that has seen nothing.
     pub(super) fn connect(&self, state: &mut State, at: u8) {
-        *state.process(at) = Process {
-            lead: if at == 0 { self.skew } else { 0 },
-            ..Process::default()
-        };
+        *state.process(at) =
+            Process { lead: if at == 0 { self.skew } else { 0 }, ..Process::default() };
         self.load(state, at, HELD);
         self.load(state, at, ASSIGNMENT);
         let identity = state.identity.unwrap_or_else(|| {
@@ -30,14 +28,12 @@ impl Clockless {
         let process = state.process(at);
         self.advance(process, stored.map_or(0, |it| it.lead));
         let known = process.identity;
-        let intact = stored
-            .filter(|it| !process.blames(it.id))
-            .and_then(|mut found| {
-                if found.id == known.id {
-                    found.quarantine = found.quarantine.min(known.quarantine);
-                }
-                (found.id == known.id || !found.skipped_quarantine).then_some(found)
-            });
+        let intact = stored.filter(|it| !process.blames(it.id)).and_then(|mut found| {
+            if found.id == known.id {
+                found.quarantine = found.quarantine.min(known.quarantine);
+            }
+            (found.id == known.id || !found.skipped_quarantine).then_some(found)
+        });
         let found = intact.unwrap_or_else(|| {
             let new = self.new_identity(state, at);
             *state.identity.insert(new)

@@ -99,9 +99,7 @@ impl Clockless {
             return false;
         };
         // A record that a foreign elector has created again has no value.
-        let found = found
-            .map(|it| it.record)
-            .filter(|it| it.value > 0 || record.value == 0);
+        let found = found.map(|it| it.record).filter(|it| it.value > 0 || record.value == 0);
         match found.filter(|it| it.lineage == record.lineage) {
             Some(_) if self.has(Defect::IgnoresRollback) => false,
             Some(found) => found.sequence <= record.sequence && found.value != record.value,

@@ -12,10 +12,8 @@ impl Clockless {
         let writes_left = usize::from(self.writes - state.writes);
         if self.workload == Workload::Shard {
             // Two owners need a live member, and a grant to each process.
-            let is_joining = state
-                .stalled
-                .iter()
-                .any(|it| it.request == Request::Join && it.window > 0);
+            let is_joining =
+                state.stalled.iter().any(|it| it.request == Request::Join && it.window > 0);
             let is_member = is_joining || state.processes[0].term.trust > 0;
             let needs = [is_member, has_grant(state, 0), has_grant(state, 1)];
             let missing = needs.iter().filter(|is_met| !**is_met).count();
@@ -23,10 +21,7 @@ impl Clockless {
         }
         // Without another write, a term can only start in a trust window that is already open.
         let may_start = (0..).zip(&state.processes).any(|(at, process)| {
-            let is_waiting = state
-                .stalled
-                .iter()
-                .any(|it| it.process == at && it.window > 0);
+            let is_waiting = state.stalled.iter().any(|it| it.process == at && it.window > 0);
             let term = process.term;
             term.claim.is_some() && term.trust == 0 && (term.first_window > 0 || is_waiting)
         });
@@ -41,20 +36,11 @@ impl Clockless {
 
 /// Returns whether a process runs the shard, or could get it from an existing write.
 fn has_grant(state: &State, at: u8) -> bool {
-    let tasks = state
-        .stalled
-        .iter()
-        .filter(|it| it.request.key() == ASSIGNMENT);
+    let tasks = state.stalled.iter().filter(|it| it.request.key() == ASSIGNMENT);
     let in_flight = tasks.map(|it| Some(it.write.or(it.view)?.record));
-    let stored = [
-        state.records[ASSIGNMENT],
-        state.backup.and_then(|it| it[ASSIGNMENT]),
-    ];
+    let stored = [state.records[ASSIGNMENT], state.backup.and_then(|it| it[ASSIGNMENT])];
     state.processes[usize::from(at)].term.is_working
-        || in_flight
-            .chain(stored)
-            .flatten()
-            .any(|it| it.holder == Some(at))
+        || in_flight.chain(stored).flatten().any(|it| it.holder == Some(at))
 }
 
 /// Clears the fields that won't be read again.
@@ -78,10 +64,7 @@ pub(super) fn clear_unused(state: &mut State) {
         }
         if let Some(view) = &mut task.view {
             let revision = view.record.revision;
-            *view = Seen::new(Record {
-                revision,
-                ..Record::default()
-            });
+            *view = Seen::new(Record { revision, ..Record::default() });
         }
         if task.phase == Phase::Abandoned {
             (task.claim, task.identity, task.is_shortcut) = (None, 0, false);

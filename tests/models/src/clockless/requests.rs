@@ -190,15 +190,9 @@ impl Clockless {
         let process = state.process(task.process);
         task.identity = process.identity.id;
         task.is_shortcut = !process.is_suspect()
-            && task
-                .view
-                .is_some_and(|it| it.record.identity == task.identity)
+            && task.view.is_some_and(|it| it.record.identity == task.identity)
             && self.prepare(state, task).is_some();
-        if task.is_shortcut {
-            Phase::Swap
-        } else {
-            Phase::Load
-        }
+        if task.is_shortcut { Phase::Swap } else { Phase::Load }
     }
 
     /// Applies the request's rule, and builds the header of the resulting write.
@@ -226,11 +220,7 @@ impl Clockless {
             value: revision,
             lineage: task.view.map_or(revision, |it| it.record.lineage),
             sequence: body.sequence + 1,
-            identity: if is_intervention {
-                body.identity
-            } else {
-                task.identity
-            },
+            identity: if is_intervention { body.identity } else { task.identity },
             lead: process.lead,
             foreign_ttl: None,
             ..body

@@ -31,14 +31,8 @@ impl Clockless {
         let may_resume =
             is_ours && left > 0 && (!is_inherited || self.has(Defect::ResumesInherited));
         let new_claim = claim.or(Some(state.writes + 1));
-        let write = |holder, token, held_for| {
-            Decision::Write(Record {
-                held_for,
-                holder,
-                token,
-                ..record
-            })
-        };
+        let write =
+            |holder, token, held_for| Decision::Write(Record { held_for, holder, token, ..record });
         match task.request {
             Request::Acquire
             | Request::RenewUntrusted(_)
@@ -56,11 +50,7 @@ impl Clockless {
             }
             Request::Acquire => {
                 let fleet = state.clock + process.lead * TOKENS_PER_UNIT;
-                write(
-                    new_claim,
-                    fleet.max(record.token).max(identity.high_water) + 1,
-                    TTL,
-                )
+                write(new_claim, fleet.max(record.token).max(identity.high_water) + 1, TTL)
             }
             Request::Renew(token) => {
                 let is_same = is_ours && record.token == token;
@@ -85,9 +75,7 @@ impl Clockless {
             Request::EndMember if record.holder.is_none() => Decision::Accept,
             Request::EndMember => write(None, 0, 0).only_if(left == 0),
             Request::Assign => {
-                let is_free = record
-                    .holder
-                    .is_none_or(|owner| owner == 0 && process.knows_ended);
+                let is_free = record.holder.is_none_or(|owner| owner == 0 && process.knows_ended);
                 write(Some(task.process), 0, 0).only_if(is_free)
             }
             Request::LoadAssignment(_) => {

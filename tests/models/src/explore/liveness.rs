@@ -78,11 +78,7 @@ impl Graph {
 
 impl Frame {
     const fn at(state: u32) -> Self {
-        Self {
-            state,
-            step: 0,
-            longest: 0,
-        }
+        Self { state, step: 0, longest: 0 }
     }
 
     /// Records that the current step leads to a state that is `units` away from a good state.
@@ -104,9 +100,7 @@ impl Cycle {
         let around = path.iter().skip_while(|frame| frame.state != met);
         Self {
             from: met,
-            steps: around
-                .map(|frame| u16::try_from(frame.step).unwrap_or(u16::MAX))
-                .collect(),
+            steps: around.map(|frame| u16::try_from(frame.step).unwrap_or(u16::MAX)).collect(),
         }
     }
 }

@@ -32,13 +32,8 @@ impl State {
                 all.into_iter().collect()
             })
             .collect();
-        let mut scales: Vec<Scale<'_>> = numbers
-            .iter()
-            .map(|all| Scale::Rank {
-                all,
-                open: u64::MAX,
-            })
-            .collect();
+        let mut scales: Vec<Scale<'_>> =
+            numbers.iter().map(|all| Scale::Rank { all, open: u64::MAX }).collect();
         let mut out = Vec::with_capacity(4096);
         scales.extend([Scale::Behind(0); RELATIVE.len() - RANKED]);
         self.write_outline(&scales, &facts, &mut out);
@@ -60,12 +55,8 @@ impl State {
     }
 
     fn write_outline(&self, scales: &[Scale<'_>], outline: &Outline, out: &mut Vec<u8>) {
-        let viewpoint = Viewpoint {
-            now: moment(self.now),
-            grain: UNIT,
-            past: u128::from(4 * TTL),
-            scales,
-        };
+        let viewpoint =
+            Viewpoint { now: moment(self.now), grain: UNIT, past: u128::from(4 * TTL), scales };
         outline.write(viewpoint, out);
     }
 
@@ -77,35 +68,15 @@ impl State {
 
     fn facts_of(&self, node: &Node) -> impl Debug {
         let process = node.process.as_ref().map(|process| {
-            let membership = process
-                .membership
-                .map(|(membership, until)| (membership, moment(until)));
+            let membership =
+                process.membership.map(|(membership, until)| (membership, moment(until)));
             let unread = node.has_unread_document(self.store.machine());
-            let stored = self
-                .store
-                .machine()
-                .bytes
-                .as_ref()
-                .map(|stored| stored.epoch);
+            let stored = self.store.machine().bytes.as_ref().map(|stored| stored.epoch);
             let read = process.read == Read::Seen(stored);
             let beat_at = moment(process.beat_at);
             let in_flight = process.in_flight.len();
-            (
-                membership,
-                beat_at,
-                unread,
-                read,
-                process.runs.clone(),
-                process.asleep,
-                in_flight,
-            )
+            (membership, beat_at, unread, read, process.runs.clone(), process.asleep, in_flight)
         });
-        (
-            process,
-            node.cut,
-            node.loses_reply,
-            node.read_fails,
-            node.away,
-        )
+        (process, node.cut, node.loses_reply, node.read_fails, node.away)
     }
 }

@@ -20,14 +20,8 @@ use crate::outline::{Fork, Outline, Outlined};
 
 /// The `Debug` prefixes that mark relative numbers. Ranked numbers come first, followed by request
 /// numbers.
-pub(super) const RELATIVE: &[&str] = &[
-    "Epoch(",
-    "Incarnation(",
-    "FencingToken(",
-    "requests: ",
-    "request: ",
-    "in_flight: Some((",
-];
+pub(super) const RELATIVE: &[&str] =
+    &["Epoch(", "Incarnation(", "FencingToken(", "requests: ", "request: ", "in_flight: Some(("];
 
 impl Fork for ShardRunner {
     fn fork(&self) -> Self {
@@ -70,11 +64,7 @@ impl StoreRequest {
         } else {
             Outline::of(&action, RELATIVE)
         };
-        Self {
-            action: Rc::new(action),
-            outline: Rc::new(outline),
-            snapshot,
-        }
+        Self { action: Rc::new(action), outline: Rc::new(outline), snapshot }
     }
 }
 
@@ -187,10 +177,7 @@ impl Process {
 
     /// Feeds an event to the planner. Returns whether the planner releases its lease.
     pub(super) fn plan(&mut self, now: u32, event: PlannerEvent) -> bool {
-        if let PlannerEvent::SnapshotAnswered {
-            request,
-            answer: Ok(snapshot),
-        } = &event
+        if let PlannerEvent::SnapshotAnswered { request, answer: Ok(snapshot) } = &event
             && *request == self.reading
         {
             self.snapshot = snapshot.clone();
@@ -212,8 +199,7 @@ impl Process {
                 PlannerAction::Swap(swap) => self.requests = swap.request,
                 PlannerAction::Evict { .. } => {}
             }
-            self.in_flight
-                .push(StoreRequest::new(action, self.snapshot.clone()));
+            self.in_flight.push(StoreRequest::new(action, self.snapshot.clone()));
         }
         resigns
     }

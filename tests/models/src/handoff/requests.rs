@@ -22,18 +22,12 @@ impl State {
         let Some(process) = &mut self.nodes[node].process else {
             return Ok(());
         };
-        let StoreRequest {
-            action, snapshot, ..
-        } = process.in_flight.remove(pending);
+        let StoreRequest { action, snapshot, .. } = process.in_flight.remove(pending);
         let event = if cut {
             failed(&action, ErrorKind::Unavailable)
         } else {
             let event = self.handle(&action, &snapshot)?;
-            if deliver_reply {
-                event
-            } else {
-                failed(&action, ErrorKind::Indeterminate)
-            }
+            if deliver_reply { event } else { failed(&action, ErrorKind::Indeterminate) }
         };
         if let Some(event) = event {
             self.plan(node, event);
@@ -58,10 +52,7 @@ impl State {
             },
             PlannerAction::ReadSnapshot { request } => {
                 let snapshot = Arc::new(self.store.machine().snapshot(now));
-                PlannerEvent::SnapshotAnswered {
-                    request: *request,
-                    answer: Ok(snapshot),
-                }
+                PlannerEvent::SnapshotAnswered { request: *request, answer: Ok(snapshot) }
             }
             PlannerAction::Swap(swap) => PlannerEvent::SwapAnswered {
                 request: swap.request,
@@ -85,11 +76,7 @@ impl State {
         let before = self.store.machine().document.clone();
         let answer = self.store.change(|store| store.swap(now, swap));
         let keyspace = keyspace();
-        let evidence = Evidence {
-            keyspace: &keyspace,
-            snapshot,
-            ended: &swap.ended,
-        };
+        let evidence = Evidence { keyspace: &keyspace, snapshot, ended: &swap.ended };
         let follows = |before: &Document, after: &Document| after.follows(before, &evidence);
         if let (Some(before), Some(after)) = (&before, &self.store.machine().document)
             && before.epoch != after.epoch
@@ -115,26 +102,21 @@ impl State {
 /// Returns the reply to a failed request.
 fn failed(action: &PlannerAction, kind: ErrorKind) -> Option<PlannerEvent> {
     Some(match action {
-        PlannerAction::Lead { request, .. } => PlannerEvent::LeadAnswered {
-            request: *request,
-            answer: Err(kind),
-        },
-        PlannerAction::Load { request } => PlannerEvent::LoadAnswered {
-            request: *request,
-            answer: Err(kind),
-        },
-        PlannerAction::ReadSnapshot { request } => PlannerEvent::SnapshotAnswered {
-            request: *request,
-            answer: Err(kind),
-        },
-        PlannerAction::Swap(swap) => PlannerEvent::SwapAnswered {
-            request: swap.request,
-            answer: Err(kind),
-        },
-        PlannerAction::Evict { life, .. } => PlannerEvent::EvictAnswered {
-            life: life.clone(),
-            answer: Err(kind),
-        },
+        PlannerAction::Lead { request, .. } => {
+            PlannerEvent::LeadAnswered { request: *request, answer: Err(kind) }
+        }
+        PlannerAction::Load { request } => {
+            PlannerEvent::LoadAnswered { request: *request, answer: Err(kind) }
+        }
+        PlannerAction::ReadSnapshot { request } => {
+            PlannerEvent::SnapshotAnswered { request: *request, answer: Err(kind) }
+        }
+        PlannerAction::Swap(swap) => {
+            PlannerEvent::SwapAnswered { request: swap.request, answer: Err(kind) }
+        }
+        PlannerAction::Evict { life, .. } => {
+            PlannerEvent::EvictAnswered { life: life.clone(), answer: Err(kind) }
+        }
         PlannerAction::Resign { .. } => return None,
     })
 }

@@ -99,22 +99,14 @@ impl Store {
     }
 
     fn is_stale(&self, now: Moment, (key, record): (&MemberLife, &Record)) -> bool {
-        let named = self
-            .document
-            .as_ref()
-            .is_some_and(|it| it.members.contains(key));
+        let named = self.document.as_ref().is_some_and(|it| it.members.contains(key));
         let ended = record.ended;
         !named && ended.is_some_and(|(at, _)| now >= at + duration(LONG_AGO))
     }
 
     /// Starts a new incarnation. Returns `None` if the member ID already has a live incarnation.
     pub(super) fn join(&mut self, now: Moment, id: &MemberId) -> Option<Incarnation> {
-        let keys: Vec<MemberLife> = self
-            .members
-            .keys()
-            .filter(|it| it.0 == *id)
-            .cloned()
-            .collect();
+        let keys: Vec<MemberLife> = self.members.keys().filter(|it| it.0 == *id).cloned().collect();
         for key in keys {
             if self.is_live(now, &key) {
                 return None;
@@ -169,12 +161,8 @@ impl Store {
             record.evicted = true;
             return Eviction::Marked;
         }
-        let record = Record {
-            expires,
-            evicted: true,
-            ended: None,
-            report: KeyspaceReport::default(),
-        };
+        let record =
+            Record { expires, evicted: true, ended: None, report: KeyspaceReport::default() };
         self.members.insert(key.clone(), record);
         Eviction::Entered
     }
@@ -198,9 +186,7 @@ impl Store {
             return Ok(Swapped::Conflict { found });
         }
         if now < self.quarantined_until {
-            return Err(ErrorKind::Quarantined {
-                ends_within: self.quarantined_until.since(now),
-            });
+            return Err(ErrorKind::Quarantined { ends_within: self.quarantined_until.since(now) });
         }
         let lasts = |key: &&MemberLife| self.is_live(now, key) || !self.members.contains_key(*key);
         let not_ended: Vec<MemberLife> = swap.ended.iter().filter(lasts).cloned().collect();
@@ -214,10 +200,7 @@ impl Store {
         self.epoch += 1;
         let epoch = Epoch::new(self.epoch);
         self.document = Document::decode(epoch, &swap.document).ok();
-        self.bytes = Some(StoredDocument {
-            epoch,
-            document: swap.document.clone(),
-        });
+        self.bytes = Some(StoredDocument { epoch, document: swap.document.clone() });
         Ok(Swapped::Stored(epoch))
     }
 
@@ -265,11 +248,7 @@ impl Store {
         if let Some(record) = self.members.get_mut(key)
             && record.ended.is_none()
         {
-            let reason = if record.evicted {
-                EndReason::Evicted
-            } else {
-                EndReason::Expired
-            };
+            let reason = if record.evicted { EndReason::Evicted } else { EndReason::Expired };
             record.ended = Some((now, reason));
         }
     }

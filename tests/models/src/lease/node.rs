@@ -50,12 +50,8 @@ fn rng() -> StdRng {
 
 /// The `Debug` prefixes of numbers that are relative to the store's newest token or to the newest
 /// request.
-pub(super) const RELATIVE: &[&str] = &[
-    "FencingToken(",
-    "request: ",
-    "requests: ",
-    "in_flight: Some(",
-];
+pub(super) const RELATIVE: &[&str] =
+    &["FencingToken(", "request: ", "requests: ", "in_flight: Some("];
 
 /// A running process.
 #[derive(Debug, Clone)]
@@ -114,11 +110,7 @@ impl Process {
 
 impl Node {
     pub(super) fn new() -> Self {
-        Self {
-            process: None,
-            attempt: 0,
-            calls: Vec::new(),
-        }
+        Self { process: None, attempt: 0, calls: Vec::new() }
     }
 
     pub(super) fn start(&mut self, now: u32) {
@@ -165,8 +157,7 @@ impl Node {
         if let Some(call) = self.calls.iter_mut().find(overdue) {
             call.deadline = None;
             let (request, kind) = (call.request, ErrorKind::Indeterminate);
-            self.calls
-                .retain(|call| call.deadline.is_some() || call.stage == Stage::Slow);
+            self.calls.retain(|call| call.deadline.is_some() || call.stage == Stage::Slow);
             return Some(Event::Failed { request, kind });
         }
         deadline.is_some_and(|at| now >= at).then_some(Event::Tick)
@@ -244,32 +235,19 @@ impl Node {
             _ => until,
         };
         match *action {
-            Action::Acquire {
-                request,
-                floor,
-                deadline,
-            } => self.send(request, StoreRequest::Acquire { floor }, deadline),
-            Action::Renew {
-                request,
-                token,
-                deadline,
-            } => {
+            Action::Acquire { request, floor, deadline } => {
+                self.send(request, StoreRequest::Acquire { floor }, deadline)
+            }
+            Action::Renew { request, token, deadline } => {
                 // A renewal is repeated just before it times out (T7), which would be the same time
                 // unit. Delay the timeout, so that both requests can be answered.
                 let deadline = deadline + duration(u32::from(process.term.is_some()));
                 self.send(request, StoreRequest::Renew { token }, deadline);
             }
-            Action::Release {
-                request,
-                token,
-                next: _,
-                deadline,
-            } => {
+            Action::Release { request, token, next: _, deadline } => {
                 if process.works || process.term.is_some() {
-                    return Err(
-                        "a lease was released while its work could still be running (W1)"
-                            .to_owned(),
-                    );
+                    return Err("a lease was released while its work could still be running (W1)"
+                        .to_owned());
                 }
                 self.send(request, StoreRequest::Release { token }, deadline);
             }

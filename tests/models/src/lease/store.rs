@@ -44,11 +44,7 @@ pub(super) struct Store {
 impl Store {
     /// Simulates total data loss.
     pub(super) fn lose_data(&mut self, now: u32, defect: Option<Defect>) {
-        let quarantine = if defect == Some(Defect::NoQuarantine) {
-            0
-        } else {
-            TTL
-        };
+        let quarantine = if defect == Some(Defect::NoQuarantine) { 0 } else { TTL };
         self.grant = None;
         self.released = None;
         self.quarantined_until = now + quarantine;
@@ -93,32 +89,21 @@ impl Store {
         defect: Option<Defect>,
     ) -> Event {
         match self.held(now) {
-            Some(held) if held.attempt == attempt => Event::Granted {
-                request,
-                token: held.token,
-            },
-            Some(held) => Event::Held {
-                request,
-                holder: holder(held, now),
-            },
+            Some(held) if held.attempt == attempt => Event::Granted { request, token: held.token },
+            Some(held) => Event::Held { request, holder: holder(held, now) },
             None if now < self.quarantined_until => {
                 let ends_within = duration(self.quarantined_until - now);
                 let kind = ErrorKind::Quarantined { ends_within };
                 Event::Failed { request, kind }
             }
-            None if self.released == Some(attempt) => Event::Failed {
-                request,
-                kind: ErrorKind::Rejected,
-            },
+            None if self.released == Some(attempt) => {
+                Event::Failed { request, kind: ErrorKind::Rejected }
+            }
             None => {
                 let token = FencingToken::new(self.last.max(floor.unwrap_or_default()).get() + 1);
                 self.last = token;
                 self.released = None;
-                self.grant = Some(Grant {
-                    attempt,
-                    token,
-                    ends: ends(now, defect),
-                });
+                self.grant = Some(Grant { attempt, token, ends: ends(now, defect) });
                 Event::Granted { request, token }
             }
         }
@@ -141,11 +126,7 @@ impl Store {
             return Event::Gone { request };
         }
         self.last = self.last.max(token);
-        self.grant = Some(Grant {
-            attempt,
-            token,
-            ends: ends(now, defect),
-        });
+        self.grant = Some(Grant { attempt, token, ends: ends(now, defect) });
         Event::Renewed { request }
     }
 }

@@ -159,10 +159,7 @@ impl State {
             return;
         };
         if control.silent {
-            events.extend(
-                self.can_replace(process, Which::Control)
-                    .then_some(Event::Abandon),
-            );
+            events.extend(self.can_replace(process, Which::Control).then_some(Event::Abandon));
             return;
         }
         let waits = model.has(Defect::WaitsForFence)
@@ -203,11 +200,7 @@ impl State {
             events.push(Event::CloseBoth);
         }
         // The server's timeout is at least the longest TTL of any lease with a liveness proof.
-        let silence = if model.has(Defect::ShortServerTimeout) {
-            1
-        } else {
-            TTL
-        };
+        let silence = if model.has(Defect::ShortServerTimeout) { 1 } else { TTL };
         let is_open = it.sessions.iter().flatten().any(|session| session.open);
         if is_open && it.cut.is_some_and(|units| units >= silence) {
             events.push(Event::TimeOut);
@@ -229,11 +222,7 @@ impl State {
             events.push(Event::AbandonListener);
         }
         // Both ends keep a silent connection open for at least the TTL (P18).
-        let timeout = if model.has(Defect::ShortClientTimeout) {
-            1
-        } else {
-            TTL
-        };
+        let timeout = if model.has(Defect::ShortClientTimeout) { 1 } else { TTL };
         let mut sessions = it.sessions.iter().flatten();
         let mut abandoned = self.abandoned.iter().filter(|it| it.process == process);
         let is_open = sessions.any(|it| it.silent && it.open) || abandoned.any(|it| it.silent);
@@ -276,10 +265,7 @@ impl State {
                 // Each transaction begins at most once per unit, so that it cannot loop without
                 // time passing.
                 if is_known && passes && it.age > 0 {
-                    actions.push(Action::Begin {
-                        transaction,
-                        process,
-                    });
+                    actions.push(Action::Begin { transaction, process });
                 }
             }
         }

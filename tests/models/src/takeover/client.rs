@@ -24,10 +24,7 @@ impl State {
     fn connect(&mut self, model: &Takeover, process: usize) {
         let it = &mut self.processes[process];
         if self.down {
-            if let Some(term) = it
-                .term()
-                .filter(|_| model.has(Defect::ResumesOnAnyFailedConnect))
-            {
+            if let Some(term) = it.term().filter(|_| model.has(Defect::ResumesOnAnyFailedConnect)) {
                 term.paused = false;
             }
             return;

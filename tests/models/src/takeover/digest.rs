@@ -50,14 +50,7 @@ impl State {
     pub(super) fn digest(&self) -> u128 {
         let orders: &[&[usize]] = match self.processes.len() {
             2 => &[&[0, 1], &[1, 0]],
-            _ => &[
-                &[0, 1, 2],
-                &[0, 2, 1],
-                &[1, 0, 2],
-                &[1, 2, 0],
-                &[2, 0, 1],
-                &[2, 1, 0],
-            ],
+            _ => &[&[0, 1, 2], &[0, 2, 1], &[1, 0, 2], &[1, 2, 0], &[2, 0, 1], &[2, 1, 0]],
         };
         let digests = orders.iter().map(|order| {
             let mut bytes = Bytes(Vec::with_capacity(256));
@@ -106,12 +99,8 @@ impl State {
 
     fn tokens(&mut self) -> Vec<&mut u8> {
         let store = &mut self.store;
-        let mut tokens = vec![
-            &mut self.elected,
-            &mut self.committed,
-            &mut store.announced,
-            &mut store.fence,
-        ];
+        let mut tokens =
+            vec![&mut self.elected, &mut self.committed, &mut store.announced, &mut store.fence];
         tokens.extend(store.lease.iter_mut().map(|lease| &mut lease.token));
         tokens.extend(store.transactions.iter_mut().map(|it| &mut it.token));
         for process in &mut self.processes {

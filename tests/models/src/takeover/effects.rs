@@ -24,11 +24,7 @@ impl State {
             }
             Action::Stop { crash } => {
                 let faults = &mut self.faults;
-                let left = if crash {
-                    &mut faults.crashes
-                } else {
-                    &mut faults.restarts
-                };
+                let left = if crash { &mut faults.crashes } else { &mut faults.restarts };
                 *left -= 1;
                 self.down = true;
                 self.store.restart(model, crash);
@@ -37,10 +33,7 @@ impl State {
                 }
             }
             Action::Start => self.down = false,
-            Action::Begin {
-                transaction,
-                process,
-            } => {
+            Action::Begin { transaction, process } => {
                 let token = self.processes[process].latest;
                 self.store.transactions[transaction] = Transaction { token, age: 0 };
             }
@@ -104,10 +97,7 @@ impl State {
             Event::Kill | Event::Finish => {
                 self.abandon(process, Which::Control, false);
                 self.close_abandoned(process);
-                self.processes[process] = Process {
-                    run_state: RunState::Dead,
-                    ..Process::new()
-                };
+                self.processes[process] = Process { run_state: RunState::Dead, ..Process::new() };
             }
             Event::Freeze => it.run_state = RunState::Frozen,
             Event::Thaw => it.run_state = RunState::Running,
@@ -139,9 +129,7 @@ impl State {
         }
         let is_prompt = matches!(event, Event::Serve | Event::Reply);
         request.slow = !is_prompt;
-        let reply = request
-            .reply
-            .filter(|_| is_prompt && self.processes[process].runs());
+        let reply = request.reply.filter(|_| is_prompt && self.processes[process].runs());
         self.processes[process].request = reply.is_none().then_some(request);
         if let Some(reply) = reply {
             self.handle_reply(model, process, request, reply);

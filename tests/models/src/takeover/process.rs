@@ -27,11 +27,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) const NEW: Self = Self {
-        open: true,
-        lock: None,
-        silent: false,
-    };
+    pub(super) const NEW: Self = Self { open: true, lock: None, silent: false };
 }
 
 /// The statement in flight in the control session.
@@ -229,11 +225,7 @@ impl Process {
         self.version += 1;
         let version = self.version;
         self.proof = Some(version);
-        let proving = if model.has(Defect::ControlAloneProves) {
-            1
-        } else {
-            2
-        };
+        let proving = if model.has(Defect::ControlAloneProves) { 1 } else { 2 };
         for session in self.sessions.iter_mut().flatten().take(proving) {
             session.lock = Some(version);
             if !session.open {

@@ -122,12 +122,7 @@ impl Store {
         let row = &mut self.processes[process];
         let is_newer = row.is_none_or(|row| row.version < version);
         if is_newer || model.has(Defect::IgnoresVersions) {
-            *row = Some(ProcessRow {
-                version,
-                lock,
-                dead: false,
-                void: false,
-            });
+            *row = Some(ProcessRow { version, lock, dead: false, void: false });
         }
         Reply::Done
     }
@@ -162,19 +157,13 @@ impl Store {
             rules.policy = Policy::Evidence;
         }
         let lasts = |lease: Lease| lease.left > 0 && !lease.released;
-        let is_own = self
-            .lease
-            .is_some_and(|it| lasts(it) && it.owner == process);
+        let is_own = self.lease.is_some_and(|it| lasts(it) && it.owner == process);
         let is_blocked = self.is_fence_held(model) && !model.has(Defect::SingleClaimSkipsFence);
         if is_own || is_blocked || !self.is_free_for(&rules, process) {
             return None;
         }
         self.fence = self.grant(process);
-        Some(Grant {
-            token: self.fence,
-            fenced: true,
-            again: false,
-        })
+        Some(Grant { token: self.fence, fenced: true, again: false })
     }
 
     fn acquire_in_batch(&mut self, model: &Takeover, process: usize, floor: Token) -> Reply {
@@ -183,11 +172,7 @@ impl Store {
             lasts && lease.owner == process && lease.token > floor
         });
         if let Some(Lease { token, .. }) = own {
-            return Reply::Granted(Grant {
-                token,
-                fenced: self.fence == token,
-                again: true,
-            });
+            return Reply::Granted(Grant { token, fenced: self.fence == token, again: true });
         }
         if !self.is_free_for(model, process) {
             return Reply::Rejected;
@@ -280,9 +265,7 @@ impl Store {
     pub(super) fn pass(&mut self, model: &Takeover) {
         if let Some(lease) = &mut self.lease {
             lease.left = lease.left.saturating_sub(1);
-            let turn = lease
-                .turn
-                .map(|(notified, left)| (notified, left.saturating_sub(1)));
+            let turn = lease.turn.map(|(notified, left)| (notified, left.saturating_sub(1)));
             lease.turn =
                 turn.filter(|(_, left)| *left > 0 || model.has(Defect::ReservationNeverExpires));
         }

@@ -36,24 +36,12 @@ impl State {
         for node in &self.nodes {
             self.outline(node, &scales_for, &mut out);
         }
-        let mut packets: Vec<u128> = (self.packets.iter())
-            .map(|packet| self.packet(packet, &scales_for))
-            .collect();
+        let mut packets: Vec<u128> =
+            (self.packets.iter()).map(|packet| self.packet(packet, &scales_for)).collect();
         packets.sort_unstable();
         out.extend(packets.iter().flat_map(|digest| digest.to_le_bytes()));
-        let Faults {
-            crashes,
-            sleeps,
-            losses,
-            delays,
-            copies,
-            jumps,
-            resigns,
-            cuts,
-        } = self.faults;
-        out.extend([
-            crashes, sleeps, losses, delays, copies, jumps, resigns, cuts,
-        ]);
+        let Faults { crashes, sleeps, losses, delays, copies, jumps, resigns, cuts } = self.faults;
+        out.extend([crashes, sleeps, losses, delays, copies, jumps, resigns, cuts]);
         out.extend(self.cut.unwrap_or(usize::MAX).to_le_bytes());
         xxh3_128(&out)
     }
@@ -68,13 +56,7 @@ impl State {
         let Some(process) = &node.process else {
             return out.push(0);
         };
-        let Process {
-            vote,
-            asleep,
-            confirm_at,
-            ahead,
-            seq,
-        } = process;
+        let Process { vote, asleep, confirm_at, ahead, seq } = process;
         out.extend([1, u8::from(*asleep)]);
         let confirm_in = confirm_at.map_or(u32::MAX, |at| at.saturating_sub(self.now));
         out.extend(confirm_in.to_le_bytes());
@@ -96,18 +78,11 @@ impl State {
         if !packet.slow {
             out.extend((self.now - packet.since).to_le_bytes());
         }
-        packet
-            .outline
-            .write(self.viewpoint(&scales_for(seq)), &mut out);
+        packet.outline.write(self.viewpoint(&scales_for(seq)), &mut out);
         xxh3_128(&out)
     }
 
     fn viewpoint<'a>(&self, scales: &'a [Scale<'a>]) -> Viewpoint<'a> {
-        Viewpoint {
-            now: moment(self.now),
-            grain: UNIT,
-            past: u128::from(2 * WINDOW),
-            scales,
-        }
+        Viewpoint { now: moment(self.now), grain: UNIT, past: u128::from(2 * WINDOW), scales }
     }
 }

@@ -17,14 +17,7 @@ use crate::clock::{duration, moment};
 use crate::outline::{Fork, Outline, Outlined};
 
 /// The `Debug` prefixes of relative numbers: first terms, then heartbeat numbers.
-const RELATIVE: &[&str] = &[
-    "term: ",
-    "highest: ",
-    "won_term: Some(",
-    "seq: ",
-    "rounds: {",
-    "}, ",
-];
+const RELATIVE: &[&str] = &["term: ", "highest: ", "won_term: Some(", "seq: ", "rounds: {", "}, "];
 /// The number of leading entries in `RELATIVE` that identify terms.
 pub(super) const TERMS: usize = 3;
 
@@ -117,11 +110,7 @@ fn fixed_random(at: usize) -> FixedRandom {
 
 impl Node {
     pub(super) fn new(at: usize) -> Self {
-        Self {
-            at,
-            starts: 0,
-            process: None,
-        }
+        Self { at, starts: 0, process: None }
     }
 
     pub(super) fn start(&mut self, now: u32, defect: Option<Defect>) {
@@ -146,13 +135,7 @@ impl Node {
         let stand = Event::Stand { floor: None };
         // Nothing is due yet, so the step has no actions to perform.
         let _ = vote.change(|vote| vote.step(reading, stand));
-        self.process = Some(Process {
-            vote,
-            asleep: false,
-            confirm_at: None,
-            ahead: 0,
-            seq: 0,
-        });
+        self.process = Some(Process { vote, asleep: false, confirm_at: None, ahead: 0, seq: 0 });
     }
 
     pub(super) fn awake(&self) -> Option<&Process> {
@@ -242,11 +225,8 @@ impl Node {
     }
 
     fn send(&self, now: u32, to: usize, addressee: Option<Instance>, body: Body, sent: &mut Sent) {
-        let message = Message {
-            from: name(self.at),
-            instance: instance(self.at, self.starts),
-            body,
-        };
+        let message =
+            Message { from: name(self.at), instance: instance(self.at, self.starts), body };
         sent.push(InFlight {
             from: self.at,
             to,
@@ -273,11 +253,7 @@ impl Process {
 }
 
 fn reading(now: u32, ahead: u32, defect: Option<Defect>) -> ClockReading {
-    let jumped = if defect == Some(Defect::PromiseByJumpyClock) {
-        ahead
-    } else {
-        0
-    };
+    let jumped = if defect == Some(Defect::PromiseByJumpyClock) { ahead } else { 0 };
     ClockReading {
         now: moment(now + ahead),
         steady: moment(now + jumped),

@@ -13,11 +13,7 @@ fn check(
     faults: Faults,
     defect: Option<Defect>,
 ) -> Result<Explored, Counterexample> {
-    let model = DueRun {
-        older,
-        faults,
-        defect,
-    };
+    let model = DueRun { older, faults, defect };
     explore(&model, 5_000_000)
 }
 
@@ -53,10 +49,7 @@ fn the_run_can_be_lost_if_no_process_keeps_the_lease() {
 /// J1, J3, J6.
 #[test]
 fn detects_every_planted_defect() {
-    let (safety, progress) = (
-        (Faults::Any(1), "STARTS-ONCE"),
-        (Faults::Outage(1), "DUE-RUN-KEPT"),
-    );
+    let (safety, progress) = ((Faults::Any(1), "STARTS-ONCE"), (Faults::Outage(1), "DUE-RUN-KEPT"));
     for (older, (faults, property), defect) in [
         (CURRENT, safety, Defect::KeepsPlanAcrossTerms),
         (MIXED, safety, Defect::VouchesAfterTerm),

@@ -5,14 +5,7 @@ use coordinator_models::{Counterexample, Explored, explore};
 
 fn check(third: Kind, defect: Option<Defect>) -> Result<Explored, Counterexample> {
     let kinds = [Kind::Default, Kind::Default, third];
-    explore(
-        &FileLock {
-            kinds,
-            faults: 3,
-            defect,
-        },
-        2_000_000,
-    )
+    explore(&FileLock { kinds, faults: 3, defect }, 2_000_000)
 }
 
 /// R5, R6.
@@ -42,9 +35,6 @@ fn detects_every_planted_defect() {
         let Err(found) = check(third, Some(defect)) else {
             panic!("{defect:?} was not detected");
         };
-        assert!(
-            found.property.starts_with("ONE-LEADER"),
-            "{defect:?}: {found}"
-        );
+        assert!(found.property.starts_with("ONE-LEADER"), "{defect:?}: {found}");
     }
 }

@@ -35,19 +35,11 @@ fn assert_violates(model: &impl Model, property: &str, max: usize) {
 }
 
 fn by_lease(defect: Defect, faults: Faults) -> Election {
-    Election {
-        members: 3,
-        faults,
-        defect: Some(defect),
-        backed: false,
-    }
+    Election { members: 3, faults, defect: Some(defect), backed: false }
 }
 
 fn by_vote(defect: vote::Defect, faults: vote::Faults) -> vote::Election {
-    vote::Election {
-        faults,
-        defect: Some(defect),
-    }
+    vote::Election { faults, defect: Some(defect) }
 }
 
 /// T1, T2, T6, I2, I6, K1, K4, W1.
@@ -59,23 +51,14 @@ fn an_election_by_lease_never_has_two_leaders_and_always_gets_one() {
         Faults::NONE.delays(1).data_losses(1),
         Faults::NONE.resigns(1).delays(1),
     ] {
-        assert_holds(&Election {
-            members: 3,
-            faults,
-            defect: None,
-            backed: true,
-        });
+        assert_holds(&Election { members: 3, faults, defect: None, backed: true });
     }
 }
 
 /// T1.
 #[test]
 fn detects_a_lease_that_expires_early() {
-    assert_violates(
-        &by_lease(Defect::ShortLease, Faults::NONE).backed(),
-        "T1",
-        8,
-    );
+    assert_violates(&by_lease(Defect::ShortLease, Faults::NONE).backed(), "T1", 8);
     let faults = Faults::NONE.losses(1).crashes(1);
     assert_violates(&by_lease(Defect::ShortLease, faults), "ONE-LEADER", 20);
 }
@@ -83,11 +66,7 @@ fn detects_a_lease_that_expires_early() {
 /// T1.
 #[test]
 fn detects_a_trust_window_that_starts_at_the_reply() {
-    assert_violates(
-        &by_lease(Defect::TrustFromReply, Faults::NONE.delays(1)).backed(),
-        "T1",
-        8,
-    );
+    assert_violates(&by_lease(Defect::TrustFromReply, Faults::NONE.delays(1)).backed(), "T1", 8);
 }
 
 /// T7.
@@ -101,16 +80,8 @@ fn detects_a_reply_that_is_credited_to_a_repeated_renewal() {
 /// I2.
 #[test]
 fn detects_a_missing_quarantine() {
-    assert_violates(
-        &by_lease(Defect::NoQuarantine, Faults::NONE.data_losses(1)).backed(),
-        "T1",
-        8,
-    );
-    assert_violates(
-        &by_lease(Defect::NoQuarantine, Faults::NONE.data_losses(1)),
-        "ONE-LEADER",
-        16,
-    );
+    assert_violates(&by_lease(Defect::NoQuarantine, Faults::NONE.data_losses(1)).backed(), "T1", 8);
+    assert_violates(&by_lease(Defect::NoQuarantine, Faults::NONE.data_losses(1)), "ONE-LEADER", 16);
 }
 
 /// K1.
@@ -177,10 +148,7 @@ fn detects_permanent_quorum_loss() {
 }
 
 fn by_handoff(defect: handoff::Defect, faults: handoff::Faults) -> handoff::Handoff {
-    handoff::Handoff {
-        faults,
-        defect: Some(defect),
-    }
+    handoff::Handoff { faults, defect: Some(defect) }
 }
 
 /// S1, S2, S3, T1.
@@ -197,22 +165,14 @@ fn shards_never_have_two_owners_and_always_get_one() {
 #[test]
 fn detects_an_unconditional_swap() {
     let faults = handoff::Faults::NONE.delays(1);
-    assert_violates(
-        &by_handoff(handoff::Defect::UncheckedSwap, faults),
-        "S2",
-        20,
-    );
+    assert_violates(&by_handoff(handoff::Defect::UncheckedSwap, faults), "S2", 20);
 }
 
 /// S3.
 #[test]
 fn detects_an_ack_without_an_epoch() {
     let faults = handoff::Faults::NONE.losses(2);
-    assert_violates(
-        &by_handoff(handoff::Defect::UntiedAck, faults),
-        "ONE-OWNER",
-        40,
-    );
+    assert_violates(&by_handoff(handoff::Defect::UntiedAck, faults), "ONE-OWNER", 40);
 }
 
 const NO_FAULTS: takeover::Faults = takeover::Faults::NONE;
@@ -255,11 +215,7 @@ fn transactions_neither_starve_a_takeover_nor_commit_after_it() {
 fn silently_closing_both_sessions_is_unsafe_only_with_the_evidence_policy() {
     for faults in [NO_FAULTS.double_closes(1), NO_FAULTS.closes(2)] {
         let model = Takeover::of(2).faults(faults);
-        assert_violates(
-            &model.policy(Policy::Evidence, Closes::Any),
-            "ONE-LEADER",
-            9,
-        );
+        assert_violates(&model.policy(Policy::Evidence, Closes::Any), "ONE-LEADER", 9);
         let waits = model.policy(Policy::WaitOut, Closes::Any);
         assert_holds(&waits);
         assert_holds(&waits.defect(takeover::Defect::NeverPauses));
@@ -270,12 +226,7 @@ fn silently_closing_both_sessions_is_unsafe_only_with_the_evidence_policy() {
 #[test]
 fn a_takeover_is_safe_while_silent_sessions_are_replaced() {
     let silence = NO_FAULTS.silences(1);
-    for faults in [
-        silence.silences(2),
-        silence.delays(1),
-        silence.cuts(1),
-        silence.closes(1),
-    ] {
+    for faults in [silence.silences(2), silence.delays(1), silence.cuts(1), silence.closes(1)] {
         assert_holds(&Takeover::of(2).faults(faults));
     }
 }
@@ -369,11 +320,7 @@ fn detects_a_disconnected_holder_resuming_before_it_renews() {
         takeover::Defect::ActsBeforeRenewal,
         takeover::Defect::RenewsBeforeReport,
     ] {
-        assert_violates(
-            &with_defect(defect, NO_FAULTS.double_closes(1)),
-            "ONE-LEADER",
-            9,
-        );
+        assert_violates(&with_defect(defect, NO_FAULTS.double_closes(1)), "ONE-LEADER", 9);
     }
 }
 
@@ -425,10 +372,7 @@ fn detects_short_transactions_starving_a_takeover() {
 /// F1.
 #[test]
 fn detects_a_fence_read_without_a_lock_or_raised_too_late() {
-    for defect in [
-        takeover::Defect::ReadsFenceUnlocked,
-        takeover::Defect::ActsUnfenced,
-    ] {
+    for defect in [takeover::Defect::ReadsFenceUnlocked, takeover::Defect::ActsUnfenced] {
         let model = with_defect(defect, NO_FAULTS.resigns(1));
         assert_violates(&model.writes(1), "FENCED", 16);
     }
@@ -452,10 +396,7 @@ fn batched_claims_also_produce_exactly_one_leader() {
 /// P25, F1.
 #[test]
 fn detects_a_single_claim_that_skips_the_fence_lock() {
-    let model = with_defect(
-        takeover::Defect::SingleClaimSkipsFence,
-        NO_FAULTS.resigns(1),
-    );
+    let model = with_defect(takeover::Defect::SingleClaimSkipsFence, NO_FAULTS.resigns(1));
     assert_violates(&model.writes(1), "FENCED", 16);
 }
 

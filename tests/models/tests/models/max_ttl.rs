@@ -4,12 +4,7 @@ use coordinator_models::max_ttl::{Defect, MaxTtl};
 use coordinator_models::{Counterexample, Explored, explore};
 
 fn check(is_misconfigured: bool, defect: Option<Defect>) -> Result<Explored, Counterexample> {
-    let model = MaxTtl {
-        is_misconfigured,
-        store_faults: 2,
-        duration: 6,
-        defect,
-    };
+    let model = MaxTtl { is_misconfigured, store_faults: 2, duration: 6, defect };
     explore(&model, 5_000_000)
 }
 

@@ -75,9 +75,6 @@ fn detects_every_planted_defect() {
         let Err(found) = check(CURRENT, promise, Some(defect)) else {
             panic!("{defect:?} was not detected");
         };
-        assert!(
-            found.property.starts_with("ONE-LEADER"),
-            "{defect:?}: {found}"
-        );
+        assert!(found.property.starts_with("ONE-LEADER"), "{defect:?}: {found}");
     }
 }

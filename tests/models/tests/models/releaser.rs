@@ -4,12 +4,7 @@
 use coordinator_models::releaser::{Defect, Faults, Release};
 use coordinator_models::{Counterexample, Explored, explore};
 
-const ALL: Faults = Faults {
-    suspends: 2,
-    failures: 1,
-    stalls: 2,
-    data_losses: 2,
-};
+const ALL: Faults = Faults { suspends: 2, failures: 1, stalls: 2, data_losses: 2 };
 
 fn check(faults: Faults, defect: Option<Defect>) -> Result<Explored, Counterexample> {
     explore(&Release { faults, defect }, 1_000_000)
@@ -25,10 +20,7 @@ fn programs_never_overlap_and_the_standby_always_takes_over() {
 #[test]
 fn the_standby_waits_for_the_ttl_only_if_the_releaser_fails() {
     for (failures, ttls) in [(0, 0), (1, 1)] {
-        let faults = Faults {
-            failures,
-            ..Faults::default()
-        };
+        let faults = Faults { failures, ..Faults::default() };
         assert_eq!(check(faults, None).map(|it| it.longest_without), Ok(ttls));
     }
 }

@@ -21,14 +21,8 @@ impl KubernetesComponent {
         let log = folder.path().join(format!("{name}.log"));
         let file = File::create(&log).map_err(Error::at("create", &log))?;
         // Inherited variables could point the process at a real cluster.
-        command
-            .env_clear()
-            .env("GOGC", "300")
-            .current_dir(folder.path());
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(file);
+        command.env_clear().env("GOGC", "300").current_dir(folder.path());
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);
         let process = folder.spawn(name, &mut command)?;
         Ok(Self { process, log })
     }

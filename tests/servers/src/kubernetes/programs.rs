@@ -7,11 +7,7 @@ use crate::error::Error;
 use crate::programs;
 
 /// Directories to search in addition to `PATH`.
-const LOCATIONS: &[&str] = &[
-    "/usr/local/bin",
-    "/usr/local/kubebuilder/bin",
-    "/opt/homebrew/bin",
-];
+const LOCATIONS: &[&str] = &["/usr/local/bin", "/usr/local/kubebuilder/bin", "/opt/homebrew/bin"];
 
 /// The paths of `kube-apiserver`, `kube-scheduler`, `etcd`, `curl` and `openssl`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,20 +38,16 @@ impl KubernetesPrograms {
 
     fn search(directory: Option<&Path>) -> Result<Self, Error> {
         if !cfg!(unix) {
-            return Err(Error::Missing(
-                "private servers are only supported on Unix".to_owned(),
-            ));
+            return Err(Error::Missing("private servers are only supported on Unix".to_owned()));
         }
         let find = |name: &str| {
             let preferred = directory.map(|it| it.join(name)).filter(|it| it.is_file());
-            preferred
-                .or_else(|| programs::find(name, LOCATIONS))
-                .ok_or_else(|| {
-                    Error::Missing(format!(
-                        "cannot find `{name}` on PATH or in {}",
-                        crate::KUBERNETES_BIN
-                    ))
-                })
+            preferred.or_else(|| programs::find(name, LOCATIONS)).ok_or_else(|| {
+                Error::Missing(format!(
+                    "cannot find `{name}` on PATH or in {}",
+                    crate::KUBERNETES_BIN
+                ))
+            })
         };
         Ok(Self {
             api_server: find("kube-apiserver")?,

@@ -63,17 +63,11 @@ pub fn replica_in_a_cluster(primary: &Redis, settings: &[(&str, &str)]) -> Resul
     let primary_id = primary.ask(&["CLUSTER", "MYID"])?.text();
     let replica_id = node.ask(&["CLUSTER", "MYID"])?.text();
     node.until("discover the primary", |connection| {
-        Ok(connection
-            .ask(&["CLUSTER", "NODES"])?
-            .text()
-            .contains(&primary_id))
+        Ok(connection.ask(&["CLUSTER", "NODES"])?.text().contains(&primary_id))
     })?;
     node.ask(&["CLUSTER", "REPLICATE", &primary_id])?;
     node.until("sync with the primary", |connection| {
-        Ok(connection
-            .info("replication", "master_link_status")?
-            .as_deref()
-            == Some("up"))
+        Ok(connection.info("replication", "master_link_status")?.as_deref() == Some("up"))
     })?;
     node.until("join the cluster", |connection| {
         let output = connection.ask(&["CLUSTER", "INFO"])?.text();
@@ -85,9 +79,7 @@ pub fn replica_in_a_cluster(primary: &Redis, settings: &[(&str, &str)]) -> Resul
         let mut primary = RedisConnection::to(&node.url_at(port))?;
         node.until("announce the replica to all primaries", |_| {
             let output = primary.ask(&["CLUSTER", "NODES"])?.text();
-            Ok(output
-                .lines()
-                .any(|line| is_replica_of(line, &replica_id, &primary_id)))
+            Ok(output.lines().any(|line| is_replica_of(line, &replica_id, &primary_id)))
         })?;
     }
     Ok(node)
@@ -96,9 +88,7 @@ pub fn replica_in_a_cluster(primary: &Redis, settings: &[(&str, &str)]) -> Resul
 /// Parses the primaries' ports from `CLUSTER NODES`. Each line has the id, `host:port@port`, the
 /// flags, and the id of the node's primary.
 fn ports_of_primaries(nodes: &str) -> Vec<u16> {
-    let lines = nodes
-        .lines()
-        .map(|line| line.split(' ').collect::<Vec<_>>());
+    let lines = nodes.lines().map(|line| line.split(' ').collect::<Vec<_>>());
     let primaries = lines.filter(|line| has_flag(line, "master"));
     let ports = primaries.filter_map(|line| {
         let (location, _) = line.get(1)?.split_once('@')?;
@@ -169,9 +159,7 @@ mod tests {
                      c3 127.0.0.1:30002@31002 master - 0 1426238316232 2 connected 5461-10922\n";
         assert_eq!(ports_of_primaries(nodes), [30001, 30002]);
         let output = |replica_id, primary_id| {
-            nodes
-                .lines()
-                .any(|line| is_replica_of(line, replica_id, primary_id))
+            nodes.lines().any(|line| is_replica_of(line, replica_id, primary_id))
         };
         assert!(output("a1", "b2") && !output("a1", "c3") && !output("c3", "-"));
     }

@@ -31,9 +31,7 @@ impl RedisConnection {
         let stream = stream.map_err(Error::io(operation()))?;
         let bounded = stream.set_read_timeout(Some(MAX_WAIT));
         bounded.map_err(Error::io(operation()))?;
-        let mut connection = Self {
-            stream: BufReader::new(stream),
-        };
+        let mut connection = Self { stream: BufReader::new(stream) };
         match (location.user, location.password) {
             (_, "") => (),
             ("", password) => drop(connection.ask(&["AUTH", password])?),
@@ -100,13 +98,7 @@ impl<'a> UrlParts<'a> {
             Some((host, port)) => (host, port.parse().map_err(|_| invalid())?),
             None => (location, PORT),
         };
-        Ok(Self {
-            user,
-            password,
-            host,
-            port,
-            database,
-        })
+        Ok(Self { user, password, host, port, database })
     }
 }
 
@@ -117,13 +109,7 @@ mod tests {
     #[test]
     fn parses_credentials_and_address() {
         let whole = UrlParts::read("redis://u:p@h:1/2?protocol=resp3").unwrap();
-        let expected = UrlParts {
-            user: "u",
-            password: "p",
-            host: "h",
-            port: 1,
-            database: "2",
-        };
+        let expected = UrlParts { user: "u", password: "p", host: "h", port: 1, database: "2" };
         assert_eq!(whole, expected);
         let short = UrlParts::read("redis://:p@h").unwrap();
         assert_eq!((short.user, short.password), ("", "p"));
@@ -134,9 +120,6 @@ mod tests {
 
     #[test]
     fn argument_lengths_are_in_bytes() {
-        assert_eq!(
-            request(&["GET", "é"]),
-            "*2\r\n$3\r\nGET\r\n$2\r\né\r\n".as_bytes()
-        );
+        assert_eq!(request(&["GET", "é"]), "*2\r\n$3\r\nGET\r\n$2\r\né\r\n".as_bytes());
     }
 }

@@ -47,10 +47,7 @@ impl RedisProgram {
             return Self::in_directory(Path::new(&directory));
         }
         let mut errors = Vec::new();
-        for path in NAMES
-            .iter()
-            .filter_map(|name| programs::find(name, LOCATIONS))
-        {
+        for path in NAMES.iter().filter_map(|name| programs::find(name, LOCATIONS)) {
             match Self::at(&path) {
                 Ok(program) => return Ok(program),
                 Err(error) => errors.push(error.to_string()),
@@ -69,9 +66,7 @@ impl RedisProgram {
         let mut paths = NAMES.iter().map(|name| directory.join(name));
         let Some(path) = paths.find(|path| path.is_file()) else {
             let (names, location) = (NAMES.join("` or `"), directory.display());
-            return Err(Error::Missing(format!(
-                "cannot find `{names}` in {location}"
-            )));
+            return Err(Error::Missing(format!("cannot find `{names}` in {location}")));
         };
         Self::at(&path)
     }
@@ -81,11 +76,9 @@ impl RedisProgram {
     pub fn at(path: &Path) -> Result<Self, Error> {
         let output = programs::run(Command::new(path).arg("--version"))?;
         match version(&output) {
-            Some(version) if version >= OLDEST => Ok(Self {
-                path: path.to_path_buf(),
-                valkey: output.starts_with("Valkey"),
-                version,
-            }),
+            Some(version) if version >= OLDEST => {
+                Ok(Self { path: path.to_path_buf(), valkey: output.starts_with("Valkey"), version })
+            }
             _ => {
                 let (location, (major, minor)) = (path.display(), OLDEST);
                 Err(Error::Missing(format!(
@@ -118,11 +111,7 @@ impl RedisProgram {
 
     /// Returns the extra settings that this version needs.
     pub(super) fn version_settings(&self) -> &'static [(&'static str, &'static str)] {
-        if self.version >= DEBUG_OPT_IN_SINCE {
-            &[("enable-debug-command", "yes")]
-        } else {
-            &[]
-        }
+        if self.version >= DEBUG_OPT_IN_SINCE { &[("enable-debug-command", "yes")] } else { &[] }
     }
 }
 
@@ -150,9 +139,6 @@ mod tests {
     fn the_error_includes_the_missing_binary_and_directory() {
         let missing = RedisProgram::in_directory(Path::new("/nowhere")).unwrap_err();
         let text = missing.to_string();
-        assert!(
-            text.contains("`redis-server`") && text.contains("/nowhere"),
-            "{text}"
-        );
+        assert!(text.contains("`redis-server`") && text.contains("/nowhere"), "{text}");
     }
 }

@@ -43,10 +43,9 @@ impl Reply {
             },
             "*" => match length(rest)? {
                 None => Ok(Self::Nil),
-                Some(length) => (0..length)
-                    .map(|_| Self::read(from))
-                    .collect::<io::Result<_>>()
-                    .map(Self::List),
+                Some(length) => {
+                    (0..length).map(|_| Self::read(from)).collect::<io::Result<_>>().map(Self::List)
+                }
             },
             _ => Err(invalid_reply()),
         }

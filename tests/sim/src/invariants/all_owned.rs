@@ -22,12 +22,7 @@ impl Invariant for AllOwned {
     }
 
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
-        self.0.observe(
-            state,
-            observation,
-            |what| !is_led(what),
-            || state.timing.owned_within(),
-        )
+        self.0.observe(state, observation, |what| !is_led(what), || state.timing.owned_within())
     }
 }
 
@@ -61,10 +56,7 @@ impl Idle {
             let since = *self.since.entry(what.clone()).or_insert(state.now);
             let idle = state.since(since);
             ensure(idle <= limit, || {
-                format!(
-                    "{what} has not been served for {idle:.1?}; the bound is {}",
-                    bound()
-                )
+                format!("{what} has not been served for {idle:.1?}; the bound is {}", bound())
             })?;
         }
         Ok(())

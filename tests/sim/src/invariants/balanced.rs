@@ -41,8 +41,6 @@ mod tests {
         stage.ok(Observation::Heals);
         let limit = stage.state.timing.balanced_within().total().as_secs();
         stage.at(limit).ok(Observation::Waits("lopsided".into()));
-        stage
-            .at(limit + 1)
-            .bad(Observation::Waits("lopsided".into()));
+        stage.at(limit + 1).bad(Observation::Waits("lopsided".into()));
     }
 }

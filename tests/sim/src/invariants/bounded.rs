@@ -40,9 +40,7 @@ impl Invariant for Bounded {
         };
         let over = state.phase == Phase::Closing && state.hosts.iter().all(|host| !host.alive);
         let max = if over { 0 } else { max(&state.timing) };
-        ensure(*alive <= max, || {
-            format!("there are {alive} tasks; the bound is {max}")
-        })
+        ensure(*alive <= max, || format!("there are {alive} tasks; the bound is {max}"))
     }
 }
 

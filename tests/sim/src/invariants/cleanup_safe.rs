@@ -52,12 +52,7 @@ impl Invariant for CleanupSafe {
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
         match observation {
             Observation::Store(
-                Event::Granted {
-                    key, token, ttl, ..
-                }
-                | Event::Renewed {
-                    key, token, ttl, ..
-                },
+                Event::Granted { key, token, ttl, .. } | Event::Renewed { key, token, ttl, .. },
             ) => {
                 self.held.insert(key.clone(), (state.wall() + *ttl, *ttl));
                 return self.accepts(key, token.get());
@@ -68,13 +63,8 @@ impl Invariant for CleanupSafe {
             }
             Observation::Store(Event::LeaseRemoved { key, token }) => {
                 self.removed.insert(key.clone(), token.get());
-                let is_free = self
-                    .held
-                    .remove(key)
-                    .is_none_or(|(ends, _)| ends <= state.wall());
-                return ensure(is_free, || {
-                    format!("{key} #{token} was deleted while still held")
-                });
+                let is_free = self.held.remove(key).is_none_or(|(ends, _)| ends <= state.wall());
+                return ensure(is_free, || format!("{key} #{token} was deleted while still held"));
             }
             Observation::Acts { hold, highest, .. } => return self.writes(state, *hold, *highest),
             Observation::Store(Event::MemoryLost { .. }) => {
@@ -117,11 +107,7 @@ mod tests {
 
     #[test]
     fn a_stale_write_that_the_resource_accepts_is_a_violation() {
-        let acts = |hold, highest| Observation::Acts {
-            hold,
-            trusted: false,
-            highest,
-        };
+        let acts = |hold, highest| Observation::Acts { hold, trusted: false, highest };
         let mut stage = Stage::new(CleanupSafe::default());
         let (former, successor) = (stage.leader(0, 5), stage.leader(1, 6));
         stage.ok(acts(former, 0));

@@ -39,10 +39,9 @@ impl Invariant for ControlsObeyed {
                 let departs =
                     !state.hosts[process.host].wanted || self.rolling == Some(process.host);
                 // A dense keyspace is split again when any owner leaves.
-                ensure(
-                    departs || matches!(hold.kind, HoldKind::Part { .. }),
-                    || format!("{what} was revoked from {process} despite a freeze"),
-                )
+                ensure(departs || matches!(hold.kind, HoldKind::Part { .. }), || {
+                    format!("{what} was revoked from {process} despite a freeze")
+                })
             }
             _ => Ok(()),
         }

@@ -22,9 +22,7 @@ impl DrainStaysOpen {
     fn may_have_ended(&self, state: &WorldState, process: Process) -> bool {
         // The process's clock may run fast.
         let timeout = state.timing.drain.mul_f64(0.99);
-        self.asked
-            .get(&process)
-            .is_none_or(|at| state.since(*at) >= timeout)
+        self.asked.get(&process).is_none_or(|at| state.since(*at) >= timeout)
     }
 }
 
@@ -43,13 +41,11 @@ impl Invariant for DrainStaysOpen {
                 self.asked.retain(|process, _| process.host != *host);
                 Ok(())
             }
-            Observation::DrainCall {
-                process,
-                call,
-                rejected: true,
-            } => ensure(self.may_have_ended(state, *process), || {
-                format!("{process} rejected {call:?} while still draining")
-            }),
+            Observation::DrainCall { process, call, rejected: true } => {
+                ensure(self.may_have_ended(state, *process), || {
+                    format!("{process} rejected {call:?} while still draining")
+                })
+            }
             Observation::ShutDown(process, _) if state.drain_guards.contains(process) => {
                 ensure(self.may_have_ended(state, *process), || {
                     format!("{process} shut down before its drain timeout, despite a drain guard")
@@ -68,11 +64,7 @@ mod tests {
 
     #[test]
     fn rejecting_a_call_before_the_drain_timeout_is_a_violation() {
-        let call = |rejected| Observation::DrainCall {
-            process: m(0),
-            call: Call::Lock,
-            rejected,
-        };
+        let call = |rejected| Observation::DrainCall { process: m(0), call: Call::Lock, rejected };
         let mut stage = Stage::new(DrainStaysOpen::default());
         stage.ok(Observation::Asked(m(0)));
         stage.at(4).ok(call(false));

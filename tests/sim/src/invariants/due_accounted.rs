@@ -38,10 +38,9 @@ impl Invariant for DueAccounted {
             ensure(outcomes.len() == 1, || {
                 format!("the run due at {due:?} is recorded as {outcomes:?}")
             })?;
-            ensure(
-                outcomes != ["skipped"] || !self.started.contains(&due),
-                || format!("the run due at {due:?} started, but is recorded as skipped"),
-            )?;
+            ensure(outcomes != ["skipped"] || !self.started.contains(&due), || {
+                format!("the run due at {due:?} started, but is recorded as skipped")
+            })?;
         }
         Ok(())
     }

@@ -69,17 +69,10 @@ impl DueRunKept {
 
     fn track_term(&mut self, state: &WorldState, event: &Event) {
         match (event, &mut self.term) {
-            (
-                Event::Granted {
-                    key, owner, token, ..
-                },
-                term,
-            ) if key.as_str() == KEY => {
+            (Event::Granted { key, owner, token, .. }, term) if key.as_str() == KEY => {
                 let hosts = state.hosts.iter().enumerate();
-                let mut processes = hosts.map(|(host, it)| Process {
-                    host,
-                    generation: it.generation,
-                });
+                let mut processes =
+                    hosts.map(|(host, it)| Process { host, generation: it.generation });
                 let leader = processes.find(|it| state.id(*it) == Some(owner));
                 *term = leader.map(|leader| Term {
                     leader,
@@ -100,12 +93,9 @@ impl DueRunKept {
             {
                 self.term = None;
             }
-            (
-                Event::Loaded {
-                    keyspace, token, ..
-                },
-                Some(term),
-            ) if (keyspace.as_str(), token.get()) == (KEYSPACE, term.token) => {
+            (Event::Loaded { keyspace, token, .. }, Some(term))
+                if (keyspace.as_str(), token.get()) == (KEYSPACE, term.token) =>
+            {
                 term.loaded.get_or_insert(state.now);
             }
             _ => {}
@@ -155,11 +145,7 @@ impl DueRunKept {
         let recovery = state.timing.elected_within();
         let recovery = recovery.and("the next due time", 2 * cadence.period);
         // A settled fleet goes through one short outage.
-        let outage = self
-            .disturbed
-            .iter()
-            .max()
-            .filter(|at| **at > state.phase_began);
+        let outage = self.disturbed.iter().max().filter(|at| **at > state.phase_began);
         let calm = outage.map_or(Duration::MAX, |at| state.since(*at));
         let after_outage = Bound::new()
             .and("a request in flight", state.timing.request)

@@ -29,22 +29,12 @@ impl Invariant for EndedStaysEnded {
 
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
         match observation {
-            Observation::Store(Event::Joined {
-                group,
-                id,
-                incarnation,
-            }) => {
+            Observation::Store(Event::Joined { group, id, incarnation }) => {
                 let record_key = (group.clone(), id.clone(), *incarnation);
-                self.expires
-                    .insert(record_key, state.wall() + state.timing.ttl);
+                self.expires.insert(record_key, state.wall() + state.timing.ttl);
                 Ok(())
             }
-            Observation::Store(Event::Ended {
-                group,
-                id,
-                incarnation,
-                ..
-            }) => {
+            Observation::Store(Event::Ended { group, id, incarnation, .. }) => {
                 self.ended.insert((group.clone(), id.clone(), *incarnation));
                 Ok(())
             }
@@ -60,12 +50,7 @@ impl Invariant for EndedStaysEnded {
                 self.expires.clear();
                 Ok(())
             }
-            Observation::Store(Event::Beat {
-                group,
-                id,
-                incarnation,
-                ttl,
-            }) => {
+            Observation::Store(Event::Beat { group, id, incarnation, ttl }) => {
                 let record_key = (group.clone(), id.clone(), *incarnation);
                 let name = || format!("{id} {incarnation}");
                 ensure(!self.ended.contains(&record_key), || {

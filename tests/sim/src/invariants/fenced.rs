@@ -36,20 +36,8 @@ impl Invariant for Fenced {
     fn observe(&mut self, _: &WorldState, observation: &Observation) -> Verdict {
         match observation {
             Observation::Store(
-                Event::Loaded {
-                    group,
-                    keyspace,
-                    shard,
-                    token,
-                    ..
-                }
-                | Event::Saved {
-                    group,
-                    keyspace,
-                    shard,
-                    token,
-                    ..
-                },
+                Event::Loaded { group, keyspace, shard, token, .. }
+                | Event::Saved { group, keyspace, shard, token, .. },
             ) => self.write(&(group.clone(), keyspace.clone(), *shard), token.get()),
             Observation::Store(Event::MemoryLost { .. }) => {
                 self.fences.clear();

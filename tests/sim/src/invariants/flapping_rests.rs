@@ -32,12 +32,7 @@ pub struct FlappingRests {
 /// If the incarnation incurred a penalty, returns how long ago the incarnation ended and the length
 /// of the penalty.
 fn penalty(member: &Member) -> Option<(Duration, Duration)> {
-    let MemberState::Ended {
-        ago,
-        reason: EndReason::Expired,
-        flaps,
-    } = member.state
-    else {
+    let MemberState::Ended { ago, reason: EndReason::Expired, flaps } = member.state else {
         return None;
     };
     let factor = 2_u32.checked_pow(flaps).unwrap_or(u32::MAX);
@@ -147,11 +142,7 @@ impl FlappingRests {
 
     fn note_fault(&mut self, state: &WorldState, host: usize, more: bool) {
         let (active_faults, last) = self.active_faults.entry(host).or_default();
-        *active_faults = if more {
-            *active_faults + 1
-        } else {
-            active_faults.saturating_sub(1)
-        };
+        *active_faults = if more { *active_faults + 1 } else { active_faults.saturating_sub(1) };
         *last = state.now;
     }
 
@@ -175,9 +166,7 @@ impl FlappingRests {
             return Ok(());
         };
         let keyspace = &swap.keyspace;
-        Err(format!(
-            "{id} was granted a shard of {keyspace} during its flap penalty"
-        ))
+        Err(format!("{id} was granted a shard of {keyspace} during its flap penalty"))
     }
 }
 
@@ -213,11 +202,8 @@ mod tests {
     /// seconds ago.
     fn grant(expired_ago: u64, others: &[usize]) -> Observation {
         let live: Vec<usize> = others.iter().copied().chain([0]).collect();
-        let mut observation = swapped(
-            Some(document(4, &[Some((1, 3))])),
-            document(5, &[Some((0, 5))]),
-            &live,
-        );
+        let mut observation =
+            swapped(Some(document(4, &[Some((1, 3))])), document(5, &[Some((0, 5))]), &live);
         if let Observation::Swapped(swap) = &mut observation {
             for member in &mut swap.members.members {
                 member.profile = Profile::new();

@@ -21,10 +21,7 @@ pub(crate) struct Stage {
 
 /// Returns a member's first process.
 pub(crate) fn m(host: usize) -> Process {
-    Process {
-        host,
-        generation: 1,
-    }
+    Process { host, generation: 1 }
 }
 
 impl Stage {
@@ -67,11 +64,7 @@ impl Stage {
     /// Asserts that the event is a violation.
     pub(crate) fn bad(&mut self, observation: Observation) {
         let verdict = self.observe(observation);
-        assert!(
-            verdict.is_err(),
-            "expected a violation of {}",
-            self.invariant.name()
-        );
+        assert!(verdict.is_err(), "expected a violation of {}", self.invariant.name());
     }
 
     fn begin(&mut self, host: usize, what: &str, kind: HoldKind, token: u64) -> HoldId {
@@ -194,10 +187,7 @@ pub(crate) fn document(epoch: u64, owners: &[Option<(u16, u64)>]) -> Document {
         .iter()
         .map(|owner| match owner {
             None => Slot::Free { reserved: None },
-            Some((member, token)) => Slot::Owned {
-                member: *member,
-                token: Epoch::new(*token),
-            },
+            Some((member, token)) => Slot::Owned { member: *member, token: Epoch::new(*token) },
         })
         .collect();
     document
@@ -209,10 +199,7 @@ fn member(host: usize, is_live: bool) -> Member {
     let ttl = Duration::from_secs(10);
     let mut member = Member::new(id, Incarnation::new(1), Instance::from_bytes([1; 16]), ttl);
     member.state = if is_live {
-        MemberState::Live {
-            expires_in: ttl,
-            evicted: false,
-        }
+        MemberState::Live { expires_in: ttl, evicted: false }
     } else {
         MemberState::Due
     };
@@ -230,9 +217,7 @@ pub(crate) fn swapped(previous: Option<Document>, next: Document, live: &[usize]
         next,
         ended: Vec::new(),
         members: Snapshot {
-            members: (0..3)
-                .map(|host| member(host, live.contains(&host)))
-                .collect(),
+            members: (0..3).map(|host| member(host, live.contains(&host))).collect(),
             ..Snapshot::default()
         },
         erased: Vec::new(),

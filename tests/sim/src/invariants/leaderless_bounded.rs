@@ -19,8 +19,7 @@ impl Invariant for LeaderlessBounded {
     }
 
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
-        self.0
-            .observe(state, observation, is_led, || state.timing.elected_within())
+        self.0.observe(state, observation, is_led, || state.timing.elected_within())
     }
 }
 

@@ -37,16 +37,10 @@ impl Invariant for LeastMoved {
         else {
             return Ok(());
         };
-        let moved = before
-            .iter()
-            .filter(|(shard, owner)| after.get(shard) != Some(owner))
-            .count();
+        let moved = before.iter().filter(|(shard, owner)| after.get(shard) != Some(owner)).count();
         let needed = needed(&before, &after);
         ensure(moved <= needed, || {
-            format!(
-                "{moved} shards of {} moved, but only {needed} had to",
-                swap.keyspace
-            )
+            format!("{moved} shards of {} moved, but only {needed} had to", swap.keyspace)
         })
     }
 }
@@ -79,26 +73,14 @@ fn counts(owners: &Owners) -> BTreeMap<&MemberId, usize> {
 /// quotas go to the members that already hold the most shards.
 fn needed(before: &Owners, after: &Owners) -> usize {
     let (held, now) = (counts(before), counts(after));
-    let (each, rest) = (
-        after.len() / now.len().max(1),
-        after.len() % now.len().max(1),
-    );
-    let gone: usize = held
-        .iter()
-        .filter(|(owner, _)| !now.contains_key(*owner))
-        .map(|(_, held)| *held)
-        .sum();
-    let mut staying: Vec<usize> = held
-        .iter()
-        .filter(|(owner, _)| now.contains_key(*owner))
-        .map(|(_, held)| *held)
-        .collect();
+    let (each, rest) = (after.len() / now.len().max(1), after.len() % now.len().max(1));
+    let gone: usize =
+        held.iter().filter(|(owner, _)| !now.contains_key(*owner)).map(|(_, held)| *held).sum();
+    let mut staying: Vec<usize> =
+        held.iter().filter(|(owner, _)| now.contains_key(*owner)).map(|(_, held)| *held).collect();
     staying.sort_unstable_by(|one, other| other.cmp(one));
     let quota = |place| each + usize::from(place < rest);
-    let above = staying
-        .iter()
-        .enumerate()
-        .map(|(place, held)| held.saturating_sub(quota(place)));
+    let above = staying.iter().enumerate().map(|(place, held)| held.saturating_sub(quota(place)));
     gone + above.sum::<usize>()
 }
 

@@ -31,11 +31,7 @@ impl Invariant for LegalStep {
             versions: swap.members.versions,
             members: known.chain(swap.erased.iter().map(alive)).collect(),
         };
-        let evidence = Evidence {
-            keyspace: &swap.keyspace,
-            snapshot: &snapshot,
-            ended: &ended,
-        };
+        let evidence = Evidence { keyspace: &swap.keyspace, snapshot: &snapshot, ended: &ended };
         let followed = swap.next.follows(previous, &evidence);
         followed.map_err(|step| {
             let (from, to) = (previous.epoch, swap.next.epoch);
@@ -57,10 +53,7 @@ fn ended(swap: &Swap) -> Vec<MemberLife> {
 
 fn alive(member: &Member) -> Member {
     let mut member = member.clone();
-    member.state = MemberState::Live {
-        expires_in: member.ttl,
-        evicted: false,
-    };
+    member.state = MemberState::Live { expires_in: member.ttl, evicted: false };
     member
 }
 
@@ -101,17 +94,13 @@ mod tests {
         let backend = store.connect("m0");
         let instance = Instance::from_bytes([1; 16]);
         let join = Join::new("g".into(), "m0".into(), instance, Duration::from_secs(10));
-        let members = backend
-            .members
-            .expect("the backend should support membership");
+        let members = backend.members.expect("the backend should support membership");
         let Ok(Joined::Member { incarnation, .. }) = members.join(&join).await else {
             panic!("joining with an unused name should succeed");
         };
         assert_eq!(store.erase_member("g", "m0"), 1);
 
-        let assignments = backend
-            .assignments
-            .expect("the backend should support assignments");
+        let assignments = backend.assignments.expect("the backend should support assignments");
         let swap = async |mut next: Document, expected| {
             next.members[0].1 = incarnation;
             let document = next.encode().expect("the document should encode");

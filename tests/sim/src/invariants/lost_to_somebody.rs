@@ -44,18 +44,9 @@ impl Invariant for LostToSomebody {
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
         match observation {
             Observation::Store(
-                Event::Granted {
-                    key, token, ttl, ..
-                }
-                | Event::Renewed {
-                    key, token, ttl, ..
-                },
+                Event::Granted { key, token, ttl, .. } | Event::Renewed { key, token, ttl, .. },
             ) => {
-                let lease = Lease {
-                    token: token.get(),
-                    ends: state.wall() + *ttl,
-                    ttl: *ttl,
-                };
+                let lease = Lease { token: token.get(), ends: state.wall() + *ttl, ttl: *ttl };
                 self.leases.insert(key.clone(), lease);
                 Ok(())
             }
@@ -106,12 +97,8 @@ mod tests {
         stage.ok(Observation::Begins(hold));
         stage.at(5).ok(renewed(0, 1));
         stage.ok(data_lost());
-        stage
-            .at(9)
-            .bad(Observation::Lost(hold, LostCause::Superseded));
-        stage
-            .at(15)
-            .ok(Observation::Lost(hold, LostCause::Superseded));
+        stage.at(9).bad(Observation::Lost(hold, LostCause::Superseded));
+        stage.at(15).ok(Observation::Lost(hold, LostCause::Superseded));
         stage.ok(granted(1, 2));
         stage.ok(Observation::Lost(hold, LostCause::Superseded));
     }

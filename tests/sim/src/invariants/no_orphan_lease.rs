@@ -79,9 +79,9 @@ impl Invariant for NoOrphanLease {
                 self.granted.insert(key.clone(), (token.get(), state.now));
                 Ok(())
             }
-            Observation::Store(Event::Renewed {
-                key, owner, token, ..
-            }) if is_guarded(key) => self.renewed(state, key, owner, token.get()),
+            Observation::Store(Event::Renewed { key, owner, token, .. }) if is_guarded(key) => {
+                self.renewed(state, key, owner, token.get())
+            }
             _ => Ok(()),
         }
     }

@@ -19,9 +19,7 @@ impl Invariant for NoRevival {
             Observation::Relapses(id, None) => {
                 let hold = &state.holds[*id];
                 let (process, what, token) = (hold.process, &hold.what, hold.token);
-                Err(format!(
-                    "{process} holds {what} #{token} again after losing it"
-                ))
+                Err(format!("{process} holds {what} #{token} again after losing it"))
             }
             _ => Ok(()),
         }

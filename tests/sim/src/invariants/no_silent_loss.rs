@@ -63,9 +63,7 @@ impl Subscriber {
 
     fn gaps_of(&self, origin: Process, state: &WorldState) -> u64 {
         let name = state.hosts[origin.host].names.get(&origin.generation);
-        name.and_then(|name| self.gaps_of.get(name))
-            .copied()
-            .unwrap_or(0)
+        name.and_then(|name| self.gaps_of.get(name)).copied().unwrap_or(0)
     }
 
     /// Returns whether a gap was reported since the last message from this origin.
@@ -96,26 +94,20 @@ impl NoSilentLoss {
         let known = subscriber.received.contains_key(&origin);
         // A message that was in flight when the subscription went live may still arrive.
         ensure(number > received.last || !known, || {
-            format!(
-                "{at} received message {number} from {origin} after message {}",
-                received.last
-            )
+            format!("{at} received message {number} from {origin} after message {}", received.last)
         })?;
         let lost = if subscriber.is_baseline(origin) {
             None
         } else {
             self.silently_lost(origin, received.last + 1, number)
         };
-        ensure(
-            lost.is_none() || subscriber.has_reported_gap(origin, state),
-            || {
-                let lost = lost.unwrap_or(0);
-                format!(
-                    "{at} received message {number} from {origin} but not message {lost}, and no \
+        ensure(lost.is_none() || subscriber.has_reported_gap(origin, state), || {
+            let lost = lost.unwrap_or(0);
+            format!(
+                "{at} received message {number} from {origin} but not message {lost}, and no \
                      gap was reported"
-                )
-            },
-        )?;
+            )
+        })?;
         let now = Received {
             last: number,
             reported: subscriber.reported,
@@ -131,11 +123,7 @@ impl NoSilentLoss {
     fn closes(&self, state: &WorldState) -> Verdict {
         let healed = state.healed.unwrap_or_default();
         let was_active = |origin: &Process, at: &Duration| state.is_alive(*origin) && *at >= healed;
-        for (at, subscriber) in self
-            .subscribers
-            .iter()
-            .filter(|(at, _)| state.is_alive(**at))
-        {
+        for (at, subscriber) in self.subscribers.iter().filter(|(at, _)| state.is_alive(**at)) {
             for (origin, (last, published_at)) in &self.published {
                 if !was_active(origin, published_at) {
                     continue;
@@ -145,15 +133,12 @@ impl NoSilentLoss {
                     continue;
                 }
                 let lost = self.silently_lost(*origin, received + 1, *last + 1);
-                ensure(
-                    lost.is_none() || subscriber.has_reported_gap(*origin, state),
-                    || {
-                        format!(
-                            "{at} received messages up to {received} of {last} from {origin}, \
+                ensure(lost.is_none() || subscriber.has_reported_gap(*origin, state), || {
+                    format!(
+                        "{at} received messages up to {received} of {last} from {origin}, \
                              and no gap was reported"
-                        )
-                    },
-                )?;
+                    )
+                })?;
             }
         }
         Ok(())
@@ -177,11 +162,7 @@ impl Invariant for NoSilentLoss {
             }
             Observation::Subscribes(at) => {
                 let subscriber = Subscriber {
-                    live_from: self
-                        .published
-                        .iter()
-                        .map(|(it, (last, _))| (*it, *last))
-                        .collect(),
+                    live_from: self.published.iter().map(|(it, (last, _))| (*it, *last)).collect(),
                     ..Subscriber::default()
                 };
                 self.subscribers.insert(*at, subscriber);

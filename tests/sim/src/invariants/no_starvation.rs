@@ -23,9 +23,7 @@ impl Invariant for NoStarvation {
             return Ok(());
         };
         let waited = state.since(oldest.began.max(healed));
-        let bound = state
-            .timing
-            .admitted_within(oldest.began.saturating_sub(healed));
+        let bound = state.timing.admitted_within(oldest.began.saturating_sub(healed));
         ensure(waited <= bound.total(), || {
             let (process, access) = (oldest.process, oldest.access);
             format!("{process} has waited {waited:.1?} for {access:?}; the bound is {bound}")

@@ -34,14 +34,8 @@ impl Invariant for OneGrant {
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
         let now = state.wall();
         match observation {
-            Observation::Store(Event::Granted {
-                key, token, ttl, ..
-            }) => {
-                let lease = Lease {
-                    token: token.get(),
-                    ends: now + *ttl,
-                    ttl: *ttl,
-                };
+            Observation::Store(Event::Granted { key, token, ttl, .. }) => {
+                let lease = Lease { token: token.get(), ends: now + *ttl, ttl: *ttl };
                 let last = self.leases.insert(key.clone(), lease);
                 let held = last.filter(|last| last.ends > now);
                 ensure(held.is_none(), || {
@@ -49,14 +43,8 @@ impl Invariant for OneGrant {
                     format!("{key} #{token} was granted while #{last} was still valid")
                 })
             }
-            Observation::Store(Event::Renewed {
-                key, token, ttl, ..
-            }) => {
-                let lease = Lease {
-                    token: token.get(),
-                    ends: now + *ttl,
-                    ttl: *ttl,
-                };
+            Observation::Store(Event::Renewed { key, token, ttl, .. }) => {
+                let lease = Lease { token: token.get(), ends: now + *ttl, ttl: *ttl };
                 let last = self.leases.insert(key.clone(), lease);
                 // A delayed request from an earlier holder may arrive first, but the newer token
                 // takes precedence.

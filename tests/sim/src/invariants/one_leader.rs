@@ -17,9 +17,9 @@ impl Invariant for OneLeader {
 
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
         match observation {
-            Observation::Begins(_) | Observation::Sample => alone(state, |kind| {
-                matches!(kind, HoldKind::Lease(_) | HoldKind::Vote)
-            }),
+            Observation::Begins(_) | Observation::Sample => {
+                alone(state, |kind| matches!(kind, HoldKind::Lease(_) | HoldKind::Vote))
+            }
             _ => Ok(()),
         }
     }

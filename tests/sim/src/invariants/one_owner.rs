@@ -19,9 +19,9 @@ impl Invariant for OneOwner {
 
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
         match observation {
-            Observation::Begins(_) | Observation::Sample => alone(state, |kind| {
-                matches!(kind, HoldKind::Shard { .. } | HoldKind::Part { .. })
-            }),
+            Observation::Begins(_) | Observation::Sample => {
+                alone(state, |kind| matches!(kind, HoldKind::Shard { .. } | HoldKind::Part { .. }))
+            }
             _ => Ok(()),
         }
     }

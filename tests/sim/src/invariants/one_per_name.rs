@@ -23,11 +23,7 @@ pub struct OnePerName {
 impl OnePerName {
     fn ends(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) {
         let incumbent = (group.clone(), id.clone());
-        if self
-            .incarnations
-            .get(&incumbent)
-            .is_some_and(|latest| latest.0 == incarnation)
-        {
+        if self.incarnations.get(&incumbent).is_some_and(|latest| latest.0 == incarnation) {
             self.incarnations.remove(&incumbent);
         }
     }
@@ -40,15 +36,9 @@ impl Invariant for OnePerName {
 
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
         match observation {
-            Observation::Store(Event::Joined {
-                group,
-                id,
-                incarnation,
-            }) => {
+            Observation::Store(Event::Joined { group, id, incarnation }) => {
                 let latest = (*incarnation, state.wall() + state.timing.ttl);
-                let last = self
-                    .incarnations
-                    .insert((group.clone(), id.clone()), latest);
+                let last = self.incarnations.insert((group.clone(), id.clone()), latest);
                 let is_live = |latest: &(Incarnation, Duration)| {
                     latest.0 != *incarnation && state.wall() < latest.1
                 };
@@ -58,24 +48,14 @@ impl Invariant for OnePerName {
                     format!("{id} {incarnation} joined while {id} {last} was still live")
                 })
             }
-            Observation::Store(Event::Beat {
-                group,
-                id,
-                incarnation,
-                ttl,
-            }) => {
+            Observation::Store(Event::Beat { group, id, incarnation, ttl }) => {
                 let incumbent = self.incarnations.get_mut(&(group.clone(), id.clone()));
                 if let Some(latest) = incumbent.filter(|latest| latest.0 == *incarnation) {
                     latest.1 = state.wall() + *ttl;
                 }
                 Ok(())
             }
-            Observation::Store(Event::Ended {
-                group,
-                id,
-                incarnation,
-                ..
-            }) => {
+            Observation::Store(Event::Ended { group, id, incarnation, .. }) => {
                 self.ends(group, id, *incarnation);
                 Ok(())
             }

@@ -44,17 +44,12 @@ impl OutageGrace {
         let (ended, ttl) = (outage.ended?, state.timing.ttl);
         let long = ended.saturating_sub(outage.began) >= ttl.mul_f64(1.01);
         let recent = state.now < ended + ttl.mul_f64(0.99);
-        let planner = self
-            .planners
-            .get(&(swap.group.clone(), swap.next.planner))?;
+        let planner = self.planners.get(&(swap.group.clone(), swap.next.planner))?;
         let mut hosts = state.hosts.iter().enumerate();
         let (at, host) = hosts.find(|(_, host_state)| {
             host_state.names.get(&host_state.generation) == Some(planner)
         })?;
-        let jumped = self
-            .jumped
-            .get(&at)
-            .is_some_and(|when| *when >= outage.began);
+        let jumped = self.jumped.get(&at).is_some_and(|when| *when >= outage.began);
         let lived_through = host.alive && host.running_since < outage.began && !jumped;
         (long && recent && lived_through).then_some(outage)
     }
@@ -65,10 +60,7 @@ impl OutageGrace {
         let outage = self.spares(state, swap);
         for (id, incarnation) in &swap.ended {
             let expires = self.end(&swap.group, id, *incarnation);
-            if expires
-                .zip(outage)
-                .is_some_and(|(expires, outage)| expires > outage.wall)
-            {
+            if expires.zip(outage).is_some_and(|(expires, outage)| expires > outage.wall) {
                 return Err(format!(
                     "{id} was marked as ended during the grace period after an outage"
                 ));
@@ -81,49 +73,30 @@ impl OutageGrace {
     /// ended.
     fn end(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) -> Option<Duration> {
         let name = (group.clone(), id.clone());
-        let (_, expires) = *self
-            .incarnations
-            .get(&name)
-            .filter(|latest| latest.0 == incarnation)?;
+        let (_, expires) =
+            *self.incarnations.get(&name).filter(|latest| latest.0 == incarnation)?;
         self.incarnations.remove(&name);
         Some(expires)
     }
 
     fn take(&mut self, state: &WorldState, event: &Event) {
         match event {
-            Event::Granted {
-                key, owner, token, ..
-            } => {
+            Event::Granted { key, owner, token, .. } => {
                 if let Some((group, _)) = key.as_str().split_once("/planner/") {
                     self.planners.insert((group.into(), *token), owner.clone());
                 }
             }
-            Event::Joined {
-                group,
-                id,
-                incarnation,
-            } => {
+            Event::Joined { group, id, incarnation } => {
                 let latest = (*incarnation, state.wall() + state.timing.ttl);
-                self.incarnations
-                    .insert((group.clone(), id.clone()), latest);
+                self.incarnations.insert((group.clone(), id.clone()), latest);
             }
-            Event::Beat {
-                group,
-                id,
-                incarnation,
-                ttl,
-            } => {
+            Event::Beat { group, id, incarnation, ttl } => {
                 let latest = self.incarnations.get_mut(&(group.clone(), id.clone()));
                 if let Some(latest) = latest.filter(|latest| latest.0 == *incarnation) {
                     latest.1 = state.wall() + *ttl;
                 }
             }
-            Event::Ended {
-                group,
-                id,
-                incarnation,
-                ..
-            } => {
+            Event::Ended { group, id, incarnation, .. } => {
                 self.end(group, id, *incarnation);
             }
             Event::MemoryLost { .. } => self.incarnations.clear(),
@@ -142,11 +115,8 @@ impl Invariant for OutageGrace {
             Observation::Fault(Class::StoreOutage, _) => {
                 let going_on = self.outage.is_some_and(|outage| outage.ended.is_none());
                 if !going_on {
-                    self.outage = Some(Outage {
-                        began: state.now,
-                        wall: state.wall(),
-                        ended: None,
-                    });
+                    self.outage =
+                        Some(Outage { began: state.now, wall: state.wall(), ended: None });
                 }
             }
             Observation::Healed(Class::StoreOutage, _) => {
@@ -187,9 +157,7 @@ mod tests {
             ttl: Duration::from_secs(10),
         }));
         stage.at(5).ok(Observation::Fault(Class::StoreOutage, None));
-        stage
-            .at(17)
-            .ok(Observation::Healed(Class::StoreOutage, None));
+        stage.at(17).ok(Observation::Healed(Class::StoreOutage, None));
         stage.at(17 + after);
         let mut observation = swapped(None, document(5, &[Some((0, 5))]), &[0]);
         if let Observation::Swapped(swap) = &mut observation {

@@ -21,10 +21,7 @@ pub struct PositionsNeverGoBack {
 
 impl PositionsNeverGoBack {
     fn saved(&mut self, what: &HeldName, position: u64) -> Verdict {
-        let highest = self
-            .highest
-            .entry((what.clone(), position / RESET_STEP))
-            .or_default();
+        let highest = self.highest.entry((what.clone(), position / RESET_STEP)).or_default();
         *highest = position.max(*highest);
         let last = self.stored.insert(what.clone(), position);
         let is_reset = position > 0 && position.is_multiple_of(RESET_STEP);
@@ -50,23 +47,11 @@ impl Invariant for PositionsNeverGoBack {
 
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
         match observation {
-            Observation::Store(Event::Saved {
-                group,
-                keyspace,
-                shard,
-                position,
-                ..
-            }) => {
+            Observation::Store(Event::Saved { group, keyspace, shard, position, .. }) => {
                 let what = what(group, keyspace, *shard);
                 number(position.as_str()).map_or(Ok(()), |position| self.saved(&what, position))
             }
-            Observation::Store(Event::Loaded {
-                group,
-                keyspace,
-                shard,
-                position,
-                ..
-            }) => {
+            Observation::Store(Event::Loaded { group, keyspace, shard, position, .. }) => {
                 let position = position.as_ref().and_then(|it| number(it.as_str()));
                 self.loaded(&what(group, keyspace, *shard), position)
             }

@@ -44,12 +44,7 @@ impl Invariant for ResetKept {
 
     fn observe(&mut self, _: &WorldState, observation: &Observation) -> Verdict {
         match observation {
-            Observation::Store(Event::Saved {
-                keyspace,
-                shard,
-                position,
-                ..
-            }) => {
+            Observation::Store(Event::Saved { keyspace, shard, position, .. }) => {
                 let position = position.as_str().parse();
                 position.map_or(Ok(()), |it| self.saved((keyspace.clone(), *shard), it))
             }

@@ -57,12 +57,7 @@ impl Invariant for TokensRise {
             }
             Observation::Swapped(swap) => {
                 let place = (swap.group.clone(), swap.keyspace.clone());
-                rises(
-                    &mut self.epochs,
-                    place,
-                    swap.next.epoch.get(),
-                    &swap.keyspace,
-                )
+                rises(&mut self.epochs, place, swap.next.epoch.get(), &swap.keyspace)
             }
             Observation::Begins(id) => {
                 let hold = &state.holds[*id];
@@ -85,9 +80,7 @@ impl Invariant for TokensRise {
                 worked.insert(part, former.map_or(work, |former| former.max(work)));
                 // Failed work restarts with the same token.
                 let rises = former.is_none_or(|former| former == work || former.0 < work.0);
-                ensure(rises, || {
-                    format!("{} is held by {work:?} after {former:?}", hold.what)
-                })
+                ensure(rises, || format!("{} is held by {work:?} after {former:?}", hold.what))
             }
             _ => Ok(()),
         }
@@ -102,10 +95,7 @@ fn rises<K: Ord>(
 ) -> Verdict {
     let former = last.insert(place, number);
     ensure(former.is_none_or(|former| former < number), || {
-        format!(
-            "{what} was assigned #{number} after #{}",
-            former.unwrap_or(0)
-        )
+        format!("{what} was assigned #{number} after #{}", former.unwrap_or(0))
     })
 }
 
@@ -166,11 +156,8 @@ mod tests {
         stage.ok(Observation::Begins(newer));
         stage.bad(Observation::Begins(older));
         let mut stage = Stage::new(TokensRise::default());
-        let (back, other_member, cut) = (
-            stage.part_with(0, 0, 5, 7),
-            stage.part_with(1, 1, 5, 5),
-            stage.part_with(1, 1, 6, 6),
-        );
+        let (back, other_member, cut) =
+            (stage.part_with(0, 0, 5, 7), stage.part_with(1, 1, 5, 5), stage.part_with(1, 1, 6, 6));
         stage.ok(Observation::Begins(back));
         stage.ok(Observation::Begins(other_member));
         stage.bad(Observation::Begins(cut));

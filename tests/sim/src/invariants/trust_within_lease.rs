@@ -32,20 +32,14 @@ impl TrustWithinLease {
             HoldKind::Shard { .. } | HoldKind::Item | HoldKind::Part { .. } => {
                 let process = hold.process;
                 let name = state.hosts[process.host].names.get(&process.generation)?;
-                self.members
-                    .get(name)
-                    .max(self.forgotten.get(name))
-                    .copied()
+                self.members.get(name).max(self.forgotten.get(name)).copied()
             }
             HoldKind::Vote => Some(Duration::MAX),
         }
     }
 
     fn check_window(&self, state: &WorldState, hold: &Hold) -> Verdict {
-        let left = self
-            .end_of(state, hold)
-            .unwrap_or_default()
-            .saturating_sub(state.wall());
+        let left = self.end_of(state, hold).unwrap_or_default().saturating_sub(state.wall());
         ensure(hold.initial_trust <= left, || {
             let (process, what, token, trust) =
                 (hold.process, &hold.what, hold.token, hold.initial_trust);
@@ -77,12 +71,7 @@ impl Invariant for TrustWithinLease {
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
         match observation {
             Observation::Store(
-                Event::Granted {
-                    key, token, ttl, ..
-                }
-                | Event::Renewed {
-                    key, token, ttl, ..
-                },
+                Event::Granted { key, token, ttl, .. } | Event::Renewed { key, token, ttl, .. },
             ) => {
                 let place = (key.clone(), token.get());
                 self.leases.insert(place, (state.wall() + *ttl, *ttl));
@@ -90,8 +79,7 @@ impl Invariant for TrustWithinLease {
             }
             Observation::Store(Event::Joined { id, .. }) => {
                 self.forgotten.remove(id);
-                self.members
-                    .insert(id.clone(), state.wall() + state.timing.ttl);
+                self.members.insert(id.clone(), state.wall() + state.timing.ttl);
                 Ok(())
             }
             Observation::Store(Event::Beat { id, ttl, .. }) => {

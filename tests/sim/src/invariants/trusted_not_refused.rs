@@ -15,12 +15,7 @@ impl Invariant for TrustedNotRefused {
     }
 
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
-        let Observation::Acts {
-            hold,
-            trusted,
-            highest,
-        } = observation
-        else {
+        let Observation::Acts { hold, trusted, highest } = observation else {
             return Ok(());
         };
         let hold = &state.holds[*hold];
@@ -43,11 +38,7 @@ mod tests {
         let mut stage = Stage::new(TrustedNotRefused);
         let hold = stage.leader(0, 5);
         stage.ok(Observation::Begins(hold));
-        let acts = |trusted, highest| Observation::Acts {
-            hold,
-            trusted,
-            highest,
-        };
+        let acts = |trusted, highest| Observation::Acts { hold, trusted, highest };
         stage.ok(acts(true, 5));
         stage.ok(acts(false, 6));
         stage.bad(acts(true, 6));

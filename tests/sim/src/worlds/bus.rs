@@ -41,13 +41,7 @@ impl Messaging {
         // In a larger fleet, each member publishes less often.
         let each = u64::try_from(members * members).unwrap_or(u64::MAX);
         let delay = Duration::from_millis([60, 120, 250][draw.number(0..3)] * each);
-        Self {
-            latency: draw.latency(),
-            timing,
-            members,
-            reserves,
-            delay,
-        }
+        Self { latency: draw.latency(), timing, members, reserves, delay }
     }
 }
 
@@ -66,12 +60,8 @@ impl World for Messaging {
     }
 
     fn faults(&self) -> Vec<(Class, u32)> {
-        let own = [
-            (Class::SlowDrain, 4),
-            (Class::Loss, 4),
-            (Class::HalfOpen, 2),
-            (Class::Delay, 3),
-        ];
+        let own =
+            [(Class::SlowDrain, 4), (Class::Loss, 4), (Class::HalfOpen, 2), (Class::Delay, 3)];
         [&ANY[..], &BUS, &BUS, &own].concat()
     }
 
@@ -121,9 +111,7 @@ async fn publish(mut context: ProcessContext, delay: Duration) {
             // Publish single messages and bursts.
             for _ in 0..[1, 1, 1, 5][context.random.random_range(0..4)] {
                 number += 1;
-                context
-                    .observer
-                    .observe(Observation::Publishes(context.process, number));
+                context.observer.observe(Observation::Publishes(context.process, number));
                 let process = context.process;
                 let text = format!("{} {} {number}", process.host, process.generation);
                 let published = bus.publish(&NEWS, &text);
@@ -134,9 +122,7 @@ async fn publish(mut context: ProcessContext, delay: Duration) {
                     Some(published.await)
                 };
                 let outcome = outcome.as_ref().map_or(Outcome::Cancelled, outcome_of);
-                context
-                    .observer
-                    .observe(Observation::Published(process, number, outcome));
+                context.observer.observe(Observation::Published(process, number, outcome));
             }
         }
     };
@@ -167,9 +153,7 @@ async fn listen(mut context: ProcessContext) {
         };
         match subscription {
             Ok(subscription) => {
-                context
-                    .observer
-                    .observe(Observation::Subscribes(context.process));
+                context.observer.observe(Observation::Subscribes(context.process));
                 let mut part = context.fork();
                 tokio::select! {
                     biased;
@@ -199,9 +183,9 @@ async fn receive(context: &mut ProcessContext, mut subscription: Subscription<St
                 }
                 None => context.report_error(format_args!("received `{}`", message.payload)),
             },
-            Incoming::Gap(gap) => context
-                .observer
-                .observe(Observation::Misses(context.process, gap.origin)),
+            Incoming::Gap(gap) => {
+                context.observer.observe(Observation::Misses(context.process, gap.origin))
+            }
             Incoming::Malformed(malformed) => context.report_error(format_args!("{malformed:?}")),
         }
         // Simulates a slow consumer.

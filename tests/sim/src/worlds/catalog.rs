@@ -30,10 +30,7 @@ impl Catalog {
         let mut listed = NAMES.map(|_| draw.chance(0.6));
         while at < LAST_CHANGE {
             let is_empty = draw.chance(0.05);
-            let names = NAMES
-                .iter()
-                .zip(listed)
-                .filter(|(_, listed)| *listed && !is_empty);
+            let names = NAMES.iter().zip(listed).filter(|(_, listed)| *listed && !is_empty);
             versions.push((at, names.map(|(name, _)| (*name).to_owned()).collect()));
             listed = listed.map(|listed| listed != draw.chance(0.25));
             // Some changes arrive while the previous one is still draining.
@@ -63,9 +60,7 @@ impl Catalog {
             let seen = context.observer.elapsed().saturating_sub(lag);
             let names = self.at(seen).to_vec();
             list.send_replace(names.clone());
-            context
-                .observer
-                .observe(Observation::Lists(context.process, names));
+            context.observer.observe(Observation::Lists(context.process, names));
             match self.0.iter().find(|(since, _)| *since > seen) {
                 Some((next, _)) => {
                     sleep((*next + lag).saturating_sub(context.observer.elapsed())).await;

@@ -129,10 +129,7 @@ impl Contention {
                 names.shuffle(&mut context.random);
                 names.truncate(context.random.random_range(2..4));
                 let locks = node.locks(names.iter().map(|name| config(name)));
-                (
-                    Handle::Multi(locks, names.into_iter().collect()),
-                    Access::Locks,
-                )
+                (Handle::Multi(locks, names.into_iter().collect()), Access::Locks)
             }
         }
     }
@@ -203,11 +200,7 @@ impl Contention {
         let Some((first, .., view)) = holds.first() else {
             return;
         };
-        let max = if context.has_faults() {
-            self.timing.ttl * 2
-        } else {
-            TURN
-        };
+        let max = if context.has_faults() { self.timing.ttl * 2 } else { TURN };
         let duration = max / 4 + context.random_duration(max * 3 / 4);
         let _ = view.until_drain(sleep(duration)).await;
         context.while_wedged(first).await;

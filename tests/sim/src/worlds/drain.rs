@@ -52,29 +52,15 @@ pub(super) async fn finish_job(
     let report = |call, rejected| {
         if keeps_drain() {
             let process = context.process;
-            context.observer.observe(Observation::DrainCall {
-                process,
-                call,
-                rejected,
-            });
+            context.observer.observe(Observation::DrainCall { process, call, rejected });
         }
     };
-    match timeout(
-        max_wait,
-        write_under_lock(context, "order/shared", resources),
-    )
-    .await
-    {
+    match timeout(max_wait, write_under_lock(context, "order/shared", resources)).await {
         Ok(Ok(_)) => report(Call::Lock, false),
         Ok(Err(AcquireError::ShuttingDown { .. })) => report(Call::Lock, true),
         Ok(Err(_)) | Err(_) => {}
     }
-    match timeout(
-        max_wait,
-        context.node.bus().publish(&RECEIPTS, &String::new()),
-    )
-    .await
-    {
+    match timeout(max_wait, context.node.bus().publish(&RECEIPTS, &String::new())).await {
         Ok(Ok(())) => report(Call::Publish, false),
         Ok(Err(BusError::Rejected { .. })) => report(Call::Publish, true),
         Ok(Err(_)) | Err(_) => {}

@@ -15,9 +15,7 @@ pub(super) struct Draw(StdRng);
 
 impl Draw {
     pub(super) fn new(seed: u64) -> Self {
-        Self(StdRng::seed_from_u64(
-            seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x0005_71d5,
-        ))
+        Self(StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x0005_71d5))
     }
 
     pub(super) fn chance(&mut self, probability: f64) -> bool {
@@ -106,12 +104,8 @@ pub(super) const ANY: [(Class, u32); 28] = [
 pub(super) const WORK: [(Class, u32); 2] = [(Class::WedgedWork, 4), (Class::SlowDrain, 4)];
 
 /// Bus faults.
-pub(super) const BUS: [(Class, u32); 4] = [
-    (Class::Duplication, 3),
-    (Class::Reordering, 3),
-    (Class::BusCut, 3),
-    (Class::BusSplit, 3),
-];
+pub(super) const BUS: [(Class, u32); 4] =
+    [(Class::Duplication, 3), (Class::Reordering, 3), (Class::BusCut, 3), (Class::BusSplit, 3)];
 
 /// Faults that affect member and shard records.
 pub(super) const RECORDS: [(Class, u32); 2] = [(Class::RecordDeleted, 2), (Class::LateWrite, 3)];

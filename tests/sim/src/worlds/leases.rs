@@ -94,11 +94,7 @@ impl World for Leases {
     }
 
     fn faults(&self) -> Vec<(Class, u32)> {
-        let own = [
-            (Class::Transfer, 14),
-            (Class::RestartNewId, 6),
-            (Class::LateRequests, 10),
-        ];
+        let own = [(Class::Transfer, 14), (Class::RestartNewId, 6), (Class::LateRequests, 10)];
         let mut faults = [&ANY[..], &WORK, &BUS, &own].concat();
         if self.large_steps {
             let replaced = [Class::StoreDataLoss, Class::FailOver, Class::WallBack];
@@ -129,13 +125,7 @@ impl World for Leases {
                 }
             };
             let request = last_request(context.fork(), &world.timing, &world.resources);
-            tokio::join!(
-                lead,
-                lock,
-                orders,
-                request,
-                hand_over(context, world.election(0))
-            );
+            tokio::join!(lead, lock, orders, request, hand_over(context, world.election(0)));
         })
     }
 
@@ -157,11 +147,7 @@ impl Leases {
 
 /// Checks that there is a leader.
 pub(super) fn leads(state: &WorldState, what: &str) -> Result<(), String> {
-    if state.is_served(&what.into()) {
-        Ok(())
-    } else {
-        Err(format!("{what} is not being served"))
-    }
+    if state.is_served(&what.into()) { Ok(()) } else { Err(format!("{what} is not being served")) }
 }
 
 /// Campaigns and leads repeatedly until the node shuts down.
@@ -213,9 +199,7 @@ async fn leading(mut context: ProcessContext, term: Leadership, world: impl Lead
     let what = context.what("leader");
     let key = Key::scoped(&context.group, "election", "leader");
     let view = term.view();
-    let begun = context
-        .observer
-        .begins(context.process, &what, world.hold_kind(key), view.clone());
+    let begun = context.observer.begins(context.process, &what, world.hold_kind(key), view.clone());
     let Some(reporter) = begun else {
         return Ok(());
     };
@@ -284,9 +268,7 @@ async fn hold(context: &mut ProcessContext, guard: LockGuard, world: &Leases) {
     let what = context.what("lock");
     let key = Key::scoped(&context.group, "lock", "lock");
     let (view, process) = (guard.view(), context.process);
-    let begun = context
-        .observer
-        .begins(process, &what, HoldKind::Lease(key), view.clone());
+    let begun = context.observer.begins(process, &what, HoldKind::Lease(key), view.clone());
     let (Some(reporter), Ok(token)) = (begun, guard.token()) else {
         return;
     };

@@ -52,9 +52,7 @@ impl Operators {
                 return;
             }
             let action = self.choose(&mut context);
-            context
-                .observer
-                .observe(Observation::Operates(process, action.clone()));
+            context.observer.observe(Observation::Operates(process, action.clone()));
             let observer = context.observer.clone();
             let perform = async {
                 match action {
@@ -82,37 +80,25 @@ impl Operators {
     fn choose(&self, context: &mut ProcessContext) -> Action {
         let (keyspace, random) = (self.keyspace.clone(), &mut context.random);
         let members = context.node.members().current();
-        let member = members
-            .choose(random)
-            .map_or(context.node.id(), |it| &it.id)
-            .clone();
+        let member = members.choose(random).map_or(context.node.id(), |it| &it.id).clone();
         let scope = random.random_bool(0.5).then(|| keyspace.clone());
-        Action::Change(
-            match (
-                random.random_range(0..20),
-                self.work.choose(random).cloned(),
-            ) {
-                (0..6, Some(work)) => {
-                    let position = self.position.fetch_sub(RESET_STEP, Ordering::Relaxed);
-                    return Action::Reset(random.random_bool(0.7).then_some(work), position);
-                }
-                (6..10, Some(work)) => {
-                    let target = match random.random_range(0..4) {
-                        host @ 0..2 => PinTarget::label(RACK, rack(host)),
-                        _ => PinTarget::Member(member),
-                    };
-                    Change::Pin {
-                        keyspace,
-                        work,
-                        target,
-                    }
-                }
-                (10, Some(work)) => Change::Unpin { keyspace, work },
-                (11, _) => Change::Freeze(scope),
-                (12..14, _) => Change::Unfreeze(scope),
-                _ if random.random_bool(0.5) => Change::Cordon(member),
-                _ => Change::Uncordon(member),
-            },
-        )
+        Action::Change(match (random.random_range(0..20), self.work.choose(random).cloned()) {
+            (0..6, Some(work)) => {
+                let position = self.position.fetch_sub(RESET_STEP, Ordering::Relaxed);
+                return Action::Reset(random.random_bool(0.7).then_some(work), position);
+            }
+            (6..10, Some(work)) => {
+                let target = match random.random_range(0..4) {
+                    host @ 0..2 => PinTarget::label(RACK, rack(host)),
+                    _ => PinTarget::Member(member),
+                };
+                Change::Pin { keyspace, work, target }
+            }
+            (10, Some(work)) => Change::Unpin { keyspace, work },
+            (11, _) => Change::Freeze(scope),
+            (12..14, _) => Change::Unfreeze(scope),
+            _ if random.random_bool(0.5) => Change::Cordon(member),
+            _ => Change::Uncordon(member),
+        })
     }
 }

@@ -72,11 +72,7 @@ pub(super) async fn write_under_lock(
     let (Some(reporter), Ok(token)) = (begun, guard.token()) else {
         return Ok(None);
     };
-    let write = Write {
-        hold: reporter.hold(),
-        what,
-        token: token.get(),
-    };
+    let write = Write { hold: reporter.hold(), what, token: token.get() };
     write.send(context, resources, true);
     Ok(Some(write))
 }

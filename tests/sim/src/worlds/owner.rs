@@ -80,9 +80,7 @@ pub(super) async fn run_owner(
     let Ok(token) = view.token() else {
         return Ok(());
     };
-    let begun = context
-        .observer
-        .begins(context.process, &what, kind, view.clone());
+    let begun = context.observer.begins(context.process, &what, kind, view.clone());
     let Some(reporter) = begun else {
         return Ok(());
     };
@@ -135,14 +133,9 @@ pub(super) async fn run_dense_part(
     settings: Settings,
 ) -> WorkResult {
     let what = context.what(settings.keyspace);
-    let kind = HoldKind::Part {
-        cut: part.epoch().get(),
-        index: part.index(),
-        count: part.count().get(),
-    };
-    let begun = context
-        .observer
-        .begins(context.process, &what, kind, part.view());
+    let kind =
+        HoldKind::Part { cut: part.epoch().get(), index: part.index(), count: part.count().get() };
+    let begun = context.observer.begins(context.process, &what, kind, part.view());
     let Some(reporter) = begun else {
         return Ok(());
     };

@@ -41,10 +41,7 @@ impl Schedules {
     pub(super) fn draw(draw: &mut Draw) -> Self {
         let members = draw.members().min(MAX_MEMBERS);
         let period = Duration::from_secs([12, 15, 30][draw.number(0..3)]);
-        let cadence = Cadence {
-            period,
-            jitter: period / 3 * u32::from(draw.chance(0.6)),
-        };
+        let cadence = Cadence { period, jitter: period / 3 * u32::from(draw.chance(0.6)) };
         let mut timing = draw.timing();
         timing.members = members + 1;
         timing.schedule = Some(cadence);
@@ -63,18 +60,13 @@ impl Schedules {
     fn draw_faults(draw: &mut Draw) -> Vec<(Class, u32)> {
         let without = |excluded: &[Class]| {
             let all = ANY.into_iter().chain(WORK).chain([(Class::MemberWall, 2)]);
-            all.filter(|it| !excluded.contains(&it.0))
-                .collect::<Vec<_>>()
+            all.filter(|it| !excluded.contains(&it.0)).collect::<Vec<_>>()
         };
         match draw.number(0..5) {
             0 => STORE.into(),
             1 => without(&[Class::StoreDataLoss, Class::FailOver]),
             // Repeating a run takes a failover and the loss of every member that saw it.
-            2 => [
-                &STORE[..],
-                &[(Class::RestartNewId, 12), (Class::Partition, 4)],
-            ]
-            .concat(),
+            2 => [&STORE[..], &[(Class::RestartNewId, 12), (Class::Partition, 4)]].concat(),
             _ => without(&[Class::WallBack]),
         }
     }

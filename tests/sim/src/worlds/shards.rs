@@ -100,9 +100,7 @@ impl Shards {
         world.fixed_names = true;
         world.timing.shards = [2, 5, 11, 16][draw.number(0..4)];
         let hosts = world.members + world.reserves;
-        world.weights = (0..hosts)
-            .map(|_| [1, 1, 2, 3][draw.number(0..4)])
-            .collect();
+        world.weights = (0..hosts).map(|_| [1, 1, 2, 3][draw.number(0..4)]).collect();
         if world.members > 3 {
             // This member must get no shards.
             world.weights[1] = 0;
@@ -157,11 +155,7 @@ impl Shards {
         timing.keyspaces = groups;
         Self {
             latency: draw.latency(),
-            groups: ["g", "h"]
-                .into_iter()
-                .take(groups)
-                .map(Group::from)
-                .collect(),
+            groups: ["g", "h"].into_iter().take(groups).map(Group::from).collect(),
             timing,
             members,
             reserves,
@@ -305,9 +299,7 @@ impl World for Shards {
         for what in &state.wanted {
             leads(state, what)?;
         }
-        if let Some((_, hold)) = state
-            .open_holds()
-            .find(|(_, it)| !state.wanted.contains(&it.what))
+        if let Some((_, hold)) = state.open_holds().find(|(_, it)| !state.wanted.contains(&it.what))
         {
             return Err(format!("{} is running but no longer listed", hold.what));
         }
@@ -353,10 +345,8 @@ fn held(state: &WorldState, hosts: std::ops::Range<usize>) -> BTreeMap<usize, u3
     let present = state.present().filter(|host| hosts.contains(host));
     let mut held: BTreeMap<usize, u32> = present.map(|host| (host, 0)).collect();
     for (_, hold) in state.open_holds().filter(|(_, hold)| hold.is_trusted()) {
-        if matches!(
-            hold.kind,
-            HoldKind::Shard { .. } | HoldKind::Item | HoldKind::Part { .. }
-        ) && let Some(held) = held.get_mut(&hold.process.host)
+        if matches!(hold.kind, HoldKind::Shard { .. } | HoldKind::Item | HoldKind::Part { .. })
+            && let Some(held) = held.get_mut(&hold.process.host)
         {
             *held += 1;
         }
@@ -381,12 +371,10 @@ async fn serve(mut context: ProcessContext, world: Shards, list: watch::Receiver
         let part = Arc::new(Mutex::new(context.fork()));
         let fork = move || part.lock().unwrap_or_else(PoisonError::into_inner).fork();
         let (config, node) = (world.config(), context.node.clone());
-        let items = world.catalog.is_some().then(|| {
-            node.items(
-                world.item_config(),
-                catalog::source(&mut context, list.clone()),
-            )
-        });
+        let items = world
+            .catalog
+            .is_some()
+            .then(|| node.items(world.item_config(), catalog::source(&mut context, list.clone())));
         let served = async move {
             if let Some(items) = items {
                 let work = move |item| run_owner(fork(), Owned::Item(item), settings.clone());

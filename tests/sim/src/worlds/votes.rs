@@ -70,11 +70,7 @@ impl Votes {
 
     fn election(&self, host: usize) -> ElectionConfig {
         let voters = (0..self.members).map(|at| format!("m{at}"));
-        let quorum = if self.live {
-            Quorum::Live
-        } else {
-            Quorum::fixed(voters)
-        };
+        let quorum = if self.live { Quorum::Live } else { Quorum::fixed(voters) };
         let mut config = ElectionConfig::new("leader").by_vote(quorum);
         config.ttl = self.timing.window;
         if self.outsider && host + 1 == self.members {
@@ -186,11 +182,7 @@ impl Leads for Votes {
     }
 
     fn hold_kind(&self, key: Key) -> HoldKind {
-        if self.live {
-            HoldKind::Lease(key)
-        } else {
-            HoldKind::Vote
-        }
+        if self.live { HoldKind::Lease(key) } else { HoldKind::Vote }
     }
 }
 

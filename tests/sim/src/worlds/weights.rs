@@ -12,9 +12,9 @@ pub(super) const ZONES: [&str; 2] = ["east", "west"];
 
 /// Returns whether each member's shard count is within one of its exact share by weight.
 pub(super) fn is_by_weight(held: &BTreeMap<usize, u32>, weights: &[u32]) -> bool {
-    let (shards, all) = held.iter().fold((0, 0), |(shards, all), (host, held)| {
-        (shards + held, all + weights[*host])
-    });
+    let (shards, all) = held
+        .iter()
+        .fold((0, 0), |(shards, all), (host, held)| (shards + held, all + weights[*host]));
     let exact = |host: usize| shards * weights[host];
     let within = |(host, held): (&usize, &u32)| (held * all).abs_diff(exact(*host)) < all;
     held.iter().all(within)

@@ -19,10 +19,7 @@ use coordinator_sim::worlds::Kind;
 fn clean(kind: Kind, seeds: std::ops::Range<u64>) -> Figures {
     let mut figures = Figures::default();
     for seed in seeds {
-        let plan = Plan {
-            only: Some(kind),
-            ..Plan::new(seed)
-        };
+        let plan = Plan { only: Some(kind), ..Plan::new(seed) };
         let result = run(&plan).unwrap();
         assert_eq!(result.violation, None, "seed {seed} of `{kind}`");
         let simulated = result.figures.simulated;
@@ -41,13 +38,7 @@ fn elections_and_locks_satisfy_the_invariants() {
 /// K3, W8: the runs actually exercise the cleanup and drain invariants.
 #[test]
 fn runs_delete_lock_names_and_work_while_draining() {
-    let job = Job {
-        seeds: 0..12,
-        limit: None,
-        only: Some(Kind::Leases),
-        jobs: 1,
-        sample: 100,
-    };
+    let job = Job { seeds: 0..12, limit: None, only: Some(Kind::Leases), jobs: 1, sample: 100 };
     let result = run_all(&job, &Progress::default()).unwrap();
     assert_eq!(result.failure, None);
     let figures = result.figures;
@@ -134,14 +125,8 @@ impl Invariant for Planted {
         if let Observation::Fault(class, _) = observation {
             self.observation.insert(*class);
         }
-        let both = [Class::Pause, Class::Crash]
-            .iter()
-            .all(|it| self.observation.contains(it));
-        if both {
-            Err("a pause and a crash".into())
-        } else {
-            Ok(())
-        }
+        let both = [Class::Pause, Class::Crash].iter().all(|it| self.observation.contains(it));
+        if both { Err("a pause and a crash".into()) } else { Ok(()) }
     }
 }
 
@@ -156,9 +141,7 @@ fn each_run_uses_fresh_seeds_and_prints_a_replay_command() {
     };
     let (one, other) = (first_line(&["--seeds", "1"]), first_line(&["--seeds", "1"]));
     assert_ne!(one, other);
-    let again = one
-        .strip_prefix("$ cargo xtask sim ")
-        .expect("the first line should be a command");
+    let again = one.strip_prefix("$ cargo xtask sim ").expect("the first line should be a command");
     let again: Vec<&str> = again.split(' ').collect();
     assert_eq!(first_line(&again), one);
 }
@@ -168,33 +151,15 @@ fn each_run_uses_fresh_seeds_and_prints_a_replay_command() {
 fn the_last_line_reports_the_result() {
     let sim = env!("CARGO_BIN_EXE_sim");
     let ran = Command::new(sim)
-        .args([
-            "--seeds",
-            "2",
-            "--first",
-            "6",
-            "--jobs",
-            "2",
-            "--quiet",
-            "--until-violation",
-        ])
+        .args(["--seeds", "2", "--first", "6", "--jobs", "2", "--quiet", "--until-violation"])
         .output()
         .unwrap();
     assert!(ran.status.success(), "{ran:?}");
     assert_eq!(String::from_utf8_lossy(&ran.stdout), "clean seeds=2\n");
-    let ran = Command::new(sim)
-        .args(["--seed", "6", "--trace"])
-        .output()
-        .unwrap();
+    let ran = Command::new(sim).args(["--seed", "6", "--trace"]).output().unwrap();
     let text = String::from_utf8_lossy(&ran.stdout);
-    assert!(
-        text.lines().count() > 100 && text.ends_with("clean seeds=1\n"),
-        "{text}"
-    );
-    let wrong = Command::new(sim)
-        .args(["--only", "nothing"])
-        .output()
-        .unwrap();
+    assert!(text.lines().count() > 100 && text.ends_with("clean seeds=1\n"), "{text}");
+    let wrong = Command::new(sim).args(["--only", "nothing"]).output().unwrap();
     assert_eq!(wrong.status.code(), Some(2), "{wrong:?}");
 }
 
@@ -204,10 +169,7 @@ mod extended {
     #[test]
     fn the_same_seed_gives_the_same_run() {
         for (seed, kind) in (40..).zip(Kind::ALL) {
-            let plan = Plan {
-                only: Some(kind),
-                ..Plan::new(seed)
-            };
+            let plan = Plan { only: Some(kind), ..Plan::new(seed) };
             assert_eq!(compare(&plan).unwrap(), None, "seed {seed} of `{kind}`");
         }
     }
@@ -215,20 +177,11 @@ mod extended {
     #[test]
     fn many_seeds_are_counted_together_whatever_the_number_of_threads() {
         let counted = |jobs| {
-            let job = Job {
-                seeds: 10..14,
-                limit: None,
-                only: Some(Kind::Leases),
-                jobs,
-                sample: 2,
-            };
+            let job = Job { seeds: 10..14, limit: None, only: Some(Kind::Leases), jobs, sample: 2 };
             let progress = Progress::default();
             let result = run_all(&job, &progress).unwrap();
             assert_eq!(progress.so_far().0, 4);
-            assert_eq!(
-                (result.failure, result.tried, result.replayed),
-                (None, 4, 2)
-            );
+            assert_eq!((result.failure, result.tried, result.replayed), (None, 4, 2));
             let figures = result.figures;
             (figures.faults, figures.elections, figures.checks)
         };
@@ -245,18 +198,12 @@ mod extended {
             run_with(&plan, planted()).unwrap().violation.is_some()
         };
         let seed = (0..50).find(found).expect("pauses and crashes are common");
-        let plan = Plan {
-            trace: Keep::Last,
-            ..Plan::new(seed)
-        };
+        let plan = Plan { trace: Keep::Last, ..Plan::new(seed) };
         let result = run_with(&plan, planted()).unwrap();
         let violation = result.violation.unwrap();
         assert_eq!(violation.invariant, "PLANTED");
         let last = result.history.lines.last().unwrap();
-        assert!(
-            last.contains("fault: pause") || last.contains("fault: crash"),
-            "{last}"
-        );
+        assert!(last.contains("fault: pause") || last.contains("fault: crash"), "{last}");
         let shrunk = shrink_with(&plan, &violation, Duration::MAX, planted).unwrap();
         let schedule = plan.schedule();
         let kept: BTreeSet<&str> = schedule
@@ -268,10 +215,7 @@ mod extended {
         // Another fault may be needed to start the member that then crashes or pauses.
         for number in &shrunk.keep {
             let others = shrunk.keep.iter().copied().filter(|it| it != number);
-            let plan = Plan {
-                keep: Some(others.collect()),
-                ..plan.clone()
-            };
+            let plan = Plan { keep: Some(others.collect()), ..plan.clone() };
             let result = run_with(&plan, planted()).unwrap();
             assert!(result.violation.is_none(), "{number} of {shrunk:?}");
         }

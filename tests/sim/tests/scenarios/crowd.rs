@@ -54,22 +54,12 @@ async fn e10_a_simultaneous_start_elects_one_leader_with_few_requests() {
             .map(|at| tokio::spawn(campaign(store.clone(), name(at), counters.clone())))
             .collect();
         sleep(Duration::from_secs(10)).await;
-        assert_eq!(
-            counters.terms.load(Ordering::Relaxed),
-            1,
-            "with {members} members"
-        );
+        assert_eq!(counters.terms.load(Ordering::Relaxed), 1, "with {members} members");
         let requests = counters.requests.load(Ordering::Relaxed);
         assert!(requests >= members, "every member should send a request");
-        assert!(
-            requests <= EACH * members,
-            "{members} members made {requests} requests"
-        );
+        assert!(requests <= EACH * members, "{members} members made {requests} requests");
         for campaign in campaigns {
-            assert!(
-                !campaign.is_finished(),
-                "every member should keep campaigning"
-            );
+            assert!(!campaign.is_finished(), "every member should keep campaigning");
             campaign.abort();
         }
     }

@@ -88,12 +88,7 @@ fn e4_a_killed_leader_has_a_successor_within_the_bound() {
 /// E5: in every kind of partition, the leader steps down before its successor starts.
 #[test]
 fn e5_a_leader_that_is_cut_off_steps_down_before_its_successor() {
-    let classes = [
-        Class::Partition,
-        Class::OneWayOut,
-        Class::OneWayIn,
-        Class::HalfOpen,
-    ];
+    let classes = [Class::Partition, Class::OneWayOut, Class::OneWayIn, Class::HalfOpen];
     let scenario = Scenario::of(&ALL, &classes).lasting(|timing| {
         let window = timing.window.unwrap_or(timing.ttl);
         (window * 3 / 2, window * 4)
@@ -133,10 +128,7 @@ fn e8_repeated_short_partitions_leave_exactly_one_leader() {
     let cuts = [Class::Partition, Class::HalfOpen, Class::OneWayIn];
     let by_store = [&cuts[..], &[Class::StoreOutage]].concat();
     let by_bus = [&cuts[..], &[Class::BusSplit]].concat();
-    for (kinds, classes) in [
-        (&[Kind::Leases, Kind::Live][..], by_store),
-        (&ALL[1..], by_bus),
-    ] {
+    for (kinds, classes) in [(&[Kind::Leases, Kind::Live][..], by_store), (&ALL[1..], by_bus)] {
         let scenario = Scenario::of(kinds, &classes)
             .lasting(move |_| (Duration::from_millis(500), Duration::from_secs(5)));
         let played = scenario.play(|| {
@@ -234,13 +226,8 @@ fn e12_a_resumed_member_neither_seizes_nor_keeps_leadership() {
 /// E15: tokens keep increasing even if the store loses some or all of its data.
 #[test]
 fn e15_tokens_strictly_increase() {
-    let by_store = [
-        Class::Crash,
-        Class::StoreRestart,
-        Class::StoreDataLoss,
-        Class::FailOver,
-        Class::WallBack,
-    ];
+    let by_store =
+        [Class::Crash, Class::StoreRestart, Class::StoreDataLoss, Class::FailOver, Class::WallBack];
     let by_vote = [Class::Crash, Class::Transfer, Class::MemberWall];
     let stored = Scenario::of(&[Kind::Leases, Kind::Live], &by_store);
     for scenario in [stored, Scenario::of(&[Kind::Votes], &by_vote)] {
@@ -273,9 +260,7 @@ fn e21_work_that_is_stuck_ends_its_term_at_the_stall_limit() {
             if let Observation::Lost(id, LostCause::Stalled) = observation {
                 let hold = &state.holds[*id];
                 counts.add("stalled terms");
-                return ensure(hold.stuck.is_some(), || {
-                    format!("{} was not stuck", hold.process)
-                });
+                return ensure(hold.stuck.is_some(), || format!("{} was not stuck", hold.process));
             }
             Ok(())
         }

@@ -25,18 +25,14 @@ fn nothing_ends(state: &WorldState, observation: &Observation) -> Verdict {
     }
     match observation {
         Observation::Store(Event::Ended { id, reason, .. }) => {
-            ensure(*reason == EndReason::Left, || {
-                format!("{id} ended: {reason:?}")
-            })
+            ensure(*reason == EndReason::Left, || format!("{id} ended: {reason:?}"))
         }
         Observation::Store(Event::Evicted { id, .. }) => Err(format!("{id} was evicted")),
         Observation::Lost(id, cause) => {
             let hold = &state.holds[*id];
             // A voluntary release has the cause `Released`.
             let is_voluntary = *cause == LostCause::Released;
-            ensure(is_voluntary, || {
-                format!("{} lost by {}: {cause}", hold.what, hold.process)
-            })
+            ensure(is_voluntary, || format!("{} lost by {}: {cause}", hold.what, hold.process))
         }
         _ => Ok(()),
     }

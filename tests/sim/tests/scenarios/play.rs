@@ -27,10 +27,7 @@ impl Counts {
     }
 
     fn all(&self) -> BTreeMap<&'static str, u64> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -110,10 +107,7 @@ impl Scenario {
             assert!(played.faults(*class) > 0, "no {class} took effect");
         }
         let counts = played.counts.all();
-        println!(
-            "{} runs: {counts:?}, {:?}",
-            played.runs, played.figures.faults
-        );
+        println!("{} runs: {counts:?}, {:?}", played.runs, played.figures.faults);
         played
     }
 

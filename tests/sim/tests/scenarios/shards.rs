@@ -60,12 +60,7 @@ fn h1_from_one_member_to_three_and_back() {
             Ok(())
         }
     });
-    for what in [
-        "from one to two",
-        "from two to three",
-        "from three to two",
-        "from two to one",
-    ] {
+    for what in ["from one to two", "from two to three", "from three to two", "from two to one"] {
         played.at_least(1, what);
     }
 }
@@ -74,44 +69,39 @@ fn h1_from_one_member_to_three_and_back() {
 /// checked by LEAST-MOVED.
 #[test]
 fn h2_a_survivor_keeps_its_shards() {
-    let played = Scenario::of(&[Kind::Shards], &[Class::Crash])
-        .seeds(4)
-        .play(|| {
-            let mut away = None;
-            move |state, observation, counts| {
-                let (Observation::Leaves(_)
-                | Observation::Returns(_)
-                | Observation::Drains(_)
-                | Observation::Lost(..)) = observation
-                else {
-                    return Ok(());
-                };
-                if state.phase != Phase::Settled {
-                    return Ok(());
-                }
-                match observation {
-                    Observation::Leaves(host) => {
-                        away = Some(*host);
-                        owners(state)
-                            .iter()
-                            .filter(|owner| *owner != host)
-                            .for_each(|_| {
-                                counts.add("survivors");
-                            });
-                    }
-                    Observation::Returns(_) => away = None,
-                    Observation::Drains(id) | Observation::Lost(id, _) => {
-                        let hold = &state.holds[*id];
-                        let survives = away.is_some_and(|away| away != hold.process.host);
-                        return ensure(!survives || !is_shard(hold), || {
-                            format!("{} gave up {}", hold.process, hold.what)
-                        });
-                    }
-                    _ => {}
-                }
-                Ok(())
+    let played = Scenario::of(&[Kind::Shards], &[Class::Crash]).seeds(4).play(|| {
+        let mut away = None;
+        move |state, observation, counts| {
+            let (Observation::Leaves(_)
+            | Observation::Returns(_)
+            | Observation::Drains(_)
+            | Observation::Lost(..)) = observation
+            else {
+                return Ok(());
+            };
+            if state.phase != Phase::Settled {
+                return Ok(());
             }
-        });
+            match observation {
+                Observation::Leaves(host) => {
+                    away = Some(*host);
+                    owners(state).iter().filter(|owner| *owner != host).for_each(|_| {
+                        counts.add("survivors");
+                    });
+                }
+                Observation::Returns(_) => away = None,
+                Observation::Drains(id) | Observation::Lost(id, _) => {
+                    let hold = &state.holds[*id];
+                    let survives = away.is_some_and(|away| away != hold.process.host);
+                    return ensure(!survives || !is_shard(hold), || {
+                        format!("{} gave up {}", hold.process, hold.what)
+                    });
+                }
+                _ => {}
+            }
+            Ok(())
+        }
+    });
     played.at_least(4, "survivors");
 }
 
@@ -224,13 +214,7 @@ fn h5_an_isolated_owner_stops_by_its_deadline_and_comes_back_with_nothing() {
 /// H6: each group's plans contain only its own members, and both groups end up fully served.
 #[test]
 fn h6_two_groups_of_ten_share_a_store() {
-    let faults = [
-        Class::Crash,
-        Class::Leave,
-        Class::Pause,
-        Class::Partition,
-        Class::MassLeave,
-    ];
+    let faults = [Class::Crash, Class::Leave, Class::Pause, Class::Partition, Class::MassLeave];
     let scenario = Scenario::of(&[Kind::TwoGroups], &faults).seeds(1);
     let scenario = scenario.fitting(|world| {
         let hosts = world.hosts();
@@ -253,17 +237,12 @@ fn h6_two_groups_of_ten_share_a_store() {
                 };
                 let mut members = swap.next.members.iter();
                 ensure(members.all(|(id, _)| is_there(id)), || {
-                    format!(
-                        "the plan for {} contains a member of another group",
-                        swap.group
-                    )
+                    format!("the plan for {} contains a member of another group", swap.group)
                 })
             }
             Observation::Closes => {
                 counts.add("ends");
-                ensure(all_served(state), || {
-                    "some shards are not being served".to_owned()
-                })
+                ensure(all_served(state), || "some shards are not being served".to_owned())
             }
             _ => Ok(()),
         }
@@ -277,12 +256,7 @@ fn h6_two_groups_of_ten_share_a_store() {
 /// its timeout.
 #[test]
 fn h8_a_drain_finishes_or_is_canceled_before_the_new_owner_starts() {
-    let faults = [
-        Class::SlowDrain,
-        Class::Leave,
-        Class::MassJoin,
-        Class::LateWrite,
-    ];
+    let faults = [Class::SlowDrain, Class::Leave, Class::MassJoin, Class::LateWrite];
     let played = Scenario::of(&[Kind::Shards], &faults).seeds(3).play(|| {
         move |state, observation, counts| {
             match observation {
@@ -328,13 +302,7 @@ fn is_in_force(newest: &Swap, hold: &Hold) -> bool {
 /// under two plans at the same time.
 #[test]
 fn h9_a_late_older_plan_is_ignored() {
-    let faults = [
-        Class::SlowMember,
-        Class::Delay,
-        Class::Loss,
-        Class::Leave,
-        Class::MassJoin,
-    ];
+    let faults = [Class::SlowMember, Class::Delay, Class::Loss, Class::Leave, Class::MassJoin];
     let played = Scenario::of(&BOTH, &faults).play(|| {
         let mut newest: Option<Box<Swap>> = None;
         move |state, observation, counts| {
@@ -347,15 +315,8 @@ fn h9_a_late_older_plan_is_ignored() {
                     counts.add("beginnings");
                     let hold = &state.holds[*id];
                     ensure(
-                        newest
-                            .as_ref()
-                            .is_some_and(|newest| is_in_force(newest, hold)),
-                        || {
-                            format!(
-                                "{} started {} under an outdated plan",
-                                hold.process, hold.what
-                            )
-                        },
+                        newest.as_ref().is_some_and(|newest| is_in_force(newest, hold)),
+                        || format!("{} started {} under an outdated plan", hold.process, hold.what),
                     )?;
                     return one_cut(state);
                 }
@@ -374,9 +335,7 @@ fn one_cut(state: &WorldState) -> Verdict {
     let parts =
         holds.filter(|hold| matches!(hold.kind, HoldKind::Part { .. }) && hold.is_trusted());
     let cuts: BTreeSet<u64> = parts.map(|part| part.token).collect();
-    ensure(cuts.len() <= 1, || {
-        format!("parts from several splits are active: {cuts:?}")
-    })
+    ensure(cuts.len() <= 1, || format!("parts from several splits are active: {cuts:?}"))
 }
 
 /// H10: the overall number of plans is checked by PLANS-BOUNDED.
@@ -467,58 +426,49 @@ fn h15_events_are_handled_in_order_and_exactly_once() {
         Class::LateWrite,
     ];
     let scenario = Scenario::of(&[Kind::Shards], &faults).seeds(5);
-    let played = scenario
-        .fitting(|world| world.timing().grace.is_zero())
-        .play(|| {
-            let mut alone: BTreeMap<_, u64> = BTreeMap::new();
-            move |state, observation, _| {
-                let Observation::Handles(id, event, _) = observation else {
-                    return Ok(());
-                };
-                let what = &state.holds[*id].what;
-                let next = alone.entry(what.clone()).or_default();
-                let expected = std::mem::replace(next, *next + 1);
-                ensure(*event == expected, || {
-                    format!("{what}: {event} instead of {expected}")
-                })
-            }
-        });
+    let played = scenario.fitting(|world| world.timing().grace.is_zero()).play(|| {
+        let mut alone: BTreeMap<_, u64> = BTreeMap::new();
+        move |state, observation, _| {
+            let Observation::Handles(id, event, _) = observation else {
+                return Ok(());
+            };
+            let what = &state.holds[*id].what;
+            let next = alone.entry(what.clone()).or_default();
+            let expected = std::mem::replace(next, *next + 1);
+            ensure(*event == expected, || format!("{what}: {event} instead of {expected}"))
+        }
+    });
     let (handled, moved) = (played.figures.handled, played.figures.moved);
-    assert!(
-        handled > 1_000 && moved > 50,
-        "{handled} handled, {moved} moved"
-    );
+    assert!(handled > 1_000 && moved > 50, "{handled} handled, {moved} moved");
 }
 
 /// H16: once the restarts begin, no shard moves to another member.
 #[test]
 fn h16_a_rolling_restart_of_static_names_moves_no_shard() {
-    let played = Scenario::of(&[Kind::Static], &[Class::RollingRestart])
-        .seeds(3)
-        .play(|| {
-            let (mut rolls, mut owned) = (false, BTreeMap::new());
-            move |state, observation, counts| {
-                match observation {
-                    Observation::Rolls(_) => {
-                        counts.add("restarts");
-                        rolls = true;
-                    }
-                    Observation::Begins(id) if is_shard(&state.holds[*id]) => {
-                        let hold = &state.holds[*id];
-                        let last = owned.insert(hold.what.clone(), hold.process.host);
-                        if rolls && last == Some(hold.process.host) {
-                            counts.add("kept");
-                        }
-                        let kept = last.is_none_or(|last| last == hold.process.host);
-                        return ensure(!rolls || kept, || {
-                            format!("{} moved to {}", hold.what, hold.process)
-                        });
-                    }
-                    _ => {}
+    let played = Scenario::of(&[Kind::Static], &[Class::RollingRestart]).seeds(3).play(|| {
+        let (mut rolls, mut owned) = (false, BTreeMap::new());
+        move |state, observation, counts| {
+            match observation {
+                Observation::Rolls(_) => {
+                    counts.add("restarts");
+                    rolls = true;
                 }
-                Ok(())
+                Observation::Begins(id) if is_shard(&state.holds[*id]) => {
+                    let hold = &state.holds[*id];
+                    let last = owned.insert(hold.what.clone(), hold.process.host);
+                    if rolls && last == Some(hold.process.host) {
+                        counts.add("kept");
+                    }
+                    let kept = last.is_none_or(|last| last == hold.process.host);
+                    return ensure(!rolls || kept, || {
+                        format!("{} moved to {}", hold.what, hold.process)
+                    });
+                }
+                _ => {}
             }
-        });
+            Ok(())
+        }
+    });
     played.at_least(3 * played.runs, "restarts");
     played.at_least(played.runs, "kept");
 }

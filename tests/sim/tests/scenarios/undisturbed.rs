@@ -41,9 +41,7 @@ impl Undisturbed {
             return Ok(());
         }
         let votes = state.timing.window.is_some() || hold.kind == HoldKind::Vote;
-        let unstable = self
-            .unstable
-            .is_some_and(|at| state.since(at) <= stable_for);
+        let unstable = self.unstable.is_some_and(|at| state.since(at) <= stable_for);
         ensure(votes && unstable, || {
             let process = hold.process;
             format!("{process} was deposed while healthy: {cause}")
@@ -74,12 +72,10 @@ fn has_steady_majority(state: &WorldState, stable_for: Duration) -> bool {
 /// Partitions leaders, which `Undisturbed` must report as a violation.
 fn cut_off(kind: Kind) {
     let scenario = Scenario::of(&[kind], &[Class::Partition]).fitting(keeps_its_leader);
-    scenario
-        .lasting(|timing| (timing.ttl * 2, timing.ttl * 3))
-        .play(|| {
-            let mut undisturbed = Undisturbed::default();
-            move |state, observation, _| undisturbed.observe(state, observation)
-        });
+    scenario.lasting(|timing| (timing.ttl * 2, timing.ttl * 3)).play(|| {
+        let mut undisturbed = Undisturbed::default();
+        move |state, observation, _| undisturbed.observe(state, observation)
+    });
 }
 
 #[test]

@@ -40,22 +40,16 @@ fn h7_all_shards_are_owned_and_balanced_by_weight() {
                 match observation {
                     Observation::Swapped(swap) => {
                         let slots = swap.next.slots.len();
-                        ensure(slots == shards, || {
-                            format!("{slots} slots for {shards} shards")
-                        })
+                        ensure(slots == shards, || format!("{slots} slots for {shards} shards"))
                     }
                     Observation::Sample if state.phase != Phase::Closing => {
                         let owned = owned(state);
-                        ensure(owned <= shards, || {
-                            format!("{owned} of {shards} shards are owned")
-                        })
+                        ensure(owned <= shards, || format!("{owned} of {shards} shards are owned"))
                     }
                     Observation::Closes => {
                         counts.add("ends");
                         let owned = owned(state);
-                        ensure(owned == shards, || {
-                            format!("{owned} of {shards} shards are owned")
-                        })
+                        ensure(owned == shards, || format!("{owned} of {shards} shards are owned"))
                     }
                     _ => Ok(()),
                 }
@@ -69,10 +63,7 @@ fn h7_all_shards_are_owned_and_balanced_by_weight() {
 /// H7: the same seed produces the same plans.
 #[test]
 fn h7_plans_are_deterministic() {
-    let plan = Plan {
-        only: Some(Kind::Weighted),
-        ..Plan::new(3)
-    };
+    let plan = Plan { only: Some(Kind::Weighted), ..Plan::new(3) };
     assert_eq!(compare(&plan).unwrap(), None);
 }
 
@@ -82,26 +73,18 @@ fn h7_leftover_shards_are_balanced_across_zones() {
     let names: Vec<String> = (0..7).map(|at| format!("m{at}")).collect();
     for east in 1..7 {
         let zone = |at: usize| if at < east { "east" } else { "west" };
-        let all: Vec<Candidate<'_>> = (0..7)
-            .map(|at| Candidate::new(&names[at]).zone(zone(at)))
-            .collect();
+        let all: Vec<Candidate<'_>> =
+            (0..7).map(|at| Candidate::new(&names[at]).zone(zone(at))).collect();
         // Each member gets one shard, and two members get an extra one. If the zones are the same
         // size, those two are in different zones.
         let target = Sticky::new().target(&PlacementInput::new(&all, &[None; 9]));
         let in_east = |owner: &Option<MemberIndex>| owner.is_some_and(|at| usize::from(at) < east);
         let count = target.iter().filter(|owner| in_east(owner)).count();
         let (min, max) = (east, east + 2.min(east));
-        assert!(
-            (min..=max).contains(&count),
-            "{count} shards for {east} members in the east zone"
-        );
+        assert!((min..=max).contains(&count), "{count} shards for {east} members in the east zone");
         let closest = count.abs_diff(9 - count);
         let possible = (min..=max).filter(|it| 9 - it <= (7 - east) + 2.min(7 - east));
         let best = possible.map(|it| it.abs_diff(9 - it)).min();
-        assert_eq!(
-            Some(closest),
-            best,
-            "{count} shards for {east} members in the east zone"
-        );
+        assert_eq!(Some(closest), best, "{count} shards for {east} members in the east zone");
     }
 }

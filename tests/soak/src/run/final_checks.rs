@@ -39,16 +39,13 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             self.violated("the fleet did not recover after the last fault");
         }
         let took = recovers.elapsed();
-        self.found(format!(
-            "all leases were held again {took:.1?} after the last fault"
-        ));
+        self.found(format!("all leases were held again {took:.1?} after the last fault"));
         let arrived = |soak: &Self| soak.topics[DURABLE].outstanding() < 100;
         if !self.listen_until(arrived).await? {
             self.violated("the durable subscriber did not catch up");
         }
         self.compare_memory(memory);
-        self.compare_sessions("after the faults", sessions + SPARE_SESSIONS)
-            .await?;
+        self.compare_sessions("after the faults", sessions + SPARE_SESSIONS).await?;
         self.line().await;
         Ok(())
     }
@@ -84,8 +81,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
                 self.violated(&format!("sessions {when}: {sessions} (limit {max})"));
                 return Ok(());
             }
-            self.listen(Instant::now() + Duration::from_millis(250))
-                .await?;
+            self.listen(Instant::now() + Duration::from_millis(250)).await?;
         }
     }
 
@@ -102,17 +98,12 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         }
         let published = |soak: &Self| {
             let nodes = soak.fleet.nodes.iter();
-            nodes
-                .filter(|node| !node.listens())
-                .all(|node| node.program.is_none())
+            nodes.filter(|node| !node.listens()).all(|node| node.program.is_none())
         };
         if !self.listen_until(published).await? {
             self.violated("some nodes did not exit on request");
         }
-        if !self
-            .listen_until(|soak| soak.topics[DURABLE].outstanding() == 0)
-            .await?
-        {
+        if !self.listen_until(|soak| soak.topics[DURABLE].outstanding() == 0).await? {
             self.violated("the durable subscriber did not receive the last accepted messages");
         }
         let mut topics = vec![NEWS];
@@ -170,10 +161,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         for line in self.topics[DURABLE].lost_durably(&received) {
             self.violated(&format!("durable: {line}"));
         }
-        self.found(format!(
-            "durable: {accepted} accepted, {} found in the log",
-            received.len()
-        ));
+        self.found(format!("durable: {accepted} accepted, {} found in the log", received.len()));
         reader.send("quit")?;
         drop(timeout(MAX_WAIT, reader.end()).await);
         Ok(())
@@ -190,10 +178,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
                 self.violated(&format!("{table} has {count} rows; the limit is {ROWS}"));
             }
         }
-        let rows: Vec<_> = rows
-            .iter()
-            .map(|(table, count)| format!("{table} {count}"))
-            .collect();
+        let rows: Vec<_> = rows.iter().map(|(table, count)| format!("{table} {count}")).collect();
         self.found(format!("rows: {}", rows.join(", ")));
     }
 }

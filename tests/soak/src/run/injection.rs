@@ -78,8 +78,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
                 if let Some(proxy) = &self.fleet.nodes[index].proxy {
                     proxy.close_server_side().await;
                 }
-                self.later
-                    .push((after(duration), Recovery::CloseClientSide(index)));
+                self.later.push((after(duration), Recovery::CloseClientSide(index)));
             }
             Fault::Restart(graceful) => {
                 self.server.restart(graceful).await?;

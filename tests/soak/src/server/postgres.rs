@@ -47,22 +47,14 @@ impl Inspector {
 
     /// Counts the nodes' sessions.
     pub(super) async fn sessions(&self) -> Result<i64, String> {
-        let row = self
-            .client
-            .query_one(SESSIONS, &[])
-            .await
-            .map_err(describe)?;
+        let row = self.client.query_one(SESSIONS, &[]).await.map_err(describe)?;
         Ok(row.get(0))
     }
 
     /// Terminates one of the nodes' connections. `which`, from 0 to 1, selects a position in the
     /// connection list.
     pub(super) async fn terminate(&self, which: f64) -> Result<(), String> {
-        self.client
-            .execute(TERMINATE, &[&which])
-            .await
-            .map(drop)
-            .map_err(describe)
+        self.client.execute(TERMINATE, &[&which]).await.map(drop).map_err(describe)
     }
 
     /// Counts the rows in each table.
@@ -80,7 +72,5 @@ impl Inspector {
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
 fn describe(error: tokio_postgres::Error) -> String {
-    error
-        .as_db_error()
-        .map_or_else(|| error.to_string(), ToString::to_string)
+    error.as_db_error().map_or_else(|| error.to_string(), ToString::to_string)
 }

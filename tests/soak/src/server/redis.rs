@@ -62,10 +62,7 @@ pub(super) async fn rows(server: &Redis) -> Result<BTreeMap<String, i64>, String
             return Err("unexpected reply to SCAN".to_owned());
         };
         for key in keys.list().iter().map(Reply::text) {
-            let kind = key
-                .split("}:")
-                .nth(1)
-                .and_then(|rest| rest.split(':').next());
+            let kind = key.split("}:").nth(1).and_then(|rest| rest.split(':').next());
             let kind = kind.unwrap_or("other").to_owned();
             *rows.entry(kind).or_default() += elements(server, &key).await.map_err(describe)?;
         }

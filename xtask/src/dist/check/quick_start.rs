@@ -30,16 +30,11 @@ pub(super) fn command(mut command: Command, path: &Path) -> Result<(), Error> {
     if status.contains(LOCK) {
         return Ok(());
     }
-    Err(Error::Unexpected(format!(
-        "`coordinator status` doesn't list the lock `{LOCK}`"
-    )))
+    Err(Error::Unexpected(format!("`coordinator status` doesn't list the lock `{LOCK}`")))
 }
 
 pub(super) fn python(mut python: Command, directory: &Path) -> Result<(), Error> {
-    files::write(
-        &directory.join("job.py"),
-        &first_program("python", "python")?,
-    )?;
+    files::write(&directory.join("job.py"), &first_program("python", "python")?)?;
     process::run_until_it_prints(python.args(["-u", "job.py"]), JOB_RAN, LIMIT)
 }
 
@@ -51,16 +46,9 @@ pub(super) fn node(mut node: Command, directory: &Path) -> Result<(), Error> {
 fn first_program(package: &str, language: &str) -> Result<String, Error> {
     let path = format!("bindings/{package}/README.md");
     let readme = files::read(&process::root().join(&path))?;
-    let mut lines = readme
-        .lines()
-        .skip_while(|line| line.strip_prefix("```") != Some(language));
-    lines
-        .next()
-        .ok_or_else(|| Error::Unexpected(format!("{path} has no {language} program")))?;
-    Ok(lines
-        .take_while(|line| *line != "```")
-        .collect::<Vec<_>>()
-        .join("\n"))
+    let mut lines = readme.lines().skip_while(|line| line.strip_prefix("```") != Some(language));
+    lines.next().ok_or_else(|| Error::Unexpected(format!("{path} has no {language} program")))?;
+    Ok(lines.take_while(|line| *line != "```").collect::<Vec<_>>().join("\n"))
 }
 
 #[cfg(test)]

@@ -13,15 +13,7 @@ use crate::provision::conda;
 use crate::provision::zig::GLIBC;
 
 /// All that the minimal root contains, apart from glibc. The runtimes are the oldest we support.
-const PACKAGES: [&str; 7] = [
-    "python=3.10",
-    "pip",
-    "nodejs=20",
-    "bash",
-    "coreutils",
-    "tar",
-    "gzip",
-];
+const PACKAGES: [&str; 7] = ["python=3.10", "pip", "nodejs=20", "bash", "coreutils", "tar", "gzip"];
 
 /// Runs programs in a working directory, either on this system or in a root of their own.
 #[derive(Clone)]
@@ -45,11 +37,7 @@ impl System {
     /// Elsewhere, returns this system.
     pub(super) fn minimal(built_files: &Path) -> Result<Self, Error> {
         let root = cfg!(target_os = "linux").then(|| Root::provide(built_files));
-        Ok(Self {
-            directory: PathBuf::new(),
-            root: root.transpose()?,
-            variables: Vec::new(),
-        })
+        Ok(Self { directory: PathBuf::new(), root: root.transpose()?, variables: Vec::new() })
     }
 
     /// Returns this system, set up so that all installers share their compiled dependencies.
@@ -59,19 +47,12 @@ impl System {
         if profile == Profile::Debug {
             variables.push(("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0".into()));
         }
-        Self {
-            directory: PathBuf::new(),
-            root: None,
-            variables,
-        }
+        Self { directory: PathBuf::new(), root: None, variables }
     }
 
     pub(super) fn in_new_directory(&self, name: &str) -> Result<Self, Error> {
         let directory = files::scratch(&format!("check-{name}"))?;
-        Ok(Self {
-            directory,
-            ..self.clone()
-        })
+        Ok(Self { directory, ..self.clone() })
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -111,11 +92,7 @@ impl Root {
     fn provide(built_files: &Path) -> Result<Self, Error> {
         let otherwise = "skip this check";
         let bubblewrap = conda::provide("dist/bubblewrap", "bubblewrap", "bwrap", otherwise)?;
-        let subdirectory = if consts::ARCH == "x86_64" {
-            "64"
-        } else {
-            consts::ARCH
-        };
+        let subdirectory = if consts::ARCH == "x86_64" { "64" } else { consts::ARCH };
         let sysroot = format!("sysroot_linux-{subdirectory}={GLIBC}");
         let sysroot = conda::provide_for_glibc("dist/glibc", &[&sysroot], GLIBC)?;
         Ok(Self {
@@ -141,9 +118,7 @@ impl Root {
             command.arg("--ro-bind").args([path, path]);
         }
         command.arg("--bind").args([directory, directory]);
-        command
-            .args(["--setenv", "HOME", "/tmp", "--setenv", "PATH"])
-            .arg(programs);
+        command.args(["--setenv", "HOME", "/tmp", "--setenv", "PATH"]).arg(programs);
         // conda-forge's Bash doesn't provide `sh`.
         command.args(["--setenv", "npm_config_script_shell", "bash"]);
         command.arg("--chdir").arg(directory).arg(program);

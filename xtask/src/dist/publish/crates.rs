@@ -78,9 +78,7 @@ fn upload(names: &[&'static str]) -> Result<bool, Error> {
 /// `target` must be a new directory, because cargo assumes that a given version never changes.
 fn upload_command(names: &[&str], target: &Path) -> Command {
     let mut publish = cargo(["publish", "--locked", "--registry=crates-io"]);
-    publish
-        .env("CARGO_TARGET_DIR", target)
-        .envs([KUBERNETES_API]);
+    publish.env("CARGO_TARGET_DIR", target).envs([KUBERNETES_API]);
     publish.args(names.iter().map(|name| format!("--package={name}")));
     publish
 }

@@ -22,11 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                  let others = self.streams.values().map(|stream| stream.last).max(); \
                  let others = others.filter(|_| MUTANT).unwrap_or(0);",
             ),
-            statement(
-                PUBLISHER,
-                "stream.last += 1;",
-                "stream.last = stream.last.max(others) + 1;",
-            ),
+            statement(PUBLISHER, "stream.last += 1;", "stream.last = stream.last.max(others) + 1;"),
         ],
     },
     Mutant {
@@ -48,10 +44,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["U3"],
         description: "Beacons are ignored.",
         caught_by: &["NO-SILENT-LOSS"],
-        edits: &[
-            expression(RECEIVER, "Receipt::Missing(gap)", "Receipt::Nothing")
-                .within("(FrameKind::Beacon, Some(gap)) => Receipt::Missing(gap)"),
-        ],
+        edits: &[expression(RECEIVER, "Receipt::Missing(gap)", "Receipt::Nothing")
+            .within("(FrameKind::Beacon, Some(gap)) => Receipt::Missing(gap)")],
     },
     Mutant {
         name: "first-message-taken-for-the-beginning",

@@ -11,12 +11,9 @@ const LEASE_STATE: &str = "coordinator-node/src/lease/state.rs";
 /// Removes the guard's clock check, so the guard stays valid until the driver reports the loss.
 pub(super) const NO_CLOCK_CHECK: Edit = expression(LEASE_STATE, "now < until", "true");
 /// Removes the timer from tasks that are waiting for the lease to be lost.
-pub(super) const NO_EXPIRY_TIMER: Edit = expression(
-    LEASE_STATE,
-    "self.clock.sleep_until(Some(until))",
-    "self.clock.sleep_until(None)",
-)
-.within("let timer = pin!(self.clock.sleep_until(Some(until)));");
+pub(super) const NO_EXPIRY_TIMER: Edit =
+    expression(LEASE_STATE, "self.clock.sleep_until(Some(until))", "self.clock.sleep_until(None)")
+        .within("let timer = pin!(self.clock.sleep_until(Some(until)));");
 
 pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
@@ -50,11 +47,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["T1"],
         description: "Trust lasts as long as the lease.",
         caught_by: &["ONE-LEADER", "ONE-OWNER", "TRUST-WITHIN-LEASE"],
-        edits: &[expression(
-            TRUST,
-            "sent_at + self.window()",
-            "sent_at + self.ttl",
-        )],
+        edits: &[expression(TRUST, "sent_at + self.window()", "sent_at + self.ttl")],
     },
     Mutant {
         name: "unanswered-acquire-forgotten",

@@ -36,11 +36,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["Q4"],
         description: "Waiters race for the gate on a store that isn't FIFO.",
         caught_by: &["NO-STARVATION"],
-        edits: &[expression(
-            GATE,
-            "request.store.capabilities().fair",
-            "true",
-        )],
+        edits: &[expression(GATE, "request.store.capabilities().fair", "true")],
     },
     Mutant {
         name: "writer-ignores-readers",
@@ -48,11 +44,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["Q5"],
         description: "A writer starts without waiting for the current readers.",
         caught_by: &["WRITER-EXCLUSIVE"],
-        edits: &[expression(
-            READ_WRITE,
-            "try_join_all(vacated).await?.contains(&false)",
-            "false",
-        )],
+        edits: &[expression(READ_WRITE, "try_join_all(vacated).await?.contains(&false)", "false")],
     },
     Mutant {
         name: "writer-yields-to-readers",
@@ -97,10 +89,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["Q7"],
         description: "A guard keeps its other locks after losing one.",
         caught_by: &["LOST-TOGETHER"],
-        edits: &[statement(
-            LEASE_SET,
-            "lease.state.set.get_or_init(|| set.clone());",
-            "",
-        )],
+        edits: &[statement(LEASE_SET, "lease.state.set.get_or_init(|| set.clone());", "")],
     },
 ];

@@ -16,12 +16,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["T1"],
         description: "A heartbeat's trust window starts when its response arrives.",
         caught_by: &["ONE-OWNER", "TRUST-WITHIN-LEASE"],
-        edits: &[expression(
-            MEMBERSHIP,
-            "self.timing.until(sent_at)",
-            "self.timing.until(now)",
-        )
-        .within("let until = self.timing.until(sent_at);")],
+        edits: &[expression(MEMBERSHIP, "self.timing.until(sent_at)", "self.timing.until(now)")
+            .within("let until = self.timing.until(sent_at);")],
     },
     Mutant {
         name: "work-outlives-membership",
@@ -30,11 +26,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         description: "Shards keep running after the membership is lost.",
         caught_by: &["ONE-OWNER", "TRUST-WITHIN-LEASE"],
         edits: &[
-            statement(
-                SHARD_RUNNER,
-                "self.cancel_where(cause, |_, _, _| true);",
-                "",
-            ),
+            statement(SHARD_RUNNER, "self.cancel_where(cause, |_, _, _| true);", ""),
             NO_CLOCK_CHECK,
             NO_EXPIRY_TIMER,
         ],
@@ -45,12 +37,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["G1"],
         description: "A late heartbeat revives an expired member.",
         caught_by: &["ENDED-STAYS-ENDED"],
-        edits: &[expression(
-            MEMBERS,
-            "!record.is_live(now)",
-            "record.tombstone.is_some()",
-        )
-        .within("if !record.is_live(now) {\n            return HeartbeatOutcome::Expired;")],
+        edits: &[expression(MEMBERS, "!record.is_live(now)", "record.tombstone.is_some()")
+            .within("if !record.is_live(now) {\n            return HeartbeatOutcome::Expired;")],
     },
     Mutant {
         name: "name-borne-twice",

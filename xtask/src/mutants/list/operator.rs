@@ -12,11 +12,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["O1"],
         description: "A cordoned member keeps its work.",
         caught_by: &["CONTROLS-OBEYED"],
-        edits: &[expression(
-            DIRECTIVES,
-            "controls.cordons.clone()",
-            "BTreeSet::new()",
-        )],
+        edits: &[expression(DIRECTIVES, "controls.cordons.clone()", "BTreeSet::new()")],
     },
     Mutant {
         name: "pins-ignored",
@@ -36,11 +32,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["O1"],
         description: "A frozen keyspace is rebalanced.",
         caught_by: &["CONTROLS-OBEYED"],
-        edits: &[expression(
-            DIRECTIVES,
-            "controls.is_frozen(keyspace)",
-            "false",
-        )],
+        edits: &[expression(DIRECTIVES, "controls.is_frozen(keyspace)", "false")],
     },
     Mutant {
         name: "reset-overwritten",

@@ -26,11 +26,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["J3"],
         description: "A new leader starts a run even if the store may have lost its record.",
         caught_by: &["STARTS-ONCE", "DUE-ACCOUNTED"],
-        edits: &[expression(
-            RECOVERY,
-            "reported.or(rolled_back.then_some(view.now))",
-            "None",
-        )],
+        edits: &[expression(RECOVERY, "reported.or(rolled_back.then_some(view.now))", "None")],
     },
     Mutant {
         name: "skipped-run-unrecorded",

@@ -53,11 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["S3"],
         description: "A revoked shard that is still running is not reported as draining.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT"],
-        edits: &[expression(
-            SHARD_RUNNER,
-            "old_split_running || self.is_busy(*shard)",
-            "false",
-        )],
+        edits: &[expression(SHARD_RUNNER, "old_split_running || self.is_busy(*shard)", "false")],
     },
     Mutant {
         name: "evicted-counts-as-ended",
@@ -81,12 +77,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["S5"],
         description: "An absent member's grace period restarts each time the planner checks it.",
         caught_by: &["ALL-OWNED"],
-        edits: &[expression(
-            VIEW,
-            "ago",
-            "Duration::from_secs(ago.as_secs() / 1_000_000)",
-        )
-        .within("} => ago,")],
+        edits: &[expression(VIEW, "ago", "Duration::from_secs(ago.as_secs() / 1_000_000)")
+            .within("} => ago,")],
     },
     Mutant {
         name: "empty-difference-is-a-plan",
@@ -119,10 +111,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["S11"],
         description: "A dense keyspace is repartitioned while work on the old partitions is still running.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT", "LEGAL-STEP"],
-        edits: &[
-            expression(DENSE, "has_active_owners(view, current)", "false")
-                .within("if has_active_owners(view, current) {"),
-        ],
+        edits: &[expression(DENSE, "has_active_owners(view, current)", "false")
+            .within("if has_active_owners(view, current) {")],
     },
     Mutant {
         name: "stale-document-ignored",

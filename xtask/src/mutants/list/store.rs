@@ -38,11 +38,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["K3"],
         description: "A new token ignores the tokens of deleted records.",
         caught_by: &["CLEANUP-SAFE", "TOKENS-RISE"],
-        edits: &[expression(
-            LOCKS,
-            "self.token.max(high_water)",
-            "self.token",
-        )],
+        edits: &[expression(LOCKS, "self.token.max(high_water)", "self.token")],
     },
     Mutant {
         name: "held-lease-deleted",
@@ -50,11 +46,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["K3"],
         description: "A record with an old token is deleted even if its lease is held.",
         caught_by: &["CLEANUP-SAFE"],
-        edits: &[expression(
-            LOCKS,
-            "free_since.is_none_or(|since| since <= cutoff)",
-            "true",
-        )],
+        edits: &[expression(LOCKS, "free_since.is_none_or(|since| since <= cutoff)", "true")],
     },
     Mutant {
         name: "released-names-kept",
@@ -70,11 +62,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["I1"],
         description: "A store that lost its data keeps its identity.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT"],
-        edits: &[statement(
-            STATE,
-            "self.identity = identity(self.identities);",
-            "",
-        )],
+        edits: &[statement(STATE, "self.identity = identity(self.identities);", "")],
     },
     Mutant {
         name: "no-quarantine",
@@ -114,11 +102,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["I6"],
         description: "In quarantine, holders cannot restore the leases that the store lost.",
         caught_by: &["LOST-TO-SOMEBODY"],
-        edits: &[expression(
-            LOCKS,
-            "self.may_restore(claim, token, now)",
-            "false",
-        )],
+        edits: &[expression(LOCKS, "self.may_restore(claim, token, now)", "false")],
     },
     Mutant {
         name: "turn-kept-for-ever",
@@ -139,11 +123,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["P10"],
         description: "A transferred lease stays reserved for the successor, even if it has died.",
         caught_by: &["LEADERLESS-BOUNDED"],
-        edits: &[expression(
-            WAIT_QUEUES,
-            "now + HAND_OVER",
-            "now + HAND_OVER * 3_600",
-        )],
+        edits: &[expression(WAIT_QUEUES, "now + HAND_OVER", "now + HAND_OVER * 3_600")],
     },
     Mutant {
         name: "expired-lease-renewed",

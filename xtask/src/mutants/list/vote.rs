@@ -122,11 +122,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["V9"],
         description: "Messages are accepted from senders with a different voter list or window.",
         caught_by: &["ONE-LEADER"],
-        edits: &[expression(
-            WIRE,
-            "digest != self.digest.to_be_bytes()",
-            "false",
-        )],
+        edits: &[expression(WIRE, "digest != self.digest.to_be_bytes()", "false")],
     },
     Mutant {
         name: "live-without-the-store",

@@ -47,11 +47,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["STUCK-TERM-ENDS"],
         edits: &[
             expression(TERM, "now.since(term.progress) > limit", "false"),
-            expression(
-                LEASE_STATE,
-                "now.since(self.last_progress()) > limit",
-                "false",
-            ),
+            expression(LEASE_STATE, "now.since(self.last_progress()) > limit", "false"),
         ],
     },
     Mutant {

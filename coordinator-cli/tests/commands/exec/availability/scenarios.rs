@@ -22,11 +22,7 @@ pub(super) enum Fault {
 
 impl Fault {
     fn setup(self, kind: Kind) -> Setup {
-        Setup {
-            kind,
-            max_ttl: ENDLESS,
-            has_replica: self == Self::Failover,
-        }
+        Setup { kind, max_ttl: ENDLESS, has_replica: self == Self::Failover }
     }
 
     fn inject(self, store: &mut Store) -> Result<Outage> {
@@ -56,31 +52,23 @@ pub(super) fn run(setup: Setup, scenario: impl FnOnce(&mut Fleet) -> Result<()>)
 
 /// T7, T8.
 pub(super) fn silent_connections_stop_nothing(kind: Kind) {
-    run(Setup::of(kind), |fleet| {
-        stops_nothing(fleet, |store| Ok(store.silence_connections()))
-    });
+    run(Setup::of(kind), |fleet| stops_nothing(fleet, |store| Ok(store.silence_connections())));
 }
 
 /// T6.
 pub(super) fn a_short_restart_stops_nothing(kind: Kind) {
-    run(Setup::of(kind), |fleet| {
-        stops_nothing(fleet, |store| store.restart(seconds(5)))
-    });
+    run(Setup::of(kind), |fleet| stops_nothing(fleet, |store| store.restart(seconds(5))));
 }
 
 /// T6, for a server that can't be relied on to restart within 5 s.
 #[cfg(any(feature = "mysql", feature = "kubernetes"))]
 pub(super) fn a_short_disconnect_stops_nothing(kind: Kind) {
-    run(Setup::of(kind), |fleet| {
-        stops_nothing(fleet, |store| store.disconnect(seconds(5)))
-    });
+    run(Setup::of(kind), |fleet| stops_nothing(fleet, |store| store.disconnect(seconds(5))));
 }
 
 /// T6, T8.
 pub(super) fn a_short_silence_stops_nothing(kind: Kind) {
-    run(Setup::of(kind), |fleet| {
-        stops_nothing(fleet, |store| Ok(store.go_silent(seconds(5))))
-    });
+    run(Setup::of(kind), |fleet| stops_nothing(fleet, |store| Ok(store.go_silent(seconds(5)))));
 }
 
 /// T6.
@@ -151,8 +139,7 @@ pub(super) fn a_due_job_runs_once(kind: Kind, fault: Fault) {
         // The other member leaves the run alone once its outcome is recorded.
         fleet.wait_for_schedules(MAX_WAIT, |all| {
             let has_succeeded = |it: &Value| it["last"]["outcome"] == "succeeded";
-            all.iter()
-                .any(|it| it["name"] == **job && has_succeeded(it))
+            all.iter().any(|it| it["name"] == **job && has_succeeded(it))
         })?;
         fleet.history().map(drop)
     });
@@ -223,9 +210,7 @@ pub(super) fn the_promise_shortens_the_quarantine(kind: Kind, fault: Fault) {
         let quarantine = quarantine(fleet)?;
         let is_full = quarantine["seconds_left"].as_u64() > Some(ENDLESS.as_secs() / 2);
         ensure!(is_full, "{quarantine}");
-        let error = fleet
-            .run("exec --lock other --try --wait-for-store 0 true")
-            .err();
+        let error = fleet.run("exec --lock other --try --wait-for-store 0 true").err();
         let error = error.context("a lock was granted after a restore")?;
         ensure!(error.to_string().contains("is quarantined"), "{error}");
         Ok(())

@@ -39,15 +39,8 @@ impl Store {
         let (lab, runtime) = (Lab::new(), Runtime::new().unwrap());
         let url = url.unwrap_or_else(|| format!("sqlite:{}/fleet.db", lab.0.path().display()));
         lab.expect(&format!("--backend {url} exec --lock first -- true"), 0, "");
-        let operator = runtime
-            .block_on(Node::builder("default").url(&url).operator())
-            .unwrap();
-        Self {
-            operator,
-            runtime,
-            url,
-            lab,
-        }
+        let operator = runtime.block_on(Node::builder("default").url(&url).operator()).unwrap();
+        Self { operator, runtime, url, lab }
     }
 
     fn start(&self, options: &str, crontab: &str) -> Process {
@@ -70,9 +63,7 @@ impl Store {
 
     fn list(&self, keyspace: &str) -> BTreeMap<ShardId, StoredCheckpoint> {
         let keyspace = keyspace.into();
-        self.runtime
-            .block_on(self.checkpoints().list(self.operator.group(), &keyspace))
-            .unwrap()
+        self.runtime.block_on(self.checkpoints().list(self.operator.group(), &keyspace)).unwrap()
     }
 
     fn rows(&self, table: &str) -> BTreeMap<String, Origin> {
@@ -112,9 +103,7 @@ impl Store {
                 fence: FencingToken::new(old.fence.get() + 1),
                 position: Some(Position::new(serde_json::to_string(&rows).unwrap())),
             };
-            let replace = self
-                .checkpoints()
-                .replace(self.operator.group(), &keyspace, shard, &new);
+            let replace = self.checkpoints().replace(self.operator.group(), &keyspace, shard, &new);
             assert!(self.runtime.block_on(replace).unwrap());
         }
     }
@@ -137,9 +126,7 @@ fn parse(stored: &StoredCheckpoint) -> BTreeMap<String, Origin> {
 
 fn fillers(bucket: u8) -> impl Iterator<Item = String> {
     let names = (0..u32::MAX).map(|number| format!("filler-{number}"));
-    names
-        .filter(move |name| xxh3_64(name.as_bytes()) % 16 == u64::from(bucket))
-        .take(32)
+    names.filter(move |name| xxh3_64(name.as_bytes()) % 16 == u64::from(bucket)).take(32)
 }
 
 fn replaced_now() -> Origin {
@@ -167,28 +154,16 @@ fn a_full_table_is_repaired(url: Option<String>) {
     store.reload(&mut member, &job(2));
     member.after("ran release 2");
     let (keyspace, shard) = (format!("schedule/{first}").into(), ShardId::new(0));
-    let stale = store.checkpoints().delete(
-        store.operator.group(),
-        &keyspace,
-        shard,
-        FencingToken::new(1),
-    );
+    let stale =
+        store.checkpoints().delete(store.operator.group(), &keyspace, shard, FencingToken::new(1));
     assert!(!store.runtime.block_on(stale).unwrap() && store.has_record(&first));
 
     store.fill(&replaced_now());
     store.reload(&mut member, &job(3));
     member.after("ran release 3");
-    wait_for("the table to shrink", || {
-        (store.rows(ORIGINS).len() <= KEPT + 2).then_some(())
-    });
+    wait_for("the table to shrink", || (store.rows(ORIGINS).len() <= KEPT + 2).then_some(()));
     assert!(!store.has_record(&first) && !store.rows(LISTING).contains_key(&first));
-    let status = store
-        .operator
-        .backend()
-        .locks
-        .as_ref()
-        .unwrap()
-        .store_status();
+    let status = store.operator.backend().locks.as_ref().unwrap().store_status();
     assert!(store.runtime.block_on(status).unwrap().quarantine.is_none());
 }
 
@@ -220,19 +195,14 @@ fn jobs_that_were_never_retired_are_limited_too() {
         let names = names.filter(|name| xxh3_64(name.as_bytes()) % 16 == u64::from(bucket));
         rows.extend(names.map(|name| (name, Origin::default())));
     });
-    store
-        .start("--ttl 30s", &job(1))
-        .after("deleted the history of 76 ");
+    store.start("--ttl 30s", &job(1)).after("deleted the history of 76 ");
     assert_eq!(store.rows(ORIGINS).len(), 1_025);
 }
 
 #[test]
 fn a_rename_that_cannot_be_stored_is_reported_until_it_succeeds() {
     let store = Store::new(None);
-    store.lab.script(
-        "hook",
-        "#!/bin/sh\necho alert $COORDINATOR_OUTCOME $COORDINATOR_DETAIL",
-    );
+    store.lab.script("hook", "#!/bin/sh\necho alert $COORDINATOR_OUTCOME $COORDINATOR_DETAIL");
     let mut member = store.start("--listen 127.0.0.1:0 --on-failure ./hook", &job(1));
     let address = member.seen.split_once("probes at http://").unwrap().1;
     let address = address.split('/').next().unwrap().to_owned();
@@ -241,9 +211,7 @@ fn a_rename_that_cannot_be_stored_is_reported_until_it_succeeds() {
             let (mut stream, mut metrics) = (TcpStream::connect(&address).unwrap(), String::new());
             stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
             stream.read_to_string(&mut metrics).unwrap();
-            let status = store
-                .lab
-                .expect(&format!("--backend {} status", store.url), 0, "");
+            let status = store.lab.expect(&format!("--backend {} status", store.url), 0, "");
             (metrics.contains(&format!("coordinator_member_failures {count}"))
                 && status.matches("cannot record").count() == count)
                 .then_some(())
@@ -277,9 +245,7 @@ fn a_member_that_was_cut_off_until_its_job_was_forgotten_does_not_run_it_again()
     store.fill(&replaced_now());
     store.reload(&mut new, &job(2));
     let first = seen.first().unwrap();
-    wait_for("the job to be deleted", || {
-        (!store.rows(ORIGINS).contains_key(first)).then_some(())
-    });
+    wait_for("the job to be deleted", || (!store.rows(ORIGINS).contains_key(first)).then_some(()));
     old.child.signal(SIGCONT);
     old.after("update this member's crontab");
 }
@@ -308,11 +274,7 @@ mod load {
         let mut member = store.start("--ttl 30s", &jobs(JOBS, "@yearly", 0));
         store.await_jobs(JOBS, &mut seen);
         for release in 1..=25 {
-            let times = if release < 25 {
-                "@yearly"
-            } else {
-                "@every 10s"
-            };
+            let times = if release < 25 { "@yearly" } else { "@every 10s" };
             store.reload(&mut member, &jobs(JOBS, times, release));
             // Most releases are replaced while their jobs are still starting.
             if release % 8 == 0 {
@@ -326,16 +288,9 @@ mod load {
         // One more release is kept if the member's new version wasn't published yet.
         wait_for("the store to shrink", || {
             seen.retain(|name| store.has_record(name));
-            let sizes = [
-                seen.len(),
-                store.rows(ORIGINS).len(),
-                store.rows(LISTING).len(),
-            ];
+            let sizes = [seen.len(), store.rows(ORIGINS).len(), store.rows(LISTING).len()];
             println!("records, origins and listed names: {sizes:?}");
-            sizes
-                .iter()
-                .all(|size| *size <= KEPT + 2 * JOBS)
-                .then_some(())
+            sizes.iter().all(|size| *size <= KEPT + 2 * JOBS).then_some(())
         });
     }
 }

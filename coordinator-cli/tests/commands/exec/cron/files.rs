@@ -9,11 +9,7 @@ use crate::lab::{Lab, Process};
 #[test]
 fn check_lists_jobs_without_a_store() {
     let lab = Lab::new();
-    write(
-        &lab,
-        "crontab",
-        "CRON_TZ=Asia/Tokyo\n# coordinator: name=leap\n0 3 29 2 * true",
-    );
+    write(&lab, "crontab", "CRON_TZ=Asia/Tokyo\n# coordinator: name=leap\n0 3 29 2 * true");
     let text = lab.expect("cron --check crontab", 0, "leap  3     0 3 29 2 *");
     assert!(text.ends_with("-02-29 03:00:00 Asia/Tokyo\n"), "{text}");
     assert_eq!(fs::read_dir(&lab.0).unwrap().count(), 1);
@@ -24,11 +20,7 @@ fn check_recommends_names_until_every_job_has_one() {
     let lab = Lab::new();
     let annotation = "# coordinator: name=sync.sh-ffe900b3";
     write(&lab, "crontab", "@daily ./sync.sh");
-    lab.expect(
-        "cron --check crontab",
-        0,
-        &format!("`{annotation}` above line 1"),
-    );
+    lab.expect("cron --check crontab", 0, &format!("`{annotation}` above line 1"));
     write(&lab, "crontab", &format!("{annotation}\n@daily ./sync.sh"));
     assert!(!lab.expect("cron --check crontab", 0, "").contains("note:"));
 }
@@ -37,17 +29,10 @@ fn check_recommends_names_until_every_job_has_one() {
 fn every_error_is_reported_with_its_file_and_line() {
     let lab = Lab::new();
     lab.expect("cron crontab", 1, "cannot read crontab `crontab`");
-    write(
-        &lab,
-        "crontab",
-        "61 * * * * true\r\n@daily true\r\noops\r\n",
-    );
+    write(&lab, "crontab", "61 * * * * true\r\n@daily true\r\noops\r\n");
     for words in ["cron crontab", "cron --check crontab"] {
         let text = lab.expect(words, 1, "`crontab` has 2 errors");
-        assert!(
-            text.contains("crontab:1: error") && text.contains("crontab:3: error"),
-            "{text}"
-        );
+        assert!(text.contains("crontab:1: error") && text.contains("crontab:3: error"), "{text}");
     }
 }
 
@@ -84,10 +69,8 @@ fn broken_jobs_neither_stop_the_others_nor_store_their_arguments() {
 #[test]
 fn a_job_moves_to_the_member_that_has_its_program() {
     let lab = Lab::new();
-    let mut broken = start(
-        &lab,
-        "@every 1s ./sh -c 'echo direct'\n@every 1s cd . && ./sh -c 'echo nested'",
-    );
+    let mut broken =
+        start(&lab, "@every 1s ./sh -c 'echo direct'\n@every 1s cd . && ./sh -c 'echo nested'");
     broken.after("exit code 127");
     let directory = lab.0.path().join("healthy");
     fs::create_dir(&directory).unwrap();

@@ -74,13 +74,7 @@ fn a_thousand_schedules_share_five_redis_connections() {
     };
     let url = format!("{}?trust_empty_store=true", server.url());
     check_connections(&url, 5, || {
-        server
-            .ask(&["CLIENT", "LIST"])
-            .unwrap()
-            .text()
-            .lines()
-            .count()
-            - 1
+        server.ask(&["CLIENT", "LIST"]).unwrap().text().lines().count() - 1
     });
 }
 

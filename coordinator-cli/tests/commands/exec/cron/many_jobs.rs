@@ -19,23 +19,16 @@ fn jobs_are_listed_with_their_task_and_current_line() {
         wait_for(&expected.to_string(), || {
             let mut all = schedules(&lab, None);
             all.sort_by_key(|it| it["crontab_line"].as_u64());
-            let found = all
-                .iter()
-                .map(|it| json!([it["crontab_line"], it["description"]]));
+            let found = all.iter().map(|it| json!([it["crontab_line"], it["description"]]));
             (found.collect::<Value>() == expected).then_some(())
         });
     };
     wait_until_listed(json!([[1, "send_invoices"], [2, null], [4, "Cleanup"]]));
-    for (command, part) in [
-        ("schedules", "LINE"),
-        ("status", "(line 2)"),
-        ("status --json", r#""crontab_line":2"#),
-    ] {
+    for (command, part) in
+        [("schedules", "LINE"), ("status", "(line 2)"), ("status --json", r#""crontab_line":2"#)]
+    {
         let text = lab.expect(command, 0, part);
-        assert!(
-            text.contains("send_invoices") && !text.contains("hunter2"),
-            "{text}"
-        );
+        assert!(text.contains("send_invoices") && !text.contains("hunter2"), "{text}");
     }
     write(&lab, "crontab", &format!("\n{CRONTAB}"));
     member.child.signal(SIGHUP);
@@ -49,20 +42,11 @@ fn every_job_can_be_paused_and_resumed() {
     lab.expect("schedule pause", 2, "--all");
     lab.expect("schedule resume job --all", 2, "cannot be used with");
     let _member = start(&lab, CRONTAB);
-    let paused = || -> Vec<_> {
-        schedules(&lab, None)
-            .iter()
-            .map(|it| it["paused"] == true)
-            .collect()
-    };
+    let paused =
+        || -> Vec<_> { schedules(&lab, None).iter().map(|it| it["paused"] == true).collect() };
     wait_for("the jobs", || (paused() == [false; 3]).then_some(()));
     let closed = std::io::pipe().unwrap().1;
-    let status = lab
-        .command("schedule pause --all")
-        .stdout(closed)
-        .output()
-        .unwrap()
-        .status;
+    let status = lab.command("schedule pause --all").stdout(closed).output().unwrap().status;
     assert!(status.success());
     assert_eq!(paused(), [true; 3]);
     lab.expect("schedule pause --all", 0, "already paused");

@@ -61,11 +61,7 @@ fn each_kind_of_failure_runs_the_alert_command() {
     }
     member.child.signal(SIGTERM);
     member.end();
-    assert!(
-        member.seen.contains("alert slow interrupted"),
-        "{}",
-        member.seen
-    );
+    assert!(member.seen.contains("alert slow interrupted"), "{}", member.seen);
     assert!(!member.seen.contains("alert good"), "{}", member.seen);
 }
 
@@ -144,19 +140,13 @@ fn the_leader_probe_follows_the_program() {
         wait_for(path, || (status(address, path) == code).then_some(()));
     };
     expect(&standby, "/readyz", 200);
-    assert_eq!(
-        [&leader, &standby].map(|it| status(it, "/leader")),
-        [200, 503]
-    );
+    assert_eq!([&leader, &standby].map(|it| status(it, "/leader")), [200, 503]);
     assert!(get(&leader, "/metrics").contains("\ncoordinator_member_programs 1\n"));
 
     first.child.signal(SIGTERM);
     first.after("stopping");
     expect(&leader, "/leader", 503);
-    assert_eq!(
-        ["/healthz", "/readyz"].map(|it| status(&leader, it)),
-        [200, 503]
-    );
+    assert_eq!(["/healthz", "/readyz"].map(|it| status(&leader, it)), [200, 503]);
     write(&lab, "go", "");
     expect(&standby, "/leader", 200);
 }
@@ -169,13 +159,6 @@ fn a_member_is_alive_but_not_ready_while_it_waits_for_the_store() {
     let words = format!("cron crontab --listen 0 --wait-for-store 5m --backend redis://{store}");
     let mut member = Process::start(lab.command(&words));
     let address = address_of(&mut member);
-    assert_eq!(
-        ["/healthz", "/readyz"].map(|it| status(&address, it)),
-        [200, 503]
-    );
-    lab.expect(
-        &format!("cron crontab --listen {address}"),
-        1,
-        "cannot listen",
-    );
+    assert_eq!(["/healthz", "/readyz"].map(|it| status(&address, it)), [200, 503]);
+    lab.expect(&format!("cron crontab --listen {address}"), 1, "cannot listen");
 }

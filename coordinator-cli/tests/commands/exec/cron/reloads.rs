@@ -47,10 +47,7 @@ fn a_running_job_survives_being_moved_and_deleted() {
     let mut member = start(&lab, SLOW);
     member.after("old began");
     reload(&lab, &member, &format!("@every 1s echo tick\n{SLOW}"));
-    assert_eq!(
-        member.after("reloaded `crontab`:"),
-        "1 added, 0 changed, 0 deleted"
-    );
+    assert_eq!(member.after("reloaded `crontab`:"), "1 added, 0 changed, 0 deleted");
     reload(&lab, &member, "@every 1s echo tick");
     member.after("1 deleted");
     member.after("tick");
@@ -74,9 +71,7 @@ fn all_retired_jobs_can_be_removed_at_once() {
     reload(&lab, &member, &job("kept"));
     wait_for("two retired jobs", || {
         let all = schedules(&lab, None);
-        all.into_iter()
-            .filter(|it| it["status"] == "retired")
-            .nth(1)
+        all.into_iter().filter(|it| it["status"] == "retired").nth(1)
     });
     let removed = lab.expect("schedule remove --retired", 0, "");
     assert_eq!(removed.matches("removed `").count(), 2, "{removed}");
@@ -91,11 +86,7 @@ fn an_edited_job_waits_for_its_previous_run() {
         let header = format!("@every 1s echo tick\n{annotation}");
         let mut member = start(&lab, &format!("{header}\n{SLOW}"));
         member.after("old began");
-        reload(
-            &lab,
-            &member,
-            &format!("{header}\n@every 1s echo new began"),
-        );
+        reload(&lab, &member, &format!("{header}\n@every 1s echo new began"));
         member.after("reloaded");
         for _ in 0..3 {
             member.after("tick");

@@ -10,11 +10,7 @@ const KEEP: &str = "@hourly true keep";
 
 /// Runs a member with `job` and `others` until `job` is listed, and returns its listing.
 fn deploy(lab: &Lab, path: &str, job: &str, others: &str) -> Value {
-    write(
-        lab,
-        path,
-        &format!("# coordinator: description=\"{job}\"\n{job}\n{others}"),
-    );
+    write(lab, path, &format!("# coordinator: description=\"{job}\"\n{job}\n{others}"));
     let mut member = Process::start(lab.command(&format!("cron {path} --ttl 30s")));
     let is_recorded = |it: &Value| it["description"] == job && it["crontab_line"] == 2;
     let listed = wait_for(job, || schedules(lab, None).into_iter().find(is_recorded));

@@ -36,21 +36,15 @@ fn stop(member: &mut Process) {
 
 fn runs(lab: &Lab) -> Vec<(Timestamp, u32)> {
     let text = fs::read_to_string(lab.0.path().join("runs")).unwrap_or_default();
-    let lines = text
-        .split_inclusive('\n')
-        .filter_map(|it| it.strip_suffix('\n')?.split_once(' '));
-    lines
-        .map(|(due, days)| (due.parse().unwrap(), days.parse().unwrap()))
-        .collect()
+    let lines = text.split_inclusive('\n').filter_map(|it| it.strip_suffix('\n')?.split_once(' '));
+    lines.map(|(due, days)| (due.parse().unwrap(), days.parse().unwrap())).collect()
 }
 
 /// Waits for three more runs of one version, and returns the versions that ran since the first.
 fn await_runs(lab: &Lab, days: u32) -> BTreeSet<u32> {
     let since = Timestamp::now();
     wait_for(&format!("runs of version {days}"), || {
-        let runs = runs(lab)
-            .into_iter()
-            .skip_while(|it| it.0 <= since || it.1 != days);
+        let runs = runs(lab).into_iter().skip_while(|it| it.0 <= since || it.1 != days);
         let versions: Vec<_> = runs.map(|it| it.1).collect();
         let count = versions.iter().filter(|it| **it == days).count();
         (count >= 3).then(|| versions.into_iter().collect())
@@ -65,9 +59,7 @@ fn assert_no_repeats(lab: &Lab) {
 
 fn statuses(lab: &Lab) -> Vec<String> {
     let all = schedules(lab, None);
-    all.iter()
-        .map(|it| it["status"].as_str().unwrap().to_owned())
-        .collect()
+    all.iter().map(|it| it["status"].as_str().unwrap().to_owned()).collect()
 }
 
 fn await_retired(lab: &Lab, count: usize) {
@@ -97,10 +89,7 @@ fn one_version_runs_at_a_time_while_members_reload_and_roll_back() {
 #[test]
 fn one_version_runs_at_a_time_while_members_are_replaced() {
     // Two files are related if they have the same path or share a job. Naming a job renames it too.
-    let named = format!(
-        "# coordinator: name=purge\n# @ops owns this job\n{}",
-        purge(30)
-    );
+    let named = format!("# coordinator: name=purge\n# @ops owns this job\n{}", purge(30));
     for (file, old, new, days) in [
         ("a", purge(30), purge(60), 60),
         ("b", purge(30) + TICK, purge(60) + TICK, 60),
@@ -122,9 +111,7 @@ fn one_version_runs_at_a_time_while_members_are_replaced() {
         // It could also have an unrelated crontab, so its job must not stop quietly.
         await_retired(&lab, 0);
         wait_for("the report", || {
-            lab.expect("status --json", 0, "")
-                .contains("was replaced by")
-                .then_some(())
+            lab.expect("status --json", 0, "").contains("was replaced by").then_some(())
         });
         stop(&mut stale);
         await_retired(&lab, 1);
@@ -168,18 +155,8 @@ fn a_member_that_was_cut_off_during_a_rollout_does_not_run_the_old_version_again
     let name = new.after("appears to replace `");
     old.child.suspend();
     await_runs(&lab, 60);
-    let mut remove = lab.command(&format!(
-        "schedule remove {}",
-        name.split('`').next().unwrap()
-    ));
-    assert!(
-        remove
-            .env("COORDINATOR_URL", server.url())
-            .output()
-            .unwrap()
-            .status
-            .success()
-    );
+    let mut remove = lab.command(&format!("schedule remove {}", name.split('`').next().unwrap()));
+    assert!(remove.env("COORDINATOR_URL", server.url()).output().unwrap().status.success());
     old.child.signal(SIGCONT);
     assert_eq!(await_runs(&lab, 60), [60].into());
     old.after("was replaced by");
@@ -231,25 +208,16 @@ fn a_pause_during_a_rollout_applies_to_the_new_version() {
     await_runs(&lab, 30);
     let mut new = start(&lab, "crontab", &purge(60));
     let name = new.after("appears to replace `");
-    lab.expect(
-        &format!("schedule pause {}", name.split('`').next().unwrap()),
-        0,
-        "",
-    );
+    lab.expect(&format!("schedule pause {}", name.split('`').next().unwrap()), 0, "");
     stop(&mut old);
     new.after("starts paused");
-    wait_for("the new job", || {
-        statuses(&lab).contains(&"paused".into()).then_some(())
-    });
+    wait_for("the new job", || statuses(&lab).contains(&"paused".into()).then_some(()));
     assert!(runs(&lab).iter().all(|it| it.1 == 30));
 }
 
 #[test]
 fn a_pause_survives_commenting_out_a_named_job_but_not_a_later_resume() {
-    let (lab, old) = (
-        Lab::new(),
-        format!("# coordinator: name=nightly\n{}", purge(30)),
-    );
+    let (lab, old) = (Lab::new(), format!("# coordinator: name=nightly\n{}", purge(30)));
     let new = old.replace("@every", "# @every") + &purge(60).replace("@every 1s", "@every 2s");
     let mut member = start(&lab, "a", &old);
     await_runs(&lab, 30);
@@ -257,11 +225,7 @@ fn a_pause_survives_commenting_out_a_named_job_but_not_a_later_resume() {
     reload(&lab, &mut member, "a", &new);
     let name = member.after("run `coordinator schedule resume ");
     wait_for("the new job", || (statuses(&lab).len() == 2).then_some(()));
-    lab.expect(
-        &format!("schedule resume {}", name.split('`').next().unwrap()),
-        0,
-        "",
-    );
+    lab.expect(&format!("schedule resume {}", name.split('`').next().unwrap()), 0, "");
     await_runs(&lab, 60);
 
     reload(&lab, &mut member, "a", &old);
@@ -277,15 +241,8 @@ fn a_deleted_job_does_not_pass_its_pause_to_jobs_that_are_added_later() {
     await_runs(&lab, 10);
     reload(&lab, &mut member, "a", &purge(30));
     await_runs(&lab, 30);
-    for job in schedules(&lab, None)
-        .iter()
-        .filter(|it| it["status"] != "retired")
-    {
-        lab.expect(
-            &format!("schedule pause {}", job["name"].as_str().unwrap()),
-            0,
-            "",
-        );
+    for job in schedules(&lab, None).iter().filter(|it| it["status"] != "retired") {
+        lab.expect(&format!("schedule pause {}", job["name"].as_str().unwrap()), 0, "");
     }
     reload(&lab, &mut member, "a", "# no jobs");
     await_retired(&lab, 2);

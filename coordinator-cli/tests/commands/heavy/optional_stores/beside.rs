@@ -19,9 +19,7 @@ const PERMIT: &str = "--semaphore gpu --limit 2";
 fn exec(store: &Store, program: &str, options: &str, script: &str) -> Command {
     let mut command = store.lab.program(program);
     command.args(["--backend", &store.url, "exec", "--ttl", "30s"]);
-    command
-        .args(options.split(' '))
-        .args(["--", "sh", "-c", script]);
+    command.args(options.split(' ')).args(["--", "sh", "-c", script]);
     command
 }
 

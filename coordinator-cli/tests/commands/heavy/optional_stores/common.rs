@@ -65,9 +65,7 @@ fn a_killed_supervisor_is_replaced_before_its_ttl(store: &Store) {
     store.expect("leader e", 0, "second");
     store.expect("status", 0, "second leads e");
     store.start("watch --json").after(r#""member":"second""#);
-    store
-        .start("serve --listen 127.0.0.1:0")
-        .after("serving group");
+    store.start("serve --listen 127.0.0.1:0").after("serving group");
     store.eventually("history", "second");
 }
 
@@ -108,13 +106,7 @@ fn shards_can_be_inspected_moved_and_resized(store: &Store) {
     store.expect("resize k --count 2 --from 0", 1, "in use");
     store.expect("cordon first", 0, "first");
     second.after("working");
-    for words in [
-        "shards",
-        "owner k/0",
-        "why k/0",
-        "pin k/0 second",
-        "controls",
-    ] {
+    for words in ["shards", "owner k/0", "why k/0", "pin k/0 second", "controls"] {
         store.expect(words, 0, "second");
     }
     store.expect("checkpoint reset k/0 --to 815 --live", 0, "4711");

@@ -34,10 +34,7 @@ impl Store {
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let separator = if server.contains('?') { '&' } else { '?' };
         let url = format!("{server}{separator}prefix=cli{number}&{parameters}");
-        Self {
-            lab: Lab::new(),
-            url,
-        }
+        Self { lab: Lab::new(), url }
     }
 
     pub(crate) fn start(&self, words: &str) -> Process {
@@ -62,8 +59,7 @@ impl Store {
     /// See [`Lab::expect`].
     #[track_caller]
     pub(crate) fn expect(&self, words: &str, code: i32, part: &str) -> String {
-        self.lab
-            .expect(&format!("--backend {} {words}", self.url), code, part)
+        self.lab.expect(&format!("--backend {} {words}", self.url), code, part)
     }
 
     /// Repeats a command until its output contains `part`.
@@ -75,10 +71,7 @@ impl Store {
             if text.contains(part) {
                 return;
             }
-            assert!(
-                Instant::now() < deadline,
-                "`{words}` never printed `{part}`:\n{text}"
-            );
+            assert!(Instant::now() < deadline, "`{words}` never printed `{part}`:\n{text}");
             std::thread::sleep(Duration::from_millis(200));
         }
     }

@@ -17,12 +17,7 @@ fn short_lived_commands_recover_from_a_fleet_that_stopped_without_releasing() {
     let Some(store) = Store::kubernetes(&format!("{READY}&cleanup=false")) else {
         return;
     };
-    let modes = [
-        "--lock a",
-        "--elect e",
-        "--shards reset --count 1",
-        "--shards resize --count 1",
-    ];
+    let modes = ["--lock a", "--elect e", "--shards reset --count 1", "--shards resize --count 1"];
     let mut fleet = Vec::from(modes.map(|mode| store.worker(&format!("{mode} --ttl 5s"))));
     fleet.push(store.exec("--every @yearly --name job --ttl 5s", "true"));
     store.eventually("schedules --json", r#""leader":""#);
@@ -136,9 +131,7 @@ fn inspection_works_with_a_read_only_role() {
         store.expect(words, 0, part);
     }
     store.start("watch --json").after(r#""member":"#);
-    store
-        .start("serve --listen 127.0.0.1:0")
-        .after("serving group");
+    store.start("serve --listen 127.0.0.1:0").after("serving group");
 }
 
 #[test]
@@ -180,12 +173,7 @@ fn exec_does_not_reap_a_credential_plugin() {
         return;
     };
     let kubeconfig = fs::read_to_string(server.kubeconfig()).unwrap();
-    let token = kubeconfig
-        .split_once("token: ")
-        .unwrap()
-        .1
-        .split('}')
-        .next();
+    let token = kubeconfig.split_once("token: ").unwrap().1.split('}').next();
     let token = token.unwrap().trim_matches(['\'', '"']);
     let version = "client.authentication.k8s.io/v1";
     let credential =
@@ -204,10 +192,7 @@ fn a_kubeconfig_list_may_include_missing_files() {
     };
     let store = Store::at("kubernetes:", READY);
     let valid = format!("missing::{}", server.kubeconfig().display());
-    for (list, part) in [
-        (&*valid, "is ready"),
-        ("missing", "cannot read the kubeconfig"),
-    ] {
+    for (list, part) in [(&*valid, "is ready"), ("missing", "cannot read the kubeconfig")] {
         let mut command = store.command("migrate");
         command.env("KUBECONFIG", list);
         Process::start(command).after(part);

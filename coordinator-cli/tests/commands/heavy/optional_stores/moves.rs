@@ -49,18 +49,11 @@ fn kubernetes_reports_the_names_that_it_has_hashed() {
         return;
     };
     store.expect(
-        &format!(
-            "checkpoint reset gone/{} --to 1 --new-item",
-            "x".repeat(120)
-        ),
+        &format!("checkpoint reset gone/{} --to 1 --new-item", "x".repeat(120)),
         0,
         "seeded",
     );
-    store.expect(
-        "export",
-        0,
-        r#"{"type":"omitted","keyspace":"_24item_2fgone_2fxxx"#,
-    );
+    store.expect("export", 0, r#"{"type":"omitted","keyspace":"_24item_2fgone_2fxxx"#);
     store.expect("move sqlite:new.db", 1, "only has a hash");
     store.expect("move sqlite:new.db --force", 0, "are left out");
 }
@@ -75,10 +68,7 @@ fn tour(is_disturbed: bool) {
         return;
     };
     let redis = Redis::start(&redis, &[]).unwrap();
-    let mut store = Store {
-        lab: Lab::new(),
-        url: "sqlite:first.db?max_ttl=10s".into(),
-    };
+    let mut store = Store { lab: Lab::new(), url: "sqlite:first.db?max_ttl=10s".into() };
     let home = store.lab.0.path().to_owned();
     fs::write(home.join("crontab"), CRONTAB).unwrap();
     // Kubernetes hashes a name of this length.
@@ -89,13 +79,8 @@ fn tour(is_disturbed: bool) {
     store.expect("cordon retired-host --force", 0, "");
     // Redis starts in quarantine.
     let [redis_url, postgres_url] = [redis.url(), postgres.url()].map(|it| it + "?max_ttl=10s");
-    let targets = [
-        redis_url,
-        postgres_url,
-        mysql.url,
-        kubernetes.url,
-        "sqlite:last.db?max_ttl=10s".into(),
-    ];
+    let targets =
+        [redis_url, postgres_url, mysql.url, kubernetes.url, "sqlite:last.db?max_ttl=10s".into()];
     for (target, events) in targets.into_iter().zip(2..) {
         let command = format!("move {target}");
         store.expect(&command, 1, "member scheduler");
@@ -116,13 +101,7 @@ fn tour(is_disturbed: bool) {
             fs::remove_file(home.join("paused-ran")).unwrap();
         }
         if is_disturbed {
-            for step in [
-                "reading",
-                "writing",
-                "tokens keep rising",
-                "verifying",
-                "checking",
-            ] {
+            for step in ["reading", "writing", "tokens keep rising", "verifying", "checking"] {
                 kill_at(&store, &command, step);
             }
         }
@@ -150,10 +129,7 @@ fn tour(is_disturbed: bool) {
 /// Runs the fleet until it has handled this many events. Returns `cron`, which is still running.
 fn work(store: &Store, events: u32) -> Process {
     fs::write(store.lab.0.path().join("limit"), events.to_string()).unwrap();
-    for mode in [
-        "--shards orders --count 2",
-        "--items tenants --items-file list",
-    ] {
+    for mode in ["--shards orders --count 2", "--items tenants --items-file list"] {
         let mut consumer = store.exec(&format!("{mode} --member consumer-{events}"), CONSUMER);
         consumer.after("caught up");
         stop(&mut consumer);
@@ -183,40 +159,22 @@ fn stop(process: &mut Process) {
 /// Kills a move once it announces a step, unless it finishes first.
 fn kill_at(store: &Store, command: &str, step: &str) {
     let mut command = store.command(command);
-    let mut child = Running(
-        command
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap(),
-    );
+    let mut child = Running(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     let lines = lines_of(child.0.stderr.take().unwrap());
-    while lines
-        .recv_timeout(MAX_WAIT)
-        .is_ok_and(|it| !it.contains(step))
-    {}
+    while lines.recv_timeout(MAX_WAIT).is_ok_and(|it| !it.contains(step)) {}
 }
 
 fn audit(log: &str) {
     let mut by_work = BTreeMap::<_, Vec<(&str, u64)>>::new();
     for line in log.lines() {
         let words: Vec<_> = line.split(' ').collect();
-        by_work
-            .entry(words[0])
-            .or_default()
-            .push((words[1], words[2].parse().unwrap()));
+        by_work.entry(words[0]).or_default().push((words[1], words[2].parse().unwrap()));
     }
     let runs = by_work.remove("job").unwrap();
     assert!(runs.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1), "{log}");
     assert_eq!(by_work.len(), 4, "{log}");
     for events in by_work.values() {
-        assert!(
-            events
-                .iter()
-                .map(|it| it.0)
-                .eq(["1", "2", "3", "4", "5", "6"]),
-            "{log}"
-        );
+        assert!(events.iter().map(|it| it.0).eq(["1", "2", "3", "4", "5", "6"]), "{log}");
         assert!(events.is_sorted_by(|a, b| a.1 < b.1), "{log}");
     }
 }

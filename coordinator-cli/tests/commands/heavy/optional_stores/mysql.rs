@@ -27,10 +27,7 @@ impl Private {
     }
 
     fn store(&self) -> Store {
-        Store {
-            lab: Lab::new(),
-            url: format!("{}?{READY}", self.server.url()),
-        }
+        Store { lab: Lab::new(), url: format!("{}?{READY}", self.server.url()) }
     }
 
     fn client(&self) -> Command {
@@ -50,9 +47,7 @@ impl Private {
         let mut command = self.client();
         command.stdin(Stdio::piped());
         let mut session = Process::start(command);
-        session.send(&format!(
-            "SELECT 'id', CONNECTION_ID(); {sql}; SELECT 'done';\n"
-        ));
+        session.send(&format!("SELECT 'id', CONNECTION_ID(); {sql}; SELECT 'done';\n"));
         let name = format!("connection {} ", session.after("id"));
         (session, name)
     }
@@ -169,9 +164,7 @@ fn doctor_reports_processes_on_different_servers() {
     store.expect("restored", 0, "started");
     // This pin stays fresh for an hour.
     let pin = "(UNIX_TIMESTAMP() + 3600) * 1000000";
-    private.run(&format!(
-        "UPDATE coordinator_record SET announced = {pin} WHERE kind = 'store'"
-    ));
+    private.run(&format!("UPDATE coordinator_record SET announced = {pin} WHERE kind = 'store'"));
     store.expect("doctor", 0, "a process used another server");
     private.run("UPDATE coordinator_identity SET server = server + 1");
     store.expect("doctor", 1, "the fleet uses another server");
@@ -223,10 +216,7 @@ fn doctor_names_a_queued_migration_and_what_it_may_be_waiting_for() {
     let text = store.expect("doctor", 1, &format!("queued behind {queued}"));
     assert!(text.contains(&format!("may be {root}")), "{text}");
     assert!(text.contains("running ALTER"), "{text}");
-    assert!(
-        !text.contains("hunter2") && !text.contains(&bystander),
-        "{text}"
-    );
+    assert!(!text.contains("hunter2") && !text.contains(&bystander), "{text}");
 
     store.url = private.server.read_only_url();
     let text = store.expect("doctor", 1, "`coordinator_record` is locked");
@@ -259,15 +249,9 @@ fn doctor_ignores_a_backup_that_blocks_other_statements() {
     store.expect("migrate", 0, "ready");
     private.run("CREATE TABLE notes (n INT) ENGINE = MyISAM");
     let (lock, statement) = if private.is_mariadb() {
-        (
-            "BACKUP STAGE START; BACKUP STAGE BLOCK_DDL",
-            "INSERT INTO notes VALUES (1)",
-        )
+        ("BACKUP STAGE START; BACKUP STAGE BLOCK_DDL", "INSERT INTO notes VALUES (1)")
     } else {
-        (
-            "LOCK INSTANCE FOR BACKUP",
-            "GRANT USAGE ON *.* TO CURRENT_USER",
-        )
+        ("LOCK INSTANCE FOR BACKUP", "GRANT USAGE ON *.* TO CURRENT_USER")
     };
     let (mut backup, _) = private.session(lock);
     backup.after("done");
@@ -332,11 +316,7 @@ fn a_group_moves_to_another_database_on_the_same_server() {
     };
     let mut store = private.store();
     store.url = format!("{}?trust_empty_store=true&max_ttl=2s", private.server.url());
-    store.expect(
-        "checkpoint reset k/a --to invoice-7 --new-item",
-        0,
-        "seeded",
-    );
+    store.expect("checkpoint reset k/a --to invoice-7 --new-item", 0, "seeded");
     private.run("CREATE DATABASE coordinator");
     let target = store.url.replace("/app?", "/coordinator?");
     store.expect(&format!("move {target}"), 0, "");
@@ -383,10 +363,7 @@ fn requests_and_messages_travel_over_the_bus() {
 async fn the_command_and_the_library_accept_the_urls_of_other_libraries() {
     for (scheme, query) in [
         ("mysql+pymysql", "charset=utf8mb4&read_timeout=5"),
-        (
-            "mariadb+mariadbconnector",
-            "connection_limit=1&pool_timeout=0",
-        ),
+        ("mariadb+mariadbconnector", "connection_limit=1&pool_timeout=0"),
         ("mysql2", "pool=5&reconnect=true&encoding=utf8mb4"),
         ("mysqlgis", "conn_max_age=600"),
         ("trilogy", "socket_timeout=9"),
@@ -406,11 +383,9 @@ fn a_wrong_password_is_neither_retried_nor_shown() {
         return;
     };
     let store = Store::at(&server.url_as("stranger", "hunter2"), READY);
-    for (command, part) in [
-        ("doctor", "authentication failed"),
-        ("migrate", "stranger"),
-        ("members", "stranger"),
-    ] {
+    for (command, part) in
+        [("doctor", "authentication failed"), ("migrate", "stranger"), ("members", "stranger")]
+    {
         let text = store.expect(&format!("{command} --wait-for-store 10m"), 69, part);
         assert!(!text.contains("hunter2"), "{text}");
     }

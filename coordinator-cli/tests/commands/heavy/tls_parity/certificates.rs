@@ -58,11 +58,8 @@ impl Certificates {
             let text = all.openssl(&format!("x509 -text -in {name}.crt")).unwrap();
             assert_eq!(text.contains("Version: 1"), extensions.is_empty(), "{text}");
         }
-        let expire = |dates| {
-            all.openssl(&format!(
-                "x509 -in expired.crt -CA ca.crt -CAkey ca.key {dates}"
-            ))
-        };
+        let expire =
+            |dates| all.openssl(&format!("x509 -in expired.crt -CA ca.crt -CAkey ca.key {dates}"));
         // OpenSSL 3.4 added these flags, and stopped accepting a negative period.
         let expired = expire("-not_before 200101000000Z -not_after 210101000000Z")
             .or_else(|_| expire("-days -1"));
@@ -84,9 +81,7 @@ impl Certificates {
 
     fn openssl(&self, arguments: &str) -> Result<String, String> {
         let mut openssl = Command::new("openssl");
-        openssl
-            .current_dir(self.folder())
-            .args(arguments.split_whitespace());
+        openssl.current_dir(self.folder()).args(arguments.split_whitespace());
         let output = openssl.output().unwrap();
         if !output.status.success() {
             return Err(format!("{arguments}: {output:?}"));

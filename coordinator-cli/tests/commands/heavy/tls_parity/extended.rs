@@ -36,9 +36,7 @@ fn postgres() {
                 let rules = "local all all md5\nhostssl all all all md5 clientcert=verify-ca";
                 server.write("pg_hba.conf", rules).unwrap();
             }
-            server
-                .set(&[("ssl", "on"), ("ssl_ca_file", "ca.crt")])
-                .unwrap();
+            server.set(&[("ssl", "on"), ("ssl_ca_file", "ca.crt")]).unwrap();
             server.start_again().unwrap();
         }
         server.url()
@@ -56,13 +54,8 @@ fn postgres() {
 
 #[test]
 fn mysql() {
-    let client = ["mariadb", "mysql"]
-        .iter()
-        .find_map(|it| find_program(it, &[]));
-    let client = MySql::find()
-        .ok()
-        .and(client)
-        .ok_or("cannot find MySQL's server and client");
+    let client = ["mariadb", "mysql"].iter().find_map(|it| find_program(it, &[]));
+    let client = MySql::find().ok().and(client).ok_or("cannot find MySQL's server and client");
     // `mysql` never compares an IP address with a common name.
     let files = Certificates::new(|_| "DNS:localhost".to_owned());
     let Some((files, client)) = files.zip(found("mysql", client)) else {
@@ -75,17 +68,11 @@ fn mysql() {
         }
     };
     let start = |flags: &[&str]| MySql::start(&[MySql::NO_FLUSH, flags].concat()).unwrap();
-    let flags = [
-        ("ca", "ca.crt"),
-        ("cert", "server.crt"),
-        ("key", "server.key"),
-    ];
+    let flags = [("ca", "ca.crt"), ("cert", "server.crt"), ("key", "server.key")];
     let [ca, cert, key] = flags.map(|(flag, file)| format!("--ssl-{flag}={}", files.path(file)));
     install("issued");
-    let (plain, server) = (
-        start(&["--loose-skip-ssl", "--tls-version="]),
-        start(&[&ca, &cert, &key]),
-    );
+    let (plain, server) =
+        (start(&["--loose-skip-ssl", "--tls-version="]), start(&[&ca, &cert, &key]));
     let serve = |name: &str| {
         if name == "plain" {
             return plain.url();
@@ -95,13 +82,7 @@ fn mysql() {
         server.start_again().unwrap();
         if name == "mutual" {
             let arguments = mysql_arguments(&server.url(), "ALTER USER admin REQUIRE X509");
-            assert!(
-                Command::new(&client)
-                    .args(arguments)
-                    .status()
-                    .unwrap()
-                    .success()
-            );
+            assert!(Command::new(&client).args(arguments).status().unwrap().success());
         }
         server.url()
     };
@@ -117,9 +98,7 @@ fn mysql() {
         };
         query.extend(mode.map(|it| format!("ssl-mode={it}")));
         let mut mysql = Command::new("mysql");
-        mysql
-            .args(mysql_arguments(url, "SELECT 1"))
-            .arg("--protocol=TCP");
+        mysql.args(mysql_arguments(url, "SELECT 1")).arg("--protocol=TCP");
         mysql.args(query.iter().map(|it| format!("--{it}")));
         (format!("{url}?{}", query.join("&")), mysql)
     });
@@ -145,10 +124,7 @@ fn redis() {
             ("tls-cert-file", certificate.as_str()),
             ("tls-key-file", &key),
             ("tls-ca-cert-file", &files.path("ca.crt")),
-            (
-                "tls-auth-clients",
-                if name == "mutual" { "yes" } else { "no" },
-            ),
+            ("tls-auth-clients", if name == "mutual" { "yes" } else { "no" }),
         ];
         Redis::start(&program, &settings).unwrap()
     };
@@ -165,10 +141,7 @@ fn redis() {
         };
         let flags = case.files(["--cacert ", "--cert ", "--key "]).join(" ");
         let mut client = Command::new("redis-cli");
-        client
-            .args(flags.split_whitespace())
-            .args(flag)
-            .args(["-e", "-u", &url, "PING"]);
+        client.args(flags.split_whitespace()).args(flag).args(["-e", "-u", &url, "PING"]);
         let query = case.files(["ca=", "cert=", "key="]).join("&");
         (format!("{url}?tls_verify={verify}&{query}"), client)
     });
@@ -184,22 +157,14 @@ fn kubernetes() {
     let mut flags = vec![format!("--client-ca-file={}", files.path("ca.crt"))];
     for (name, ..) in ALL {
         let path = files.path(name);
-        flags.push(format!(
-            "--tls-sni-cert-key={path}.crt,{path}.key:{name}.test"
-        ));
+        flags.push(format!("--tls-sni-cert-key={path}.crt,{path}.key:{name}.test"));
     }
     let server = Kubernetes::start_with(&programs, flags).unwrap();
     let usual = fs::read_to_string(server.kubeconfig()).unwrap();
-    let token = usual
-        .split(['{', '}'])
-        .find(|it| it.starts_with("token:"))
-        .unwrap();
+    let token = usual.split(['{', '}']).find(|it| it.starts_with("token:")).unwrap();
     check("kubernetes", &files, str::to_owned, |name, case| {
-        let settings = case.files([
-            "certificate-authority: ",
-            "client-certificate: ",
-            "client-key: ",
-        ]);
+        let settings =
+            case.files(["certificate-authority: ", "client-certificate: ", "client-key: "]);
         // The `mutual` cases have no CA. An invalid token keeps a request from being anonymous.
         let (cluster, user) = match name.as_str() {
             "mutual" => (String::new(), format!("token: x, {}", settings.join(", "))),

@@ -80,10 +80,8 @@ impl Trial<'_> {
             let is_unrelated = error.contains("unknown parameter");
             return (if is_unrelated { "error" } else { "no" }, error);
         }
-        let (protection, warnings) = (
-            found("tls", &["ok", "note"]).concat(),
-            found("tls", &["warning"]),
-        );
+        let (protection, warnings) =
+            (found("tls", &["ok", "note"]).concat(), found("tls", &["warning"]));
         if !self.is_accurate(&protection) {
             return ("yes, but misreported", protection);
         }
@@ -108,11 +106,7 @@ impl Trial<'_> {
 
     fn run(&self, mut command: Command) -> (bool, String) {
         let path = [CLIENTS_PATH, "PATH"].into_iter().flat_map(env::var);
-        let variables = self
-            .case
-            .settings
-            .iter()
-            .filter(|it| it.0.starts_with("PG"));
+        let variables = self.case.settings.iter().filter(|it| it.0.starts_with("PG"));
         command
             .current_dir(self.files.folder())
             .env_clear()

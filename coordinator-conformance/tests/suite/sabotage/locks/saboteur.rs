@@ -114,10 +114,7 @@ impl Drop for LockLeak<'_> {
 
 impl Saboteur {
     fn keys(&self) -> MutexGuard<'_, BTreeMap<Key, Note>> {
-        self.shared
-            .keys
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shared.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn note(&self, key: &Key) -> Note {
@@ -148,11 +145,7 @@ impl Saboteur {
             Flaw::KeysFold => Key::new(key.as_str().to_lowercase()),
             Flaw::TakesAnyKey => {
                 let start: String = key.as_str().chars().take(3_000).collect();
-                Key::new(if start.is_empty() {
-                    "none".into()
-                } else {
-                    start
-                })
+                Key::new(if start.is_empty() { "none".into() } else { start })
             }
             _ => key.clone(),
         }
@@ -162,10 +155,7 @@ impl Saboteur {
     fn report(&self, claim: &Claim, token: FencingToken) -> FencingToken {
         let losses = self.stores.losses(&self.namespace);
         let before = self.note(&claim.key);
-        let same = before
-            .grant
-            .as_ref()
-            .is_some_and(|(_, known)| *known == token);
+        let same = before.grant.as_ref().is_some_and(|(_, known)| *known == token);
         let repeats = match self.flaw {
             Flaw::RepeatsAfterRelease => before.released,
             Flaw::RepeatsAfterExpiry => !before.released && losses == before.losses,
@@ -271,14 +261,9 @@ impl Saboteur {
     }
 
     async fn distort_grant(&self, claim: &Claim, token: FencingToken) -> FencingToken {
-        let known = self
-            .note(&claim.key)
-            .grant
-            .is_some_and(|(_, known)| known == token);
+        let known = self.note(&claim.key).grant.is_some_and(|(_, known)| known == token);
         if !known {
-            self.shared
-                .expiry
-                .extend(claim.key.as_str().into(), claim.ttl);
+            self.shared.expiry.extend(claim.key.as_str().into(), claim.ttl);
         }
         match self.flaw {
             Flaw::RetryProlongs if known => {

@@ -84,9 +84,8 @@ impl Saboteur {
             Flaw::IncarnationsRepeat => incarnation.get() - incarnation.get() % 60_000,
             Flaw::IncarnationsCount => {
                 let numbers = self.shared.numbers.lock().unwrap();
-                let earlier = numbers
-                    .iter()
-                    .filter(|((name, _), real)| name == id && **real < incarnation);
+                let earlier =
+                    numbers.iter().filter(|((name, _), real)| name == id && **real < incarnation);
                 earlier.count() as u64 + 1
             }
             _ => return incarnation,
@@ -101,10 +100,7 @@ impl Saboteur {
     /// Converts a reported incarnation to the newest real incarnation that matches.
     fn real(&self, id: &MemberId, reported: Incarnation) -> Incarnation {
         let numbers = self.shared.numbers.lock().unwrap();
-        numbers
-            .get(&(id.clone(), reported))
-            .copied()
-            .unwrap_or(reported)
+        numbers.get(&(id.clone(), reported)).copied().unwrap_or(reported)
     }
 
     fn report_member(&self, mut member: Member) -> Member {
@@ -112,10 +108,7 @@ impl Saboteur {
         member.incarnation = self.number(&member.id, member.incarnation);
         match (self.flaw, &mut member.state) {
             (Flaw::NeverExpires, state @ MemberState::Due) => {
-                *state = MemberState::Live {
-                    expires_in: Duration::from_millis(1),
-                    evicted: false,
-                };
+                *state = MemberState::Live { expires_in: Duration::from_millis(1), evicted: false };
             }
             (Flaw::CountsNothing, MemberState::Ended { flaps, .. }) => *flaps = 0,
             (Flaw::LastReportWins, _) => {
@@ -135,11 +128,8 @@ impl Saboteur {
             _ => true,
         };
         snapshot.members.retain(kept);
-        snapshot.members = snapshot
-            .members
-            .into_iter()
-            .map(|member| self.report_member(member))
-            .collect();
+        snapshot.members =
+            snapshot.members.into_iter().map(|member| self.report_member(member)).collect();
         snapshot.versions = self.report_versions(snapshot.versions);
         snapshot
     }
@@ -175,11 +165,8 @@ impl Saboteur {
 
     fn distort_profile(&self, profile: &Profile) -> Profile {
         let mut distorted = profile.clone();
-        let size: usize = distorted
-            .metadata
-            .iter()
-            .map(|(key, value)| key.len() + value.len())
-            .sum();
+        let size: usize =
+            distorted.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
         let too_much = size > coordinator_core::MAX_METADATA_BYTES;
         if self.flaw == Flaw::LosesProfiles || self.flaw == Flaw::TakesAnyMetadata && too_much {
             distorted.metadata.clear();
@@ -206,11 +193,7 @@ impl Saboteur {
 
     fn reported(&self, id: &MemberId, joined: Joined) -> Joined {
         match joined {
-            Joined::Member {
-                incarnation,
-                memory,
-                snapshot,
-            } => Joined::Member {
+            Joined::Member { incarnation, memory, snapshot } => Joined::Member {
                 incarnation: self.number(id, incarnation),
                 memory: self.report_identity(memory),
                 snapshot: self.report(snapshot),
@@ -255,18 +238,12 @@ impl Saboteur {
         member_key: (&MemberId, Incarnation),
     ) -> Option<MemberState> {
         let snapshot = self.inner.snapshot(group).await.ok()?;
-        snapshot
-            .get(member_key.0, member_key.1)
-            .map(|record| record.state)
+        snapshot.get(member_key.0, member_key.1).map(|record| record.state)
     }
 }
 
 /// Truncates a name that is too long, and replaces an empty one with a placeholder.
 fn short(name: &str) -> String {
     let start: String = name.chars().take(200).collect();
-    if start.is_empty() {
-        "none".into()
-    } else {
-        start
-    }
+    if start.is_empty() { "none".into() } else { start }
 }

@@ -95,11 +95,7 @@ impl World {
         let mut machine = Machine {
             vote: Vote::new(
                 config.clone(),
-                ClockReading {
-                    now: Moment::ZERO,
-                    steady: Moment::ZERO,
-                    wall_millis: 0,
-                },
+                ClockReading { now: Moment::ZERO, steady: Moment::ZERO, wall_millis: 0 },
                 StdRng::seed_from_u64(0),
             ),
             instance,
@@ -133,11 +129,7 @@ impl World {
             if entry.key().0 > self.now {
                 break;
             }
-            let Arrival {
-                to,
-                instance,
-                message,
-            } = entry.remove();
+            let Arrival { to, instance, message } = entry.remove();
             self.deliver(to, instance, message);
         }
         for at in 0..self.names() {
@@ -158,14 +150,7 @@ impl World {
         if machine.frozen_until > self.now {
             let key = (machine.frozen_until, self.sent);
             self.sent += 1;
-            self.arrivals.insert(
-                key,
-                Arrival {
-                    to,
-                    instance,
-                    message,
-                },
-            );
+            self.arrivals.insert(key, Arrival { to, instance, message });
             return;
         }
         self.event(to, Event::Received(message));
@@ -180,11 +165,7 @@ impl World {
         if machine.term.is_some() && self.now >= machine.renew_at {
             self.confirm(at);
         }
-        if self.machines[at]
-            .vote
-            .deadline()
-            .is_some_and(|due| due <= reading.now)
-        {
+        if self.machines[at].vote.deadline().is_some_and(|due| due <= reading.now) {
             self.event(at, Event::Tick);
         }
     }
@@ -240,11 +221,8 @@ impl World {
 
     fn send(&mut self, from: usize, to: usize, instance: Option<Instance>, body: Body) {
         let sender = &self.machines[from];
-        let message = Message {
-            from: MemberId::from(format!("m{from}")),
-            instance: sender.instance,
-            body,
-        };
+        let message =
+            Message { from: MemberId::from(format!("m{from}")), instance: sender.instance, body };
         let copies = if !self.faults {
             1
         } else if sender.partitioned || self.random.random_bool(0.08) {
@@ -262,14 +240,7 @@ impl World {
             self.sent += 1;
             let key = (self.now + delay, self.sent);
             let message = message.clone();
-            self.arrivals.insert(
-                key,
-                Arrival {
-                    to,
-                    instance,
-                    message,
-                },
-            );
+            self.arrivals.insert(key, Arrival { to, instance, message });
         }
     }
 
@@ -316,11 +287,7 @@ impl World {
             .filter(|(_, machine)| machine.up && machine.leads(self.now))
             .map(|(at, _)| at)
             .collect();
-        assert!(
-            leaders.len() < 2,
-            "ONE-LEADER: {leaders:?} at {} µs",
-            self.now
-        );
+        assert!(leaders.len() < 2, "ONE-LEADER: {leaders:?} at {} µs", self.now);
     }
 
     fn heal(&mut self) {
@@ -370,11 +337,7 @@ fn random_faults_never_cause_two_leaders_and_one_eventually_emerges() {
         let healed = world.now;
         // Allow one window for abstention and promises, then up to three timeouts.
         let bound = 7 * u64::try_from(WINDOW.as_micros()).unwrap();
-        while !world
-            .machines
-            .iter()
-            .any(|machine| machine.leads(world.now))
-        {
+        while !world.machines.iter().any(|machine| machine.leads(world.now)) {
             world.step();
             assert!(world.now < healed + bound, "seed {seed}: no leader");
         }
@@ -386,10 +349,7 @@ fn random_faults_never_cause_two_leaders_and_one_eventually_emerges() {
         for _ in 0..10_000 {
             world.step();
         }
-        assert_eq!(
-            world.elections, elections,
-            "seed {seed}: E11, a healthy leader was replaced"
-        );
+        assert_eq!(world.elections, elections, "seed {seed}: E11, a healthy leader was replaced");
         assert!(elections > 0);
     }
 }
@@ -406,16 +366,9 @@ fn candidates_that_cannot_receive_do_not_block_an_election() {
             world.stand(at);
         }
         let bound = world.now + 6 * u64::try_from(WINDOW.as_micros()).unwrap();
-        while !world
-            .machines
-            .iter()
-            .any(|machine| machine.leads(world.now))
-        {
+        while !world.machines.iter().any(|machine| machine.leads(world.now)) {
             world.step();
-            assert!(
-                world.now < bound,
-                "seed {seed}: no leader among {voters} voters"
-            );
+            assert!(world.now < bound, "seed {seed}: no leader among {voters} voters");
         }
     }
 }

@@ -27,12 +27,8 @@ impl Candidate {
             .by_vote(Quorum::Live)
             .check(&node.inner.context, node.inner.context.lease_ttl_limit())
             .expect("config should be valid");
-        let config = VoteConfig {
-            key: key.clone(),
-            name: "e".into(),
-            quorum: Quorum::fixed(["a"]),
-            timing,
-        };
+        let config =
+            VoteConfig { key: key.clone(), name: "e".into(), quorum: Quorum::fixed(["a"]), timing };
         let (context, membership) = (&node.inner.context, &node.inner.membership);
         let votes = node.inner.voters.votes(context, membership, config);
         let votes = votes.expect("voter should start");
@@ -81,10 +77,7 @@ async fn a_lease_that_outlived_its_votes_is_renewed_before_reuse() {
     let holder = holder.expect("lease should be held");
     assert_eq!(holder.token, again);
     let left = holder.free_in.expect("store should report the expiry");
-    assert!(
-        left >= candidate.timing.window(),
-        "lease expires in {left:?}"
-    );
+    assert!(left >= candidate.timing.window(), "lease expires in {left:?}");
     assert_eq!(again, token, "the test must reacquire the same grant");
 }
 

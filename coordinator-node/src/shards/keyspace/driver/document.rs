@@ -46,9 +46,7 @@ impl Driver {
         self.read_again = false;
         let served = self.served.clone();
         self.reading.start(async move {
-            let read = served
-                .context
-                .load_document(&*served.store, &served.keyspace, now);
+            let read = served.context.load_document(&*served.store, &served.keyspace, now);
             (under, read.await)
         });
     }
@@ -93,11 +91,7 @@ impl Driver {
 
     fn poll_interval(&self, now: Moment) -> Duration {
         let timing = self.served.context.timing;
-        if now < self.eager_until {
-            timing.max_retry_delay()
-        } else {
-            timing.renew_every()
-        }
+        if now < self.eager_until { timing.max_retry_delay() } else { timing.renew_every() }
     }
 
     fn act_on(&mut self, under: MemoryId, stored: Option<StoredDocument>) {
@@ -118,9 +112,7 @@ impl Driver {
             )
         {
             warn!(keyspace = %self.served.keyspace, error = %mismatch, "configuration does not match the stored keyspace; draining");
-            self.served
-                .state
-                .send_modify(|state| state.mismatch = Some(mismatch));
+            self.served.state.send_modify(|state| state.mismatch = Some(mismatch));
             self.stop_serving(Stop::Drain);
         }
         if let (Some(document), Some(list)) = (&document, &self.list) {

@@ -109,9 +109,7 @@ impl Driver {
                 _ if run.cause.is_some() => failures.restarted(&name()),
                 _ => {}
             }
-            let cause = run
-                .cause
-                .map_or_else(|| "drained".into(), |cause| cause.to_string());
+            let cause = run.cause.map_or_else(|| "drained".into(), |cause| cause.to_string());
             let keyspace = self.served.keyspace.as_str();
             let labels = [("keyspace", keyspace), ("cause", &cause)];
             telemetry::count(telemetry::HANDOFFS, 1, &labels);
@@ -133,11 +131,7 @@ impl Driver {
             self.served.membership.busy(&self.served.keyspace, false);
         }
         #[expect(clippy::cast_precision_loss, reason = "at most 65,535")]
-        let owned = self
-            .runs
-            .values()
-            .filter(|run| run.end_requested_at.is_none())
-            .count() as f64;
+        let owned = self.runs.values().filter(|run| run.end_requested_at.is_none()).count() as f64;
         let keyspace = self.served.keyspace.as_str();
         telemetry::gauge(telemetry::SHARDS_OWNED, owned, &[("keyspace", keyspace)]);
     }

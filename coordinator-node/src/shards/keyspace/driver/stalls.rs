@@ -29,10 +29,8 @@ impl Driver {
         self.release_all_dropped();
         let context = &self.served.context;
         let mut stalled = BTreeSet::new();
-        for (&(shard, token), run) in self
-            .runs
-            .iter()
-            .filter(|(_, run)| run.has_stalled(now, limit))
+        for (&(shard, token), run) in
+            self.runs.iter().filter(|(_, run)| run.has_stalled(now, limit))
         {
             let name = self.served.work_name(shard, run.item.as_deref());
             let error = format!("canceled after making no progress for {limit:?} (stall_limit)");

@@ -116,8 +116,5 @@ async fn warn_about_stall(log: Arc<Log>) {
         Ok(blocker) => blocker,
         Err(error) => format!("unknown: {error}"),
     };
-    tracing::warn!(
-        blocker,
-        "a long-running transaction is blocking delivery of durable messages"
-    );
+    tracing::warn!(blocker, "a long-running transaction is blocking delivery of durable messages");
 }

@@ -39,11 +39,7 @@ impl Elector {
             holder_id: process::id().to_string(),
             lease_ttl: TTL,
         };
-        Ok(Self(Arc::new(LeaseLock::new(
-            config.try_into()?,
-            "default",
-            params,
-        ))))
+        Ok(Self(Arc::new(LeaseLock::new(config.try_into()?, "default", params))))
     }
 }
 

@@ -54,11 +54,7 @@ impl Worker {
     async fn start(url: &str, name: &str) -> Result<Self> {
         let node = Node::builder(GROUP).url(url).ttl(TTL).start().await?;
         let lock = |number| node.lock(format!("{name}-{number}"));
-        Ok(Self {
-            locks: (0..NAMES).map(lock).collect(),
-            next: Cell::new(0),
-            _node: node,
-        })
+        Ok(Self { locks: (0..NAMES).map(lock).collect(), next: Cell::new(0), _node: node })
     }
 }
 

@@ -23,10 +23,7 @@ pub(crate) fn run_as_client() -> Option<Result<()>> {
     };
     match client.as_str() {
         LOCK => Some(serve(Ours::start(url, name, |node| node.lock("x")), now)),
-        ELECTION => Some(serve(
-            Ours::start(url, name, |node| node.election("x")),
-            now,
-        )),
+        ELECTION => Some(serve(Ours::start(url, name, |node| node.election("x")), now)),
         ADVISORY => Some(serve(Advisory::connect(url, name), now)),
         _ => None,
     }
@@ -41,10 +38,7 @@ struct Ours<T> {
 impl<T> Ours<T> {
     async fn start(url: &str, group: &str, handle: fn(&Node) -> T) -> Result<Self> {
         let node = Node::builder(group).url(url).ttl(TTL).start().await?;
-        Ok(Self {
-            handle: handle(&node),
-            _node: node,
-        })
+        Ok(Self { handle: handle(&node), _node: node })
     }
 }
 

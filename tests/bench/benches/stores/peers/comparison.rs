@@ -32,19 +32,12 @@ impl Metric {
     fn label_and_unit(self) -> (String, Unit) {
         match self {
             Self::Uncontended => ("uncontended acquire and release".into(), Unit::Seconds),
-            Self::Acquisitions => (
-                format!("acquisitions, {CONTENDERS} contenders"),
-                Unit::PerSecond,
-            ),
-            Self::Handoffs => (
-                format!("handoffs, {CONTENDERS} contenders"),
-                Unit::PerSecond,
-            ),
+            Self::Acquisitions => {
+                (format!("acquisitions, {CONTENDERS} contenders"), Unit::PerSecond)
+            }
+            Self::Handoffs => (format!("handoffs, {CONTENDERS} contenders"), Unit::PerSecond),
             Self::CleanFailover => ("clean failover".into(), Unit::Seconds),
-            Self::KillFailover => (
-                format!("failover after kill -9, TTL {TTL:?}"),
-                Unit::Seconds,
-            ),
+            Self::KillFailover => (format!("failover after kill -9, TTL {TTL:?}"), Unit::Seconds),
         }
     }
 }
@@ -73,27 +66,17 @@ impl Results {
             Figure::paired(&label, unit, &rounds, target(metric))
         };
         let is_measured = |metric: &Metric| self.of(*metric).next().is_some();
-        Metric::ALL
-            .into_iter()
-            .filter(is_measured)
-            .map(figure)
-            .collect()
+        Metric::ALL.into_iter().filter(is_measured).map(figure).collect()
     }
 
     fn of(&self, metric: Metric) -> impl Iterator<Item = f64> {
-        self.samples
-            .iter()
-            .filter(move |it| it.0 == metric)
-            .map(|it| it.1)
+        self.samples.iter().filter(move |it| it.0 == metric).map(|it| it.1)
     }
 }
 
 /// Returns the results in the order of `tools`.
 pub(super) async fn measure(effort: Effort, tools: &[Tool]) -> Result<Vec<Results>> {
-    let empty = |tool: &Tool| Results {
-        label: tool.label.clone(),
-        samples: Vec::new(),
-    };
+    let empty = |tool: &Tool| Results { label: tool.label.clone(), samples: Vec::new() };
     let mut results: Vec<_> = tools.iter().map(empty).collect();
     throughput(effort.rounds(3), tools, &mut results).await?;
     clean_failover(effort.rounds(11), tools, &mut results).await?;

@@ -36,10 +36,7 @@ pub(super) enum Kind {
 
 impl Tool {
     pub(crate) fn library(label: &str, program: PathBuf, client: &str, url: &str) -> Self {
-        Self {
-            kind: Kind::Library,
-            ..Self::wrapper(label, program, &[client, url, NAME])
-        }
+        Self { kind: Kind::Library, ..Self::wrapper(label, program, &[client, url, NAME]) }
     }
 
     pub(super) fn wrapper(label: &str, program: PathBuf, arguments: &[&str]) -> Self {
@@ -70,16 +67,8 @@ pub(crate) struct Contender<'a> {
 
 impl<'a> Contender<'a> {
     pub(crate) async fn start(tool: &'a Tool, name: &str) -> Result<Self> {
-        let arguments: Vec<_> = tool
-            .arguments
-            .iter()
-            .map(|it| it.replace(NAME, name))
-            .collect();
-        let mut contender = Self {
-            tool,
-            arguments,
-            process: None,
-        };
+        let arguments: Vec<_> = tool.arguments.iter().map(|it| it.replace(NAME, name)).collect();
+        let mut contender = Self { tool, arguments, process: None };
         if tool.kind == Kind::Library {
             contender.process = Some(Program::start(&mut contender.command())?);
             contender.time_of("ready").await?;

@@ -20,19 +20,13 @@ pub(crate) struct Etcd {
 impl Etcd {
     pub(super) async fn start(program: &Path) -> Result<Self> {
         let (folder, ports) = (Folder::new(None)?, [Port::free()?, Port::free()?]);
-        let [url, peer_url] = ports
-            .each_ref()
-            .map(|port| format!("http://127.0.0.1:{}", port.number()));
+        let [url, peer_url] =
+            ports.each_ref().map(|port| format!("http://127.0.0.1:{}", port.number()));
         let mut command = Command::new(program);
         command
             .arg("--data-dir")
             .arg(folder.path())
-            .args([
-                "--listen-client-urls",
-                &url,
-                "--advertise-client-urls",
-                &url,
-            ])
+            .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
             .args(["--listen-peer-urls", &peer_url])
             .args(["--initial-advertise-peer-urls", &peer_url])
             .args(["--initial-cluster", &format!("default={peer_url}")])
@@ -45,11 +39,6 @@ impl Etcd {
             };
             last_line = event.text;
         }
-        Ok(Self {
-            url,
-            _process: process,
-            _folder: folder,
-            _ports: ports,
-        })
+        Ok(Self { url, _process: process, _folder: folder, _ports: ports })
     }
 }

@@ -29,11 +29,7 @@ impl<'a> Pair<'a> {
         let standby = Contender::start(tool, name).await?;
         holder.request()?;
         holder.acquired().await?;
-        Ok(Self {
-            holder,
-            standby,
-            settle: SETTLE,
-        })
+        Ok(Self { holder, standby, settle: SETTLE })
     }
 
     /// Releases the lock to the standby, and returns the failover time in seconds.

@@ -70,9 +70,7 @@ async fn cycle(client: &impl Client, duration: Duration, now: fn() -> Duration) 
         times.push(now());
         client.release(guard).await?;
     }
-    times
-        .into_iter()
-        .try_for_each(|at| report(at, "acquired"))?;
+    times.into_iter().try_for_each(|at| report(at, "acquired"))?;
     report(now(), "done")
 }
 

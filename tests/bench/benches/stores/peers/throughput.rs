@@ -23,10 +23,7 @@ pub(super) struct Rates {
 /// Returns the median duration of a cycle, in seconds.
 pub(super) async fn uncontended(contender: &mut Contender<'_>) -> Result<f64> {
     let times = contender.cycle(UNCONTENDED_ROUND).await?;
-    let cycles: Vec<_> = times
-        .windows(2)
-        .map(|it| it[1].saturating_sub(it[0]))
-        .collect();
+    let cycles: Vec<_> = times.windows(2).map(|it| it[1].saturating_sub(it[0])).collect();
     Ok(median_secs(&cycles))
 }
 
@@ -35,12 +32,7 @@ pub(super) async fn contended(contenders: &mut [Contender<'_>], kind: Kind) -> R
     let cycles = contenders.iter_mut().map(|it| it.cycle(CONTENDED_ROUND));
     let mut grants = Vec::new();
     for (holder, times) in try_join_all(cycles).await?.into_iter().enumerate() {
-        grants.extend(
-            times
-                .into_iter()
-                .filter(|at| *at < end)
-                .map(|at| (at, holder)),
-        );
+        grants.extend(times.into_iter().filter(|at| *at < end).map(|at| (at, holder)));
     }
     grants.sort_unstable();
     let handoffs = match kind {

@@ -36,9 +36,7 @@ pub(crate) async fn session(url: &str) -> anyhow::Result<Arc<Session>> {
 /// Opens a session with asynchronous commit, since notifications don't need to be durable.
 pub(crate) async fn notifier(url: &str) -> anyhow::Result<Arc<Session>> {
     let session = session(url).await?;
-    session
-        .batch_execute("SET synchronous_commit = off")
-        .await?;
+    session.batch_execute("SET synchronous_commit = off").await?;
     Ok(session)
 }
 

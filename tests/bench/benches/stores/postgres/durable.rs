@@ -20,10 +20,7 @@ use crate::nodes::{TIMEOUT, shut_down};
 /// The number of rows per baseline statement. Coordinator keeps twice as many messages in flight,
 /// so one batch fills while another is written.
 const ROWS: usize = 100;
-const OURS: Flow = Flow {
-    in_flight: 2 * ROWS,
-    step: 1,
-};
+const OURS: Flow = Flow { in_flight: 2 * ROWS, step: 1 };
 const WRITERS: usize = 16;
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS raw_log (id bigint GENERATED ALWAYS AS IDENTITY \
@@ -42,9 +39,7 @@ pub(super) async fn packed(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut rounds = Vec::new();
     for round in 0..=bench.rounds(7) {
         let baseline = baseline_packed(&bench.url()).await?;
-        let ours = OURS
-            .concurrently(&publisher.bus(), slice::from_ref(&subscriber))
-            .await?;
+        let ours = OURS.concurrently(&publisher.bus(), slice::from_ref(&subscriber)).await?;
         if round > 0 {
             rounds.push((baseline, ours));
         }
@@ -63,20 +58,15 @@ async fn baseline_packed(url: &str) -> anyhow::Result<f64> {
     let wake = Arc::new(Notify::new());
     let notified = wake.clone();
     let listening = listener(url, "raw_durable", move |_| notified.notify_one()).await?;
-    let (writer, reader, notifier_task) = (
-        session(url).await?,
-        session(url).await?,
-        notifier(url).await?,
-    );
+    let (writer, reader, notifier_task) =
+        (session(url).await?, session(url).await?, notifier(url).await?);
     writer.batch_execute("TRUNCATE raw_log").await?;
     let insert = writer.prepare(INSERT).await?;
     let (end, ended) = tokio::sync::watch::channel(None::<u64>);
     let reading = tokio::spawn(baseline_read(reader, wake, ended));
     let (began, mut sent) = (Instant::now(), 0);
     while began.elapsed() < ROUND {
-        let rows: Vec<String> = (sent..sent + ROWS as u64)
-            .map(|one| message(one, BYTES))
-            .collect();
+        let rows: Vec<String> = (sent..sent + ROWS as u64).map(|one| message(one, BYTES)).collect();
         writer.execute(&insert, &[&rows]).await?;
         sent += ROWS as u64;
         let notifier_task = notifier_task.clone();
@@ -124,11 +114,7 @@ pub(super) async fn writers(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
         sessions.push(session(&bench.url()).await?);
     }
     let topic: Topic<String> = Topic::named("bench");
-    let mut messages = subscriber
-        .bus()
-        .subscribe(&topic)
-        .capacity(64 * AHEAD)
-        .await?;
+    let mut messages = subscriber.bus().subscribe(&topic).capacity(64 * AHEAD).await?;
     let reader = tokio::spawn(async move { while messages.next().await.is_some() {} });
     let mut rounds = Vec::new();
     for round in 0..=bench.rounds(7) {

@@ -57,13 +57,7 @@ impl Consumer {
         let node = Node::builder(group).backend(backend).start().await?;
         let (record, ages) = watch::channel(Vec::new());
         let ready = Arc::new(tokio::sync::Barrier::new(usize::from(SHARDS) + 1));
-        let worker = Worker {
-            url: bench.url(),
-            table,
-            start,
-            ready: ready.clone(),
-            record,
-        };
+        let worker = Worker { url: bench.url(), table, start, ready: ready.clone(), record };
         let sharding = node.sharding(ShardConfig::new("events", SHARDS));
         let task = tokio::spawn(async { Ok(sharding.run(move |shard| worker.run(shard)).await?) });
         timeout(TIMEOUT, ready.wait()).await?;
@@ -145,10 +139,7 @@ async fn create_table(bench: &Bench, rows: u32) -> anyhow::Result<Arc<Session>> 
 }
 
 async fn last_id(admin: &Session) -> anyhow::Result<i64> {
-    Ok(admin
-        .query_one("SELECT max(id) FROM events", &[])
-        .await?
-        .get(0))
+    Ok(admin.query_one("SELECT max(id) FROM events", &[]).await?.get(0))
 }
 
 /// Reads the last [`BACKLOG`] rows of a table, and then of one that is ten times as large.
@@ -166,18 +157,10 @@ pub(super) async fn backlog(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
         };
         let mut rounds = Vec::new();
         for _ in 0..bench.rounds(7) {
-            rounds.push((
-                catch_up(Reader::Baseline).await?,
-                catch_up(Reader::Ours).await?,
-            ));
+            rounds.push((catch_up(Reader::Baseline).await?, catch_up(Reader::Ours).await?));
         }
         let label = format!("backlog in a table of {rows} rows; baseline: `id > position`");
-        figures.push(Figure::paired(
-            &label,
-            Unit::PerSecond,
-            &rounds,
-            Target::RatioAtLeast(0.8),
-        ));
+        figures.push(Figure::paired(&label, Unit::PerSecond, &rounds, Target::RatioAtLeast(0.8)));
     }
     Ok(figures)
 }
@@ -186,10 +169,9 @@ pub(super) async fn backlog(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 pub(super) async fn delay(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let admin = create_table(bench, BACKLOG).await?;
     let mut figures = Vec::new();
-    for (label, events, pause_ms) in [
-        ("about 100 inserts/s", 500, 10),
-        ("an idle table", 15, 1_500),
-    ] {
+    for (label, events, pause_ms) in
+        [("about 100 inserts/s", 500, 10), ("an idle table", 15, 1_500)]
+    {
         let median_age = async |reader| {
             let mut consumer = Consumer::start(bench, reader, last_id(&admin).await?).await?;
             for _ in 0..events {
@@ -201,17 +183,9 @@ pub(super) async fn delay(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
             consumer.stop().await?;
             anyhow::Ok(median(ages))
         };
-        let rounds = [(
-            median_age(Reader::Baseline).await?,
-            median_age(Reader::Ours).await?,
-        )];
+        let rounds = [(median_age(Reader::Baseline).await?, median_age(Reader::Ours).await?)];
         let label = format!("median delay, {label}");
-        figures.push(Figure::paired(
-            &label,
-            Unit::Seconds,
-            &rounds,
-            Target::AtMost(0.1),
-        ));
+        figures.push(Figure::paired(&label, Unit::Seconds, &rounds, Target::AtMost(0.1)));
     }
     Ok(figures)
 }
@@ -246,10 +220,7 @@ pub(super) async fn writers(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     };
     let mut rounds = Vec::new();
     for _ in 0..bench.rounds(60) {
-        rounds.push((
-            write_beside(Reader::Baseline).await?,
-            write_beside(Reader::Ours).await?,
-        ));
+        rounds.push((write_beside(Reader::Baseline).await?, write_beside(Reader::Ours).await?));
     }
     let (mean, min, max) = slower(rounds.into_iter());
     let label = format!(

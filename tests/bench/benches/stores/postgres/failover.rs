@@ -18,11 +18,8 @@ use crate::fleet::{Fleet, Queue};
 const NODES: usize = 3;
 const TTL: Duration = Duration::from_secs(10);
 /// The TTLs to test for faults that require the lease to expire.
-const TTLS: [Duration; 3] = [
-    Duration::from_millis(500),
-    Duration::from_secs(1),
-    Duration::from_secs(2),
-];
+const TTLS: [Duration; 3] =
+    [Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2)];
 const LATE: f64 = 0.050;
 
 /// Counts the queued candidates. On a direct connection, the count also requires each process to
@@ -51,10 +48,8 @@ async fn fleet(
     urls: Vec<String>,
     ttl: Duration,
 ) -> anyhow::Result<Fleet> {
-    let queue = Waiters {
-        session: session(&bench.url()).await?,
-        sql: WAITING.replace("{schema}", schema),
-    };
+    let queue =
+        Waiters { session: session(&bench.url()).await?, sql: WAITING.replace("{schema}", schema) };
     Fleet::start(queue, urls, ttl).await
 }
 
@@ -69,13 +64,7 @@ pub(super) async fn killed(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut rounds = Vec::new();
     for _ in 0..bench.rounds(50) {
         let baseline = measure_baseline(&bench.url(), Exit::Disconnects).await?;
-        rounds.extend(
-            fleet
-                .kill(1)
-                .await?
-                .into_iter()
-                .map(|ours| (baseline, ours)),
-        );
+        rounds.extend(fleet.kill(1).await?.into_iter().map(|ours| (baseline, ours)));
     }
     let label = "failover after kill -9, direct connection";
     Ok(changes(label, &rounds, 2.0, Target::AtMost(0.050)))
@@ -87,13 +76,7 @@ pub(super) async fn resigned(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut rounds = Vec::new();
     for _ in 0..bench.rounds(50) {
         let baseline = measure_baseline(&bench.url(), Exit::Unlocks).await?;
-        rounds.extend(
-            fleet
-                .resign(1)
-                .await?
-                .into_iter()
-                .map(|ours| (baseline, ours)),
-        );
+        rounds.extend(fleet.resign(1).await?.into_iter().map(|ours| (baseline, ours)));
     }
     let label = "handoff after resigning";
     Ok(changes(label, &rounds, 1.7, Target::Nothing))
@@ -107,18 +90,12 @@ fn changes(
     at_worst: Target,
 ) -> Vec<Figure> {
     let (baseline, ours): (Vec<_>, Vec<_>) = rounds.iter().copied().unzip();
-    let seconds = rounds
-        .iter()
-        .map(|(baseline, ours)| (baseline.as_secs_f64(), ours.as_secs_f64()));
+    let seconds =
+        rounds.iter().map(|(baseline, ours)| (baseline.as_secs_f64(), ours.as_secs_f64()));
     let seconds: Vec<_> = seconds.collect();
     let label = |which: &str| format!("{label}: {which}; baseline: advisory lock handoff + commit");
     vec![
-        Figure::paired(
-            &label("p50"),
-            Unit::Seconds,
-            &seconds,
-            Target::RatioAtMost(max_ratio),
-        ),
+        Figure::paired(&label("p50"), Unit::Seconds, &seconds, Target::RatioAtMost(max_ratio)),
         Figure::paired(
             &label(&format!("max of {}", ours.len())),
             Unit::Seconds,
@@ -183,18 +160,10 @@ pub(super) async fn cut(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 pub(super) async fn proxied(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let ttl = Duration::from_secs(1);
     let proxy = Proxy::to(bench.server.address())?;
-    let url = format!(
-        "{}?schema=leader_proxied",
-        bench.server.url_at(proxy.port())
-    );
+    let url = format!("{}?schema=leader_proxied", bench.server.url_at(proxy.port()));
     let mut fleet = fleet(bench, "leader_proxied", vec![url; NODES], ttl).await?;
     let durations = fleet.kill(bench.rounds(10)).await?;
-    Ok(vec![expiry(
-        "failover after kill -9, through a proxy",
-        ttl,
-        &durations,
-        0.0,
-    )])
+    Ok(vec![expiry("failover after kill -9, through a proxy", ttl, &durations, 0.0)])
 }
 
 /// Returns a figure for the maximum duration, with a target of one TTL plus some slack.

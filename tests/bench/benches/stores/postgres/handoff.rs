@@ -55,9 +55,7 @@ pub(super) async fn measure_baseline(url: &str, exit: Exit) -> anyhow::Result<Du
         Exit::Disconnects => drop(holder),
     }
     let first = timeout(TIMEOUT, begun.recv()).await?;
-    let duration = first
-        .context("no waiter acquired the lock")?
-        .saturating_sub(end);
+    let duration = first.context("no waiter acquired the lock")?.saturating_sub(end);
     while let Some(ended) = timeout(TIMEOUT, waiters.join_next()).await? {
         ended??;
     }

@@ -35,11 +35,7 @@ pub(super) async fn many(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let inspector = session(&bench.url()).await?;
     let node = node_of(bench, &inspector, HOLDER).await?;
     let guards = take(&node).await?;
-    let duration = if bench.effort.is_quick {
-        QUICK
-    } else {
-        HELD_FOR
-    };
+    let duration = if bench.effort.is_quick { QUICK } else { HELD_FOR };
     let before = count(&inspector, STATEMENTS, HOLDER).await?;
     let sessions = peak_sessions(&inspector, HOLDER, duration).await?;
     let statements = count(&inspector, STATEMENTS, HOLDER).await? - before;
@@ -83,12 +79,7 @@ pub(super) async fn idle_members(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     shut_down(members).await?;
     let label = format!("connections per idle member, {MEMBERS} members: peak over {duration:?}");
     let each = sessions as f64 / MEMBERS as f64;
-    Ok(vec![Figure::alone(
-        label,
-        Unit::Count,
-        each,
-        Target::AtMost(3.0),
-    )])
+    Ok(vec![Figure::alone(label, Unit::Count, each, Target::AtMost(3.0))])
 }
 
 /// Starts a node that connects as `role`.

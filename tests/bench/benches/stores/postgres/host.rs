@@ -205,11 +205,7 @@ struct Host {
 
 impl Host {
     async fn start(url: &str) -> anyhow::Result<Self> {
-        let mut host = Self {
-            done: Arc::default(),
-            end: Arc::default(),
-            sessions: JoinSet::new(),
-        };
+        let mut host = Self { done: Arc::default(), end: Arc::default(), sessions: JoinSet::new() };
         for number in 0..SESSIONS {
             let session = session(url).await?;
             let random = StdRng::seed_from_u64(number as u64);
@@ -245,9 +241,7 @@ async fn work(
     done: Arc<AtomicU64>,
     end: Arc<AtomicBool>,
 ) -> anyhow::Result<()> {
-    let read = session
-        .prepare("SELECT balance FROM host_account WHERE id = $1")
-        .await?;
+    let read = session.prepare("SELECT balance FROM host_account WHERE id = $1").await?;
     let update = "UPDATE host_account SET balance = balance + $2 WHERE id = $1";
     let update = session.prepare(update).await?;
     let insert = "INSERT INTO host_entry (account, amount) VALUES ($1, $2)";

@@ -40,18 +40,15 @@ const HOT: &str = "SELECT relname::text, n_tup_upd, n_tup_hot_upd FROM pg_stat_u
 /// Measures an idle leader, candidate and member for one minute.
 pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let inspector = session(&bench.url()).await?;
-    inspector
-        .batch_execute("CREATE EXTENSION IF NOT EXISTS pg_stat_statements")
-        .await?;
+    inspector.batch_execute("CREATE EXTENSION IF NOT EXISTS pg_stat_statements").await?;
     for role in ROLES {
         let create = format!("CREATE ROLE {role} SUPERUSER LOGIN PASSWORD 'bench'");
         inspector.batch_execute(&create).await?;
     }
     let leader = locks_only(&bench.url_of(ROLES[0])).await?;
     let election = leader.election("e");
-    let leads = timeout(TIMEOUT, election.campaign())
-        .await
-        .context("timed out waiting for a leader")??;
+    let leads =
+        timeout(TIMEOUT, election.campaign()).await.context("timed out waiting for a leader")??;
     let candidate = locks_only(&bench.url_of(ROLES[1])).await?;
     let waiting = tokio::spawn({
         let election = candidate.election("e");
@@ -60,14 +57,8 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let backend = PostgresBackend::connect(config(&bench.url_of(ROLES[2]))).await?;
     let member = Node::builder("idle").backend(backend).start().await?;
     sleep(SETTLE).await;
-    inspector
-        .execute("SELECT pg_stat_statements_reset()", &[])
-        .await?;
-    let watched = if bench.effort.is_quick {
-        QUICK
-    } else {
-        WATCHED
-    };
+    inspector.execute("SELECT pg_stat_statements_reset()", &[]).await?;
+    let watched = if bench.effort.is_quick { QUICK } else { WATCHED };
     sleep(watched).await;
     let figures = figures(&inspector, watched).await;
     waiting.abort();
@@ -95,23 +86,14 @@ async fn figures(inspector: &Session, watched: Duration) -> anyhow::Result<Vec<F
         let (calls, probes): (f64, f64) = (row.get(1), row.get(2));
         let scale = per / watched.as_secs_f64();
         let label = format!("{label}, plus {:.1} probes", probes * scale);
-        figures.push(Figure::alone(
-            label,
-            Unit::Count,
-            calls * scale,
-            Target::AtMost(max),
-        ));
+        figures.push(Figure::alone(label, Unit::Count, calls * scale, Target::AtMost(max)));
     }
     for row in inspector.query(HOT, &[]).await? {
         let (table, updates, hot): (&str, i64, i64) = (row.get(0), row.get(1), row.get(2));
         let label = format!("HOT updates on `{table}`, out of {updates}");
         let share = hot as f64 / updates as f64 * 100.0;
         // The first updates to a new row may not be HOT if its page is full.
-        let target = if table.contains("beat") {
-            Target::AtLeast(100.0)
-        } else {
-            Target::Nothing
-        };
+        let target = if table.contains("beat") { Target::AtLeast(100.0) } else { Target::Nothing };
         figures.push(Figure::alone(label, Unit::Percent, share, target));
     }
     Ok(figures)

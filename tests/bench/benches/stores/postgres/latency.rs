@@ -17,14 +17,7 @@ const FRAGMENT: usize = 7_900;
 /// Measures 100-byte messages.
 pub(super) async fn small(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let target = Target::RatioAtMost(1.2);
-    both(
-        bench,
-        "latency at 200/s, 100 bytes",
-        "bus_latency",
-        100,
-        target,
-    )
-    .await
+    both(bench, "latency at 200/s, 100 bytes", "bus_latency", 100, target).await
 }
 
 /// Measures 20 KB messages, which don't fit in one NOTIFY.
@@ -74,10 +67,8 @@ async fn baseline_round(
     };
     // Add a second listener to match the publishing node, since the server wakes every listening
     // session.
-    let listening = [
-        listener(url, "raw_bench", on).await?,
-        listener(url, "raw_bench", |_| ()).await?,
-    ];
+    let listening =
+        [listener(url, "raw_bench", on).await?, listener(url, "raw_bench", |_| ()).await?];
     let one = session.prepare("SELECT pg_notify('raw_bench', $1)").await?;
     let all = "SELECT pg_notify('raw_bench', x) FROM unnest($1::text[]) x";
     let all = session.prepare(all).await?;

@@ -28,9 +28,7 @@ const PROCESSES: usize = 20;
 
 async fn locks(bench: &Bench, schema: &str) -> anyhow::Result<Arc<dyn LockBackend>> {
     let backend = PostgresBackend::connect(PostgresConfig::new(bench.url()).schema(schema)).await?;
-    Backend::from(backend)
-        .locks
-        .context("the backend does not support locks")
+    Backend::from(backend).locks.context("the backend does not support locks")
 }
 
 /// Measures uncontended acquire and release.
@@ -129,9 +127,7 @@ pub(super) async fn different(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
         baseline_client.push(Arc::new(lock));
     }
     let node = bench.node("lock_different", Spill::Overflow).await?;
-    let ours: Vec<_> = (0..TASKS)
-        .map(|which| node.lock(which.to_string()))
-        .collect();
+    let ours: Vec<_> = (0..TASKS).map(|which| node.lock(which.to_string())).collect();
     let mut rounds = Vec::new();
     for round in 0..=bench.rounds(9) {
         let by_one = |lock: Arc<BaselineLock>| async move { lock.round_trip().await };
@@ -148,12 +144,7 @@ pub(super) async fn different(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
          connections"
     );
     let target = Target::RatioAtLeast(1.0);
-    Ok(vec![Figure::paired(
-        &label,
-        Unit::PerSecond,
-        &rounds,
-        target,
-    )])
+    Ok(vec![Figure::paired(&label, Unit::PerSecond, &rounds, target)])
 }
 
 /// Repeatedly acquires and releases all locks concurrently for one round. Returns the total number
@@ -189,11 +180,7 @@ where
 pub(super) async fn wanted(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut figures = Vec::new();
     for (who, nodes, tasks) in [
-        (
-            format!("{WAITING_TASKS} tasks in one process"),
-            1,
-            WAITING_TASKS,
-        ),
+        (format!("{WAITING_TASKS} tasks in one process"), 1, WAITING_TASKS),
         (format!("{PROCESSES} processes"), PROCESSES, 1),
     ] {
         let mut ring = Vec::new();
@@ -202,11 +189,7 @@ pub(super) async fn wanted(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
         }
         let mut all = Vec::new();
         for _ in 0..nodes {
-            all.push(
-                bench
-                    .node(&format!("lock_wanted_{nodes}"), Spill::Overflow)
-                    .await?,
-            );
+            all.push(bench.node(&format!("lock_wanted_{nodes}"), Spill::Overflow).await?);
         }
         let mut rounds = Vec::new();
         for round in 0..=bench.rounds(7) {

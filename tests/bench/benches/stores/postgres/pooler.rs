@@ -68,12 +68,7 @@ pub(super) async fn locks(bench: &Bench) -> Result<Vec<Figure>> {
     for (path, nodes) in [("direct", &direct), ("pooled", &pooled)] {
         let failures = failed_attempts(&nodes[0], &nodes[1], attempts).await?;
         let label = format!("timeouts in {attempts} waits for a lock held {LONG_HOLD:?}, {path}");
-        figures.push(Figure::alone(
-            label,
-            Unit::Count,
-            failures as f64,
-            Target::AtMost(0.0),
-        ));
+        figures.push(Figure::alone(label, Unit::Count, failures as f64, Target::AtMost(0.0)));
     }
     shut_down(direct).await?;
     shut_down(pooled).await?;
@@ -91,12 +86,7 @@ pub(super) async fn deploy(bench: &Bench, ttl: Duration) -> Result<Vec<Figure>> 
     let label = |which| format!("time without an owner in a deploy, TTL {ttl:?}: {which}");
     let target = Target::AtMost(1.5);
     Ok(vec![
-        seconds(
-            &label("p50"),
-            median_secs(&direct),
-            median_secs(&pooled),
-            target,
-        ),
+        seconds(&label("p50"), median_secs(&direct), median_secs(&pooled), target),
         seconds(&label("max"), max_secs(&direct), max_secs(&pooled), target),
     ])
 }

@@ -84,12 +84,7 @@ struct Member {
 
 impl Fleet {
     pub(super) fn new(url: &str, ttl: Duration) -> Self {
-        Self {
-            url: url.to_owned(),
-            ttl,
-            members: Vec::new(),
-            history: History::default(),
-        }
+        Self { url: url.to_owned(), ttl, members: Vec::new(), history: History::default() }
     }
 
     /// Adds a member and returns how long it takes to receive its share of the shards.
@@ -115,8 +110,7 @@ impl Fleet {
         let duration = self.consistent(began).await?;
         member.program.end().await?;
         while let Some(event) = member.program.next().await {
-            self.history
-                .record(member.number, &mut member.owned, &event);
+            self.history.record(member.number, &mut member.owned, &event);
         }
         Ok(duration)
     }
@@ -144,8 +138,7 @@ impl Fleet {
         let began = member.program.kill()?;
         member.program.end().await?;
         while let Some(event) = member.program.next().await {
-            self.history
-                .record(member.number, &mut member.owned, &event);
+            self.history.record(member.number, &mut member.owned, &event);
         }
         self.history.died(member.number, began);
         self.consistent(began).await
@@ -157,15 +150,11 @@ impl Fleet {
         let mut last = since;
         let listening = async {
             while !self.is_consistent() {
-                let next = self
-                    .members
-                    .iter_mut()
-                    .map(|member| Box::pin(member.program.next()));
+                let next = self.members.iter_mut().map(|member| Box::pin(member.program.next()));
                 let (event, which, _) = select_all(next).await;
                 let event = event.context("a node exited")?;
                 let member = &mut self.members[which];
-                self.history
-                    .record(member.number, &mut member.owned, &event);
+                self.history.record(member.number, &mut member.owned, &event);
                 last = last.max(event.at);
             }
             anyhow::Ok(())
@@ -179,11 +168,7 @@ impl Fleet {
     fn is_consistent(&self) -> bool {
         let share = SHARDS / self.members.len();
         let counts = self.members.iter().map(|member| member.owned.len());
-        let all: BTreeSet<&String> = self
-            .members
-            .iter()
-            .flat_map(|member| &member.owned)
-            .collect();
+        let all: BTreeSet<&String> = self.members.iter().flat_map(|member| &member.owned).collect();
         let mut counts_and_shares = counts.clone();
         all.len() == SHARDS
             && counts.sum::<usize>() == SHARDS
@@ -218,10 +203,7 @@ impl History {
             Some("stopped") => {
                 owned.remove(name);
                 if let Some(began) = self.open.remove(&key) {
-                    self.closed
-                        .entry(key.1)
-                        .or_default()
-                        .push((began, event.at));
+                    self.closed.entry(key.1).or_default().push((began, event.at));
                 }
             }
             _ => (),
@@ -247,10 +229,7 @@ impl History {
             let open = self.open.iter().filter(|((_, name), _)| name == shard);
             durations.extend(open.map(|(_, began)| (*began, Duration::MAX)));
             durations.sort();
-            count += durations
-                .windows(2)
-                .filter(|pair| pair[1].0 < pair[0].1)
-                .count();
+            count += durations.windows(2).filter(|pair| pair[1].0 < pair[0].1).count();
         }
         count
     }

@@ -21,10 +21,7 @@ const PACKED: u64 = 79;
 const STATEMENT: u64 = 16;
 const IN_FLIGHT: usize = 3;
 /// Coordinator's publishing settings.
-const OURS: Flow = Flow {
-    in_flight: 4 * 1024,
-    step: 256,
-};
+const OURS: Flow = Flow { in_flight: 4 * 1024, step: 256 };
 
 const NOTIFY_ALL: &str = "SELECT pg_notify('raw_bench', x) FROM unnest($1::text[]) x";
 
@@ -102,9 +99,7 @@ async fn baseline_packed(url: &str, listening: usize) -> anyhow::Result<f64> {
             let first: tokio::task::JoinHandle<Result<u64, tokio_postgres::Error>> = first;
             first.await??;
         }
-        let payloads: Vec<String> = (0..STATEMENT)
-            .map(|at| packed(sent + at * PACKED))
-            .collect();
+        let payloads: Vec<String> = (0..STATEMENT).map(|at| packed(sent + at * PACKED)).collect();
         sent += STATEMENT * PACKED;
         let (publisher, statement) = (publisher.clone(), statement.clone());
         in_flight.push_back(tokio::spawn(async move {
@@ -165,9 +160,7 @@ async fn baseline_awaited(session: &Session) -> anyhow::Result<f64> {
     let (began, mut sent) = (Instant::now(), 0);
     while began.elapsed() < ROUND {
         sent += 1;
-        session
-            .execute(&statement, &[&message(sent, BYTES)])
-            .await?;
+        session.execute(&statement, &[&message(sent, BYTES)]).await?;
     }
     Ok(rate(sent, began.elapsed()))
 }

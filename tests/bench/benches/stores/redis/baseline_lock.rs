@@ -64,9 +64,7 @@ impl Client for BaselineLock {
     async fn acquire(&self) -> anyhow::Result<String> {
         let mut call = redis::cmd("EVALSHA");
         call.arg(&self.acquire).arg(1).arg(&self.key).arg("bench");
-        call.arg(&self.instance)
-            .arg(TTL.as_micros().to_string())
-            .arg(&self.channel);
+        call.arg(&self.instance).arg(TTL.as_micros().to_string()).arg(&self.channel);
         let reply: Vec<String> = call.query_async(&mut self.connection.clone()).await?;
         match &reply[..] {
             [granted, token] if granted == "granted" => Ok(token.clone()),

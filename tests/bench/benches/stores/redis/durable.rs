@@ -21,10 +21,7 @@ use crate::messages::{message, rate};
 use crate::nodes::{TIMEOUT, shut_down};
 
 const IN_FLIGHT: usize = 64;
-const OURS: Flow = Flow {
-    in_flight: IN_FLIGHT,
-    step: 64,
-};
+const OURS: Flow = Flow { in_flight: IN_FLIGHT, step: 64 };
 const WRITERS: usize = 16;
 const STREAM: &str = "raw/log";
 const CHANNEL: &str = "raw/channel";
@@ -62,12 +59,7 @@ pub(super) async fn packed(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 /// Builds a pipeline that appends an entry and notifies the reader.
 fn entry(number: u64) -> Pipeline {
     let mut both = redis::pipe();
-    let add = both
-        .cmd("XADD")
-        .arg(STREAM)
-        .arg("MAXLEN")
-        .arg("~")
-        .arg(KEPT);
+    let add = both.cmd("XADD").arg(STREAM).arg("MAXLEN").arg("~").arg(KEPT);
     add.arg("*").arg("p").arg(message(number, BYTES)).ignore();
     both.cmd("PUBLISH").arg(CHANNEL).arg("").ignore();
     both
@@ -91,11 +83,7 @@ impl Reader {
         let () = connection.del(STREAM).await?;
         let (end, ended) = watch::channel(None::<u64>);
         let reading = tokio::spawn(baseline_read(connection, wake, ended));
-        Ok(Self {
-            _listener: listener,
-            end,
-            reading,
-        })
+        Ok(Self { _listener: listener, end, reading })
     }
 
     /// Waits until `count` entries have been read.
@@ -135,12 +123,7 @@ async fn baseline_read(
     let (mut cursor, mut received) = ("-".to_owned(), 0_u64);
     while *last.borrow_and_update() != Some(received) {
         let mut range = redis::cmd("XRANGE");
-        range
-            .arg(STREAM)
-            .arg(&cursor)
-            .arg("+")
-            .arg("COUNT")
-            .arg(PAGE);
+        range.arg(STREAM).arg(&cursor).arg("+").arg("COUNT").arg(PAGE);
         let page: Vec<(String, [String; 2])> = range.query_async(&mut reader).await?;
         if page.is_empty() {
             tokio::select! {

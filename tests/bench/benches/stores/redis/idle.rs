@@ -58,13 +58,11 @@ pub(super) async fn by_vote(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     // The leader's heartbeats go to all members. A message to a single member is a reply.
     let heartbeats = reported.get("{idle_vote:g/votes/e}:bus:");
     let heartbeats = heartbeats.context("no heartbeats were received")?.messages;
-    let (beats, votes): (Vec<_>, Vec<_>) = reported
-        .iter()
-        .partition(|(channel, _)| channel.contains("/members/"));
+    let (beats, votes): (Vec<_>, Vec<_>) =
+        reported.iter().partition(|(channel, _)| channel.contains("/members/"));
     let deliveries = |reported: &[(&String, &ChannelTraffic)]| -> u64 {
-        let delivered = reported
-            .iter()
-            .map(|(_, reported)| reported.messages * reported.subscribers);
+        let delivered =
+            reported.iter().map(|(_, reported)| reported.messages * reported.subscribers);
         delivered.sum()
     };
     let all = heartbeats * VOTERS.len() as u64;
@@ -148,12 +146,7 @@ pub(super) async fn by_lease(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     drop(leads);
     shut_down(vec![leader, candidate]).await?;
     Ok(vec![
-        Figure::alone(
-            "idle leader: calls per TTL",
-            Unit::Count,
-            alone,
-            Target::AtMost(3.0),
-        ),
+        Figure::alone("idle leader: calls per TTL", Unit::Count, alone, Target::AtMost(3.0)),
         Figure::alone(
             "idle candidate: fallback polls per TTL (2 s)",
             Unit::Count,
@@ -214,9 +207,7 @@ async fn count_calls(bench: &Bench, inspector: &mut MultiplexedConnection) -> an
 async fn calls(inspector: &mut MultiplexedConnection) -> anyhow::Result<u64> {
     let mut command = redis::cmd("INFO");
     let output: String = command.arg("commandstats").query_async(inspector).await?;
-    let line = output
-        .lines()
-        .find_map(|line| line.strip_prefix("cmdstat_evalsha:calls="));
+    let line = output.lines().find_map(|line| line.strip_prefix("cmdstat_evalsha:calls="));
     let count = line.and_then(|line| line.split(',').next());
     Ok(count.context("no statistics for EVALSHA")?.parse()?)
 }

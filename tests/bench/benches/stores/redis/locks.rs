@@ -27,9 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Creates a backend lock client with its own connection.
 async fn claimant(bench: &Bench, namespace: &str, instance: u128) -> anyhow::Result<Claimant> {
     let backend = RedisBackend::connect(bench.config(namespace)).await?;
-    let locks = Backend::from(backend)
-        .locks
-        .context("the backend does not support locks")?;
+    let locks = Backend::from(backend).locks.context("the backend does not support locks")?;
     Ok(Claimant::new(locks, "bench/lock/x", instance))
 }
 
@@ -40,12 +38,8 @@ pub(super) async fn round_trip(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let node = bench.node(bench.config("lock_node")).await?;
     let (mut backend_rounds, mut node_rounds) = (Vec::new(), Vec::new());
     for round in 0..=bench.rounds(9) {
-        let baseline = pairs(async || {
-            baseline_client
-                .release(baseline_client.acquire().await?)
-                .await
-        })
-        .await?;
+        let baseline =
+            pairs(async || baseline_client.release(baseline_client.acquire().await?).await).await?;
         let began = Instant::now();
         let mut count = 0;
         while began.elapsed() < ROUND {
@@ -61,10 +55,7 @@ pub(super) async fn round_trip(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
         }
     }
     shut_down(vec![node]).await?;
-    let (whole, target) = (
-        "uncontended lock acquire and release",
-        Target::RatioAtMost(1.5),
-    );
+    let (whole, target) = ("uncontended lock acquire and release", Target::RatioAtMost(1.5));
     Ok(vec![
         Figure::paired(
             &format!("{whole}, through the backend; baseline: two Lua scripts"),
@@ -191,11 +182,7 @@ impl BaselineHandoff {
             }
             drop(listening);
         });
-        Ok(Self {
-            first,
-            calls,
-            second,
-        })
+        Ok(Self { first, calls, second })
     }
 
     async fn round(&mut self) -> anyhow::Result<f64> {
@@ -222,10 +209,7 @@ struct WaitQueue {
 
 impl WaitQueue {
     async fn new(bench: &Bench, key: &str) -> anyhow::Result<Self> {
-        Ok(Self {
-            connection: connection(&bench.url()).await?,
-            key: key.to_owned(),
-        })
+        Ok(Self { connection: connection(&bench.url()).await?, key: key.to_owned() })
     }
 
     /// Waits until a client is queued.

@@ -20,10 +20,7 @@ use crate::nodes::{TIMEOUT, shut_down};
 
 /// The number of messages in flight, for both the baseline and Coordinator.
 const IN_FLIGHT: usize = 64;
-const OURS: Flow = Flow {
-    in_flight: IN_FLIGHT,
-    step: 64,
-};
+const OURS: Flow = Flow { in_flight: IN_FLIGHT, step: 64 };
 
 /// Measures unbatched publishing. Every in-flight message has a different topic, so each needs its
 /// own PUBLISH.

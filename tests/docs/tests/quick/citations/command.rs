@@ -6,16 +6,11 @@ use std::process::{Command, Output};
 use crate::citations::{TestResult, document, index};
 
 fn run(arguments: &[&str]) -> io::Result<Output> {
-    Command::new(env!("CARGO_BIN_EXE_citations"))
-        .args(arguments)
-        .output()
+    Command::new(env!("CARGO_BIN_EXE_citations")).args(arguments).output()
 }
 
 fn headings(output: &str) -> Vec<&str> {
-    output
-        .lines()
-        .filter(|line| !line.starts_with(' '))
-        .collect()
+    output.lines().filter(|line| !line.starts_with(' ')).collect()
 }
 
 #[test]
@@ -31,10 +26,7 @@ fn lists_every_rule_and_scenario_by_default() -> TestResult {
 fn lists_the_code_and_tests_for_the_requested_ids() -> TestResult {
     let output = String::from_utf8(run(&["t1", "E4"])?.stdout)?;
     assert_eq!(headings(&output), ["T1", "E4"]);
-    assert!(
-        output.contains("code         coordinator-core/src/trust.rs:"),
-        "{output}"
-    );
+    assert!(output.contains("code         coordinator-core/src/trust.rs:"), "{output}");
     assert!(output.contains(".rs: e4_"), "{output}");
     Ok(())
 }

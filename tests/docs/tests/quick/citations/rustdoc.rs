@@ -25,9 +25,7 @@ fn public_rustdoc_cites_no_ids() -> TestResult {
         }
     }
     assert!(!sources.is_empty(), "no library sources found");
-    let sources = sources
-        .iter()
-        .map(|(path, text)| (path.as_str(), text.as_str()));
+    let sources = sources.iter().map(|(path, text)| (path.as_str(), text.as_str()));
     no_violations(&Sources::new(sources).violations())
 }
 
@@ -90,19 +88,13 @@ enum Private {
 #[test]
 fn planted_ids_are_found_only_in_public_docs() {
     let sources = Sources::new([
-        (
-            "a/src/hidden.rs",
-            "//! K6.\n/// K7.\npub fn a() {}\n/// T9.\npub struct Exported;",
-        ),
+        ("a/src/hidden.rs", "//! K6.\n/// K7.\npub fn a() {}\n/// T9.\npub struct Exported;"),
         ("a/src/lib.rs", PLANTED),
         ("a/src/open/mod.rs", "//! T10."),
         ("a/src/private.rs", "//! K8.\n/// T11.\npub fn a() {}"),
     ]);
     let violations = sources.violations();
-    let ids: Vec<_> = violations
-        .iter()
-        .filter_map(|it| it.split(' ').nth(2))
-        .collect();
+    let ids: Vec<_> = violations.iter().filter_map(|it| it.split(' ').nth(2)).collect();
     assert_eq!(ids.join(" "), "T9 T1 T2 A-CLOSE T3 T4 T5 T6 T7 T8 T10 T11");
 }
 
@@ -120,12 +112,7 @@ struct Sources<'a>(BTreeMap<&'a str, Vec<&'a str>>);
 
 impl<'a> Sources<'a> {
     fn new(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
-        Self(
-            files
-                .into_iter()
-                .map(|(path, text)| (path, text.lines().collect()))
-                .collect(),
-        )
+        Self(files.into_iter().map(|(path, text)| (path, text.lines().collect())).collect())
     }
 
     fn violations(&self) -> Vec<String> {
@@ -133,9 +120,7 @@ impl<'a> Sources<'a> {
         let mut violations = Vec::new();
         for (path, lines) in &self.0 {
             for (index, line) in lines.iter().enumerate() {
-                let is_doc = ["///", "//!"]
-                    .iter()
-                    .any(|it| line.trim_start().starts_with(it));
+                let is_doc = ["///", "//!"].iter().any(|it| line.trim_start().starts_with(it));
                 for id in is_doc.then(|| ids(line)).into_iter().flatten() {
                     if self.is_published(path, index, &reexports) {
                         let number = index + 1;
@@ -156,11 +141,8 @@ impl<'a> Sources<'a> {
             return visibility == Visibility::Public;
         }
         let top_module = path.split(['/', '.']).nth(2).unwrap_or_default();
-        let is_reexported = |name: &str| {
-            reexports
-                .iter()
-                .any(|it| it.contains(top_module) && it.contains(name))
-        };
+        let is_reexported =
+            |name: &str| reexports.iter().any(|it| it.contains(top_module) && it.contains(name));
         let mut is_public = true;
         let mut members_inherit = false;
         for (depth, at) in item_path(lines, index).into_iter().enumerate() {
@@ -213,17 +195,9 @@ impl<'a> Sources<'a> {
             }
             for (at, line) in lines.iter().enumerate() {
                 if line.starts_with("pub use ") && !is_hidden(lines, at) {
-                    let statement = lines[at..]
-                        .split_inclusive(|line| line.ends_with(';'))
-                        .next();
-                    statements.push(
-                        statement
-                            .into_iter()
-                            .flatten()
-                            .copied()
-                            .flat_map(words)
-                            .collect(),
-                    );
+                    let statement = lines[at..].split_inclusive(|line| line.ends_with(';')).next();
+                    statements
+                        .push(statement.into_iter().flatten().copied().flat_map(words).collect());
                 }
             }
         }
@@ -261,9 +235,7 @@ fn item_name(item: &str) -> &str {
         None if item.starts_with("impl<") => item.split_once("> ").unwrap_or_default().1,
         None => item,
     };
-    words(item)
-        .find(|word| words(KEYWORDS).all(|it| it != *word))
-        .unwrap_or_default()
+    words(item).find(|word| words(KEYWORDS).all(|it| it != *word)).unwrap_or_default()
 }
 
 fn is_hidden(lines: &[&str], item: usize) -> bool {
@@ -273,20 +245,15 @@ fn is_hidden(lines: &[&str], item: usize) -> bool {
 
 /// Returns whether a line is a comment, or starts or ends an attribute.
 fn is_preamble(line: &str) -> bool {
-    ["//", "#[", ")]"]
-        .iter()
-        .any(|it| line.trim_start().starts_with(it))
+    ["//", "#[", ")]"].iter().any(|it| line.trim_start().starts_with(it))
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_alphanumeric() && c != '_')
-        .filter(|word| !word.is_empty())
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
 }
 
 fn ids(line: &str) -> impl Iterator<Item = String> {
-    let assumptions = [
-        "A-CLOSE", "A-NAME", "A-ONE", "A-RATE", "A-SCHED", "A-SKEW", "A-STEP",
-    ];
+    let assumptions = ["A-CLOSE", "A-NAME", "A-ONE", "A-RATE", "A-SCHED", "A-SKEW", "A-STEP"];
     let cited = assumptions.into_iter().filter(|id| line.contains(*id));
     scan::ids(line).chain(cited.map(str::to_owned))
 }

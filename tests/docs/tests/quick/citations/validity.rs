@@ -38,9 +38,8 @@ fn invalid(citations: &[Citation]) -> TestResult<Vec<String>> {
     // Released migrations can't be edited, so they may still cite retired rules.
     let released = std::fs::read_to_string(root().join("coordinator-postgres/sql/released.txt"))?;
     let released = released.lines().filter_map(|line| line.split_once(' '));
-    let released: Vec<_> = released
-        .map(|(number, _)| format!("coordinator-postgres/sql/{number}/"))
-        .collect();
+    let released: Vec<_> =
+        released.map(|(number, _)| format!("coordinator-postgres/sql/{number}/")).collect();
     let violation = |Citation { id, file, line, .. }: &Citation| {
         if retired.contains(&id.as_str()) {
             let is_released = released.iter().any(|it| file.starts_with(it));

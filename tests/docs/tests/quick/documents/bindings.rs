@@ -16,10 +16,9 @@ const NODE_ONLY: [&str; 1] = ["replace"];
 
 #[test]
 fn both_packages_use_every_request_event_and_field() -> TestResult {
-    for (language, directory, extension) in [
-        ("Python", "bindings/python/python", "py"),
-        ("Node", "bindings/node/lib", "ts"),
-    ] {
+    for (language, directory, extension) in
+        [("Python", "bindings/python/python", "py"), ("Node", "bindings/node/lib", "ts")]
+    {
         let (directory, mut words) = (root().join(directory), BTreeSet::new());
         for path in tree::files(&directory, &[extension])? {
             let source = fs::read_to_string(directory.join(path))?;
@@ -47,9 +46,7 @@ fn defined_names(language: &str) -> TestResult<Vec<String>> {
                 is_serde = line != "}" && (is_serde || line.to_lowercase().contains("serialize)"));
                 is_serde |= line.starts_with("#[derive(Deserialize");
             } else if is_serde && !std::mem::take(&mut is_for_other) {
-                let name = text
-                    .split(|it: char| !it.is_alphanumeric() && it != '_')
-                    .next();
+                let name = text.split(|it: char| !it.is_alphanumeric() && it != '_').next();
                 names.extend(name.filter(|it| !it.is_empty()).map(str::to_owned));
             }
         }

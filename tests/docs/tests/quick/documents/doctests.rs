@@ -11,10 +11,7 @@ fn every_page_with_rust_code_is_compiled() -> TestResult {
     let mut documents = documents()?;
     documents.retain(|path, text| is_left_out(path, text));
     let paths = documents.keys();
-    assert!(
-        documents.is_empty(),
-        "add {paths:?} to tests/docs/src/lib.rs"
-    );
+    assert!(documents.is_empty(), "add {paths:?} to tests/docs/src/lib.rs");
     Ok(())
 }
 
@@ -45,9 +42,7 @@ fn is_left_out(path: &str, text: &str) -> bool {
 /// Returns whether `text` contains a Rust code block. As in rustdoc, a block without a language
 /// counts as Rust.
 fn has_rust_code(text: &str) -> bool {
-    let fences = text
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("```"));
+    let fences = text.lines().filter_map(|line| line.trim().strip_prefix("```"));
     let mut languages = fences.step_by(2).filter_map(|info| info.split(',').next());
     languages.any(|it| ["", "rust", "no_run", "should_panic", "compile_fail"].contains(&it))
 }

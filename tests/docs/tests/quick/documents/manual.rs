@@ -2,14 +2,7 @@
 
 use crate::documents::{TestResult, documents};
 
-const GUIDES: [&str; 6] = [
-    "elections-and-locks",
-    "voting",
-    "shards",
-    "items",
-    "schedules",
-    "bus",
-];
+const GUIDES: [&str; 6] = ["elections-and-locks", "voting", "shards", "items", "schedules", "bus"];
 const LANGUAGES: [&str; 3] = ["rust,no_run", "python", "js"];
 
 #[test]

@@ -12,22 +12,17 @@ use crate::documents::TestResult;
 fn the_metrics_table_matches_the_code() -> TestResult {
     let path = root().join("docs/metrics.md");
     let text = fs::read_to_string(&path)?;
-    let (before, rest) = text
-        .split_once("begin -->\n")
-        .ok_or("the table's begin marker is missing")?;
-    let (_, after) = rest
-        .split_once("<!-- metrics: end")
-        .ok_or("the table's end marker is missing")?;
+    let (before, rest) =
+        text.split_once("begin -->\n").ok_or("the table's begin marker is missing")?;
+    let (_, after) =
+        rest.split_once("<!-- metrics: end").ok_or("the table's end marker is missing")?;
     let expected = format!("{before}begin -->\n{}<!-- metrics: end{after}", metrics()?);
     if env::var_os("COORDINATOR_UPDATE_DOCS").is_some() {
         fs::write(path, expected)?;
         return Ok(());
     }
     let hint = "COORDINATOR_UPDATE_DOCS=1 cargo test -p coordinator-docs";
-    assert!(
-        text == expected,
-        "docs/metrics.md is out of date; run `{hint}`"
-    );
+    assert!(text == expected, "docs/metrics.md is out of date; run `{hint}`");
     Ok(())
 }
 
@@ -39,17 +34,9 @@ fn metrics() -> TestResult<String> {
             MetricKind::Gauge => "gauge",
             MetricKind::Histogram => "histogram",
         };
-        let labels: Vec<_> = metric
-            .labels
-            .iter()
-            .map(|label| format!("`{label}`"))
-            .collect();
+        let labels: Vec<_> = metric.labels.iter().map(|label| format!("`{label}`")).collect();
         let labels = labels.join(", ");
-        writeln!(
-            table,
-            "| `{}` | {kind} | {labels} | {} |",
-            metric.name, metric.help
-        )?;
+        writeln!(table, "| `{}` | {kind} | {labels} | {} |", metric.name, metric.help)?;
     }
     Ok(table)
 }

@@ -18,16 +18,8 @@ use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
 use crate::documents::TestResult;
 
-#[allow(
-    clippy::pedantic,
-    clippy::unit_arg,
-    reason = "examples are written for brevity"
-)]
-#[allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "the tests read their output"
-)]
+#[allow(clippy::pedantic, clippy::unit_arg, reason = "examples are written for brevity")]
+#[allow(clippy::print_stdout, clippy::print_stderr, reason = "the tests read their output")]
 mod generated {
     use super::check;
 

@@ -48,9 +48,7 @@ async fn the_sql_function_matches_the_default_routing() -> TestResult {
 
     let routing = ShardConfig::from("orders").routing;
     let shards = NonZeroU16::MAX;
-    let keys = TEST_VECTORS
-        .iter()
-        .filter_map(|it| str::from_utf8(it.key).ok());
+    let keys = TEST_VECTORS.iter().filter_map(|it| str::from_utf8(it.key).ok());
     // Postgres text can't contain NUL.
     for key in keys.filter(|key| !key.contains('\0')) {
         let query = sqlx::query_scalar("select pg_temp.shard_of($1, $2)");

@@ -61,10 +61,7 @@ fn imported_names(code: &str) -> Vec<String> {
             _ => continue,
         };
         let names: Vec<_> = if names.starts_with('(') {
-            lines
-                .by_ref()
-                .take_while(|it| !it.starts_with(')'))
-                .collect()
+            lines.by_ref().take_while(|it| !it.starts_with(')')).collect()
         } else {
             names.split(", ").collect()
         };
@@ -122,10 +119,7 @@ fn the_python_package_has_no_import_cycles() -> io::Result<()> {
 #[test]
 fn node_cycles_are_found_with_any_import_syntax() {
     let ring = [
-        (
-            "a.ts",
-            "// It's a type.\nimport type {\n  B,\n} from './b.js'",
-        ),
+        ("a.ts", "// It's a type.\nimport type {\n  B,\n} from './b.js'"),
         ("b.ts", "export * from './c/d.js'"),
         ("c/d.ts", "const load = () => import('../a.js')"),
     ];

@@ -24,9 +24,7 @@ async fn data_is_gone_after_a_restart_unless_it_is_persisted() -> TestResult {
     assert_ne!(first, second);
 
     server.ask(&["CONFIG", "SET", "appendonly", "yes"]).await?;
-    server
-        .until_info("persistence", "aof_rewrite_in_progress", "0")
-        .await?;
+    server.until_info("persistence", "aof_rewrite_in_progress", "0").await?;
     server.set(&[("appendonly", "yes")]).await?;
     server.ask(&["SET", "a", "2"]).await?;
     server.restart().await?;

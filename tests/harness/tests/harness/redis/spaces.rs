@@ -14,10 +14,7 @@ fn a_failed_test_deletes_only_its_own_keys() -> TestResult {
     };
     assert_ne!(one.name(), other.name());
     let mut connection = RedisConnection::to(one.url())?;
-    for key in [
-        format!("{{{}:g}}:a", one.name()),
-        format!("{}:b", other.name()),
-    ] {
+    for key in [format!("{{{}:g}}:a", one.name()), format!("{}:b", other.name())] {
         connection.ask(&["SET", &key, "1"])?;
     }
     assert_eq!((one.keys()?.len(), other.keys()?.len()), (1, 1));

@@ -54,9 +54,7 @@ impl Command {
         let Some(text) = self.text(name) else {
             return Ok(None);
         };
-        let number = text
-            .parse()
-            .map_err(|_| format!("invalid value `{text}` for `{name}`"))?;
+        let number = text.parse().map_err(|_| format!("invalid value `{text}` for `{name}`"))?;
         Ok(Some(number))
     }
 
@@ -73,10 +71,7 @@ mod tests {
     #[test]
     fn parses_words_and_settings() {
         let command = Command::parse("publish news 12 size=3");
-        assert_eq!(
-            (command.verb(), command.subject().ok()),
-            ("publish", Some("news"))
-        );
+        assert_eq!((command.verb(), command.subject().ok()), ("publish", Some("news")));
         assert_eq!(command.count::<u64>().ok(), Some(12));
         assert_eq!(command.number::<u64>("size").ok(), Some(Some(3)));
         assert_eq!(command.duration("every").ok(), Some(None));

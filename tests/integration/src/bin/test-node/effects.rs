@@ -16,20 +16,14 @@ use crate::{print_line, shards};
 ///
 /// Settings: `to` (the target hash), `store` (the application's Redis URL) and `drain`.
 pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
-    let store = command
-        .text("store")
-        .ok_or("`effects` requires `store=URL`")?;
+    let store = command.text("store").ok_or("`effects` requires `store=URL`")?;
     let target = Target {
         url: store.to_owned(),
-        hash: command
-            .text("to")
-            .ok_or("`effects` requires `to=HASH`")?
-            .to_owned(),
+        hash: command.text("to").ok_or("`effects` requires `to=HASH`")?.to_owned(),
         backend: RedisBackend::connect(RedisConfig::from_url(store)?).await?,
     };
     let config = shards::config(&command)?.restart_at_most(Duration::from_millis(500));
-    node.run_shards(config, move |shard| apply(shard, target.clone()))
-        .await?;
+    node.run_shards(config, move |shard| apply(shard, target.clone())).await?;
     Ok(())
 }
 

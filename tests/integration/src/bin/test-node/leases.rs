@@ -91,10 +91,7 @@ async fn hold_once(
     if reason.is_some() || guard.token().is_ok() {
         report_release(name, guard.release().await);
     }
-    Ok(!matches!(
-        reason,
-        Some(StopReason::Resigned | StopReason::Shutdown)
-    ))
+    Ok(!matches!(reason, Some(StopReason::Resigned | StopReason::Shutdown)))
 }
 
 /// Acquires a lock and passes it to a blocking job. The job runs until the file `until` exists,
@@ -131,9 +128,7 @@ fn election(command: &Command) -> Result<ElectionConfig, BoxError> {
     let mut config = ElectionConfig::new(command.subject()?);
     config.ttl = command.duration("ttl")?;
     config.stall_limit = command.duration("stall")?;
-    config.cool_down = command
-        .duration("cool")?
-        .unwrap_or(Duration::from_millis(50));
+    config.cool_down = command.duration("cool")?.unwrap_or(Duration::from_millis(50));
     if let Some(voters) = command.text("voters") {
         config.by_vote = Some(match voters {
             "live" => Quorum::Live,
@@ -186,11 +181,7 @@ struct StopSignals<'a, D> {
 impl<'a, D: Future<Output = ()>> StopSignals<'a, D> {
     fn new(node: &Node, end: &'a mut oneshot::Receiver<()>, draining: D) -> Self {
         let node = node.clone();
-        Self {
-            node,
-            end,
-            draining,
-        }
+        Self { node, end, draining }
     }
 
     /// Runs the work until it is stopped, then drops it. Returns `None` if the lease was lost.

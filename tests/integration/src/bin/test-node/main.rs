@@ -87,11 +87,7 @@ async fn main() -> ExitCode {
 async fn run(options: Options) -> Result<(), BoxError> {
     let node = start(&options).await.map_err(tag_unreachable)?;
     print_line(format_args!("ready {}", node.id()));
-    let mut work = Work {
-        node: node.clone(),
-        ends: BTreeMap::new(),
-        tasks: JoinSet::new(),
-    };
+    let mut work = Work { node: node.clone(), ends: BTreeMap::new(), tasks: JoinSet::new() };
     let mut commands = commands(options.commands);
     while let Some(line) = commands.recv().await {
         if line == "quit" {
@@ -212,11 +208,7 @@ fn commands(first: Vec<String>) -> mpsc::UnboundedReceiver<String> {
 async fn members(node: Node) -> Result<(), BoxError> {
     let mut members = node.members();
     loop {
-        let names: Vec<_> = members
-            .current()
-            .iter()
-            .map(|one| one.id.to_string())
-            .collect();
+        let names: Vec<_> = members.current().iter().map(|one| one.id.to_string()).collect();
         print_line(format_args!("members {}", names.join(",")));
         if !members.changed().await {
             return Ok(());

@@ -94,10 +94,7 @@ pub(crate) async fn subscribe(node: Node, command: Command) -> Result<(), BoxErr
                 let number = text.split_once('.').map_or(&*text, |(number, _)| number);
                 let cursor = message.cursor.map(|cursor| cursor.to_string());
                 let cursor = cursor.as_deref().unwrap_or("-");
-                print_line(format_args!(
-                    "got {name} {} {number} {cursor}",
-                    message.origin
-                ));
+                print_line(format_args!("got {name} {} {number} {cursor}", message.origin));
             }
             Incoming::Gap(gap) => {
                 print_line(format_args!("gap {name} {}", format_gap(&gap)));

@@ -16,10 +16,7 @@ pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
         .ok_or("`project-mysql` requires `pool=URL` and `by=FUNCTION`")?;
     let (pool, step) = (MySqlPool::connect(url).await?, format!("SELECT {by}(?, ?)"));
     let config = shards::config(&command)?.restart_at_most(Duration::from_millis(500));
-    node.run_shards(config, move |shard| {
-        project(shard, pool.clone(), step.clone())
-    })
-    .await?;
+    node.run_shards(config, move |shard| project(shard, pool.clone(), step.clone())).await?;
     Ok(())
 }
 
@@ -28,11 +25,7 @@ async fn project(shard: OwnedShard, pool: MySqlPool, step: String) -> Result<(),
         let mut tx = pool.begin().await?;
         let from: i64 = shard.load_in(&mut tx).await?.unwrap_or(0);
         let step = sqlx::query_scalar(AssertSqlSafe(step.clone()));
-        let upto: i64 = step
-            .bind(shard.id().get())
-            .bind(from)
-            .fetch_one(&mut *tx)
-            .await?;
+        let upto: i64 = step.bind(shard.id().get()).bind(from).fetch_one(&mut *tx).await?;
         shard.save_in(&mut tx, upto).await?;
         tx.commit().await?;
     }

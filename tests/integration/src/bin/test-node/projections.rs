@@ -17,17 +17,10 @@ use crate::{print_line, shards};
 /// Settings: `by` (the function), `pool` (the application's database URL) and `drain`. With `table`,
 /// each call waits for rows in that table, and also gets the table's safe ID.
 pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
-    let url = command
-        .text("pool")
-        .ok_or("`project` requires `pool=URL`")?;
-    let by = command
-        .text("by")
-        .ok_or("`project` requires `by=FUNCTION`")?;
+    let url = command.text("pool").ok_or("`project` requires `pool=URL`")?;
+    let by = command.text("by").ok_or("`project` requires `by=FUNCTION`")?;
     let options = PgPoolOptions::new().max_connections(4);
-    let pool = options
-        .acquire_timeout(Duration::from_secs(5))
-        .connect(url)
-        .await?;
+    let pool = options.acquire_timeout(Duration::from_secs(5)).connect(url).await?;
     let config = shards::config(&command)?.restart_at_most(Duration::from_millis(500));
     if let Some(table) = command.text("table") {
         let postgres = node.postgres().ok_or("`table` requires Postgres")?;
@@ -68,9 +61,7 @@ async fn consume(
     print_line(format_args!("projects {number}"));
     let mut position: i64 = 0;
     while let Some(bound) = shard.until_drain(events.wait_for_rows(position)).await {
-        let mut tx = pool
-            .begin_with("begin isolation level repeatable read")
-            .await?;
+        let mut tx = pool.begin_with("begin isolation level repeatable read").await?;
         position = shard.load_in(&mut tx).await?.unwrap_or(0);
         // A pooler may not keep named statements.
         position = sqlx::query_scalar(AssertSqlSafe(step.clone()))

@@ -41,10 +41,7 @@ impl HoldReporter {
         let reported = match self.view.token() {
             Ok(_) => {
                 let left = self.view.trust_left().as_nanos();
-                report_at(
-                    at,
-                    format_args!("{verb} {} {} {left}", self.name, self.token),
-                )
+                report_at(at, format_args!("{verb} {} {} {left}", self.name, self.token))
             }
             Err(lost) if lost.cause == LostCause::Unconfirmed => {
                 report_at(now(), format_args!("paused {} {}", self.name, self.token))

@@ -27,8 +27,7 @@ pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
         linger: command.duration("linger")?.unwrap_or_default(),
     };
     let config = config(&command)?;
-    node.run_shards(config, move |shard| work(shard, pace.clone()))
-        .await?;
+    node.run_shards(config, move |shard| work(shard, pace.clone())).await?;
     Ok(())
 }
 
@@ -36,9 +35,7 @@ pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
 pub(crate) fn config(command: &Command) -> Result<ShardConfig, BoxError> {
     let drain = command.duration("drain")?.unwrap_or(Duration::from_secs(2));
     let config = ShardConfig::new(command.subject()?, command.count()?);
-    Ok(config
-        .drain_timeout(drain)
-        .reshard_interval(Duration::from_millis(50)))
+    Ok(config.drain_timeout(drain).reshard_interval(Duration::from_millis(50)))
 }
 
 async fn work(shard: OwnedShard, pace: Pace) -> Result<(), BoxError> {

@@ -15,11 +15,7 @@ async fn a_batch_creates_rows_in_id_order() {
     let _backend = connect(&schema, PostgresConfig::new(schema.url())).await;
     let (other, batch) = (client(schema.url()).await, client(schema.url()).await);
     let pid = "select pg_backend_pid()";
-    let pid: i32 = batch
-        .query_one(pid, &[])
-        .await
-        .expect("query failed")
-        .get(0);
+    let pid: i32 = batch.query_one(pid, &[]).await.expect("query failed").get(0);
     let row = |id: u8| {
         format!(
             "insert into {}.row_lease (id, key, owner, instance, attempt, token, expires_at, memory) values \
@@ -27,14 +23,8 @@ async fn a_batch_creates_rows_in_id_order() {
             schema.name()
         )
     };
-    other
-        .batch_execute("begin")
-        .await
-        .expect("cannot begin a transaction");
-    other
-        .batch_execute(&row(1))
-        .await
-        .expect("statement failed");
+    other.batch_execute("begin").await.expect("cannot begin a transaction");
+    other.batch_execute(&row(1)).await.expect("statement failed");
     let both = format!(
         "select count(*) from {}.acquire_leases(array['00000000-0000-0000-0000-000000000002', '00000000-0000-0000-0000-000000000001']::uuid[], \
          '{{2,1}}', '{{me,me}}', array[gen_random_uuid(), gen_random_uuid()], '{{1,1}}', '{{1000000,1000000}}', '{{null,null}}', '{{2,1}}', false, true)",

@@ -51,8 +51,7 @@ async fn a_dead_holders_lease_and_a_reservation_end_after_a_step() {
             assert!(matches!(refused, Ok(Acquisition::HeldBy(_))), "{refused:?}");
         }
         let turn = tokio::time::timeout(LONG, locks.wait_turn(&next)).await;
-        turn.expect("the lease did not expire")
-            .expect("request failed");
+        turn.expect("the lease did not expire").expect("request failed");
         granted(&locks, &next).await;
     }
     assert_warned(&mut warnings, &store).await;
@@ -68,19 +67,10 @@ async fn a_live_holder_keeps_its_lease_for_a_whole_ttl() {
     let token = granted(&locks, &held).await;
     store.run(STEP_BACK).await;
     let before: i64 = store.scalar("select {schema}.wall()").await;
-    assert!(
-        locks
-            .holder(&held.key)
-            .await
-            .expect("request failed")
-            .is_some()
-    );
+    assert!(locks.holder(&held.key).await.expect("request failed").is_some());
     let expiry = "select (extract(epoch from expires_at) * 1000)::bigint from {schema}.row_lease";
     let left = Duration::from_millis((store.scalar::<i64>(expiry).await - before).unsigned_abs());
-    assert!(
-        (LONG_TTL..Duration::from_hours(1)).contains(&left),
-        "{left:?}"
-    );
+    assert!((LONG_TTL..Duration::from_hours(1)).contains(&left), "{left:?}");
     let renewal = locks.renew(&held, token).await;
     assert_eq!(renewal.expect("request failed"), Renewal::Renewed);
 }
@@ -97,20 +87,12 @@ async fn members_and_tombstones_are_corrected_after_a_step() {
     let group = Group::from("g");
     for name in ["dead", "left"] {
         let id = MemberId::from(name);
-        let join = Join::new(
-            group.clone(),
-            id.clone(),
-            Instance::from_random(1),
-            LONG_TTL,
-        );
+        let join = Join::new(group.clone(), id.clone(), Instance::from_random(1), LONG_TTL);
         let Ok(Joined::Member { incarnation, .. }) = members.join(&join).await else {
             panic!("{name} could not join");
         };
         if name == "left" {
-            members
-                .leave(&group, &id, incarnation)
-                .await
-                .expect("request failed");
+            members.leave(&group, &id, incarnation).await.expect("request failed");
         }
     }
     let ahead = store.sql(MEMBERS_AHEAD);
@@ -147,9 +129,7 @@ async fn a_ttl_above_the_recorded_max_ttl_is_not_mistaken_for_a_step() {
     let members = backend.members.expect("members");
     let join = Join::new(Group::from("g"), held.owner, held.instance, held.ttl);
     members.join(&join).await.expect("request failed");
-    store
-        .run("update {schema}.identity set max_ttl = 30000")
-        .await;
+    store.run("update {schema}.identity set max_ttl = 30000").await;
     let shorten = "select {schema}.shorten_leases(array(select id from {schema}.row_lease)), {schema}.shorten_members()";
     let intact = "select array_agg(expires_at - clock_timestamp() between '1 minute' and '15 minutes') \
         from (select expires_at from {schema}.row_lease union all select expires_at from {schema}.member) as both_kinds";
@@ -160,10 +140,6 @@ async fn a_ttl_above_the_recorded_max_ttl_is_not_mistaken_for_a_step() {
         "delete from {schema}.fence",
     ] {
         store.run(&format!("{before}; {shorten}")).await;
-        assert_eq!(
-            store.scalar::<Vec<bool>>(intact).await,
-            [true, true],
-            "{before}"
-        );
+        assert_eq!(store.scalar::<Vec<bool>>(intact).await, [true, true], "{before}");
     }
 }

@@ -29,10 +29,7 @@ fn group() -> Group {
 }
 
 fn instance_of(name: &str) -> Instance {
-    Instance::from_random(
-        name.bytes()
-            .fold(1, |bits, byte| bits << 8 | u128::from(byte)),
-    )
+    Instance::from_random(name.bytes().fold(1, |bits, byte| bits << 8 | u128::from(byte)))
 }
 
 /// A simulated process: a separate backend with its own `application_name`.
@@ -53,15 +50,12 @@ impl Process {
     async fn with(schema: &Schema, name: &str, config: PostgresConfig) -> Self {
         let application_name = format!("{}/{name}", schema.name());
         // The liveness proof only covers TTLs up to `connect_timeout` (P18).
-        let config = config
-            .application_name(application_name.clone())
-            .connect_timeout(LONG_TTL);
+        let config = config.application_name(application_name.clone()).connect_timeout(LONG_TTL);
         let backend = Backend::from(connect(schema, config).await);
         let members = backend.members.expect("members");
         let id = MemberId::from(name);
-        let incarnation = begin(&members, name, instance_of(name))
-            .await
-            .expect("the name should be free");
+        let incarnation =
+            begin(&members, name, instance_of(name)).await.expect("the name should be free");
         Self {
             members,
             locks: backend.locks.expect("locks"),
@@ -74,13 +68,7 @@ impl Process {
 
     async fn heartbeat(&mut self) -> HeartbeatOutcome {
         self.beat += 1;
-        let beat = Heartbeat::new(
-            group(),
-            self.id.clone(),
-            self.incarnation,
-            self.beat,
-            LONG_TTL,
-        );
+        let beat = Heartbeat::new(group(), self.id.clone(), self.incarnation, self.beat, LONG_TTL);
         self.members.heartbeat(&beat).await.expect("request failed")
     }
 
@@ -92,11 +80,7 @@ impl Process {
 
     /// Returns `other`'s state as seen by this process.
     async fn sees(&self, other: &Self) -> MemberState {
-        let snapshot = self
-            .members
-            .snapshot(&group())
-            .await
-            .expect("request failed");
+        let snapshot = self.members.snapshot(&group()).await.expect("request failed");
         let seen = snapshot.get(&other.id, other.incarnation);
         seen.expect("the member should have a record").state
     }
@@ -116,10 +100,7 @@ impl Process {
     async fn sessions(&self, server: &Client, which: &str) -> Vec<i32> {
         let sql =
             format!("select a.pid from pg_stat_activity a where application_name = $1 and {which}");
-        let rows = server
-            .query(&sql, &[&self.application_name])
-            .await
-            .expect("query failed");
+        let rows = server.query(&sql, &[&self.application_name]).await.expect("query failed");
         rows.iter().map(|row| row.get(0)).collect()
     }
 
@@ -156,13 +137,7 @@ async fn begin(
 }
 
 fn is_dead(state: MemberState) -> bool {
-    matches!(
-        state,
-        MemberState::Ended {
-            reason: EndReason::Died,
-            ..
-        }
-    )
+    matches!(state, MemberState::Ended { reason: EndReason::Died, .. })
 }
 
 const ALL: &str = "true";
@@ -176,9 +151,7 @@ async fn has_proof(server: &Client, schema: &Schema, process: &Process) -> bool 
         schema.name()
     );
     let incarnation = i64::from(process.incarnation);
-    let row = server
-        .query_one(&sql, &[&process.id.as_str(), &incarnation])
-        .await;
+    let row = server.query_one(&sql, &[&process.id.as_str(), &incarnation]).await;
     row.expect("the member should have a record").get(0)
 }
 
@@ -195,10 +168,7 @@ async fn until_watched(server: &Client, schema: &Schema, processes: i64) {
         if watched.get::<_, i64>(0) == processes {
             return;
         }
-        assert!(
-            Instant::now() < deadline,
-            "not all processes are being watched"
-        );
+        assert!(Instant::now() < deadline, "not all processes are being watched");
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -212,10 +182,7 @@ async fn recover(server: &Client, schema: &Schema, process: &mut Process) {
         if has_proof(server, schema, process).await && locks(server, process).await == 2 {
             return;
         }
-        assert!(
-            Instant::now() < deadline,
-            "the liveness proof was not restored"
-        );
+        assert!(Instant::now() < deadline, "the liveness proof was not restored");
         sleep(Duration::from_millis(50)).await;
     }
 }
@@ -253,9 +220,7 @@ async fn a_member_whose_sessions_have_all_ended_is_dead_before_it_expires() {
     let known = b.members.snapshot(&group()).await.expect("request failed");
     a.die(&b);
     let reported = tokio::time::timeout(LONG, b.members.changed(&group(), known.versions)).await;
-    reported
-        .expect("the group is notified")
-        .expect("wait failed");
+    reported.expect("the group is notified").expect("wait failed");
     assert!(b.sees_dead(&a).await);
     assert_eq!(a.heartbeat().await, HeartbeatOutcome::Expired);
     // The watcher moves on to the next process in the ring.
@@ -317,23 +282,14 @@ async fn crash_while_the_group_is_locked(others: usize) {
     until_watched(&server, &schema, 1 + i64::try_from(others).expect("few")).await;
     let claim = |name: &str| {
         let owner = MemberId::from(name);
-        Claim::new(
-            "k".into(),
-            owner,
-            instance_of(name),
-            ClaimId::new(1),
-            LONG_TTL,
-        )
+        Claim::new("k".into(), owner, instance_of(name), ClaimId::new(1), LONG_TTL)
     };
     // This times out if the lease is only freed by expiry.
     let deadline = Instant::now() + LONG;
     let granted = a.locks.acquire(&claim("a")).await;
     assert!(matches!(granted, Ok(Acquisition::Granted(_))));
     // While this transaction is open, no member of the group can be marked as dead.
-    let locked = format!(
-        "begin; select from {}.member_group for update",
-        schema.name()
-    );
+    let locked = format!("begin; select from {}.member_group for update", schema.name());
     server.batch_execute(&locked).await.expect("locked");
     a.die(&b);
     let wanted = claim("b");
@@ -367,10 +323,7 @@ async fn a_member_survives_losing_one_session() {
     // A join only waits briefly for the liveness report.
     let deadline = Instant::now() + LONG;
     while !has_proof(&server, &schema, &a).await {
-        assert!(
-            Instant::now() < deadline,
-            "the proof should be reported without a heartbeat"
-        );
+        assert!(Instant::now() < deadline, "the proof should be reported without a heartbeat");
         sleep(Duration::from_millis(10)).await;
     }
     for which in [LISTENER, CONTROL, LISTENER] {
@@ -389,9 +342,7 @@ async fn a_member_survives_losing_one_session() {
 #[tokio::test]
 async fn a_member_behind_a_proxy_only_expires_by_ttl() {
     let Some(schema) = fresh_schema() else { return };
-    let proxy = Proxy::before(schema.url())
-        .await
-        .expect("cannot start the proxy");
+    let proxy = Proxy::before(schema.url()).await.expect("cannot start the proxy");
     let behind = PostgresConfig::new(proxy.url(schema.url()));
     let a = Process::with(&schema, "a", behind).await;
     let b = Process::join(&schema, "b").await;
@@ -413,10 +364,7 @@ async fn a_dead_members_name_is_freed_immediately() {
     let other = Backend::from(connect(&schema, config).await);
     let (members, locks) = (other.members.expect("members"), other.locks.expect("locks"));
     let instance = Instance::from_random(2);
-    assert!(
-        begin(&members, "a", instance).await.is_none(),
-        "the name should still be taken"
-    );
+    assert!(begin(&members, "a", instance).await.is_none(), "the name should still be taken");
     (a.members, a.locks) = (members.clone(), locks);
     let deadline = Instant::now() + LONG;
     let incarnation = loop {
@@ -428,10 +376,7 @@ async fn a_dead_members_name_is_freed_immediately() {
     };
     assert!(incarnation > a.incarnation);
     let snapshot = members.snapshot(&group()).await.expect("request failed");
-    let former = snapshot
-        .get(&a.id, a.incarnation)
-        .expect("the member should have a record")
-        .state;
+    let former = snapshot.get(&a.id, a.incarnation).expect("the member should have a record").state;
     assert!(is_dead(former), "{former:?}");
 }
 
@@ -461,10 +406,7 @@ async fn a_server_restart_is_not_mistaken_for_member_crashes() {
         let inspector = client(schema.url()).await;
         let role = schema.name();
         let create = format!("create role {role} superuser login password '{role}'");
-        inspector
-            .batch_execute(&create)
-            .await
-            .expect("statement failed");
+        inspector.batch_execute(&create).await.expect("statement failed");
         let url = format!("postgres://{role}:{role}@{}/postgres", server.address());
         let mut a = Process::with(&schema, "a", PostgresConfig::new(url)).await;
         let mut b = Process::join(&schema, "b").await;
@@ -548,39 +490,19 @@ async fn an_abandoned_listener_stays_open_until_the_proof_is_withdrawn() {
     blocker.batch_execute(&lock).await.expect("cannot lock");
     signal(listener, Signal::STOP);
     let deadline = Instant::now() + LONG;
-    while a
-        .sessions(&inspector, ALL)
-        .await
-        .iter()
-        .all(|pid| before.contains(pid))
-    {
-        assert!(
-            Instant::now() < deadline,
-            "the unresponsive listener was not replaced"
-        );
+    while a.sessions(&inspector, ALL).await.iter().all(|pid| before.contains(pid)) {
+        assert!(Instant::now() < deadline, "the unresponsive listener was not replaced");
         sleep(Duration::from_millis(20)).await;
     }
     signal(listener, Signal::CONT);
     sleep(A_WHILE).await;
     let seen = b.sees(&a).await;
     assert!(matches!(seen, MemberState::Live { .. }), "{seen:?}");
-    assert_eq!(
-        a.sessions(&inspector, &format!("pid = {listener}"))
-            .await
-            .len(),
-        1
-    );
+    assert_eq!(a.sessions(&inspector, &format!("pid = {listener}")).await.len(), 1);
 
-    blocker
-        .batch_execute("commit")
-        .await
-        .expect("cannot unlock");
+    blocker.batch_execute("commit").await.expect("cannot unlock");
     let deadline = Instant::now() + LONG;
-    while !a
-        .sessions(&inspector, &format!("pid = {listener}"))
-        .await
-        .is_empty()
-    {
+    while !a.sessions(&inspector, &format!("pid = {listener}")).await.is_empty() {
         assert!(Instant::now() < deadline, "the old listener was not closed");
         sleep(Duration::from_millis(20)).await;
     }
@@ -597,22 +519,13 @@ async fn an_acquire_on_an_abandoned_session_is_not_granted_later() {
         return;
     };
     let schema = Schema::at(server.url());
-    let (mut a, b) = (
-        Process::join(&schema, "a").await,
-        Process::join(&schema, "b").await,
-    );
+    let (mut a, b) = (Process::join(&schema, "a").await, Process::join(&schema, "b").await);
     let inspector = client(schema.url()).await;
     recover(&inspector, &schema, &mut a).await;
     let control = a.session(&inspector, CONTROL).await;
     let claim = |of: &Process| {
         let instance = instance_of(of.id.as_str());
-        Claim::new(
-            "k".into(),
-            of.id.clone(),
-            instance,
-            ClaimId::new(7),
-            LONG_TTL,
-        )
+        Claim::new("k".into(), of.id.clone(), instance, ClaimId::new(7), LONG_TTL)
     };
     signal(control, Signal::STOP);
     let given_up = a.locks.acquire(&claim(&a)).await;
@@ -630,10 +543,7 @@ async fn an_acquire_on_an_abandoned_session_is_not_granted_later() {
     let deadline = Instant::now() + LONG;
     let itself = format!("pid = {control}");
     while !a.sessions(&inspector, &itself).await.is_empty() {
-        assert!(
-            Instant::now() < deadline,
-            "the abandoned session was not terminated"
-        );
+        assert!(Instant::now() < deadline, "the abandoned session was not terminated");
         sleep(Duration::from_millis(20)).await;
     }
     let holder = b.locks.holder(&"k".into()).await.expect("request failed");
@@ -649,14 +559,7 @@ fn node(schema: &Schema, name: &str) -> Program {
     let url = PostgresUrl(schema).to_string();
     let mut command = Command::new(env!("CARGO_BIN_EXE_test-node"));
     command
-        .args([
-            "--url",
-            &url,
-            "--member",
-            name,
-            "--ttl",
-            &LONG_TTL.as_millis().to_string(),
-        ])
+        .args(["--url", &url, "--member", name, "--ttl", &LONG_TTL.as_millis().to_string()])
         .arg("shards jobs 12");
     Program::start(&mut command).expect("cannot start test-node")
 }
@@ -685,9 +588,7 @@ async fn shards_fail_over_immediately_after_a_kill() {
     // Wait until every process has its shards, or there would be nothing to take over.
     for node in &mut nodes {
         for _ in 0..4 {
-            node.until("elected jobs/", LONG)
-                .await
-                .expect("the node should get four shards");
+            node.until("elected jobs/", LONG).await.expect("the node should get four shards");
         }
     }
     until_watched(&client(schema.url()).await, &schema, 3).await;
@@ -697,11 +598,7 @@ async fn shards_fail_over_immediately_after_a_kill() {
     let mut trusted_until = Duration::ZERO;
     while let Some(event) = killed.next().await {
         if event.text.starts_with("acts ") || event.text.starts_with("elected ") {
-            let left = event
-                .text
-                .rsplit(' ')
-                .next()
-                .and_then(|left| left.parse().ok());
+            let left = event.text.rsplit(' ').next().and_then(|left| left.parse().ok());
             trusted_until =
                 trusted_until.max(event.at + Duration::from_nanos(left.expect("invalid report")));
         }
@@ -710,10 +607,7 @@ async fn shards_fail_over_immediately_after_a_kill() {
         let mut taken = 0;
         while taken < 2 {
             let event = node.until("elected jobs/", LONG).await.expect("a shard");
-            assert!(
-                event.at < trusted_until,
-                "the takeover waited for the member to expire"
-            );
+            assert!(event.at < trusted_until, "the takeover waited for the member to expire");
             taken += usize::from(event.at > at);
         }
     }

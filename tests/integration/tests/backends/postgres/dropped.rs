@@ -18,9 +18,7 @@ use crate::postgres::waits::{LONG, LONG_TTL};
 use coordinator_integration::postgres::{client, connect};
 
 fn config(schema: &Schema, leases: Leases) -> PostgresConfig {
-    PostgresConfig::new(schema.url())
-        .leases(leases)
-        .application_name(schema.name())
+    PostgresConfig::new(schema.url()).leases(leases).application_name(schema.name())
 }
 
 fn locks(backend: PostgresBackend) -> Arc<dyn LockBackend> {
@@ -72,13 +70,7 @@ async fn until_disconnected(server: &Client, schema: &Schema) {
     let sql = "select count(*) from pg_stat_activity where application_name = $1";
     let name = &schema.name();
     let deadline = Instant::now() + LONG;
-    while server
-        .query_one(sql, &[name])
-        .await
-        .expect("query failed")
-        .get::<_, i64>(0)
-        > 0
-    {
+    while server.query_one(sql, &[name]).await.expect("query failed").get::<_, i64>(0) > 0 {
         assert!(Instant::now() < deadline, "sessions are still open");
         sleep(Duration::from_millis(10)).await;
     }
@@ -102,19 +94,12 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
         ends_within <= LONG_TTL && ends_within + since.elapsed() >= LONG_TTL,
         "{ends_within:?}"
     );
-    let mut join = Join::new(
-        Group::from("g"),
-        MemberId::from("b"),
-        Instance::from_random(2),
-        LONG_TTL,
-    );
+    let mut join =
+        Join::new(Group::from("g"), MemberId::from("b"), Instance::from_random(2), LONG_TTL);
     join.fixed = true;
     let refused = members.join(&join).await;
     let error = refused.expect_err("a static name should be rejected in quarantine");
-    assert!(
-        matches!(error.kind(), ErrorKind::Quarantined { .. }),
-        "{error}"
-    );
+    assert!(matches!(error.kind(), ErrorKind::Quarantined { .. }), "{error}");
     // Disconnect the old process because it would restart any quarantine that began before it last
     // saw the old schema.
     drop(old);
@@ -134,18 +119,10 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
             }
         }
     };
-    let next = timeout(LONG, next)
-        .await
-        .expect("the quarantine did not end");
+    let next = timeout(LONG, next).await.expect("the quarantine did not end");
     assert!(next > token && skipped.elapsed() >= Duration::from_millis(500));
 
-    drop((
-        new_locks,
-        members,
-        new.bus,
-        new.checkpoints,
-        new.assignments,
-    ));
+    drop((new_locks, members, new.bus, new.checkpoints, new.assignments));
     until_disconnected(&server, &schema).await;
     drop_schema(&server, &schema).await;
     let alone = locks(connect(&schema, config(&schema, Leases::Advisory)).await);
@@ -173,11 +150,7 @@ async fn a_schema_of_row_leases_waits_unless_it_is_trusted_to_be_new() {
     let new = locks(connect(&schema, config(&schema, Leases::Row)).await);
     quarantine(&new, &claim("b", 2)).await;
     let renewed = old.renew(&held, token).await.expect("request failed");
-    assert_eq!(
-        renewed,
-        Renewal::Renewed,
-        "the holder should keep its lease"
-    );
+    assert_eq!(renewed, Renewal::Renewed, "the holder should keep its lease");
     let other = new.acquire(&claim("b", 2)).await.expect("request failed");
     assert!(matches!(other, Acquisition::HeldBy(_)), "{other:?}");
 }

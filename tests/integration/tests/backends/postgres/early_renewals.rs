@@ -59,9 +59,8 @@ async fn a_holder_can_hand_off_without_waiting_for_its_next_renewal() {
         let token = granted(&locks, &other).await;
         let lock = node.lock(LockConfig::new("l").ttl(LONG_TTL * 10));
         let held = lock.acquire().await.expect("cannot lock");
-        let key: String = store
-            .scalar("select key from {schema}.row_lease where key <> 'other'")
-            .await;
+        let key: String =
+            store.scalar("select key from {schema}.row_lease where key <> 'other'").await;
         store
             .run(
                 "create temporary table earlier as table {schema}.row_lease; \
@@ -102,9 +101,7 @@ async fn a_holder_that_is_renewing_early_still_pauses() {
     let proofs = store.sql("select from {schema}.process where lock is not null");
     until_rows(&store.client, &proofs, 2).await;
     store.run("select {schema}.restored()").await;
-    store
-        .run("begin; select from {schema}.row_lease where key <> 'other' for update")
-        .await;
+    store.run("begin; select from {schema}.row_lease where key <> 'other' for update").await;
     locks.renew(&other, token).await.expect("cannot renew");
     locks.holder(&other.key).await.expect("request failed");
     assert!(held.token().is_ok(), "a quarantine must not pause the work");

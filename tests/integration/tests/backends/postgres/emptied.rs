@@ -20,9 +20,7 @@ const HISTORY: &str = "select array_agg(version order by version) from {schema}.
 /// Runs `pg_dump`, and returns its output without `psql` commands.
 fn dump(store: &Store, options: &[&str]) -> String {
     let mut command = Binaries::find().expect("programs").command("pg_dump");
-    command
-        .args(["--schema", store.schema.name()])
-        .args(options);
+    command.args(["--schema", store.schema.name()]).args(options);
     let output = command.arg(store.schema.url()).output().expect("pg_dump");
     assert!(output.status.success(), "{output:?}");
     let text = String::from_utf8(output.stdout).expect("UTF-8");
@@ -48,21 +46,13 @@ async fn a_schema_only_dump_starts_with_a_quarantine() {
     let Some(server) = server().await else { return };
     for version in 1..=Probe::SCHEMA_VERSION {
         let source = Store::of(Schema::at(server.url())).await;
-        source
-            .run(&migration_up_to(&source.config(), version))
-            .await;
+        source.run(&migration_up_to(&source.config(), version)).await;
         let dump = dump(&source, &["--schema-only"]);
         for migrate in [true, false] {
             let store = Store::of(Schema::at(server.url())).await;
-            load(
-                &store,
-                &dump.replace(source.schema.name(), store.schema.name()),
-            )
-            .await;
+            load(&store, &dump.replace(source.schema.name(), store.schema.name())).await;
             if !migrate {
-                store
-                    .run(&migration_sql(&store.config()).expect("statements"))
-                    .await;
+                store.run(&migration_sql(&store.config()).expect("statements")).await;
             }
             let locks = locks(store.config().migrate(migrate)).await;
             quarantine(&locks).await;
@@ -70,9 +60,7 @@ async fn a_schema_only_dump_starts_with_a_quarantine() {
                 store.scalar::<Vec<i32>>(HISTORY).await,
                 (1..=Probe::SCHEMA_VERSION).collect::<Vec<_>>()
             );
-            store
-                .run("update {schema}.identity set since = since - interval '1 minute'")
-                .await;
+            store.run("update {schema}.identity set since = since - interval '1 minute'").await;
             granted(&locks, &claim("k", "a")).await;
         }
     }
@@ -85,17 +73,13 @@ async fn truncated_tables_start_with_a_quarantine() {
     let Some(server) = server().await else { return };
     let truncated = async || {
         let store = Store::of(Schema::at(server.url())).await;
-        store
-            .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
-            .await;
+        store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
         store.run(TRUNCATE).await;
         store
     };
     let store = truncated().await;
     store.run("create role guest login password 'guest'").await;
-    store
-        .run(&role_sql(&store.config(), "guest").expect("statements"))
-        .await;
+    store.run(&role_sql(&store.config(), "guest").expect("statements")).await;
     let mut guest = store.config().migrate(false);
     guest.url = format!("postgres://guest:guest@{}/postgres", server.address());
     quarantine(&locks(guest).await).await;
@@ -143,9 +127,7 @@ async fn a_returning_holder_restores_its_longer_max_ttl() {
     // Use a single transaction, so that the holder can't reinitialize the tables first.
     let command =
         "select {schema}.check_data(30000, 'advisory', false, null, null, null, null, null, null)";
-    store
-        .run_exclusively(&format!("{TRUNCATE}; {command}"))
-        .await;
+    store.run_exclusively(&format!("{TRUNCATE}; {command}")).await;
     let renewed = async || matches!(holder.renew(&held, token).await, Ok(Renewal::Renewed));
     until("the holder has restored its lease", renewed).await;
     assert!(quarantine(&locks(fleet).await).await > Duration::from_secs(30));
@@ -157,9 +139,7 @@ async fn emptying_the_tables_does_not_deadlock_with_a_request_in_flight() {
     let Some(store) = Store::shared().await else {
         return;
     };
-    store
-        .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
-        .await;
+    store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
     let session = client(store.schema.url()).await;
     let blocked =
         "select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))";
@@ -186,9 +166,7 @@ async fn partial_truncation_and_data_only_restores_start_a_quarantine() {
         &format!("{TRUNCATE}; {{dump}}"),
     ] {
         let store = Store::of(Schema::at(server.url())).await;
-        store
-            .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
-            .await;
+        store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
         let data = dump(&store, &["--data-only", "--inserts"]);
         load(&store, &store.sql(statements).replace("{dump}", &data)).await;
         quarantine(&store.locks().await).await;
@@ -201,17 +179,13 @@ async fn partial_truncation_and_data_only_restores_start_a_quarantine() {
 async fn a_restore_in_progress_is_left_alone() {
     let Some(server) = server().await else { return };
     let store = Store::of(Schema::at(server.url())).await;
-    store
-        .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
-        .await;
+    store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
     let sections = ["pre-data", "data", "post-data"];
     let [tables, data, keys] =
         sections.map(|section| dump(&store, &["--inserts", "--section", section]));
     store.run("drop schema {schema} cascade").await;
     load(&store, &tables).await;
-    let error = PostgresBackend::connect(store.config())
-        .await
-        .expect_err("too early");
+    let error = PostgresBackend::connect(store.config()).await.expect_err("too early");
     assert!(error.is_transient(), "{error:?}");
     load(&store, &data).await;
     load(&store, &keys).await;
@@ -225,9 +199,7 @@ async fn an_older_dump_over_a_newer_schema_is_reported_with_a_fix() {
         return;
     };
     drop(store.locks().await);
-    store
-        .run("delete from {schema}.history where version > 2")
-        .await;
+    store.run("delete from {schema}.history where version > 2").await;
     let error = PostgresBackend::connect(store.config()).await;
     let error = coordinator_core::with_causes(&error.expect_err("a mixed schema"));
     assert!(error.contains("then restore the dump again"), "{error}");

@@ -18,9 +18,7 @@ const DRAW: &str = "select nextval('{schema}.events_id_seq')";
 
 /// Creates Coordinator's schema, and a table in it.
 async fn set_up(store: &Store, table: &str) -> EventTable {
-    let backend = PostgresBackend::connect(store.config())
-        .await
-        .expect("cannot connect");
+    let backend = PostgresBackend::connect(store.config()).await.expect("cannot connect");
     store.run(table).await;
     backend.event_table(store.sql("{schema}.events"), "id")
 }
@@ -28,18 +26,13 @@ async fn set_up(store: &Store, table: &str) -> EventTable {
 /// Opens a session and runs `statements`, which may leave a transaction open.
 async fn session(store: &Store, statements: &str) -> Client {
     let session = client(store.schema.url()).await;
-    session
-        .batch_execute(&store.sql(statements))
-        .await
-        .expect("valid statements");
+    session.batch_execute(&store.sql(statements)).await.expect("valid statements");
     session
 }
 
 async fn safe_id(store: &Store, session: &Client) -> Result<Option<i64>, Error> {
     let call = store.sql("call {schema}.safe_id('{schema}.events')");
-    let row = timeout(LONG, session.query_one(&call, &[]))
-        .await
-        .expect("the call returns");
+    let row = timeout(LONG, session.query_one(&call, &[])).await.expect("the call returns");
     Ok(row?.get("id"))
 }
 
@@ -49,11 +42,7 @@ async fn wait_for_rows(events: &EventTable, after: i64) -> i64 {
 }
 
 async fn pid(session: &Client) -> i32 {
-    session
-        .query_one("select pg_backend_pid()", &[])
-        .await
-        .expect("a PID")
-        .get(0)
+    session.query_one("select pg_backend_pid()", &[]).await.expect("a PID").get(0)
 }
 
 /// Drives `call` until its session is seen waiting for writers. Panics if it returns first.
@@ -81,16 +70,8 @@ async fn safe_id_waits_for_every_transaction_that_drew_an_id() {
     for (begin, middle, end) in [
         (format!("begin; {INSERT}"), "", "commit"),
         (format!("begin; {DRAW}"), "", "rollback"),
-        (
-            format!("begin; savepoint a; {DRAW}; rollback to a"),
-            "",
-            "commit",
-        ),
-        (
-            format!("begin; {INSERT}"),
-            "prepare transaction 'p'",
-            "commit prepared 'p'",
-        ),
+        (format!("begin; savepoint a; {DRAW}; rollback to a"), "", "commit"),
+        (format!("begin; {INSERT}"), "prepare transaction 'p'", "commit prepared 'p'"),
     ] {
         let writer = session(&store, &begin).await;
         let later: i64 = store.scalar(&format!("{INSERT} returning id")).await;
@@ -145,14 +126,9 @@ async fn safe_id_cannot_share_a_snapshot_with_the_read() {
         return;
     };
     set_up(&store, TABLE).await;
-    let error = safe_id(&store, &session(&store, "begin").await)
-        .await
-        .unwrap_err();
+    let error = safe_id(&store, &session(&store, "begin").await).await.unwrap_err();
     let context = error.as_db_error().and_then(|it| it.where_());
-    assert!(
-        context.unwrap().contains("outside_a_transaction"),
-        "{error:?}"
-    );
+    assert!(context.unwrap().contains("outside_a_transaction"), "{error:?}");
     let query = store.sql("select {schema}.safe_id('{schema}.events')");
     let error = store.client.batch_execute(&query).await.unwrap_err();
     assert!(format!("{error:?}").contains("is a procedure"), "{error:?}");
@@ -172,10 +148,7 @@ async fn an_open_writer_holds_back_later_rows_and_is_named() {
     let writer_pid = pid(&writer).await;
     store.run(INSERT).await;
     let mut wait = pin!(wait_for_rows(&events, 1));
-    let parts = [
-        store.schema.name(),
-        &format!("server process {writer_pid} of"),
-    ];
+    let parts = [store.schema.name(), &format!("server process {writer_pid} of")];
     tokio::select! {
         _ = warnings.until(&parts, LONG) => {}
         bound = &mut wait => panic!("{bound} isn't safe while row 2 may commit"),
@@ -197,11 +170,7 @@ async fn a_row_ahead_of_the_sequence_is_reported_and_skips_nothing() {
         return;
     };
     let events = set_up(&store, TABLE).await;
-    store
-        .run(&format!(
-            "{INSERT}; insert into {{schema}}.events values (20)"
-        ))
-        .await;
+    store.run(&format!("{INSERT}; insert into {{schema}}.events values (20)")).await;
     assert_eq!(safe_id(&store, &store.client).await.unwrap(), Some(1));
     let mut wait = pin!(wait_for_rows(&events, 1));
     let parts = [store.schema.name(), "ahead of its sequence"];
@@ -209,9 +178,7 @@ async fn a_row_ahead_of_the_sequence_is_reported_and_skips_nothing() {
         _ = warnings.until(&parts, LONG) => {}
         bound = &mut wait => panic!("{bound} isn't safe while row 2 may follow"),
     }
-    store
-        .run("select setval('{schema}.events_id_seq', 21, false)")
-        .await;
+    store.run("select setval('{schema}.events_id_seq', 21, false)").await;
     assert_eq!(wait.await, 20);
 }
 
@@ -279,9 +246,7 @@ async fn a_table_that_cannot_be_read_safely_is_refused() {
         ("other serial", "the column does not exist"),
     ] {
         store.run("drop table {schema}.events").await;
-        store
-            .run(&format!("create table {{schema}}.events ({column})"))
-            .await;
+        store.run(&format!("create table {{schema}}.events ({column})")).await;
         assert_refused(&events, advice).await;
         let error = safe_id(&store, &store.client).await.unwrap_err();
         assert_eq!(error.code().unwrap().code(), "CO005", "{column}");
@@ -297,13 +262,9 @@ async fn a_missing_privilege_is_named() {
         return;
     };
     set_up(&store, "").await;
-    store
-        .schema
-        .afterwards(store.sql("drop owned by {schema}; drop role {schema}"));
+    store.schema.afterwards(store.sql("drop owned by {schema}; drop role {schema}"));
     store.run("create role {schema}").await;
-    store
-        .run(&role_sql(&store.config(), store.schema.name()).unwrap())
-        .await;
+    store.run(&role_sql(&store.config(), store.schema.name()).unwrap()).await;
     store.run(&format!("{TABLE}; {INSERT}; revoke all on {{schema}}.events, {{schema}}.events_id_seq from {{schema}}")).await;
     let reader = session(&store, "set role {schema}").await;
     for _ in ["the table", "the sequence"] {
@@ -322,22 +283,13 @@ async fn a_standby_is_refused() {
     };
     let store = Store::of(Schema::at(primary.url())).await;
     set_up(&store, TABLE).await;
-    let standby = Postgres::standby_of(&primary, primary.port(), &[])
-        .await
-        .unwrap();
-    let error = safe_id(&store, &client(&standby.url()).await)
-        .await
-        .unwrap_err();
-    assert!(
-        format!("{error:?}").contains("connect to the primary"),
-        "{error:?}"
-    );
+    let standby = Postgres::standby_of(&primary, primary.port(), &[]).await.unwrap();
+    let error = safe_id(&store, &client(&standby.url()).await).await.unwrap_err();
+    assert!(format!("{error:?}").contains("connect to the primary"), "{error:?}");
 }
 
 async fn assert_refused(events: &EventTable, advice: &str) {
-    let outcome = timeout(LONG, events.wait_for_rows(0))
-        .await
-        .expect("the wait ends");
+    let outcome = timeout(LONG, events.wait_for_rows(0)).await.expect("the wait ends");
     let error = with_causes(&outcome.expect_err("the table is refused"));
     assert!(error.contains(advice), "{error}");
 }

@@ -28,22 +28,13 @@ async fn behind(proxy: &Proxy, schema: &Schema) -> Process {
 #[tokio::test]
 async fn a_disconnect_while_raising_the_fence_is_indeterminate() {
     let Some(schema) = fresh_schema() else { return };
-    let proxy = Proxy::before(schema.url())
-        .await
-        .expect("cannot start the proxy");
-    let (near, far) = (
-        Process::with(&schema, "near", |config| config).await,
-        behind(&proxy, &schema).await,
-    );
-    let token = near
-        .granted(&near.claim("k", 1, Duration::from_secs(1)))
-        .await;
+    let proxy = Proxy::before(schema.url()).await.expect("cannot start the proxy");
+    let (near, far) =
+        (Process::with(&schema, "near", |config| config).await, behind(&proxy, &schema).await);
+    let token = near.granted(&near.claim("k", 1, Duration::from_secs(1))).await;
     let (writer, watcher) = (client(schema.url()).await, client(schema.url()).await);
     let fenced = format!("begin; select {}.fence('k', {token})", schema.name());
-    writer
-        .batch_execute(&fenced)
-        .await
-        .expect("the token should be current");
+    writer.batch_execute(&fenced).await.expect("the token should be current");
 
     let claim = far.claim("k", 1, LONG_TTL);
     let requests = async {
@@ -57,16 +48,8 @@ async fn a_disconnect_while_raising_the_fence_is_indeterminate() {
         }
     };
     let disconnect = async {
-        let granted = format!(
-            "select from {}.row_lease where owner = 'far'",
-            schema.name()
-        );
-        while watcher
-            .query(&granted, &[])
-            .await
-            .expect("query failed")
-            .is_empty()
-        {
+        let granted = format!("select from {}.row_lease where owner = 'far'", schema.name());
+        while watcher.query(&granted, &[]).await.expect("query failed").is_empty() {
             sleep(Duration::from_millis(10)).await;
         }
         proxy.refuse().await.expect("refused");
@@ -74,23 +57,16 @@ async fn a_disconnect_while_raising_the_fence_is_indeterminate() {
     };
     let (response, ()) = tokio::join!(timeout(LONG, requests), disconnect);
     let response = response.expect("timed out");
-    assert!(
-        matches!(response, Err(LockError::Indeterminate { .. })),
-        "{response:?}"
-    );
+    assert!(matches!(response, Err(LockError::Indeterminate { .. })), "{response:?}");
 }
 
 /// D2: a waiter keeps waiting when its polls fail, and is woken once the lease is free.
 #[tokio::test]
 async fn a_waiter_is_still_notified_after_a_disconnect() {
     let Some(schema) = fresh_schema() else { return };
-    let proxy = Proxy::before(schema.url())
-        .await
-        .expect("cannot start the proxy");
-    let (near, far) = (
-        Process::with(&schema, "near", |config| config).await,
-        behind(&proxy, &schema).await,
-    );
+    let proxy = Proxy::before(schema.url()).await.expect("cannot start the proxy");
+    let (near, far) =
+        (Process::with(&schema, "near", |config| config).await, behind(&proxy, &schema).await);
     let (held, wanted) = (near.claim("k", 1, LONG_TTL), far.claim("k", 1, LONG_TTL));
     let token = near.granted(&held).await;
     disable_polling(&schema).await;
@@ -105,18 +81,14 @@ async fn a_waiter_is_still_notified_after_a_disconnect() {
     until_queued(&schema, "k", &mut next).await;
     let released = near.locks.release(&held, token, None).await;
     released.expect("released");
-    timeout(LONG, next)
-        .await
-        .expect("the waiter was not notified");
+    timeout(LONG, next).await.expect("the waiter was not notified");
 }
 
 /// A proxy may keep a connection to a dead server open for minutes after that server was replaced.
 #[tokio::test]
 async fn an_unresponsive_session_is_replaced() {
     let Some(schema) = fresh_schema() else { return };
-    let proxy = Proxy::before(schema.url())
-        .await
-        .expect("cannot start the proxy");
+    let proxy = Proxy::before(schema.url()).await.expect("cannot start the proxy");
     let far = behind(&proxy, &schema).await;
     far.granted(&far.claim("before", 1, LONG_TTL)).await;
     proxy.close_server_side().await;
@@ -145,18 +117,11 @@ async fn an_unencodable_name_fails_only_its_own_request() {
     );
     server.batch_execute(&create).await.expect("a database");
     schema.afterwards(format!("drop database {database} with (force)"));
-    let (server, _) = schema
-        .url()
-        .rsplit_once('/')
-        .expect("a database in the URL");
+    let (server, _) = schema.url().rsplit_once('/').expect("a database in the URL");
     let url = format!("{server}/{database}");
     let process = at(&schema, "a", url).await;
     let requests = (0..20).map(|number| {
-        let name = if number == 7 {
-            "ключ".to_owned()
-        } else {
-            format!("clé {number}")
-        };
+        let name = if number == 7 { "ключ".to_owned() } else { format!("clé {number}") };
         let claim = process.claim(&name, number, LONG_TTL);
         let locks = process.locks.clone();
         async move { locks.acquire(&claim).await }

@@ -59,38 +59,23 @@ impl Sandbox {
     async fn new() -> Option<Self> {
         let schema = fresh_schema()?;
         let backend = connect(&schema, PostgresConfig::new(schema.url())).await;
-        let pool = PgPoolOptions::new()
-            .max_connections(6)
-            .connect(schema.url())
-            .await;
+        let pool = PgPoolOptions::new().max_connections(6).connect(schema.url()).await;
         let pool = pool.expect("cannot connect");
-        let sandbox = Self {
-            backend,
-            pool,
-            schema,
-        };
-        sandbox
-            .run("create table {schema}.ledger (line text)")
-            .await;
+        let sandbox = Self { backend, pool, schema };
+        sandbox.run("create table {schema}.ledger (line text)").await;
         Some(sandbox)
     }
 
     async fn run(&self, statement: &str) {
         let statement = statement.replace("{schema}", self.schema.name());
-        let done = sqlx::raw_sql(AssertSqlSafe(statement))
-            .execute(&self.pool)
-            .await;
+        let done = sqlx::raw_sql(AssertSqlSafe(statement)).execute(&self.pool).await;
         done.expect("statement failed");
     }
 
     fn guard(&self, key: &str, token: u64) -> Guard {
         let (key, owner) = (Key::from(key), MemberId::from("m"));
         let lease = Lease::new(key, owner, FencingToken::new(token), self.backend.store());
-        Guard {
-            lease: Ok(lease),
-            keyspace: Keyspace::from("orders/eu"),
-            shard: ShardId::new(3),
-        }
+        Guard { lease: Ok(lease), keyspace: Keyspace::from("orders/eu"), shard: ShardId::new(3) }
     }
 
     /// Returns a guard for shard 3, using group and keyspace names with special characters.
@@ -109,8 +94,7 @@ impl Sandbox {
     }
 
     async fn raise(&self, token: u64) {
-        self.run(&format!("update {{schema}}.fence set token = {token}"))
-            .await;
+        self.run(&format!("update {{schema}}.fence set token = {token}")).await;
     }
 
     async fn grant(&self, token: u64) {
@@ -131,21 +115,13 @@ impl Sandbox {
 
     async fn write(&self, tx: &mut PgTransaction<'_>, line: &str) {
         let insert = format!("insert into {}.ledger values ($1)", self.schema.name());
-        let written = sqlx::query(AssertSqlSafe(insert))
-            .bind(line)
-            .execute(&mut **tx)
-            .await;
+        let written = sqlx::query(AssertSqlSafe(insert)).bind(line).execute(&mut **tx).await;
         written.expect("statement failed");
     }
 
     async fn lines(&self) -> Vec<String> {
-        let select = format!(
-            "select line from {}.ledger order by line",
-            self.schema.name()
-        );
-        let lines = sqlx::query_scalar(AssertSqlSafe(select))
-            .fetch_all(&self.pool)
-            .await;
+        let select = format!("select line from {}.ledger order by line", self.schema.name());
+        let lines = sqlx::query_scalar(AssertSqlSafe(select)).fetch_all(&self.pool).await;
         lines.expect("lines")
     }
 
@@ -181,11 +157,7 @@ async fn an_old_token_is_refused_at_every_isolation_level() {
     for level in LEVELS {
         let mut tx = sandbox.begin(level).await;
         sandbox.write(&mut tx, level).await;
-        sandbox
-            .guard(KEY, 7)
-            .fence(&mut tx)
-            .await
-            .expect("the token should be current");
+        sandbox.guard(KEY, 7).fence(&mut tx).await.expect("the token should be current");
         tx.commit().await.expect("commit failed");
 
         let mut tx = sandbox.begin(level).await;
@@ -213,19 +185,15 @@ async fn a_stale_snapshot_does_not_hide_a_takeover() {
     };
     for (number, level) in LEVELS.into_iter().enumerate() {
         let token = 10 * (number as u64 + 1);
-        sandbox
-            .run("delete from {schema}.fence; delete from {schema}.closing")
-            .await;
+        sandbox.run("delete from {schema}.fence; delete from {schema}.closing").await;
         sandbox.grant(token).await;
         let mut tx = sandbox.begin(level).await;
         sandbox.write(&mut tx, "stale write").await;
         sandbox.announce(token + 1).await;
         sandbox.raise(token + 1).await;
         let refused = sandbox.guard(KEY, token).fence(&mut tx).await;
-        let reported = matches!(
-            refused,
-            Err(FenceError::Refused { .. } | FenceError::Conflict { .. })
-        );
+        let reported =
+            matches!(refused, Err(FenceError::Refused { .. } | FenceError::Conflict { .. }));
         assert!(reported, "{level}: {refused:?}");
         drop(tx.commit().await);
     }
@@ -240,22 +208,14 @@ async fn a_takeover_waits_for_a_transaction_in_flight() {
     };
     sandbox.grant(7).await;
     for level in LEVELS {
-        sandbox
-            .run("update {schema}.fence set token = 7; delete from {schema}.closing")
-            .await;
+        sandbox.run("update {schema}.fence set token = 7; delete from {schema}.closing").await;
         let mut tx = sandbox.begin(level).await;
-        sandbox
-            .guard(KEY, 7)
-            .fence(&mut tx)
-            .await
-            .expect("the token should be current");
+        sandbox.guard(KEY, 7).fence(&mut tx).await.expect("the token should be current");
         sandbox.announce(8).await;
         let raise = sandbox.raise(8);
         tokio::pin!(raise);
         assert!(
-            timeout(Duration::from_millis(200), &mut raise)
-                .await
-                .is_err(),
+            timeout(Duration::from_millis(200), &mut raise).await.is_err(),
             "{level}: the takeover did not wait"
         );
         sandbox.write(&mut tx, level).await;
@@ -316,26 +276,18 @@ async fn foreign_lost_and_unknown_leases_have_distinct_errors() {
     let elsewhere = [
         "redis:somewhere".to_owned(),
         store.as_str().replacen("postgres:", "postgres:9", 1),
-        store
-            .as_str()
-            .replace(sandbox.schema.name(), "no_such_schema"),
+        store.as_str().replace(sandbox.schema.name(), "no_such_schema"),
     ];
     for other in elsewhere {
         let mut guard = sandbox.guard(KEY, 7);
         guard.lease.as_mut().expect("held").store = StoreId::from(other.as_str());
         let mut tx = sandbox.begin(LEVELS[0]).await;
         let refused = guard.fence(&mut tx).await;
-        assert!(
-            matches!(refused, Err(FenceError::OtherStore { .. })),
-            "{other}: {refused:?}"
-        );
+        assert!(matches!(refused, Err(FenceError::OtherStore { .. })), "{other}: {refused:?}");
     }
     let mut tx = sandbox.begin(LEVELS[0]).await;
     let unknown = sandbox.guard("fleet/lock/another", 7).fence(&mut tx).await;
-    assert!(
-        matches!(unknown, Err(FenceError::NoRow { .. })),
-        "{unknown:?}"
-    );
+    assert!(matches!(unknown, Err(FenceError::NoRow { .. })), "{unknown:?}");
     let mut lost = sandbox.guard(KEY, 7);
     lost.lease = Err(Lost::new(Key::from(KEY), LostCause::Expired));
     let mut tx = sandbox.begin(LEVELS[0]).await;
@@ -373,46 +325,26 @@ async fn a_position_commits_with_the_work_or_not_at_all() {
         let token = 10 * (number as u64 + 1);
         let (owner, next) = (sandbox.shard(token), sandbox.shard(token + 1));
         let mut tx = sandbox.begin(level).await;
-        let before = owner
-            .load_in::<u64>(&mut tx)
-            .await
-            .expect("the token should be current");
+        let before = owner.load_in::<u64>(&mut tx).await.expect("the token should be current");
         sandbox.write(&mut tx, level).await;
-        owner
-            .save_in(&mut tx, number)
-            .await
-            .expect("the token should be current");
+        owner.save_in(&mut tx, number).await.expect("the token should be current");
         tx.commit().await.expect("commit failed");
         assert_eq!(before, number.checked_sub(1).map(|number| number as u64));
 
         let mut undone = sandbox.begin(level).await;
-        owner
-            .save_in(&mut undone, 99)
-            .await
-            .expect("the token should be current");
+        owner.save_in(&mut undone, 99).await.expect("the token should be current");
         undone.rollback().await.expect("rollback failed");
 
         let loaded = sandbox.load(&checkpoints, token + 1).await;
-        assert_eq!(
-            loaded,
-            Load::Loaded(Some(Position::new(number.to_string())))
-        );
+        assert_eq!(loaded, Load::Loaded(Some(Position::new(number.to_string()))));
         let mut tx = sandbox.begin(level).await;
         let refused = owner.save_in(&mut tx, 77).await;
-        assert!(
-            matches!(refused, Err(FenceError::Refused { .. })),
-            "{level}: {refused:?}"
-        );
+        assert!(matches!(refused, Err(FenceError::Refused { .. })), "{level}: {refused:?}");
         let mut tx = sandbox.begin(level).await;
         let refused = owner.fence(&mut tx).await;
-        assert!(
-            matches!(refused, Err(FenceError::Refused { .. })),
-            "{level}: {refused:?}"
-        );
+        assert!(matches!(refused, Err(FenceError::Refused { .. })), "{level}: {refused:?}");
         let mut tx = sandbox.begin(level).await;
-        next.fence(&mut tx)
-            .await
-            .expect("the new owner should pass the fence");
+        next.fence(&mut tx).await.expect("the new owner should pass the fence");
     }
 }
 
@@ -426,22 +358,13 @@ async fn a_claim_waits_for_a_transaction_and_holds_up_nothing_else() {
     let checkpoints = sandbox.assign().await;
     sandbox.load(&checkpoints, 5).await;
     let mut tx = sandbox.begin(LEVELS[0]).await;
-    sandbox
-        .shard(5)
-        .save_in(&mut tx, "twelve")
-        .await
-        .expect("the token should be current");
+    sandbox.shard(5).save_in(&mut tx, "twelve").await.expect("the token should be current");
     let claim = sandbox.load(&checkpoints, 6);
     tokio::pin!(claim);
     let announced = async {
         let rows = format!("select from {}.claiming", sandbox.schema.name());
         let inspector = client(sandbox.schema.url()).await;
-        while inspector
-            .query(&rows, &[])
-            .await
-            .expect("query failed")
-            .is_empty()
-        {
+        while inspector.query(&rows, &[]).await.expect("query failed").is_empty() {
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -450,26 +373,17 @@ async fn a_claim_waits_for_a_transaction_and_holds_up_nothing_else() {
         early = &mut claim => panic!("the claim did not wait: {early:?}"),
     }
     assert!(
-        timeout(Duration::from_millis(200), &mut claim)
-            .await
-            .is_err(),
+        timeout(Duration::from_millis(200), &mut claim).await.is_err(),
         "the claim did not wait"
     );
     let mut late = sandbox.begin(LEVELS[0]).await;
     let refused = sandbox.shard(5).fence(&mut late).await;
-    assert!(
-        matches!(refused, Err(FenceError::Refused { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(FenceError::Refused { .. })), "{refused:?}");
     // Other requests on the same backend still complete.
     let group = Group::from("fl/ee%t");
-    let members = Backend::from(sandbox.backend.clone())
-        .members
-        .expect("members");
+    let members = Backend::from(sandbox.backend.clone()).members.expect("members");
     let response = timeout(LONG, members.snapshot(&group)).await;
-    response
-        .expect("the request was blocked by the claim")
-        .expect("request failed");
+    response.expect("the request was blocked by the claim").expect("request failed");
     tx.commit().await.expect("commit failed");
     assert_eq!(claim.await, Load::Loaded(Some(Position::new("twelve"))));
     let late = coordinator_core::Checkpoint::new(
@@ -490,19 +404,9 @@ async fn a_key_is_not_vacated_while_its_last_holder_has_a_transaction_open() {
         return;
     };
     let backend = Backend::from(sandbox.backend.clone());
-    let (locks, keys) = (
-        backend.locks.clone().unwrap(),
-        [KEY, "fleet/new"].map(Key::from),
-    );
+    let (locks, keys) = (backend.locks.clone().unwrap(), [KEY, "fleet/new"].map(Key::from));
     let node = coordinator_node::Node::builder("fleet").backend(backend);
-    let held = node
-        .start()
-        .await
-        .unwrap()
-        .lock("ledger")
-        .acquire()
-        .await
-        .unwrap();
+    let held = node.start().await.unwrap().lock("ledger").acquire().await.unwrap();
     let mut tx = sandbox.begin(LEVELS[0]).await;
     held.fence(&mut tx).await.unwrap();
     held.release().await.unwrap();
@@ -527,15 +431,10 @@ async fn readers_and_writers_fence_each_other() {
         fence(&held).await.unwrap();
         let lease = held.lease().unwrap();
         if let Some(stale) = stale.replace(sandbox.guard(lease.key.as_str(), lease.token.get())) {
-            assert!(matches!(
-                fence(&stale).await,
-                Err(FenceError::Refused { .. })
-            ));
+            assert!(matches!(fence(&stale).await, Err(FenceError::Refused { .. })));
         }
     }
-    fence(&node.semaphore("gpu", 2).acquire().await.unwrap())
-        .await
-        .unwrap();
+    fence(&node.semaphore("gpu", 2).acquire().await.unwrap()).await.unwrap();
     let both = node.locks(["x", "y"]).acquire().await.unwrap();
     fence(&both.view_of("y").unwrap()).await.unwrap();
 }

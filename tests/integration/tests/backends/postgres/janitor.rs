@@ -74,11 +74,7 @@ impl Sandbox {
         let schema = fresh_schema()?;
         let backend = Backend::from(connect(&schema, idle(&schema)).await);
         let client = client(schema.url()).await;
-        Some(Self {
-            schema,
-            client,
-            backend,
-        })
+        Some(Self { schema, client, backend })
     }
 
     fn sql(&self, statement: &str) -> String {
@@ -259,10 +255,8 @@ async fn tables_shrink_back_to_their_original_size() {
         .await;
     for number in 0..25 {
         let group = format!("group {number}");
-        let (leaves, expires) = (
-            sandbox.join(&group, "leaves").await,
-            sandbox.join(&group, "expires").await,
-        );
+        let (leaves, expires) =
+            (sandbox.join(&group, "leaves").await, sandbox.join(&group, "expires").await);
         sandbox.assign(&group, "orders", "leaves", leaves).await;
         sandbox.leave(&group, "leaves", leaves).await;
         assert!(leaves <= expires);
@@ -313,15 +307,11 @@ async fn live_and_needed_rows_stay() {
         granted(&rows, &claim(key, 1)).await;
     }
     let incarnation = sandbox.join("living", "long").await;
-    let epoch = sandbox
-        .assign("living", "orders", "long", incarnation)
-        .await;
+    let epoch = sandbox.assign("living", "orders", "long", incarnation).await;
     let gone = sandbox.join("dead", "gone").await;
     let positions = sandbox.assign("dead", "positions", "gone", gone).await;
     sandbox.leave("dead", "gone", gone).await;
-    sandbox
-        .claim_shard("dead", "positions", FencingToken::from(positions))
-        .await;
+    sandbox.claim_shard("dead", "positions", FencingToken::from(positions)).await;
     sandbox.age(9 * 24).await;
     sandbox
         .run(
@@ -376,13 +366,9 @@ async fn nothing_is_deleted_in_quarantine() {
     let rows = sandbox.locks().await;
     granted(&rows, &claim("r/x", 1)).await;
     sandbox.age(9 * 24).await;
-    sandbox
-        .run("update {schema}.identity set memory = 'a server that is lost'")
-        .await;
+    sandbox.run("update {schema}.identity set memory = 'a server that is lost'").await;
     assert_eq!(sweep(&sandbox.client, &sandbox.schema, 0).await, (0, false));
-    sandbox
-        .run("update {schema}.identity set since = '-infinity'")
-        .await;
+    sandbox.run("update {schema}.identity set since = '-infinity'").await;
     let (gone, _) = sweep(&sandbox.client, &sandbox.schema, 0).await;
     assert_eq!(gone, 2, "expected one row each from row_lease and fence");
 }
@@ -395,9 +381,7 @@ async fn completed_claim_announcements_are_deleted() {
     };
     let incarnation = sandbox.join("g", "m").await;
     sandbox.assign("g", "orders", "m", incarnation).await;
-    sandbox
-        .claim_shard("g", "orders", FencingToken::new(7))
-        .await;
+    sandbox.claim_shard("g", "orders", FencingToken::new(7)).await;
     for (announced, stays) in [(6, 0), (7, 0), (8, 1)] {
         let announce = format!(
             "select {{schema}}.announce_claim(keyspace_id, shard, {announced}) from {{schema}}.checkpoint"
@@ -421,10 +405,7 @@ async fn janitors_do_not_collide() {
     sandbox.age(9 * 24).await;
 
     let mut first = client(sandbox.schema.url()).await;
-    let open = first
-        .transaction()
-        .await
-        .expect("cannot begin a transaction");
+    let open = first.transaction().await.expect("cannot begin a transaction");
     // Cleanup sets a short idle timeout, but this transaction must stay open.
     let batch = format!(
         "select gone, set_config('idle_in_transaction_session_timeout', '0', true) from {}",
@@ -468,9 +449,7 @@ async fn janitors_do_not_collide() {
     sandbox.run(old).await;
     assert_eq!(sandbox.sweep_if_due().await, 0);
     // Simulate the server's clock being set back.
-    sandbox
-        .run("update {schema}.swept set at = clock_timestamp() + interval '1 hour'")
-        .await;
+    sandbox.run("update {schema}.swept set at = clock_timestamp() + interval '1 hour'").await;
     assert_eq!(sandbox.sweep_if_due().await, 2);
 }
 
@@ -486,23 +465,14 @@ async fn a_row_that_a_transaction_holds_is_skipped() {
     }
     sandbox.age(9 * 24).await;
     let mut writer = client(sandbox.schema.url()).await;
-    let open = writer
-        .transaction()
-        .await
-        .expect("cannot begin a transaction");
+    let open = writer.transaction().await.expect("cannot begin a transaction");
     let fence =
         sandbox.sql("select {schema}.fence(key, token) from {schema}.fence where key = 'r/fenced'");
-    open.query_one(&fence, &[])
-        .await
-        .expect("the token should be current");
+    open.query_one(&fence, &[]).await.expect("the token should be current");
     let swept = timeout(LONG, sandbox.sweep()).await;
     swept.expect("the sweep should not block");
     let kept = sandbox.sql("select key from {schema}.fence");
-    let kept = sandbox
-        .client
-        .query(&kept, &[])
-        .await
-        .expect("query failed");
+    let kept = sandbox.client.query(&kept, &[]).await.expect("query failed");
     let kept: Vec<String> = kept.iter().map(|row| row.get(0)).collect();
     assert_eq!(kept, ["r/fenced"]);
     open.commit().await.expect("commit failed");

@@ -10,10 +10,7 @@ use crate::generator::catalog::File;
 use crate::generator::{lexer, migration};
 use crate::postgres::store::Store;
 
-const DIRECTORY: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../coordinator-postgres/sql"
-);
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../coordinator-postgres/sql");
 
 /// `pg_get_functiondef` includes every default, attribute and setting. The version markers are
 /// generated, so `sql/current` doesn't list them.
@@ -100,9 +97,7 @@ async fn a_generated_migration_applies_the_listing_and_keeps_owners_and_privileg
         return;
     };
     let mut current = files("current");
-    let common = current
-        .iter_mut()
-        .find(|it| it.path == "current/common.sql");
+    let common = current.iter_mut().find(|it| it.path == "current/common.sql");
     let common = &mut common.expect("the file exists").text;
     assert!(common.contains("'_bus'"));
     *common = common.replace("'_bus'", "'_next'") + ADDED;
@@ -137,9 +132,7 @@ async fn a_generated_migration_applies_the_listing_and_keeps_owners_and_privileg
         "select exists (select from pg_proc where proowner = current_user::regrole)
         or exists (select from pg_class where relowner = current_user::regrole)";
     assert!(!store.scalar::<bool>(owned_by_admin).await);
-    store
-        .run("set role {schema}_app; call {schema}.add_notes('{a}', 0)")
-        .await;
+    store.run("set role {schema}_app; call {schema}.add_notes('{a}', 0)").await;
     assert_eq!(store.scalar::<i64>("select n from {schema}.notes").await, 2);
     let denied = "select has_table_privilege('{schema}.note', 'delete')
         or has_function_privilege('public', '{schema}.note_total()', 'execute')";
@@ -155,10 +148,7 @@ fn next_migration(current: &[File]) -> (usize, Vec<File>) {
     let released: Vec<File> = files(".").into_iter().chain(released).collect();
     let hand_written = [
         ("10_tables", "create table {schema}.note (body text);"),
-        (
-            "60_views",
-            "create view {schema}.notes as select {schema}.note_count() as n;",
-        ),
+        ("60_views", "create view {schema}.notes as select {schema}.note_count() as n;"),
     ];
     let hand_written =
         hand_written.map(|(name, text)| file(&format!("{version:04}/{name}.sql"), text));
@@ -200,9 +190,7 @@ fn files(directory: &str) -> Vec<File> {
 async fn apply(store: &Store, files: &[File]) {
     let quoted_schema = format!("\"{}\"", store.schema.name());
     for file in files {
-        store
-            .run(&file.text.replace("{schema}", &quoted_schema))
-            .await;
+        store.run(&file.text.replace("{schema}", &quoted_schema)).await;
     }
 }
 

@@ -13,10 +13,7 @@ async fn leases_members_and_quarantines_follow_the_configured_limit() {
             return;
         };
         let backend = backend(store.config().max_ttl(max_ttl)).await;
-        let (locks, members) = (
-            backend.locks.expect("locks"),
-            backend.members.expect("members"),
-        );
+        let (locks, members) = (backend.locks.expect("locks"), backend.members.expect("members"));
         let mut held = claim("k", "holder");
         held.ttl = max_ttl + Duration::from_millis(1);
         let error = locks.acquire(&held).await.expect_err("too long");
@@ -25,12 +22,8 @@ async fn leases_members_and_quarantines_follow_the_configured_limit() {
         let token = granted(&locks, &held).await;
         let renewal = locks.renew(&held, token).await;
         assert_eq!(renewal.expect("request failed"), Renewal::Renewed);
-        let join = Join::new(
-            Group::from("g"),
-            MemberId::from("m"),
-            Instance::from_random(1),
-            max_ttl,
-        );
+        let join =
+            Join::new(Group::from("g"), MemberId::from("m"), Instance::from_random(1), max_ttl);
         let joined = members.join(&join).await;
         assert!(matches!(joined, Ok(Joined::Member { .. })), "{joined:?}");
 

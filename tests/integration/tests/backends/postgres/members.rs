@@ -59,10 +59,7 @@ async fn a_redundant_notification_is_ignored() {
         feed = bus.subscribe(&topics, Start::Now) => feed.expect("subscribe failed"),
         response = &mut changed => panic!("spurious wakeup: {response:?}"),
     };
-    let notify = format!(
-        "select {0}.ring('m', id) from {0}.member_group",
-        schema.name()
-    );
+    let notify = format!("select {0}.ring('m', id) from {0}.member_group", schema.name());
     client.batch_execute(&notify).await.expect("ring");
     // This frame follows the notification on the same channel.
     let instance = Instance::from_bytes([7; 16]);
@@ -96,14 +93,8 @@ async fn a_full_group_takes_nobody_more() {
     let snapshot = members.snapshot(&group()).await.expect("request failed");
     assert_eq!(snapshot.live().count(), MAX_MEMBERS);
     // Only live members count toward the limit, because a killed process never leaves the group.
-    let kill = format!(
-        "update {}.member set expires_at = clock_timestamp()",
-        schema.name()
-    );
-    client
-        .batch_execute(&kill)
-        .await
-        .expect("cannot expire the members");
+    let kill = format!("update {}.member set expires_at = clock_timestamp()", schema.name());
+    client.batch_execute(&kill).await.expect("cannot expire the members");
     join(&members, "one-more").await;
     let snapshot = members.snapshot(&group()).await.expect("request failed");
     assert_eq!(snapshot.live().count(), 1);
@@ -120,22 +111,13 @@ async fn a_member_due_for_a_minute_is_a_tombstone() {
          update {0}.member_group set swept_at = clock_timestamp() - interval '2 minutes'",
         schema.name()
     );
-    client
-        .batch_execute(&later)
-        .await
-        .expect("cannot expire the member");
+    client.batch_execute(&later).await.expect("cannot expire the member");
     join(&members, "next").await;
     let snapshot = members.snapshot(&group()).await.expect("request failed");
     let killed = snapshot.get(&MemberId::from("killed"), killed);
     let state = killed.map(|member| member.state);
     assert!(
-        matches!(
-            state,
-            Some(MemberState::Ended {
-                reason: EndReason::Expired,
-                ..
-            })
-        ),
+        matches!(state, Some(MemberState::Ended { reason: EndReason::Expired, .. })),
         "{state:?}"
     );
 }
@@ -146,9 +128,7 @@ async fn a_member_due_for_a_minute_is_a_tombstone() {
 async fn a_join_sends_other_members_only_the_changes() {
     let Some(schema) = fresh_schema() else { return };
     let (_backend, members, client) = backend(&schema).await;
-    let proxy = Proxy::before(schema.url())
-        .await
-        .expect("cannot start the proxy");
+    let proxy = Proxy::before(schema.url()).await.expect("cannot start the proxy");
     let mut config = PostgresConfig::new(schema.url());
     config.url = proxy.url(schema.url());
     let far = Backend::from(connect(&schema, config).await);
@@ -164,18 +144,13 @@ async fn a_join_sends_other_members_only_the_changes() {
         client.batch_execute(&fill).await.expect("query failed");
         // The rows that the test inserted directly are reported with the next change.
         join(&members, &format!("next-{size}")).await;
-        let known = far
-            .snapshot(&group())
-            .await
-            .expect("request failed")
-            .versions;
+        let known = far.snapshot(&group()).await.expect("request failed").versions;
         join(&members, &format!("one-more-{size}")).await;
         let before = proxy.passed(Direction::ToClient);
         let mut beat = Heartbeat::new(group(), MemberId::from("far"), incarnation, size, LONG_TTL);
         beat.known = known;
-        let HeartbeatOutcome::Alive {
-            news: Some(news), ..
-        } = far.heartbeat(&beat).await.expect("request failed")
+        let HeartbeatOutcome::Alive { news: Some(news), .. } =
+            far.heartbeat(&beat).await.expect("request failed")
         else {
             panic!("expected the heartbeat to return changes");
         };
@@ -214,18 +189,10 @@ async fn heartbeats_are_hot_updates() {
     for beat in 1..=BEATS {
         for (name, incarnation) in &incarnations {
             let number = u64::try_from(beat).expect("positive");
-            let heartbeat = Heartbeat::new(
-                group(),
-                MemberId::from(*name),
-                *incarnation,
-                number,
-                LONG_TTL,
-            );
+            let heartbeat =
+                Heartbeat::new(group(), MemberId::from(*name), *incarnation, number, LONG_TTL);
             let response = members.heartbeat(&heartbeat).await.expect("request failed");
-            assert!(
-                matches!(response, HeartbeatOutcome::Alive { .. }),
-                "{response:?}"
-            );
+            assert!(matches!(response, HeartbeatOutcome::Alive { .. }), "{response:?}");
         }
     }
     // A session only flushes its statistics when it goes idle or disconnects.
@@ -243,10 +210,7 @@ async fn a_tombstone_stays_while_a_document_names_it() {
     let Some(schema) = fresh_schema() else { return };
     let (backend, members, client) = backend(&schema).await;
     let assignments = backend.assignments.clone().expect("assignments");
-    let (named, unnamed) = (
-        join(&members, "named").await,
-        join(&members, "unnamed").await,
-    );
+    let (named, unnamed) = (join(&members, "named").await, join(&members, "unnamed").await);
     let token = FencingToken::new(1);
     let mut document = Document::new(token, Layout::Fixed { shards: 1 }, Routing::default());
     document.members.push((MemberId::from("named"), named));
@@ -256,48 +220,25 @@ async fn a_tombstone_stays_while_a_document_names_it() {
         panic!("not stored");
     };
     for (name, incarnation) in [("named", named), ("unnamed", unnamed)] {
-        members
-            .leave(&group(), &MemberId::from(name), incarnation)
-            .await
-            .expect("request failed");
+        members.leave(&group(), &MemberId::from(name), incarnation).await.expect("request failed");
     }
     let age = |table: &str, column: &str| {
-        format!(
-            "update {}.{table} set {column} = {column} - interval '2 hours';",
-            schema.name()
-        )
+        format!("update {}.{table} set {column} = {column} - interval '2 hours';", schema.name())
     };
     let older = age("member", "buried_at") + &age("member_group", "swept_at");
-    client
-        .batch_execute(&older)
-        .await
-        .expect("statement failed");
+    client.batch_execute(&older).await.expect("statement failed");
     join(&members, "other").await;
     let snapshot = members.snapshot(&group()).await.expect("request failed");
-    let kept = snapshot
-        .get(&MemberId::from("named"), named)
-        .map(|member| member.state);
-    let left = matches!(
-        kept,
-        Some(MemberState::Ended {
-            reason: EndReason::Left,
-            ..
-        })
-    );
+    let kept = snapshot.get(&MemberId::from("named"), named).map(|member| member.state);
+    let left = matches!(kept, Some(MemberState::Ended { reason: EndReason::Left, .. }));
     assert!(left, "{kept:?}");
     assert_eq!(snapshot.get(&MemberId::from("unnamed"), unnamed), None);
 
     swap.expected = Some(epoch);
     swap.document = Bytes::from_static(b"no members");
     let swapped = assignments.swap(&swap).await.expect("request failed");
-    assert!(
-        matches!(swapped, Swapped::Stored(later) if later > Epoch::new(0)),
-        "{swapped:?}"
-    );
-    client
-        .batch_execute(&age("member_group", "swept_at"))
-        .await
-        .expect("statement failed");
+    assert!(matches!(swapped, Swapped::Stored(later) if later > Epoch::new(0)), "{swapped:?}");
+    client.batch_execute(&age("member_group", "swept_at")).await.expect("statement failed");
     join(&members, "one-more").await;
     // Use a new backend because deletions aren't sent to processes that have cached the tombstone.
     let (_other, others, _) = self::backend(&schema).await;
@@ -312,11 +253,7 @@ async fn a_join_and_a_swap_notify_other_processes() {
     let (here, members, _) = backend(&schema).await;
     let (there, others, _) = backend(&schema).await;
     join(&members, "a").await;
-    let known = others
-        .snapshot(&group())
-        .await
-        .expect("request failed")
-        .versions;
+    let known = others.snapshot(&group()).await.expect("request failed").versions;
     let received = tokio::spawn({
         let others = others.clone();
         async move { others.changed(&group(), known).await }
@@ -326,21 +263,14 @@ async fn a_join_and_a_swap_notify_other_processes() {
         assignments.changed(&group(), &"orders".into(), None).await
     });
     tokio::time::sleep(Duration::from_millis(100)).await;
-    assert!(
-        !received.is_finished() && !assigned.is_finished(),
-        "spurious wakeup"
-    );
+    assert!(!received.is_finished() && !assigned.is_finished(), "spurious wakeup");
     join(&members, "b").await;
 
-    let received = tokio::time::timeout(LONG, received)
-        .await
-        .expect("notified");
+    let received = tokio::time::timeout(LONG, received).await.expect("notified");
     received.expect("task panicked").expect("request failed");
     let swap = Swap::new(group(), "orders".into(), FencingToken::new(1), Bytes::new());
     let assignments = here.assignments.clone().expect("assignments");
     assignments.swap(&swap).await.expect("request failed");
-    let assigned = tokio::time::timeout(LONG, assigned)
-        .await
-        .expect("notified");
+    let assigned = tokio::time::timeout(LONG, assigned).await.expect("notified");
     assigned.expect("task panicked").expect("request failed");
 }

@@ -12,34 +12,22 @@ use coordinator_integration::postgres::client;
 async fn migration_sql_creates_and_upgrades_a_schema() {
     let Some(schema) = fresh_schema() else { return };
     let server = client(schema.url()).await;
-    let config = PostgresConfig::new(schema.url())
-        .schema(schema.name())
-        .migrate(false);
+    let config = PostgresConfig::new(schema.url()).schema(schema.name()).migrate(false);
     let statements = migration_sql(&config).expect("the configuration is valid");
     let steps = async || {
-        let applied = format!(
-            "select array_agg(version order by version) from {}.history",
-            schema.name()
-        );
+        let applied =
+            format!("select array_agg(version order by version) from {}.history", schema.name());
         let row = server.query_one(&applied, &[]).await.expect("query failed");
         row.get::<_, Vec<i32>>(0)
     };
     let first = migration_up_to(&config, 1);
-    server
-        .batch_execute(&first)
-        .await
-        .expect("statement failed");
+    server.batch_execute(&first).await.expect("statement failed");
     assert_eq!(steps().await, [1]);
     for _ in 0..2 {
         server.batch_execute(&statements).await.expect("applied");
-        assert_eq!(
-            steps().await,
-            (1..=Probe::SCHEMA_VERSION).collect::<Vec<_>>()
-        );
+        assert_eq!(steps().await, (1..=Probe::SCHEMA_VERSION).collect::<Vec<_>>());
     }
-    PostgresBackend::connect(config)
-        .await
-        .expect("cannot connect to the migrated schema");
+    PostgresBackend::connect(config).await.expect("cannot connect to the migrated schema");
 }
 
 /// Requests sent by a schema version 2 client. `$KEY` is a placeholder.
@@ -79,7 +67,5 @@ async fn a_running_version_2_client_is_unaffected_by_the_upgrade() {
     assert_eq!(store.scalar::<String>(RENEW).await, "renewed");
     assert_eq!(store.scalar::<String>(PROBE).await, identity);
     assert!(store.scalar::<i64>(&ACQUIRE.replace("$KEY", "next")).await >= token);
-    store
-        .run("select {schema}.sweep(hashtextextended('{schema}', 0), 0)")
-        .await;
+    store.run("select {schema}.sweep(hashtextextended('{schema}', 0), 0)").await;
 }

@@ -94,10 +94,8 @@ async fn only_the_waiting_session_excludes_itself_if_the_role_is_allowed_to() {
     exit(&store, second).await;
 
     let log = server.log();
-    let is_timed = |call: &str| {
-        log.lines()
-            .any(|line| line.contains("duration:") && line.contains(call))
-    };
+    let is_timed =
+        |call: &str| log.lines().any(|line| line.contains("duration:") && line.contains(call));
     assert!(is_timed(".acquire_lease($1"));
     assert!(!is_timed(".process_watch($1"));
     assert!(!log.contains("still waiting for ExclusiveLock on advisory lock"));

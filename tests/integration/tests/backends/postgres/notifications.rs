@@ -40,15 +40,8 @@ impl Bystander {
             }
         });
         let channel = store.sql("{schema}_bus");
-        client
-            .batch_execute(&format!("listen {channel}"))
-            .await
-            .unwrap();
-        Self {
-            client,
-            channel,
-            payloads,
-        }
+        client.batch_execute(&format!("listen {channel}")).await.unwrap();
+        Self { client, channel, payloads }
     }
 
     async fn next(&mut self) -> String {
@@ -88,10 +81,8 @@ async fn uncontended_locks_send_no_notification() -> anyhow::Result<()> {
     let Some(store) = Store::shared().await else {
         return Ok(());
     };
-    let node = Node::builder("g")
-        .backend(backend(store.config().direct(false)).await)
-        .start()
-        .await?;
+    let node =
+        Node::builder("g").backend(backend(store.config().direct(false)).await).start().await?;
     let _observer = node.election("unrelated").observe();
     let mut bystander = Bystander::start(&store).await;
     // The names are new in the first round.
@@ -99,23 +90,9 @@ async fn uncontended_locks_send_no_notification() -> anyhow::Result<()> {
         node.lock("single").acquire().await?.release().await?;
         let batch = join_all(["a", "b", "c"].map(|name| node.lock(name).acquire())).await;
         join_all(batch.into_iter().map(|guard| guard.unwrap().release())).await;
-        node.semaphore("permits", 3)
-            .acquire()
-            .await?
-            .release()
-            .await?;
-        node.rw_lock("shared")
-            .read()
-            .acquire()
-            .await?
-            .release()
-            .await?;
-        node.rw_lock("shared")
-            .write()
-            .acquire()
-            .await?
-            .release()
-            .await?;
+        node.semaphore("permits", 3).acquire().await?.release().await?;
+        node.rw_lock("shared").read().acquire().await?.release().await?;
+        node.rw_lock("shared").write().acquire().await?.release().await?;
     }
     assert_eq!(bystander.count().await, 0);
     Ok(())
@@ -129,10 +106,8 @@ async fn a_lease_is_broadcast_until_its_watch_is_cleaned_up() {
     };
     let (locks, key) = (locks_with_fast_cleanup(&store).await, Key::from("watched"));
     let mut bystander = Bystander::start(&store).await;
-    let (mut changed, watches) = (
-        locks.changed(&key),
-        store.sql("select from {schema}.lease_watch"),
-    );
+    let (mut changed, watches) =
+        (locks.changed(&key), store.sql("select from {schema}.lease_watch"));
     tokio::select! {
         () = until_rows(&store.client, &watches, 1) => {}
         result = &mut changed => panic!("nothing has changed: {result:?}"),
@@ -157,26 +132,20 @@ async fn a_grant_that_races_with_a_new_watch_is_noticed() {
     };
     let locks = locks(store.config().max_ttl(LONG * 10)).await;
     let grant = |key: &str| {
-        let (id, lock) = (
-            xxh3_128(format!("lock\0{key}").as_bytes()),
-            advisory_key(&store, "lock", key),
-        );
+        let (id, lock) =
+            (xxh3_128(format!("lock\0{key}").as_bytes()), advisory_key(&store, "lock", key));
         format!(
             "select {{schema}}.acquire_lease('{id:032x}', '{key}', 'other', gen_random_uuid(), 1, \
              300000000, null, {lock}, false, false)"
         )
     };
     cycle(&locks, "known", 1).await;
-    store
-        .run("update {schema}.row_lease set released_at = now() - interval '1 minute'")
-        .await;
+    store.run("update {schema}.row_lease set released_at = now() - interval '1 minute'").await;
     let old = client(store.schema.url()).await;
     for key in ["new", "known"].map(Key::from) {
         store.run("delete from {schema}.lease_watch").await;
         store.run(&format!("begin; {}", grant(key.as_str()))).await;
-        old.batch_execute(&store.sql("select {schema}.hello()"))
-            .await
-            .unwrap();
+        old.batch_execute(&store.sql("select {schema}.hello()")).await.unwrap();
         let mut changed = locks.changed(&key);
         assert!(changed.as_mut().now_or_never().is_none());
         assert_eq!(locks.holder(&key).await.unwrap(), None);
@@ -200,10 +169,7 @@ async fn every_change_is_broadcast_while_an_older_version_listens() {
         return;
     };
     let locks = locks_with_fast_cleanup(&store).await;
-    let (mut bystander, old) = (
-        Bystander::start(&store).await,
-        client(store.schema.url()).await,
-    );
+    let (mut bystander, old) = (Bystander::start(&store).await, client(store.schema.url()).await);
     let fleet_lock = advisory_key(&store, "fleet", "");
     let connect = format!("select {{schema}}.hello(), pg_advisory_lock_shared({fleet_lock})");
     old.batch_execute(&store.sql(&connect)).await.unwrap();
@@ -213,16 +179,9 @@ async fn every_change_is_broadcast_while_an_older_version_listens() {
     cycle(&locks, "key", 1).await;
     assert_eq!(bystander.count().await, 2);
 
-    old.batch_execute("select pg_advisory_unlock_all()")
-        .await
-        .unwrap();
+    old.batch_execute("select pg_advisory_unlock_all()").await.unwrap();
     store.run(END_WATCHES).await;
-    until_rows(
-        &store.client,
-        &store.sql("select from {schema}.lease_watch"),
-        0,
-    )
-    .await;
+    until_rows(&store.client, &store.sql("select from {schema}.lease_watch"), 0).await;
     cycle(&locks, "key", 2).await;
     assert_eq!(bystander.count().await, 0);
 }
@@ -233,28 +192,13 @@ async fn an_older_version_connects_without_waiting_for_a_commit_or_a_restore() {
     let Some(store) = Store::shared().await else {
         return;
     };
-    store
-        .run(&migration_sql(&store.config().trust_empty_store(true)).unwrap())
-        .await;
+    store.run(&migration_sql(&store.config().trust_empty_store(true)).unwrap()).await;
     store.run("select {schema}.session_identity()").await;
-    store
-        .run("begin; set local synchronous_commit = on; select {schema}.hello()")
-        .await;
-    assert_eq!(
-        store.scalar::<String>("show synchronous_commit").await,
-        "off"
-    );
-    let (other, hello) = (
-        client(store.schema.url()).await,
-        store.sql("select {schema}.hello()"),
-    );
-    timeout(LONG, other.batch_execute(&hello))
-        .await
-        .unwrap()
-        .unwrap();
-    store
-        .run("rollback; alter table {schema}.lease_watch drop constraint lease_watch_pkey")
-        .await;
+    store.run("begin; set local synchronous_commit = on; select {schema}.hello()").await;
+    assert_eq!(store.scalar::<String>("show synchronous_commit").await, "off");
+    let (other, hello) = (client(store.schema.url()).await, store.sql("select {schema}.hello()"));
+    timeout(LONG, other.batch_execute(&hello)).await.unwrap().unwrap();
+    store.run("rollback; alter table {schema}.lease_watch drop constraint lease_watch_pkey").await;
     other.batch_execute(&hello).await.unwrap();
 }
 
@@ -269,15 +213,11 @@ async fn a_burst_of_joins_to_a_large_group_shares_its_notifications() {
         |name: &str| Join::new("g".into(), name.into(), Instance::from_random(1), LONG_TTL);
     members.join(&request("first")).await.unwrap();
     // A version that is ahead of the clock advances by one per join, as if 1 ms had passed.
-    store
-        .run("update {schema}.member_group set members = 8000000000000")
-        .await;
+    store.run("update {schema}.member_group set members = 8000000000000").await;
     let mut bystander = Bystander::start(&store).await;
-    for (function, joins, expected) in [
-        ("add_member", 30, 30),
-        ("add_member", 80, 1),
-        ("enter_group", 2, 2),
-    ] {
+    for (function, joins, expected) in
+        [("add_member", 30, 30), ("add_member", 80, 1), ("enter_group", 2, 2)]
+    {
         let join = format!(
             "select {{schema}}.{function}(id, name, gen_random_uuid(), gen_random_uuid()::text, id, \
              false, 300000000, null, '{{}}', null, 1, '{{}}', 1) from {{schema}}.member_group"
@@ -285,11 +225,7 @@ async fn a_burst_of_joins_to_a_large_group_shares_its_notifications() {
         for _ in 0..joins {
             store.run(&join).await;
         }
-        assert_eq!(
-            bystander.count().await,
-            expected,
-            "{joins} calls of {function}"
-        );
+        assert_eq!(bystander.count().await, expected, "{joins} calls of {function}");
     }
     members.join(&request("last")).await.unwrap();
     assert!(bystander.next().await.starts_with('m'));

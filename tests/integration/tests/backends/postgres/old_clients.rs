@@ -27,10 +27,7 @@ struct OldClient {
 
 impl OldClient {
     async fn start(schema: &Schema) -> Self {
-        Self {
-            session: client(schema.url()).await,
-            schema: schema.name().to_owned(),
-        }
+        Self { session: client(schema.url()).await, schema: schema.name().to_owned() }
     }
 
     /// Calls a function and returns its result as text. `$1` stands for the lease ID.
@@ -51,15 +48,11 @@ impl OldClient {
 
     /// Tries to take the advisory lock and start a term with `token`.
     async fn begins(&self, lock: i64, token: i64) -> bool {
-        let granted = self
-            .scalar(&format!("lease_try($1, 'k', {lock}, 1000, 10)"))
-            .await;
+        let granted = self.scalar(&format!("lease_try($1, 'k', {lock}, 1000, 10)")).await;
         if !granted.is_some_and(|view| view.starts_with("(t,")) {
             return false;
         }
-        let announced = self
-            .scalar(&format!("lease_announce($1, 'k', {token}, 30000)"))
-            .await;
+        let announced = self.scalar(&format!("lease_announce($1, 'k', {token}, 30000)")).await;
         let begun = self
             .scalar(&format!(
                 "lease_begin($1, 'k', {lock}, {token}, 'old', gen_random_uuid(), 1, 30000, true, true)"
@@ -68,10 +61,7 @@ impl OldClient {
         let begins = announced.is_some() && begun.as_deref() == Some("(0,t)");
         if !begins {
             let given_up = format!("select pg_advisory_unlock({lock})");
-            self.session
-                .query_one(&given_up, &[])
-                .await
-                .expect("unlock failed");
+            self.session.query_one(&given_up, &[]).await.expect("unlock failed");
         }
         begins
     }
@@ -112,17 +102,11 @@ async fn old_and_new_clients_respect_each_others_leases() {
         panic!("the lease should be free");
     };
     let ahead = i64::from(token) + 3_600_000;
-    assert!(
-        !old.begins(lock, ahead).await,
-        "the new client should hold the lease"
-    );
+    assert!(!old.begins(lock, ahead).await, "the new client should hold the lease");
     let released = locks.release(&first, token, None).await;
     assert_eq!(released.expect("request failed"), Release::Released);
 
-    assert!(
-        old.begins(lock, ahead + 1).await,
-        "the lease should be free"
-    );
+    assert!(old.begins(lock, ahead + 1).await, "the lease should be free");
     let second = claim(2);
     let held = locks.acquire(&second).await.expect("request failed");
     let Acquisition::HeldBy(holder) = held else {
@@ -143,21 +127,13 @@ async fn old_and_new_clients_respect_each_others_leases() {
     );
     assert_eq!(old.scalar(&given_back).await.as_deref(), Some("true"));
     let unlocked = format!("select pg_advisory_unlock({lock})");
-    old.session
-        .query_one(&unlocked, &[])
-        .await
-        .expect("unlocked");
-    let turn = timeout(LONG, turn)
-        .await
-        .expect("the waiter was not notified");
+    old.session.query_one(&unlocked, &[]).await.expect("unlocked");
+    let turn = timeout(LONG, turn).await.expect("the waiter was not notified");
     turn.expect("request failed");
     let Ok(Acquisition::Granted(later)) = locks.acquire(&second).await else {
         panic!("the notified waiter should get the lease");
     };
-    assert!(
-        i64::from(later) > ahead + 1,
-        "tokens must increase across versions"
-    );
+    assert!(i64::from(later) > ahead + 1, "tokens must increase across versions");
 }
 
 /// P21, I1: a server crash frees an old client's advisory lock and empties the tables that track
@@ -202,9 +178,7 @@ async fn old_and_new_clients_exclude_each_other_with_row_leases() {
     assert_eq!(released.expect("request failed"), Release::Released);
 
     let granted = old.column("verdict || ' ' || token", &acquire).await;
-    let own = granted[0]
-        .strip_prefix("granted ")
-        .expect("the lease should be free");
+    let own = granted[0].strip_prefix("granted ").expect("the lease should be free");
     let own: i64 = own.parse().expect("a token");
     assert!(own > i64::from(token));
     let grant = format!("($1, 'k', 'old', {OLD_INSTANCE}, 1, {own}, 30000000)");
@@ -223,10 +197,7 @@ async fn old_and_new_clients_exclude_each_other_with_row_leases() {
     let Ok(Acquisition::Granted(later)) = locks.acquire(&claim(2)).await else {
         panic!("the lease should be free");
     };
-    assert!(
-        i64::from(later) > own,
-        "tokens must increase across versions"
-    );
+    assert!(i64::from(later) > own, "tokens must increase across versions");
 }
 
 /// G3: new clients only fetch changes, so changes made by old clients must be tracked too.
@@ -251,9 +222,7 @@ async fn old_members_and_new_ones_see_each_other_come_and_go() {
         "join_group({group_id}, 'g', {member_id}, 'old', {OLD_INSTANCE}, false, 30000000, null, '{{}}', null, 1, '{{}}', 1, null)"
     );
     let begun = old.column("begun", &join).await;
-    let mut seen = old
-        .column("name", &format!("snapshot({group_id}, 'g')"))
-        .await;
+    let mut seen = old.column("name", &format!("snapshot({group_id}, 'g')")).await;
     seen.sort();
     assert_eq!(seen, ["new", "old"]);
     assert_eq!(live().await, ["new", "old"]);

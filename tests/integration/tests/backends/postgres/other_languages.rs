@@ -27,18 +27,14 @@ fn blocks(schema: &Schema, heading: &str, language: &str) -> Vec<String> {
     let blocks = section.split("```").skip(1).step_by(2);
     let blocks = blocks.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'));
     let ours = format!("{}.", schema.name());
-    blocks
-        .map(|block| block.replace("coordinator.", &ours))
-        .collect()
+    blocks.map(|block| block.replace("coordinator.", &ours)).collect()
 }
 
 /// Extracts the SQL embedded in the example programs. Each statement has three placeholders.
 fn statements(schema: &Schema, language: &str) -> Vec<String> {
     let programs = blocks(schema, "Publishing from SQL", language).concat();
     let quoted = programs.split(['"', '\'']).map(|text| {
-        (1..=3).fold(text.to_owned(), |text, place| {
-            text.replacen("%s", &format!("${place}"), 1)
-        })
+        (1..=3).fold(text.to_owned(), |text, place| text.replacen("%s", &format!("${place}"), 1))
     });
     quoted.filter(|text| text.starts_with("select")).collect()
 }
@@ -59,10 +55,7 @@ async fn subscribers_get_what_the_page_publishes() -> Result<()> {
         server.batch_execute(products).await?;
 
         let blocks = blocks(&schema, "Publishing from SQL", "sql");
-        ensure!(
-            blocks.len() == 2,
-            "the number of examples on the page changed"
-        );
+        ensure!(blocks.len() == 2, "the number of examples on the page changed");
         for block in blocks {
             server.batch_execute(&block).await.context(block)?;
         }
@@ -75,16 +68,11 @@ async fn subscribers_get_what_the_page_publishes() -> Result<()> {
         for language in ["python", "js"] {
             let message = r#"{"sku": "4711", "cents": 999}"#;
             for statement in statements(&schema, language) {
-                server
-                    .execute(&statement, &[&"shop", &"prices", &message])
-                    .await?;
+                server.execute(&statement, &[&"shop", &"prices", &message]).await?;
                 expected.push(999);
             }
         }
-        ensure!(
-            expected.len() == 3,
-            "the number of examples on the page changed"
-        );
+        ensure!(expected.len() == 3, "the number of examples on the page changed");
         for cents in expected {
             let Some(Incoming::Message(message)) = timeout(LONG, prices.next()).await? else {
                 anyhow::bail!("{cents} did not arrive");
@@ -126,10 +114,7 @@ async fn the_page_shows_leaders_members_and_shards() -> Result<()> {
     let server = client(schema.url()).await;
     let queries = blocks(&schema, "Inspecting a fleet", "sql").concat();
     let mut seen = Vec::new();
-    for query in queries
-        .split_inclusive(';')
-        .filter(|query| query.contains("select"))
-    {
+    for query in queries.split_inclusive(';').filter(|query| query.contains("select")) {
         let query = query.trim_end_matches(';');
         let rows = format!("select string_agg(to_jsonb(one)::text, ' ') from ({query}) as one");
         let row = server.query_one(&rows, &[]).await.context(rows)?;
@@ -142,10 +127,7 @@ async fn the_page_shows_leaders_members_and_shards() -> Result<()> {
         r#""members": ["ann"]"#,
         r#""owner": "ann", "shard": 0"#,
     ];
-    ensure!(
-        seen.len() == expected.len(),
-        "the number of examples on the page changed"
-    );
+    ensure!(seen.len() == expected.len(), "the number of examples on the page changed");
     for (seen, expected) in seen.iter().zip(expected) {
         ensure!(seen.contains(expected), "{expected} is not in {seen}");
     }

@@ -142,10 +142,7 @@ async fn assignment_changes_are_noticed() {
 #[tokio::test]
 async fn an_exhausted_pool_is_named_as_the_likely_cause() {
     for ignored in ["", "options"] {
-        let settings = [
-            ("default_pool_size", "1"),
-            ("ignore_startup_parameters", ignored),
-        ];
+        let settings = [("default_pool_size", "1"), ("ignore_startup_parameters", ignored)];
         let Some((_store, pooler, config)) = pooled(&settings).await else {
             return;
         };

@@ -24,13 +24,7 @@ const SHORT_TTL: Duration = Duration::from_secs(1);
 
 fn claim(owner: &str, instance: u8) -> Claim {
     let instance = Instance::from_bytes([instance; 16]);
-    Claim::new(
-        Key::from("g/lock/x"),
-        MemberId::from(owner),
-        instance,
-        ClaimId::new(1),
-        LONG_TTL,
-    )
+    Claim::new(Key::from("g/lock/x"), MemberId::from(owner), instance, ClaimId::new(1), LONG_TTL)
 }
 
 async fn locks(schema: &Schema, url: &str) -> Arc<dyn LockBackend> {
@@ -38,9 +32,7 @@ async fn locks(schema: &Schema, url: &str) -> Arc<dyn LockBackend> {
 }
 
 async fn locks_by(schema: &Schema, config: PostgresConfig) -> Arc<dyn LockBackend> {
-    Backend::from(connect(schema, config).await)
-        .locks
-        .expect("locks")
+    Backend::from(connect(schema, config).await).locks.expect("locks")
 }
 
 async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
@@ -63,29 +55,18 @@ async fn a_takeover_waits_for_a_fenced_transaction_and_keeps_its_lease() {
     let fence = format!("select \"{}\".fence($1, $2)", schema.name());
     let number = i64::from(token);
     let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 2] = [&old.key.as_str(), &number];
-    let tx = writer
-        .transaction()
-        .await
-        .expect("cannot begin a transaction");
-    tx.execute(&fence, &parameters)
-        .await
-        .expect("the token should be current");
+    let tx = writer.transaction().await.expect("cannot begin a transaction");
+    tx.execute(&fence, &parameters).await.expect("the token should be current");
     sleep(old.ttl).await;
     let taken = granted(&locks, &new);
     tokio::pin!(taken);
     let renewed = async {
-        let lease = format!(
-            "select expires_at::text from {}.row_lease where owner = 'b'",
-            schema.name()
-        );
+        let lease =
+            format!("select expires_at::text from {}.row_lease where owner = 'b'", schema.name());
         until_rows(&late, &lease, 1).await;
         // Wait for two renewals to verify that the lease is renewed repeatedly.
         for _ in 0..2 {
-            let expiry: String = late
-                .query_one(&lease, &[])
-                .await
-                .expect("query failed")
-                .get(0);
+            let expiry: String = late.query_one(&lease, &[]).await.expect("query failed").get(0);
             until_rows(&late, &format!("{lease} and expires_at > '{expiry}'"), 1).await;
         }
     };
@@ -93,9 +74,7 @@ async fn a_takeover_waits_for_a_fenced_transaction_and_keeps_its_lease() {
         () = renewed => {}
         _ = &mut taken => panic!("the takeover did not wait"),
     }
-    late.execute(&fence, &parameters)
-        .await
-        .expect_err("the old token should be rejected");
+    late.execute(&fence, &parameters).await.expect_err("the old token should be rejected");
     let holder = locks.holder(&old.key).await.expect("request failed");
     assert_eq!(holder.map(|holder| holder.owner), Some(MemberId::from("b")));
     tx.commit().await.expect("commit failed");
@@ -113,10 +92,7 @@ async fn a_blocking_writer_is_logged_and_optionally_evicted() {
     let settings = [("default_pool_size", "4")];
     let pooler = PgBouncer::start(schema.url(), Pooling::Transaction, &settings).await;
     let pooler = pooler.expect("cannot start PgBouncer");
-    let urls = [
-        Some(schema.url().to_owned()),
-        pooler.as_ref().map(PgBouncer::url),
-    ];
+    let urls = [Some(schema.url().to_owned()), pooler.as_ref().map(PgBouncer::url)];
     let mut warnings = Warnings::listen();
     for (url, instance) in urls.into_iter().flatten().zip(1_u8..) {
         let old = locks(&schema, &url).await;
@@ -150,19 +126,11 @@ async fn a_blocking_writer_is_logged_and_optionally_evicted() {
 
         let evicts = new_schema(PostgresConfig::new(&url)).evict_writers(true);
         let evicting = locks_by(&schema, evicts).await;
-        let (mine, its) = tokio::join!(
-            timeout(LONG, taken),
-            timeout(LONG, granted(&evicting, &wanted))
-        );
+        let (mine, its) =
+            tokio::join!(timeout(LONG, taken), timeout(LONG, granted(&evicting, &wanted)));
         let (mine, its) = (mine.expect("granted"), its.expect("granted"));
-        assert!(
-            mine == its && mine > token,
-            "the same claim should get the same grant"
-        );
-        assert!(
-            writer.batch_execute("commit").await.is_err(),
-            "the writer should be terminated"
-        );
+        assert!(mine == its && mine > token, "the same claim should get the same grant");
+        assert!(writer.batch_execute("commit").await.is_err(), "the writer should be terminated");
     }
 }
 
@@ -170,21 +138,14 @@ async fn a_blocking_writer_is_logged_and_optionally_evicted() {
 #[tokio::test]
 async fn a_release_wakes_a_waiter() {
     let Some(schema) = fresh_schema() else { return };
-    let (here, there) = (
-        locks(&schema, schema.url()).await,
-        locks(&schema, schema.url()).await,
-    );
+    let (here, there) = (locks(&schema, schema.url()).await, locks(&schema, schema.url()).await);
     disable_polling(&schema).await;
     let (old, new) = (claim("a", 1), claim("b", 2));
     let token = granted(&here, &old).await;
     let mut waiter = there.wait_turn(&new);
     until_queued(&schema, new.key.as_str(), &mut waiter).await;
-    here.release(&old, token, None)
-        .await
-        .expect("request failed");
-    let woken = timeout(LONG, waiter)
-        .await
-        .expect("the waiter was not notified");
+    here.release(&old, token, None).await.expect("request failed");
+    let woken = timeout(LONG, waiter).await.expect("the waiter was not notified");
     woken.expect("request failed");
     granted(&there, &new).await;
 }
@@ -208,10 +169,7 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
         let here = first.locks.expect("locks");
         // The pooler reuses server sessions across clients.
         let there = locks(&schema, &pooler.url()).await;
-        assert!(
-            !here.capabilities().wakes,
-            "LISTEN should be unavailable behind a pooler"
-        );
+        assert!(!here.capabilities().wakes, "LISTEN should be unavailable behind a pooler");
         let (mut long, new) = (claim("a", 1), claim("b", 2));
         long.ttl = Duration::from_secs(20);
         let token = granted(&here, &long).await;
@@ -221,9 +179,7 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
             let held = there.acquire(&new).await.expect("request failed");
             assert!(matches!(held, Acquisition::HeldBy(_)), "{held:?}");
         }
-        here.release(&long, token, None)
-            .await
-            .expect("request failed");
+        here.release(&long, token, None).await.expect("request failed");
         let mut old = claim("a", 1);
         (old.id, old.ttl) = (ClaimId::new(2), SHORT_TTL);
         let token = granted(&here, &old).await;
@@ -241,13 +197,7 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
         else {
             panic!("the name should be free");
         };
-        let beat = Heartbeat::new(
-            join.group.clone(),
-            join.id.clone(),
-            incarnation,
-            1,
-            LONG_TTL,
-        );
+        let beat = Heartbeat::new(join.group.clone(), join.id.clone(), incarnation, 1, LONG_TTL);
         let beat = members.heartbeat(&beat).await.expect("request failed");
         assert!(matches!(beat, HeartbeatOutcome::Alive { .. }), "{beat:?}");
 
@@ -257,14 +207,9 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
              select i, i, 1, '', i, '-infinity' from gen_random_uuid() as i",
             schema.name()
         );
-        server
-            .batch_execute(&left)
-            .await
-            .expect("cannot insert a stale waiter");
-        let waiters = format!(
-            "select from {}.lease_waiter where until = '-infinity'",
-            schema.name()
-        );
+        server.batch_execute(&left).await.expect("cannot insert a stale waiter");
+        let waiters =
+            format!("select from {}.lease_waiter where until = '-infinity'", schema.name());
         until_rows(&server, &waiters, 0).await;
     }
 }

@@ -39,11 +39,7 @@ impl Cluster {
         let primary = Postgres::start(&[]).await.expect("no primary")?;
         let replication = Proxy::to(primary.address()).expect("no proxy");
         let standby = Postgres::standby_of(&primary, replication.port(), &[]).await;
-        Some(Self {
-            standby: standby.expect("no standby"),
-            primary,
-            replication,
-        })
+        Some(Self { standby: standby.expect("no standby"), primary, replication })
     }
 
     fn config(url: String, schema: &str) -> PostgresConfig {
@@ -57,12 +53,7 @@ impl Cluster {
         change(&locks, StoreChange::Lossless(is_promised)).await;
         let mut claim = claim("k", "holder");
         claim.ttl = MAX_TTL;
-        Holder {
-            token: granted(&locks, &claim).await,
-            locks,
-            claim,
-            address,
-        }
+        Holder { token: granted(&locks, &claim).await, locks, claim, address }
     }
 
     /// Connects a new process to the standby.
@@ -84,11 +75,7 @@ impl Cluster {
     async fn promote(&self) -> Client {
         self.standby.promote().await.expect("cannot promote");
         let admin = client(&self.standby.url()).await;
-        run(
-            &admin,
-            "create table later as select generate_series(1, 20000)",
-        )
-        .await;
+        run(&admin, "create table later as select generate_series(1, 20000)").await;
         admin
     }
 
@@ -108,10 +95,7 @@ async fn is_full(locks: &Locks) -> bool {
 }
 
 async fn until_vetoed(locks: &Locks) {
-    until("the quarantine is a full one", async || {
-        is_full(locks).await
-    })
-    .await;
+    until("the quarantine is a full one", async || is_full(locks).await).await;
     let cause = status(locks).await.quarantine.map(|it| it.cause);
     assert_eq!(cause, Some(QuarantineCause::WritesLost));
     assert!(quarantine(locks).await > MAX_TTL / 2);
@@ -158,11 +142,8 @@ async fn a_running_process_that_misses_a_write_restores_the_full_quarantine() {
     let renewer = cluster.holder("renewal", true).await;
     let restorer = cluster.holder("restoration", true).await;
     let address = Proxy::to(cluster.primary.address()).expect("no proxy");
-    let member = backend(Cluster::config(
-        cluster.primary.url_at(address.port()),
-        "heartbeat",
-    ))
-    .await;
+    let member =
+        backend(Cluster::config(cluster.primary.url_at(address.port()), "heartbeat")).await;
     change(&member.locks.expect("locks"), StoreChange::Lossless(true)).await;
     let members = member.members.expect("members");
     let join = Join::new("g".into(), "a".into(), renewer.claim.instance, MAX_TTL);
@@ -179,10 +160,7 @@ async fn a_running_process_that_misses_a_write_restores_the_full_quarantine() {
     let token = granted(&restorer.locks, &lost).await;
     cluster.promote().await;
 
-    for (schema, address) in [
-        ("renewal", &renewer.address),
-        ("observer", &watcher.address),
-    ] {
+    for (schema, address) in [("renewal", &renewer.address), ("observer", &watcher.address)] {
         let newcomer = cluster.newcomer(schema).await;
         assert!(!is_full(&newcomer).await, "{schema}");
         cluster.redirect(address).await;
@@ -195,10 +173,7 @@ async fn a_running_process_that_misses_a_write_restores_the_full_quarantine() {
     let newcomer = cluster.newcomer("restoration").await;
     assert!(!is_full(&newcomer).await);
     // Renew through a backend that knows of no writes, so that only the renewal is evidence.
-    assert_eq!(
-        newcomer.renew(&lost, token).await.ok(),
-        Some(Renewal::Renewed)
-    );
+    assert_eq!(newcomer.renew(&lost, token).await.ok(), Some(Renewal::Renewed));
     until_vetoed(&newcomer).await;
 
     // The old primary disappears without closing its connections.

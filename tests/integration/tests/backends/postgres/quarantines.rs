@@ -131,15 +131,9 @@ async fn the_status_names_the_cause_of_a_quarantine() {
         gen_random_uuid(), 7)";
     for (event, expected) in [
         ("update {schema}.identity set since = '-infinity'", None),
-        (
-            "select {schema}.restored()",
-            Some(QuarantineCause::Restored),
-        ),
+        ("select {schema}.restored()", Some(QuarantineCause::Restored)),
         (lost_grant, Some(QuarantineCause::WritesLost)),
-        (
-            "update {schema}.identity set since = now()",
-            Some(QuarantineCause::Unknown),
-        ),
+        ("update {schema}.identity set since = now()", Some(QuarantineCause::Unknown)),
     ] {
         store.run(event).await;
         assert_eq!(cause().await, expected, "{event}");

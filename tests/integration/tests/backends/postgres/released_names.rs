@@ -41,10 +41,7 @@ async fn cleaner(store: &Store) -> Locks {
 async fn acquire_and_release(locks: &Locks, key: &str) -> FencingToken {
     let claim = claim(key, "a");
     let token = granted(locks, &claim).await;
-    locks
-        .release(&claim, token, None)
-        .await
-        .expect("request failed");
+    locks.release(&claim, token, None).await.expect("request failed");
     token
 }
 
@@ -81,9 +78,8 @@ async fn free_names_are_deleted_and_stale_writes_stay_refused() {
     let _cleaner = cleaner(&store).await;
     // Expect two rows for each of the three remaining locks, plus one waiter row.
     until_rows(&store.client, &store.sql(ROWS), 7).await;
-    let kept: Vec<String> = store
-        .scalar("select array_agg(key order by key) from {schema}.fence")
-        .await;
+    let kept: Vec<String> =
+        store.scalar("select array_agg(key order by key) from {schema}.fence").await;
     assert_eq!(kept, ["awaited", "held", "recent"]);
     assert_eq!(fence_error(&store, "released", stale).await, "CO003");
     assert!(granted(&locks, &claim("released", "b")).await > stale);
@@ -102,16 +98,11 @@ async fn tokens_exceed_the_deleted_ones_after_the_clock_steps_back() {
     store.run(AGE).await;
     until_rows(&store.client, &rows, 0).await;
     store.run("create or replace function {schema}.wall() returns bigint language sql as 'select 1000'").await;
-    assert_eq!(
-        i64::from(granted(&locks, &claim("k", "b")).await),
-        deleted + 1
-    );
+    assert_eq!(i64::from(granted(&locks, &claim("k", "b")).await), deleted + 1);
     let by_row = "select token from {schema}.row_acquire(gen_random_uuid(), 'old', 'old', gen_random_uuid(), 1, 1000, null)";
     assert_eq!(store.scalar::<i64>(by_row).await, deleted + 1);
 
-    store
-        .run("update {schema}.deleted_token set highest = highest + 7200000")
-        .await;
+    store.run("update {schema}.deleted_token set highest = highest + 7200000").await;
     let by_lock = "select wall from {schema}.lease_view(gen_random_uuid(), 'old', 1)";
     assert!(store.scalar::<i64>(by_lock).await > deleted + 7_200_000);
     acquire_and_release(&locks, "ahead").await;
@@ -142,9 +133,7 @@ async fn a_stale_lease_is_not_restored_after_its_successor_was_deleted() {
     let locks = store.locks().await;
     let stalled = claim("k", "stalled");
     let stale = granted(&locks, &stalled).await;
-    store
-        .run("update {schema}.row_lease set expires_at = clock_timestamp()")
-        .await;
+    store.run("update {schema}.row_lease set expires_at = clock_timestamp()").await;
     acquire_and_release(&locks, "k").await;
     delete_free_names(&store).await;
     until_rows(&store.client, &store.sql(ROWS), 0).await;
@@ -183,9 +172,7 @@ async fn a_leader_older_than_the_deleted_names_restores_its_lease_after_data_los
         store.run_exclusively(loss).await;
         let renewed = async || matches!(locks.renew(&held, token).await, Ok(Renewal::Renewed));
         until(&format!("the lease is restored after `{loss}`"), renewed).await;
-        store
-            .run(&format!("select {{schema}}.fence('leader', {token})"))
-            .await;
+        store.run(&format!("select {{schema}}.fence('leader', {token})")).await;
     }
 }
 
@@ -199,15 +186,8 @@ async fn a_process_cleans_up_when_it_starts() {
     let first = locks(rarely.clone()).await;
     acquire_and_release(&first, "k").await;
     store.run(AGE).await;
-    until_rows(
-        &store.client,
-        &store.sql("select from {schema}.name_sweep"),
-        1,
-    )
-    .await;
-    store
-        .run("update {schema}.name_sweep set started_at = started_at - interval '2 hours'")
-        .await;
+    until_rows(&store.client, &store.sql("select from {schema}.name_sweep"), 1).await;
+    store.run("update {schema}.name_sweep set started_at = started_at - interval '2 hours'").await;
     let _second = locks(rarely).await;
     until_rows(&store.client, &store.sql(ROWS), 0).await;
 }
@@ -252,9 +232,7 @@ async fn no_batch_reads_a_whole_table_even_if_it_was_planned_while_the_table_was
     ];
     store.run(&batches.join(";")).await;
     store.run(AGE).await;
-    store
-        .run(&MULTIPLY.replace("{count}", &NAMES.to_string()))
-        .await;
+    store.run(&MULTIPLY.replace("{count}", &NAMES.to_string())).await;
 
     for batch in batches.repeat(2) {
         let read = rows_read_by(&store, batch).await;
@@ -278,12 +256,7 @@ async fn the_general_cleanup_continues_past_batches_that_delete_nothing() {
 
     let more = "select more from {schema}.sweep(hashtext('{schema}'), 600000)";
     while store.scalar::<bool>(more).await {}
-    assert_eq!(
-        store
-            .scalar::<i64>("select count(*) from {schema}.fence")
-            .await,
-        1500
-    );
+    assert_eq!(store.scalar::<i64>("select count(*) from {schema}.fence").await, 1500);
 }
 
 /// Behind a pooler or with an application's pool, the commit is a separate round trip.
@@ -293,9 +266,7 @@ async fn a_client_that_freezes_before_committing_a_cleanup_is_disconnected() {
         return;
     };
     // Without a backend, cleanup only runs when the test triggers it.
-    store
-        .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
-        .await;
+    store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
     store
         .run("update {schema}.identity set since = '-infinity'; insert into {schema}.name_sweep default values")
         .await;
@@ -304,10 +275,7 @@ async fn a_client_that_freezes_before_committing_a_cleanup_is_disconnected() {
         let pid = frozen.query_one("select pg_backend_pid()", &[]).await;
         let pid: i32 = pid.expect("query failed").get(0);
         let begin = format!("begin; select {{schema}}.{function}(hashtext('{{schema}}'), 0)");
-        frozen
-            .batch_execute(&store.sql(&begin))
-            .await
-            .expect("statement failed");
+        frozen.batch_execute(&store.sql(&begin)).await.expect("statement failed");
         let session = format!("select from pg_stat_activity where pid = {pid}");
         until_rows(&store.client, &session, 0).await;
     }
@@ -398,9 +366,7 @@ mod load {
         store.scalar::<String>(PROGRESS).await;
 
         store.run("create role guest login password 'guest'").await;
-        store
-            .run(&role_sql(&store.config(), "guest").expect("statements"))
-            .await;
+        store.run(&role_sql(&store.config(), "guest").expect("statements")).await;
         let mut guest = store.config().clean_every(Duration::from_secs(2));
         guest.url = format!("postgres://guest:guest@{}/postgres", server.address());
         let _cleaner = locks(guest).await;
@@ -419,16 +385,11 @@ mod load {
             store.scalar::<String>(PROGRESS).await,
             server.log()
         );
-        store
-            .run(&format!("select {{schema}}.fence('leader', {token})"))
-            .await;
+        store.run(&format!("select {{schema}}.fence('leader', {token})")).await;
 
         vacuum(&store).await;
         store.run(&MULTIPLY.replace("{count}", "200000")).await;
         let refilled: i64 = store.scalar(SIZE).await;
-        assert!(
-            refilled < initial * 11 / 10,
-            "{initial} bytes grew to {refilled}"
-        );
+        assert!(refilled < initial * 11 / 10, "{initial} bytes grew to {refilled}");
     }
 }

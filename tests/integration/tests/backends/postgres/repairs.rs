@@ -17,9 +17,7 @@ async fn a_role_works_again_as_soon_as_its_privilege_is_restored() {
         return;
     };
     let role = format!("{}_app", store.schema.name());
-    store
-        .run(&format!("create role {role} login password '{role}'"))
-        .await;
+    store.run(&format!("create role {role} login password '{role}'")).await;
     store.schema.afterwards(format!("drop role {role}"));
     store.schema.afterwards(format!("drop owned by {role}"));
     let mut config = store.config().migrate(false);
@@ -34,21 +32,13 @@ async fn a_role_works_again_as_soon_as_its_privilege_is_restored() {
     // Untrusted renewals aren't delayed for batching.
     held.trusted = false;
     for (is_reset, kind) in [(false, ErrorKind::Rejected), (true, ErrorKind::Unavailable)] {
-        store
-            .run("revoke usage on schema {schema} from {schema}_app")
-            .await;
+        store.run("revoke usage on schema {schema} from {schema}_app").await;
         if is_reset {
             proxy.reset_all().await;
         }
-        let fails = async || {
-            a.renew(&held, token)
-                .await
-                .is_err_and(|it| it.kind() == kind)
-        };
+        let fails = async || a.renew(&held, token).await.is_err_and(|it| it.kind() == kind);
         until("renewals fail", fails).await;
-        store
-            .run("grant usage on schema {schema} to {schema}_app")
-            .await;
+        store.run("grant usage on schema {schema} to {schema}_app").await;
         let renewal = a.renew(&held, token).await;
         assert_eq!(renewal.expect("request failed"), Renewal::Renewed);
         granted(&a, &claim(&format!("new {is_reset}"), "a")).await;

@@ -17,16 +17,11 @@ use crate::postgres::waits::{LONG, until, until_rows};
 const DEFAULT_GRACE: &[(&str, &str)] = &[("coordinator.reconnect_grace", "")];
 
 async fn start(settings: &[(&str, &str)]) -> Option<Postgres> {
-    Postgres::start(settings)
-        .await
-        .expect("cannot start Postgres")
+    Postgres::start(settings).await.expect("cannot start Postgres")
 }
 
 async fn run(client: &Client, statement: &str) {
-    client
-        .batch_execute(statement)
-        .await
-        .expect("statement failed");
+    client.batch_execute(statement).await.expect("statement failed");
 }
 
 fn database(server: &Postgres, name: &str) -> PostgresConfig {
@@ -55,17 +50,11 @@ async fn a_holder_that_reconnects_to_an_empty_server_starts_a_quarantine() {
     let Some(old) = start(&[]).await else { return };
     // Use a long grace period, so that the test doesn't depend on the machine's speed.
     let new = Postgres::unrelated(&[("coordinator.reconnect_grace", "15s")]).await;
-    let new = new
-        .expect("cannot start Postgres")
-        .expect("Postgres is installed");
+    let new = new.expect("cannot start Postgres").expect("Postgres is installed");
     let admin = client(&new.url()).await;
     let password = old.url();
     let password = password.split([':', '@']).nth(2).expect("a password");
-    run(
-        &admin,
-        &format!("alter role postgres password '{password}'"),
-    )
-    .await;
+    run(&admin, &format!("alter role postgres password '{password}'")).await;
     let mut warnings = Warnings::listen();
     let proxy = Proxy::to(old.address()).expect("cannot start the proxy");
     let config = PostgresConfig::new(old.url_at(proxy.port()));
@@ -87,12 +76,8 @@ async fn a_holder_that_reconnects_to_an_empty_server_starts_a_quarantine() {
     let refused = newcomer.acquire(&claim("k", "newcomer")).await;
     assert!(matches!(refused, Ok(Acquisition::HeldBy(_))), "{refused:?}");
     let cluster = client(&old.url()).await;
-    let cluster = cluster
-        .query_one(
-            "select system_identifier::text from pg_control_system()",
-            &[],
-        )
-        .await;
+    let cluster =
+        cluster.query_one("select system_identifier::text from pg_control_system()", &[]).await;
     let cluster: String = cluster.expect("query failed").get(0);
     let fence = format!(
         "select coordinator.check_store('{cluster}', 'postgres'), coordinator.fence('k', {token})"
@@ -120,20 +105,8 @@ async fn a_first_start_only_waits_for_the_grace_period() {
         granted(&locks(config).await, &first).await;
         assert!(began.elapsed() >= second);
     }
-    drop(
-        locks(
-            PostgresConfig::new(server.url())
-                .schema("later")
-                .max_ttl(second),
-        )
-        .await,
-    );
-    until_rows(
-        &admin,
-        "select from later.identity where since = '-infinity'",
-        1,
-    )
-    .await;
+    drop(locks(PostgresConfig::new(server.url()).schema("later").max_ttl(second)).await);
+    until_rows(&admin, "select from later.identity where since = '-infinity'", 1).await;
 }
 
 /// I1: only running processes can distinguish a restart from a restored snapshot, so a new process
@@ -160,9 +133,7 @@ async fn a_new_schema_is_quarantined_on_request() {
         return;
     };
     let mut config = store.config().trust_empty_store(true);
-    config
-        .url
-        .push(if config.url.contains('?') { '&' } else { '?' });
+    config.url.push(if config.url.contains('?') { '&' } else { '?' });
     config.url.push_str("quarantine_new_schema=true");
     quarantine(&locks(config).await).await;
 }
@@ -175,11 +146,8 @@ async fn switching_to_a_server_with_its_own_schema_starts_a_quarantine() {
     };
     drop(locks(PostgresConfig::new(former.url())).await);
     let admin = client(&former.url()).await;
-    run(
-        &admin,
-        "update coordinator.identity set since = clock_timestamp() - interval '1 day'",
-    )
-    .await;
+    run(&admin, "update coordinator.identity set since = clock_timestamp() - interval '1 day'")
+        .await;
     let proxy = Proxy::to(current.address()).expect("cannot start the proxy");
     let holder = locks(PostgresConfig::new(current.url_at(proxy.port()))).await;
     granted(&holder, &claim("k", "holder")).await;
@@ -197,9 +165,7 @@ async fn a_version_2_client_detects_replaced_data() {
     let locks = store.locks().await;
     store.run("select {schema}.log_position(0, '')").await;
     granted(&locks, &claim("k", "a")).await;
-    store
-        .run("select {schema}.log_position(0, '1/00000001/2/other')")
-        .await;
+    store.run("select {schema}.log_position(0, '1/00000001/2/other')").await;
     quarantine(&locks).await;
 }
 
@@ -213,12 +179,7 @@ async fn a_database_that_was_swapped_for_its_copy_is_quarantined() {
     let admin = client(&server.url()).await;
     run(&admin, "create database app").await;
     drop(locks(database(&server, "app")).await);
-    until_rows(
-        &admin,
-        "select from pg_stat_activity where datname = 'app'",
-        0,
-    )
-    .await;
+    until_rows(&admin, "select from pg_stat_activity where datname = 'app'", 0).await;
     for statement in [
         "create database backup template app",
         "create database clone template app",
@@ -241,9 +202,7 @@ async fn a_holder_whose_grant_is_missing_starts_a_quarantine_and_keeps_its_lease
     let holder = store.locks().await;
     let held = claim("k", "holder");
     let token = granted(&holder, &held).await;
-    store
-        .run_exclusively("delete from {schema}.row_lease; delete from {schema}.fence")
-        .await;
+    store.run_exclusively("delete from {schema}.row_lease; delete from {schema}.fence").await;
     let renewal = holder.renew(&held, token).await;
     assert_eq!(renewal.expect("request failed"), Renewal::Renewed);
     quarantine(&store.locks().await).await;

@@ -25,9 +25,7 @@ async fn start(builder: NodeBuilder) -> Node {
 }
 
 fn sessions_of(store: &Store, name: &str) -> String {
-    store.sql(&format!(
-        "select from pg_stat_activity where application_name = '{{schema}}_{name}'"
-    ))
+    store.sql(&format!("select from pg_stat_activity where application_name = '{{schema}}_{name}'"))
 }
 
 async fn count(store: &Store, query: &str) -> u64 {

@@ -134,9 +134,7 @@ async fn the_durable_bus_recovers_from_silent_connections() {
     let config = config.spill(Spill::Always).cursors(Cursors::Counter);
     let bus = backend(config).await.bus.expect("a bus");
     let topic = Topic::named("news");
-    let subscribed = bus
-        .subscribe(std::slice::from_ref(&topic), Start::Now)
-        .await;
+    let subscribed = bus.subscribe(std::slice::from_ref(&topic), Start::Now).await;
     let mut feed = subscribed.expect("cannot subscribe");
     for is_silent in [false, true] {
         // The feed would drop a second frame with the same instance and sequence number.

@@ -99,11 +99,7 @@ const CASES: &[(&str, &str, &str)] = &[
     ("same process", "held", "not_held"),
     ("same process, same attempt", "announced", "not_held"),
     ("released", "granted", "not_held"),
-    (
-        "released, same process, same attempt",
-        "was_released",
-        "not_held",
-    ),
+    ("released, same process, same attempt", "was_released", "not_held"),
     ("released, other key", "taken", "not_held"),
     ("released, deleted", "granted", "not_held"),
     ("released, announced", "granted", "not_held"),
@@ -115,38 +111,14 @@ const CASES: &[(&str, &str, &str)] = &[
     ("released, locked by waiter", "busy", "busy"),
     ("released, locked fence", "announced", "not_held"),
     ("released, locked by version 1", "busy", "not_held"),
-    (
-        "released, reserved, queued, other queued",
-        "granted",
-        "not_held",
-    ),
+    ("released, reserved, queued, other queued", "granted", "not_held"),
     ("released, reserved, sibling called", "kept", "not_held"),
     ("released, reserved for other", "kept", "not_held"),
-    (
-        "released, reserved for other, reservation over",
-        "granted",
-        "not_held",
-    ),
-    (
-        "released, reserved for other, locked fence",
-        "kept",
-        "not_held",
-    ),
-    (
-        "released, reserved for other, version 1",
-        "held",
-        "not_held",
-    ),
-    (
-        "released, reserved for other, other key",
-        "taken",
-        "not_held",
-    ),
-    (
-        "released, reserved for other, same process, same attempt",
-        "was_released",
-        "not_held",
-    ),
+    ("released, reserved for other, reservation over", "granted", "not_held"),
+    ("released, reserved for other, locked fence", "kept", "not_held"),
+    ("released, reserved for other, version 1", "held", "not_held"),
+    ("released, reserved for other, other key", "taken", "not_held"),
+    ("released, reserved for other, same process, same attempt", "was_released", "not_held"),
     ("released, reserved, locked lease", "busy", "busy"),
     ("released, quarantine", "quarantined", "not_held"),
     ("no lease, no fence, quarantine", "quarantined", "not_held"),
@@ -158,11 +130,7 @@ const CASES: &[(&str, &str, &str)] = &[
     ("no lease, version 1", "held", "not_held"),
     ("no lease, no fence, deleted", "granted", "not_held"),
     ("no lease, no fence, announced", "granted", "not_held"),
-    (
-        "no lease, no fence, locked by version 1",
-        "busy",
-        "not_held",
-    ),
+    ("no lease, no fence, locked by version 1", "busy", "not_held"),
 ];
 
 /// A migrated schema with no backend running, and a second session for holding locks.
@@ -180,10 +148,7 @@ impl Fixture {
         let other = client(store.schema.url()).await;
         let settings = store.sql("set search_path = {schema}; set synchronous_commit = local");
         store.run(&settings).await;
-        other
-            .batch_execute(&settings)
-            .await
-            .expect("valid settings");
+        other.batch_execute(&settings).await.expect("valid settings");
         Some(Self { store, other })
     }
 
@@ -200,23 +165,15 @@ impl Fixture {
         let lock = format!("begin; {}", locks.join(";"));
         self.other.batch_execute(&lock).await.expect("cannot lock");
         let (single, batch) = (self.outcome(single).await, self.outcome(batch).await);
-        self.other
-            .batch_execute("rollback")
-            .await
-            .expect("cannot unlock");
+        self.other.batch_execute("rollback").await.expect("cannot unlock");
         assert_eq!(single, batch, "after `{steps}`");
         single.0
     }
 
     /// Returns a request's result and the state after it, then rolls it back.
     async fn outcome(&self, request: &str) -> (String, String) {
-        self.store
-            .run("begin; set local lock_timeout = '30s'")
-            .await;
-        let outcome = (
-            self.store.scalar(request).await,
-            self.store.scalar(STATE).await,
-        );
+        self.store.run("begin; set local lock_timeout = '30s'").await;
+        let outcome = (self.store.scalar(request).await, self.store.scalar(STATE).await);
         self.store.run("rollback").await;
         outcome
     }
@@ -229,20 +186,9 @@ async fn a_single_acquisition_matches_a_batch_of_one() {
         return;
     };
     let old_lock = "hashtext(current_schema)::bigint";
-    let lease = [
-        ID,
-        "'key'",
-        "'claimer'",
-        CLAIMER,
-        "2::bigint",
-        "3600000000",
-        "null::bigint",
-        old_lock,
-    ];
-    let (one, arrays) = (
-        lease.join(", "),
-        lease.map(|it| format!("array[{it}]")).join(", "),
-    );
+    let lease =
+        [ID, "'key'", "'claimer'", CLAIMER, "2::bigint", "3600000000", "null::bigint", old_lock];
+    let (one, arrays) = (lease.join(", "), lease.map(|it| format!("array[{it}]")).join(", "));
     let select =
         "select concat_ws(' ', verdict, token, owner, instance, free_in > 0, quarantine > 0) from";
     for (steps, verdict, _) in CASES {

@@ -55,8 +55,7 @@ impl Store {
 
     /// Like `run`, for statements that could deadlock with a running backend.
     pub(crate) async fn run_exclusively(&self, statements: &str) {
-        self.run(&with_tables_locked(self.schema.name(), statements))
-            .await;
+        self.run(&with_tables_locked(self.schema.name(), statements)).await;
     }
 
     /// Runs a query that returns a single value.

@@ -58,14 +58,10 @@ async fn reading_the_time_writes_only_to_correct_a_quarantine_in_the_future() {
         return;
     };
     let backend = backend(store.config()).await;
-    store
-        .run("update {schema}.identity set since = now() + interval '30 days'")
-        .await;
+    store.run("update {schema}.identity set since = now() + interval '30 days'").await;
     let first = time(&backend).await;
     assert!(first.intact_since <= Some(first.unix_millis));
-    store
-        .run("begin read only; select {schema}.store_time(); commit")
-        .await;
+    store.run("begin read only; select {schema}.store_time(); commit").await;
     assert_eq!(time(&backend).await.intact_since, first.intact_since);
 }
 

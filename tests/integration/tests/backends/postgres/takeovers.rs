@@ -49,13 +49,7 @@ impl Process {
 
     pub(crate) fn claim(&self, key: &str, id: u64, ttl: Duration) -> Claim {
         let owner = self.name.rsplit('/').next().unwrap_or("?");
-        Claim::new(
-            Key::from(key),
-            owner.into(),
-            self.instance,
-            ClaimId::new(id),
-            ttl,
-        )
+        Claim::new(Key::from(key), owner.into(), self.instance, ClaimId::new(id), ttl)
     }
 
     pub(crate) async fn granted(&self, claim: &Claim) -> FencingToken {
@@ -78,9 +72,7 @@ impl Process {
 }
 
 fn bits_of(name: &str) -> u128 {
-    name.bytes().fold(7, |sum: u128, byte| {
-        sum.wrapping_mul(0x0100_0000_01b3) ^ u128::from(byte)
-    })
+    name.bytes().fold(7, |sum: u128, byte| sum.wrapping_mul(0x0100_0000_01b3) ^ u128::from(byte))
 }
 
 /// Terminates the process's sessions that match a SQL condition, and returns how many there were.
@@ -89,11 +81,7 @@ async fn end_sessions(server: &Client, process: &Process, which: &str) -> usize 
         "select pg_terminate_backend(a.pid) from pg_stat_activity a where application_name = $1 and {which}"
     );
     let name: &str = &process.name[..process.name.len().min(63)];
-    server
-        .query(&ended, &[&name])
-        .await
-        .expect("cannot terminate the sessions")
-        .len()
+    server.query(&ended, &[&name]).await.expect("cannot terminate the sessions").len()
 }
 
 /// P13: an instance acquires a lease through a backend without a liveness proof. Losing the
@@ -102,12 +90,8 @@ async fn end_sessions(server: &Client, process: &Process, which: &str) -> usize 
 async fn a_liveness_proof_only_covers_leases_from_its_own_backend() {
     let Some(schema) = fresh_schema() else { return };
     let (near, far) = (
-        Proxy::before(schema.url())
-            .await
-            .expect("cannot start the proxy"),
-        Proxy::before(schema.url())
-            .await
-            .expect("cannot start the proxy"),
+        Proxy::before(schema.url()).await.expect("cannot start the proxy"),
+        Proxy::before(schema.url()).await.expect("cannot start the proxy"),
     );
     let through = |proxy: &Proxy| {
         let url = proxy.url(schema.url());
@@ -126,18 +110,13 @@ async fn a_liveness_proof_only_covers_leases_from_its_own_backend() {
     let deadline = Instant::now() + LONG;
     proven.granted(&proven.claim("proven", 1, LONG_TTL)).await;
     until_reported(&server, &schema, &proven).await;
-    unproven
-        .granted(&unproven.claim("unproven", 2, LONG_TTL))
-        .await;
+    unproven.granted(&unproven.claim("unproven", 2, LONG_TTL)).await;
 
     near.refuse().await.expect("refused");
     near.close_all().await;
     let taken = timeout_at(deadline, next.next(&next.claim("proven", 1, LONG_TTL))).await;
     taken.expect("the crash should free the lease");
-    let other = next
-        .locks
-        .acquire(&next.claim("unproven", 2, LONG_TTL))
-        .await;
+    let other = next.locks.acquire(&next.claim("unproven", 2, LONG_TTL)).await;
     assert!(matches!(other, Ok(Acquisition::HeldBy(_))), "{other:?}");
 }
 
@@ -200,10 +179,7 @@ async fn a_claim_for_a_held_lease_does_not_delay_its_release() {
     let claim = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&claim).await;
     let other = client(schema.url()).await;
-    other
-        .batch_execute("begin")
-        .await
-        .expect("cannot begin a transaction");
+    other.batch_execute("begin").await.expect("cannot begin a transaction");
     let sql = format!(
         "select answer.verdict from {0}.row_lease as r, {0}.acquire_leases( \
             array[r.id], array[r.key], '{{other}}', array[gen_random_uuid()], '{{1}}', '{{1000000}}', '{{null}}', '{{1}}', false, true) as answer",
@@ -240,17 +216,13 @@ async fn a_holder_survives_losing_one_session_and_a_later_crash_is_detected() {
     for lost in [None, Some(0), Some(1), Some(0)] {
         if let Some(lost) = lost {
             let session = sessions_with_locks(&server, &a).await[lost];
-            let ended = server
-                .query("select pg_terminate_backend($1)", &[&session])
-                .await;
+            let ended = server.query("select pg_terminate_backend($1)", &[&session]).await;
             ended.expect("cannot terminate the sessions");
         }
         let began = Instant::now();
         known = loop {
-            if let Some(row) = server
-                .query_opt(&proof, &[&known, &instance])
-                .await
-                .expect("query failed")
+            if let Some(row) =
+                server.query_opt(&proof, &[&known, &instance]).await.expect("query failed")
             {
                 break row.get(0);
             }
@@ -265,9 +237,7 @@ async fn a_holder_survives_losing_one_session_and_a_later_crash_is_detected() {
     let mut next = Box::pin(b.next(&wanted));
     until_queued(&schema, "k", &mut next).await;
     drop(a);
-    let later = timeout_at(deadline, next)
-        .await
-        .expect("the crash was not detected");
+    let later = timeout_at(deadline, next).await.expect("the crash was not detected");
     assert!(later > token);
 }
 
@@ -294,10 +264,7 @@ async fn a_holder_is_alerted_when_it_loses_all_sessions() {
     while sessions_with_locks(&server, &a).await.len() < 2
         || !is_reported(&server, &schema, &a).await
     {
-        assert!(
-            began.elapsed() < LONG,
-            "the liveness proof was not reported"
-        );
+        assert!(began.elapsed() < LONG, "the liveness proof was not reported");
         sleep(Duration::from_millis(5)).await;
     }
     let ended = async { lose_all_sessions(&schema, &a) };
@@ -331,24 +298,16 @@ pub(crate) fn lose_all_sessions(schema: &Schema, process: &Process) {
 pub(crate) async fn until_reported(server: &Client, schema: &Schema, process: &Process) {
     let deadline = Instant::now() + LONG;
     while !is_reported(server, schema, process).await {
-        assert!(
-            Instant::now() < deadline,
-            "the liveness proof was not reported"
-        );
+        assert!(Instant::now() < deadline, "the liveness proof was not reported");
         sleep(Duration::from_millis(10)).await;
     }
 }
 
 async fn is_reported(server: &Client, schema: &Schema, process: &Process) -> bool {
-    let sql = format!(
-        "select lock is not null from {}.process where instance::text = $1",
-        schema.name()
-    );
+    let sql =
+        format!("select lock is not null from {}.process where instance::text = $1", schema.name());
     let instance = process.instance.to_string();
-    let row = server
-        .query_opt(&sql, &[&instance])
-        .await
-        .expect("query failed");
+    let row = server.query_opt(&sql, &[&instance]).await.expect("query failed");
     row.is_some_and(|row| row.get(0))
 }
 
@@ -367,9 +326,7 @@ async fn without_evidence_the_rest_of_the_window_is_waited_out() {
     let sent_at = Instant::now();
     a.granted(&held).await;
     let next = async {
-        timeout(LONG, b.next(&wanted))
-            .await
-            .expect("the takeover timed out");
+        timeout(LONG, b.next(&wanted)).await.expect("the takeover timed out");
         assert!(sent_at.elapsed() >= ttl, "after {:?}", sent_at.elapsed());
     };
     let end = async {
@@ -396,9 +353,7 @@ async fn a_lease_longer_than_the_connect_timeout_only_expires_by_ttl() {
     let mut next = Box::pin(b.next(&short));
     until_queued(&schema, "short", &mut next).await;
     drop(a);
-    timeout_at(expiry, next)
-        .await
-        .expect("the crash should free the shorter lease");
+    timeout_at(expiry, next).await.expect("the crash should free the shorter lease");
     // The crash has been recorded by now.
     let held = b.locks.acquire(&long).await;
     assert!(matches!(held, Ok(Acquisition::HeldBy(_))), "{held:?}");
@@ -427,19 +382,12 @@ async fn a_lease_is_handed_off_by_notification() {
         until_queued(&schema, "k", &mut turn).await;
         until_reported(&server, &schema, &holder).await;
         drop(holder);
-        let token = timeout_at(deadline, turn)
-            .await
-            .expect("notified of the death");
+        let token = timeout_at(deadline, turn).await.expect("notified of the death");
 
         let mut turn = Box::pin(next.next(&again));
         until_queued(&schema, "k", &mut turn).await;
-        next.locks
-            .release(&claim, token, None)
-            .await
-            .expect("released");
-        timeout_at(deadline, turn)
-            .await
-            .expect("notified of the release");
+        next.locks.release(&claim, token, None).await.expect("released");
+        timeout_at(deadline, turn).await.expect("notified of the release");
         holder = next;
     }
 }
@@ -492,10 +440,7 @@ async fn evict_writers_terminates_only_the_blocking_writer() {
     let named = format!("writers=[{pid}]");
     let warning = warnings.until(&[&named, "key=k "], LONG).await;
     assert!(warning.contains("evicted=true"), "{warning}");
-    assert!(
-        writer.batch_execute("commit").await.is_err(),
-        "the writer should be terminated"
-    );
+    assert!(writer.batch_execute("commit").await.is_err(), "the writer should be terminated");
 }
 
 /// L1: the renewal batching delay is based on the shortest TTL in the batch.
@@ -508,19 +453,14 @@ async fn a_short_lease_batched_with_a_long_one_is_renewed_in_time() {
     let (long, short) = (a.claim("long", 1, hour), a.claim("short", 2, LONG_TTL));
     let (long_token, short_token) = (a.granted(&long).await, a.granted(&short).await);
     // The first renewal of a session is never delayed.
-    a.locks
-        .renew(&short, short_token)
-        .await
-        .expect("request failed");
+    a.locks.renew(&short, short_token).await.expect("request failed");
     let later = async {
         // Let the long lease's renewal start the batch.
         tokio::task::yield_now().await;
         a.locks.renew(&short, short_token).await
     };
     let both = async { tokio::join!(a.locks.renew(&long, long_token), later) };
-    let (first, second) = timeout(LONG, both)
-        .await
-        .expect("the shorter TTL sets the delay");
+    let (first, second) = timeout(LONG, both).await.expect("the shorter TTL sets the delay");
     for renewed in [first, second] {
         assert_eq!(renewed.expect("request failed"), Renewal::Renewed);
     }
@@ -533,27 +473,12 @@ async fn a_nul_byte_is_rejected_by_the_client() {
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
     let claim = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&claim).await;
-    let nameless = Claim::new(
-        Key::from("other"),
-        "a\0b".into(),
-        a.instance,
-        ClaimId::new(2),
-        LONG_TTL,
-    );
+    let nameless =
+        Claim::new(Key::from("other"), "a\0b".into(), a.instance, ClaimId::new(2), LONG_TTL);
     let refused = a.locks.acquire(&nameless).await;
-    assert!(
-        refused
-            .expect_err("invalid name")
-            .to_string()
-            .contains("NUL byte")
-    );
+    assert!(refused.expect_err("invalid name").to_string().contains("NUL byte"));
     let refused = a.locks.release(&claim, token, Some(&"a\0b".into())).await;
-    assert!(
-        refused
-            .expect_err("invalid name")
-            .to_string()
-            .contains("NUL byte")
-    );
+    assert!(refused.expect_err("invalid name").to_string().contains("NUL byte"));
     let released = a.locks.release(&claim, token, None).await;
     assert_eq!(released.expect("request failed"), Release::Released);
 }
@@ -565,18 +490,10 @@ fn a_backend_can_be_converted_outside_a_runtime() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let backend = runtime.block_on(connect(&schema, PostgresConfig::new(schema.url())));
     let locks = Backend::from(backend).locks.expect("leases");
-    let claim = Claim::new(
-        Key::from("k"),
-        "a".into(),
-        Instance::from_random(1),
-        ClaimId::new(1),
-        LONG_TTL,
-    );
+    let claim =
+        Claim::new(Key::from("k"), "a".into(), Instance::from_random(1), ClaimId::new(1), LONG_TTL);
     let granted = runtime.block_on(locks.acquire(&claim));
-    assert!(
-        matches!(granted, Ok(Acquisition::Granted(_))),
-        "{granted:?}"
-    );
+    assert!(matches!(granted, Ok(Acquisition::Granted(_))), "{granted:?}");
 }
 
 /// L1, P20: the stored name distinguishes two keys that hash to the same ID.
@@ -586,15 +503,9 @@ async fn a_hash_collision_is_rejected_with_both_names() {
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
     let claim = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&claim).await;
-    a.locks
-        .release(&claim, token, None)
-        .await
-        .expect("released");
+    a.locks.release(&claim, token, None).await.expect("released");
     let server = client(schema.url()).await;
-    let other = format!(
-        "update {}.row_lease set key = 'colliding key'",
-        schema.name()
-    );
+    let other = format!("update {}.row_lease set key = 'colliding key'", schema.name());
     server.batch_execute(&other).await.expect("update failed");
     // Other requests in the same batch still succeed.
     let (another, refused) = (a.claim("x", 2, LONG_TTL), a.claim("k", 3, LONG_TTL));
@@ -604,10 +515,7 @@ async fn a_hash_collision_is_rejected_with_both_names() {
         panic!("{response:?}");
     };
     let text = error.to_string();
-    assert!(
-        text.contains("`k`") && text.contains("colliding key"),
-        "{text}"
-    );
+    assert!(text.contains("`k`") && text.contains("colliding key"), "{text}");
 }
 
 /// Any `leases=` value is accepted, regardless of which mode the schema was created with.
@@ -619,10 +527,7 @@ async fn processes_with_different_lease_modes_interoperate() {
     let held = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&held).await;
     let response = b.locks.acquire(&b.claim("k", 1, LONG_TTL)).await;
-    assert!(
-        matches!(response, Ok(Acquisition::HeldBy(_))),
-        "{response:?}"
-    );
+    assert!(matches!(response, Ok(Acquisition::HeldBy(_))), "{response:?}");
     a.locks.release(&held, token, None).await.expect("released");
     b.granted(&b.claim("k", 2, LONG_TTL)).await;
 }

@@ -65,13 +65,7 @@ async fn lease(backend: &Backend, name: &str) {
     let locks = backend.locks.as_ref().expect("locks");
     let instance = Instance::from_random(rand::random());
     let owner = MemberId::from(name);
-    let claim = Claim::new(
-        Key::from(name),
-        owner.clone(),
-        instance,
-        ClaimId::new(1),
-        LONG_TTL,
-    );
+    let claim = Claim::new(Key::from(name), owner.clone(), instance, ClaimId::new(1), LONG_TTL);
     let Ok(Acquisition::Granted(token)) = locks.acquire(&claim).await else {
         panic!("cannot acquire {name}");
     };
@@ -80,11 +74,7 @@ async fn lease(backend: &Backend, name: &str) {
     let holder = locks.holder(&claim.key).await.expect("request failed");
     assert_eq!(holder.map(|holder| holder.owner), Some(owner), "{name}");
     let release = locks.release(&claim, token, None).await;
-    assert_eq!(
-        release.expect("request failed"),
-        Release::Released,
-        "{name}"
-    );
+    assert_eq!(release.expect("request failed"), Release::Released, "{name}");
 }
 
 async fn member(backend: &Backend, name: &str) -> FencingToken {
@@ -100,10 +90,7 @@ async fn member(backend: &Backend, name: &str) -> FencingToken {
     profile.keyspaces.insert(Keyspace::from(name));
     beat.profile = Some(profile);
     let response = members.heartbeat(&beat).await.expect("request failed");
-    assert!(
-        matches!(response, HeartbeatOutcome::Alive { .. }),
-        "{name}: {response:?}"
-    );
+    assert!(matches!(response, HeartbeatOutcome::Alive { .. }), "{name}: {response:?}");
     let snapshot = members.snapshot(&group).await.expect("request failed");
     assert!(snapshot.get(&id, incarnation).is_some(), "{name}");
 
@@ -111,16 +98,10 @@ async fn member(backend: &Backend, name: &str) -> FencingToken {
     let keyspace = Keyspace::from(name);
     let token = FencingToken::new(1);
     let lead = assignments.lead(&group, &keyspace, token).await;
-    assert!(
-        matches!(lead, Ok(PlannerFence::Led(None))),
-        "{name}: {lead:?}"
-    );
+    assert!(matches!(lead, Ok(PlannerFence::Led(None))), "{name}: {lead:?}");
     let document = Bytes::from_static(b"a document");
     let mut swap = Swap::new(group.clone(), keyspace.clone(), token, document.clone());
-    members
-        .leave(&group, &id, incarnation)
-        .await
-        .expect("request failed");
+    members.leave(&group, &id, incarnation).await.expect("request failed");
     swap.ended.push((id, incarnation));
     let Ok(Swapped::Stored(epoch)) = assignments.swap(&swap).await else {
         panic!("cannot assign {name}");
@@ -135,34 +116,18 @@ async fn checkpoint(backend: &Backend, name: &str, token: FencingToken) {
     let checkpoints = backend.checkpoints.as_ref().expect("checkpoints");
     let (group, keyspace, shard) = (Group::from(GROUP), Keyspace::from(name), ShardId::new(3));
     let loaded = checkpoints.load(&group, &keyspace, shard, token).await;
-    assert_eq!(
-        loaded.expect("request failed"),
-        Load::Loaded(None),
-        "{name}"
-    );
+    assert_eq!(loaded.expect("request failed"), Load::Loaded(None), "{name}");
     let position = Position::new("twelve");
-    let save = Checkpoint::new(
-        group.clone(),
-        keyspace.clone(),
-        shard,
-        token,
-        position.clone(),
-    );
+    let save = Checkpoint::new(group.clone(), keyspace.clone(), shard, token, position.clone());
     let saved = checkpoints.save(&save.number(1)).await;
     assert_eq!(saved.expect("request failed"), Save::Saved, "{name}");
     let loaded = checkpoints.load(&group, &keyspace, shard, token).await;
-    assert_eq!(
-        loaded.expect("request failed"),
-        Load::Loaded(Some(position)),
-        "{name}"
-    );
+    assert_eq!(loaded.expect("request failed"), Load::Loaded(Some(position)), "{name}");
 }
 
 async fn message(bus: &Arc<dyn ClusterBus>, name: &str) {
     let topic = Topic::named(name);
-    let feed = bus
-        .subscribe(std::slice::from_ref(&topic), Start::Now)
-        .await;
+    let feed = bus.subscribe(std::slice::from_ref(&topic), Start::Now).await;
     let mut feed = feed.expect("subscribe failed");
     // Send messages whole, in fragments and by reference, where the mode supports it.
     let limit = bus.capabilities().payload_limit.unwrap_or(usize::MAX);
@@ -173,13 +138,8 @@ async fn message(bus: &Arc<dyn ClusterBus>, name: &str) {
         let frame = frame.sequence(sequence);
         let sent = bus.publish(std::slice::from_ref(&frame)).await;
         sent.expect("sent");
-        let event = timeout(LONG, feed.next())
-            .await
-            .expect("timed out waiting for an event");
-        let Some(FeedEvent::Frame {
-            frame: received, ..
-        }) = event
-        else {
+        let event = timeout(LONG, feed.next()).await.expect("timed out waiting for an event");
+        let Some(FeedEvent::Frame { frame: received, .. }) = event else {
             panic!("{name}: {event:?}");
         };
         assert!(received == frame, "{name}, {size} bytes");
@@ -211,10 +171,7 @@ async fn check_newer_schema(leases: Leases) {
     }
     other.query_one(&sweep, &[]).await.expect("sweep failed");
     let clean = format!("select {name}.log_clean(hashtextextended('{name}', 0), 0, false)");
-    other
-        .query_one(&clean, &[])
-        .await
-        .expect("statement failed");
+    other.query_one(&clean, &[]).await.expect("statement failed");
     let versions = format!("select max(version) from {}.history", schema.name());
     let newest = other.query_one(&versions, &[]).await.expect("query failed");
     assert_eq!(newest.get::<_, i32>(0), Probe::SCHEMA_VERSION + 1);

@@ -30,9 +30,7 @@ async fn each_renewal_in_a_batch_gets_its_own_result() {
     let grants = grant_many(&locks, 50).await;
     ask(&space, &["SET", &lease_key(&space, "30"), "wrong type"]);
     ask(&space, &["DEL", &lease_key(&space, "40")]);
-    let renewals = grants
-        .iter()
-        .map(|(claim, token)| locks.renew(claim, *token));
+    let renewals = grants.iter().map(|(claim, token)| locks.renew(claim, *token));
     for (number, renewal) in join_all(renewals).await.into_iter().enumerate() {
         let expected = match number {
             30 => Err(ErrorKind::Rejected),

@@ -68,10 +68,7 @@ async fn next(feed: &mut Box<dyn Feed>) -> FeedEvent {
 
 async fn next_frame(feed: &mut Box<dyn Feed>) -> (u64, Cursor) {
     match next(feed).await {
-        FeedEvent::Frame {
-            frame,
-            cursor: Some(cursor),
-        } => (frame.sequence, cursor),
+        FeedEvent::Frame { frame, cursor: Some(cursor) } => (frame.sequence, cursor),
         other => panic!("expected a frame with a cursor, got {other:?}"),
     }
 }
@@ -88,10 +85,7 @@ async fn trimmed_messages_are_counted() {
         for sequence in 2..=1_000 {
             bus.publish(&[frame(sequence)]).await.expect("published");
         }
-        let mut late = bus
-            .subscribe(&[TOPIC], Start::After(cursor))
-            .await
-            .expect("a feed");
+        let mut late = bus.subscribe(&[TOPIC], Start::After(cursor)).await.expect("a feed");
         let FeedEvent::Gap(gap) = next(&mut late).await else {
             panic!("expected a gap first");
         };
@@ -123,15 +117,10 @@ async fn a_lost_log_is_reported() {
         assert_eq!(next_frame(&mut feed).await.0, 2);
         let mut connection = RedisConnection::to(space.url()).expect("a connection");
         let keys = ["log", "log-meta"].map(|kind| format!("{{{}:news}}:{kind}:", space.name()));
-        let deleted = connection
-            .ask(&["DEL", &keys[0], &keys[1]])
-            .expect("a reply");
+        let deleted = connection.ask(&["DEL", &keys[0], &keys[1]]).expect("a reply");
         assert_eq!(deleted.text(), "2");
         bus.publish(&[frame(3)]).await.expect("published");
-        let mut late = bus
-            .subscribe(&[TOPIC], Start::After(cursor))
-            .await
-            .expect("a feed");
+        let mut late = bus.subscribe(&[TOPIC], Start::After(cursor)).await.expect("a feed");
         for feed in [&mut feed, &mut late] {
             let first = next(feed).await;
             let is_reset = matches!(&first, FeedEvent::Gap(gap) if gap.cause == GapCause::LogReset);
@@ -149,17 +138,10 @@ async fn a_message_stored_twice_is_delivered_once() {
         let Some(space) = fresh_space() else { return };
         let bus = durable_bus_with(client, &space, 1_000).await;
         let mut feed = bus.subscribe(&[TOPIC], Start::Now).await.expect("a feed");
-        for batch in [
-            &[frame(1), frame(2)],
-            &[frame(1), frame(2)],
-            &[frame(2), frame(3)],
-        ] {
+        for batch in [&[frame(1), frame(2)], &[frame(1), frame(2)], &[frame(2), frame(3)]] {
             bus.publish(batch).await.expect("published");
         }
-        let mut late = bus
-            .subscribe(&[TOPIC], Start::Oldest)
-            .await
-            .expect("a feed");
+        let mut late = bus.subscribe(&[TOPIC], Start::Oldest).await.expect("a feed");
         for feed in [&mut feed, &mut late] {
             for sequence in 1..=3 {
                 assert_eq!(next_frame(feed).await.0, sequence);
@@ -264,9 +246,7 @@ async fn messages_stay_in_their_database() -> anyhow::Result<()> {
             let url = format!("{}/{database}", server.url());
             let backend = RedisBackend::connect(client(RedisConfig::new(url))).await?;
             let backend = Backend::from(backend);
-            backend
-                .bus
-                .ok_or_else(|| anyhow::anyhow!("the backend has no bus"))
+            backend.bus.ok_or_else(|| anyhow::anyhow!("the backend has no bus"))
         };
         let (staging, production) = (bus(1).await?, bus(0).await?);
         for (mine, other) in [(&staging, &production), (&production, &staging)] {
@@ -296,9 +276,7 @@ async fn best_effort_and_durable_processes_receive_each_others_messages() -> any
             let config = RedisConfig::new(space.url()).namespace(space.name());
             let backend = RedisBackend::connect(client(config.durable(durable))).await?;
             let backend = Backend::from(backend);
-            backend
-                .bus
-                .ok_or_else(|| anyhow::anyhow!("the backend has no bus"))
+            backend.bus.ok_or_else(|| anyhow::anyhow!("the backend has no bus"))
         };
         let buses = [bus(false).await?, bus(true).await?];
         let mut feeds = [

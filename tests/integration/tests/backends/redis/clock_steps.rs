@@ -60,18 +60,12 @@ async fn a_reservation_for_a_dead_successor_ends() {
     let locks = locks(trusting(&space)).await;
     let first = claim("x", 1, LONG);
     let token = grant(&locks, &first).await;
-    locks
-        .release(&first, token, Some(&"dead".into()))
-        .await
-        .expect("a release");
+    locks.release(&first, token, Some(&"dead".into())).await.expect("a release");
     for field in ["expires", "kept_until", "shared_from"] {
         shift(&space, &lease_key(&space, "x"), field);
     }
     until("the lease is granted", async || {
-        matches!(
-            locks.acquire(&claim("x", 2, TTL)).await,
-            Ok(Acquisition::Granted(_))
-        )
+        matches!(locks.acquire(&claim("x", 2, TTL)).await, Ok(Acquisition::Granted(_)))
     })
     .await;
 }
@@ -89,41 +83,24 @@ async fn a_quarantine_lasts_no_longer_than_max_ttl() {
         }
         other => panic!("expected a quarantine, got {other:?}"),
     }
-    until("the quarantine ends", async || {
-        locks.acquire(&claim).await.is_ok()
-    })
-    .await;
+    until("the quarantine ends", async || locks.acquire(&claim).await.is_ok()).await;
 }
 
 /// R3: each member's remaining time is capped at its own TTL after the clock is set back.
 #[tokio::test]
 async fn a_dead_member_becomes_due_after_its_own_ttl() {
     let Some(space) = fresh_space() else { return };
-    let members = backend(trusting(&space).max_ttl(FAR))
-        .await
-        .members
-        .expect("members");
+    let members = backend(trusting(&space).max_ttl(FAR)).await.members.expect("members");
     let group = Group::from("g");
     for (name, ttl) in [("alive", FAR), ("dead", TTL)] {
-        let join = Join::new(
-            group.clone(),
-            name.into(),
-            Instance::from_bytes([1; 16]),
-            ttl,
-        );
+        let join = Join::new(group.clone(), name.into(), Instance::from_bytes([1; 16]), ttl);
         members.join(&join).await.expect("a reply");
     }
     let shift_all = "for _, member in ipairs(redis.call('ZRANGE', KEYS[1], 0, -1)) do redis.call('ZINCRBY', KEYS[1], ARGV[1], member) end";
-    ask(
-        &space,
-        &["EVAL", shift_all, "1", &key(&space, "expiry:"), STEP],
-    );
+    ask(&space, &["EVAL", shift_all, "1", &key(&space, "expiry:"), STEP]);
     until("only the dead member is due", async || {
         let snapshot = members.snapshot(&group).await.expect("a snapshot");
-        let due = snapshot
-            .members
-            .iter()
-            .filter(|member| member.state == MemberState::Due);
+        let due = snapshot.members.iter().filter(|member| member.state == MemberState::Due);
         due.map(|member| member.id.as_str()).eq(["dead"])
     })
     .await;

@@ -111,12 +111,7 @@ impl Sandbox {
     /// Stores an assignment, which must exist before any shard is owned.
     async fn plan(&self) {
         let token = FencingToken::new(1);
-        let swap = Swap::new(
-            group(),
-            "orders/eu".into(),
-            token,
-            Bytes::from_static(b"plan"),
-        );
+        let swap = Swap::new(group(), "orders/eu".into(), token, Bytes::from_static(b"plan"));
         let store = self.parts.assignments.as_ref().expect("assignments");
         let swapped = store.swap(&swap).await.expect("a reply");
         assert!(matches!(swapped, Swapped::Stored(_)), "{swapped:?}");
@@ -135,14 +130,10 @@ async fn only_the_newest_token_writes() {
         let (backend, store) = (sandbox.backend.clone(), sandbox.backend.store());
         let write = async |token, value: &str| {
             let writes = backend.fenced(&guard(ledger(), token, &store));
-            let writes = writes
-                .set(&text, value)
-                .hset(&map, [("a", value), ("b", "x")]);
+            let writes = writes.set(&text, value).hset(&map, [("a", value), ("b", "x")]);
             writes.xadd(&jobs, [("job", value)]).apply().await
         };
-        let ids = write(old, "one")
-            .await
-            .expect("the newest token should be accepted");
+        let ids = write(old, "one").await.expect("the newest token should be accepted");
         assert_eq!(ids.len(), 1);
         let new = sandbox.grant(2).await;
         let refused = write(old, "late").await;
@@ -153,9 +144,7 @@ async fn only_the_newest_token_writes() {
         assert_eq!(sandbox.ask(&["GET", &text]), "one");
         assert_eq!(sandbox.ask(&["HGET", &map, "a"]), "one");
         assert_eq!(sandbox.ask(&["XLEN", &jobs]), "1");
-        write(new, "two")
-            .await
-            .expect("the newest token should be accepted");
+        write(new, "two").await.expect("the newest token should be accepted");
         assert_eq!(sandbox.ask(&["GET", &text]), "two");
         assert_eq!(sandbox.ask(&["XLEN", &jobs]), "2");
     }
@@ -176,9 +165,7 @@ async fn a_lost_token_fences_older_ones_after_its_first_write() {
             let writes = sandbox.backend.fenced(&sandbox.guard(ledger(), token));
             writes.set(&text, "x").apply().await
         };
-        write(lost)
-            .await
-            .expect("the newest token should be accepted");
+        write(lost).await.expect("the newest token should be accepted");
         let refused = write(old).await;
         assert!(
             matches!(refused, Err(FenceError::Refused { higher, .. }) if higher == lost),
@@ -198,20 +185,9 @@ async fn an_unknown_lease_cannot_write() {
         let text = sandbox.key("text");
         let guard = sandbox.guard(ledger(), FencingToken::new(u64::from(u32::MAX)));
         let refused = sandbox.backend.fenced(&guard).set(&text, "x").apply().await;
-        assert!(
-            matches!(refused, Err(FenceError::NoRow { .. })),
-            "{refused:?}"
-        );
-        let refused = sandbox
-            .backend
-            .fenced(&sandbox.shard(9))
-            .set(&text, "x")
-            .apply()
-            .await;
-        assert!(
-            matches!(refused, Err(FenceError::NoRow { .. })),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(FenceError::NoRow { .. })), "{refused:?}");
+        let refused = sandbox.backend.fenced(&sandbox.shard(9)).set(&text, "x").apply().await;
+        assert!(matches!(refused, Err(FenceError::NoRow { .. })), "{refused:?}");
         assert_eq!(sandbox.ask(&["EXISTS", &text]), "0");
     }
 }
@@ -227,11 +203,7 @@ async fn a_wrong_key_type_aborts_the_batch() {
         sandbox.ask(&["RPUSH", &list, "x"]);
         let token = sandbox.grant(1).await;
         let writes = sandbox.backend.fenced(&sandbox.guard(ledger(), token));
-        let refused = writes
-            .set(&text, "x")
-            .hset(&list, [("a", "b")])
-            .apply()
-            .await;
+        let refused = writes.set(&text, "x").hset(&list, [("a", "b")]).apply().await;
         let Err(FenceError::WrongType { written, found }) = refused else {
             panic!("expected WrongType, got {refused:?}");
         };
@@ -280,26 +252,14 @@ async fn a_shard_is_claimed_and_its_position_saved_with_the_writes() {
             let writes = backend.fenced_with_position(guard, position);
             writes.set(&text, position.to_string()).apply().await
         };
-        write(&old, 10)
-            .await
-            .expect("the newest token should be accepted");
+        write(&old, 10).await.expect("the newest token should be accepted");
         let store = sandbox.parts.checkpoints.clone().expect("checkpoints");
         let (keyspace, shard) = (Keyspace::from("orders/eu"), ShardId::new(3));
-        let loaded = store
-            .load(&group(), &keyspace, shard, FencingToken::new(7))
-            .await;
-        assert_eq!(
-            loaded.expect("a reply"),
-            Load::Loaded(Some(Position::new("10")))
-        );
+        let loaded = store.load(&group(), &keyspace, shard, FencingToken::new(7)).await;
+        assert_eq!(loaded.expect("a reply"), Load::Loaded(Some(Position::new("10"))));
         let refused = write(&old, 11).await;
-        assert!(
-            matches!(refused, Err(FenceError::Refused { .. })),
-            "{refused:?}"
-        );
-        write(&new, 12)
-            .await
-            .expect("the newest token should be accepted");
+        assert!(matches!(refused, Err(FenceError::Refused { .. })), "{refused:?}");
+        write(&new, 12).await.expect("the newest token should be accepted");
         let late = coordinator_core::Checkpoint::new(
             group(),
             keyspace,
@@ -308,12 +268,7 @@ async fn a_shard_is_claimed_and_its_position_saved_with_the_writes() {
             Position::new("13"),
         );
         let save = store.save(&late).await.expect("a reply");
-        assert_eq!(
-            save,
-            Save::Fenced {
-                by: Some(FencingToken::new(8))
-            }
-        );
+        assert_eq!(save, Save::Fenced { by: Some(FencingToken::new(8)) });
         assert_eq!(sandbox.ask(&["GET", &text]), "12");
     }
 }
@@ -330,17 +285,9 @@ async fn a_lost_or_foreign_lease_writes_nothing() {
         guard.lease = Err(Lost::new(ledger(), LostCause::Expired));
         let refused = sandbox.backend.fenced(&guard).set("x", "x").apply().await;
         assert!(matches!(refused, Err(FenceError::Lost(_))), "{refused:?}");
-        guard.lease = Ok(Lease::new(
-            ledger(),
-            "m".into(),
-            token,
-            StoreId::from("redis:other"),
-        ));
+        guard.lease = Ok(Lease::new(ledger(), "m".into(), token, StoreId::from("redis:other")));
         let refused = sandbox.backend.fenced(&guard).set("x", "x").apply().await;
-        assert!(
-            matches!(refused, Err(FenceError::OtherStore { .. })),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(FenceError::OtherStore { .. })), "{refused:?}");
     }
 }
 
@@ -355,10 +302,7 @@ async fn an_items_writes_share_its_checkpoint_and_fence() {
     let names = vec!["o'neil/é%2F/7".to_owned()];
     let (list, source) = watch::channel(names.clone());
     let (granted, mut grants) = mpsc::unbounded_channel();
-    tokio::spawn(
-        node.items("ten/an%ts", source)
-            .run(async move |item| Ok(granted.send(item)?)),
-    );
+    tokio::spawn(node.items("ten/an%ts", source).run(async move |item| Ok(granted.send(item)?)));
     let item = grants.recv().await.expect("a grant");
     let writes = sandbox.backend.fenced_with_position(&item, 12);
     writes.apply().await.expect("save failed");
@@ -372,15 +316,8 @@ async fn an_items_writes_share_its_checkpoint_and_fence() {
     let item = grants.recv().await.expect("a grant");
     assert_eq!(item.load().await.expect("load failed"), Some(12));
     let stale = sandbox.guard(lease.key, lease.token);
-    let error = sandbox
-        .backend
-        .fenced_with_position(&stale, 13)
-        .apply()
-        .await;
-    assert!(
-        matches!(error, Err(FenceError::Refused { .. })),
-        "{error:?}"
-    );
+    let error = sandbox.backend.fenced_with_position(&stale, 13).apply().await;
+    assert!(matches!(error, Err(FenceError::Refused { .. })), "{error:?}");
 }
 
 /// Q5.
@@ -391,28 +328,18 @@ async fn readers_and_writers_fence_each_other() {
     };
     let node = Node::builder(group()).backend(sandbox.parts.clone());
     let node = node.start().await.unwrap();
-    let write = |guard: &dyn LeaseGuard| {
-        sandbox
-            .backend
-            .fenced(guard)
-            .set(sandbox.key("k"), "v")
-            .apply()
-    };
+    let write =
+        |guard: &dyn LeaseGuard| sandbox.backend.fenced(guard).set(sandbox.key("k"), "v").apply();
     let (lock, mut stale) = (node.rw_lock("index"), None);
     for side in [lock.read(), lock.write(), lock.read()] {
         let held = side.acquire().await.unwrap();
         write(&held).await.unwrap();
         let lease = held.lease().unwrap();
         if let Some(stale) = stale.replace(sandbox.guard(lease.key.clone(), lease.token)) {
-            assert!(matches!(
-                write(&stale).await,
-                Err(FenceError::Refused { .. })
-            ));
+            assert!(matches!(write(&stale).await, Err(FenceError::Refused { .. })));
         }
     }
-    write(&node.semaphore("gpu", 2).acquire().await.unwrap())
-        .await
-        .unwrap();
+    write(&node.semaphore("gpu", 2).acquire().await.unwrap()).await.unwrap();
     let both = node.locks(["x", "y"]).acquire().await.unwrap();
     write(&both.view_of("y").unwrap()).await.unwrap();
 }

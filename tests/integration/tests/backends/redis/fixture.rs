@@ -30,10 +30,7 @@ pub(crate) fn trusting(space: &Space) -> RedisConfig {
 }
 
 pub(crate) async fn backend(config: RedisConfig) -> Backend {
-    RedisBackend::connect(config)
-        .await
-        .expect("a connection")
-        .into()
+    RedisBackend::connect(config).await.expect("a connection").into()
 }
 
 pub(crate) async fn locks(config: RedisConfig) -> Locks {
@@ -44,13 +41,7 @@ pub(crate) async fn locks(config: RedisConfig) -> Locks {
 pub(crate) fn claim(name: &str, process: u8, ttl: Duration) -> Claim {
     let (key, owner) = (format!("g/lock/{name}"), format!("m{process}"));
     let instance = Instance::from_bytes([process; 16]);
-    Claim::new(
-        key.as_str().into(),
-        owner.as_str().into(),
-        instance,
-        ClaimId::new(1),
-        ttl,
-    )
+    Claim::new(key.as_str().into(), owner.as_str().into(), instance, ClaimId::new(1), ttl)
 }
 
 pub(crate) async fn grant(locks: &Locks, claim: &Claim) -> FencingToken {
@@ -62,10 +53,7 @@ pub(crate) async fn grant(locks: &Locks, claim: &Claim) -> FencingToken {
 
 pub(crate) async fn assert_quarantined(locks: &Locks, name: &str) {
     let outcome = locks.acquire(&claim(name, 9, LONG)).await;
-    assert!(
-        matches!(outcome, Err(LockError::Quarantined { .. })),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Err(LockError::Quarantined { .. })), "{outcome:?}");
 }
 
 pub(crate) async fn acquire_and_release(locks: &Locks, name: &str) -> FencingToken {
@@ -116,17 +104,7 @@ pub(crate) fn age_leases(space: &Space, by: Duration) {
           redis.call('ZINCRBY', KEYS[1], ARGV[2], name)
         end";
     let (index, prefix) = (key(space, "leases:"), key(space, "lock:"));
-    ask(
-        space,
-        &[
-            "EVAL",
-            AGE,
-            "1",
-            &index,
-            &prefix,
-            &format!("-{}", by.as_millis()),
-        ],
-    );
+    ask(space, &["EVAL", AGE, "1", &index, &prefix, &format!("-{}", by.as_millis())]);
 }
 
 /// Polls until the condition holds, and panics after [`LONG`].
@@ -136,16 +114,10 @@ pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    assert!(
-        timeout(LONG, poll).await.is_ok(),
-        "timed out waiting until {what}"
-    );
+    assert!(timeout(LONG, poll).await.is_ok(), "timed out waiting until {what}");
 }
 
 /// Makes the data look like it was written by another server process.
 pub(crate) fn fake_restart(space: &Space) {
-    ask(
-        space,
-        &["HSET", &identity_key(space), "run_id", &"0".repeat(40)],
-    );
+    ask(space, &["HSET", &identity_key(space), "run_id", &"0".repeat(40)]);
 }

@@ -13,17 +13,9 @@ use crate::redis::{FAR, LONG};
 
 /// Acquires `x`, loses the store's identity, and renews under the new one.
 async fn renewed_in_quarantine(space: &Space) -> (Locks, Claim, FencingToken) {
-    let (locks, mut held) = (
-        locks(trusting(space).max_ttl(FAR)).await,
-        claim("x", 1, FAR),
-    );
+    let (locks, mut held) = (locks(trusting(space).max_ttl(FAR)).await, claim("x", 1, FAR));
     let token = grant(&locks, &held).await;
-    let renew = async || {
-        locks
-            .renew_with_identity(&held, token)
-            .await
-            .expect("a reply")
-    };
+    let renew = async || locks.renew_with_identity(&held, token).await.expect("a reply");
     assert_eq!(renew().await, (Renewal::Renewed, None));
     ask(space, &["DEL", &identity_key(space)]);
     let (renewal, identity) = renew().await;
@@ -99,25 +91,17 @@ async fn a_renewal_proves_nothing_while_a_deposed_primary_may_accept_writes() ->
         return Ok(());
     };
     let _replica = Redis::replica_of(&server, server.port(), &[]).await?;
-    server
-        .ask(&["CONFIG", "SET", "min-replicas-to-write", "1"])
-        .await?;
+    server.ask(&["CONFIG", "SET", "min-replicas-to-write", "1"]).await?;
     let is_writable = async || server.ask(&["SET", "k", "v"]).await.is_ok();
     until("the replica is online", is_writable).await;
     let space = Space::at(server.url());
-    let (locks, held) = (
-        locks(trusting(&space).max_ttl(FAR)).await,
-        claim("x", 1, FAR),
-    );
+    let (locks, held) = (locks(trusting(&space).max_ttl(FAR)).await, claim("x", 1, FAR));
     let token = grant(&locks, &held).await;
     ask(&space, &["DEL", &identity_key(&space)]);
     let early = locks.renew_with_identity(&held, token).await?;
     assert_eq!(early, (Renewal::Renewed, None));
     let earlier = format!("-{}", (FAR / 2).as_micros());
-    ask(
-        &space,
-        &["HINCRBY", &identity_key(&space), "since", &earlier],
-    );
+    ask(&space, &["HINCRBY", &identity_key(&space), "since", &earlier]);
     assert!(locks.renew_with_identity(&held, token).await?.1.is_some());
     Ok(())
 }
@@ -128,10 +112,7 @@ async fn a_new_identity_raises_the_alarm() -> anyhow::Result<()> {
     let Some(space) = fresh_space() else {
         return Ok(());
     };
-    let (locks, held) = (
-        locks(trusting(&space).max_ttl(FAR)).await,
-        claim("x", 1, FAR),
-    );
+    let (locks, held) = (locks(trusting(&space).max_ttl(FAR)).await, claim("x", 1, FAR));
     let token = grant(&locks, &held).await;
     ask(&space, &["DEL", &identity_key(&space)]);
     let alarm = timeout(LONG, locks.alarm(&held, token));

@@ -53,11 +53,7 @@ async fn quarantine_applies_per_namespace_not_per_group() {
     let Some(space) = fresh_space() else { return };
     let here = locks(&space).await;
     wait_out(&space, &here, "a/lock/x").await;
-    for (locks, key) in [
-        (&here, "b/lock/x"),
-        (&locks(&space).await, "c/lock/x"),
-        (&here, "bare"),
-    ] {
+    for (locks, key) in [(&here, "b/lock/x"), (&locks(&space).await, "c/lock/x"), (&here, "bare")] {
         let granted = acquire(locks, key).await.expect("no quarantine");
         assert!(matches!(granted, Acquisition::Granted(_)), "{granted:?}");
     }

@@ -34,12 +34,7 @@ impl<'a> Leftovers<'a> {
         let swap = Swap::new(group.clone(), "k".into(), token, plan);
         let assignments = parts.assignments.as_ref().expect("assignments");
         assignments.swap(&swap).await.expect("a reply");
-        Self {
-            tag: format!("{{{}:{name}}}", space.name()),
-            space,
-            parts,
-            group,
-        }
+        Self { tag: format!("{{{}:{name}}}", space.name()), space, parts, group }
     }
 
     /// Makes the member leave, backdates its tombstone past the one-hour retention period, and
@@ -62,16 +57,10 @@ impl<'a> Leftovers<'a> {
     fn age(&self, connection: &mut RedisConnection, by: Duration) {
         let at = before(by);
         self.ask(connection, &["HSET", "names", "m", &format!("{at} ")]);
-        self.ask(
-            connection,
-            &["HSET", "group", "members", &at, "reports", &at],
-        );
+        self.ask(connection, &["HSET", "group", "members", &at, "reports", &at]);
         let changed = format!("{at}000");
         let document = ["epoch", at.as_str(), "changed", &changed];
-        self.ask(
-            connection,
-            &[&["HSET", "assignment"][..], &document].concat(),
-        );
+        self.ask(connection, &[&["HSET", "assignment"][..], &document].concat());
     }
 
     /// Runs a command, expanding its first argument to one of the group's keys.
@@ -83,11 +72,7 @@ impl<'a> Leftovers<'a> {
     }
 
     fn key(&self, kind: &str) -> String {
-        let rest = if kind == "assignment" || kind == "checkpoints" {
-            "k"
-        } else {
-            ""
-        };
+        let rest = if kind == "assignment" || kind == "checkpoints" { "k" } else { "" };
         format!("{}:{kind}:{rest}", self.tag)
     }
 
@@ -171,10 +156,7 @@ async fn only_old_empty_groups_without_checkpoints_are_deleted() {
     for kind in ["group", "assignment", "checkpoints"] {
         assert!(checkpointed.has(kind), "group with checkpoints lost {kind}");
     }
-    assert!(
-        !checkpointed.has("names"),
-        "old incarnation numbers should be deleted"
-    );
+    assert!(!checkpointed.has("names"), "old incarnation numbers should be deleted");
     for kind in ["group", "names", "lives", "assignment"] {
         assert!(living.has(kind), "live group lost {kind}");
     }

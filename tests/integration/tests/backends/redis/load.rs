@@ -24,23 +24,12 @@ async fn two_hundred_thousand_released_names_leave_at_most_5_mb() -> anyhow::Res
     let cycle = async |number: u32| {
         acquire_and_release(&locks, &format!("order/{number:036}")).await;
     };
-    stream::iter(0..200_000)
-        .for_each_concurrent(100, cycle)
-        .await;
+    stream::iter(0..200_000).for_each_concurrent(100, cycle).await;
     let peak = used().await;
     age_leases(&space, Duration::from_mins(3));
-    until("all names are deleted", async || {
-        !exists(&space, &key(&space, "leases:"))
-    })
-    .await;
+    until("all names are deleted", async || !exists(&space, &key(&space, "leases:"))).await;
     // The server shrinks its key table in the background.
-    until("the memory is freed", async || {
-        used().await <= before + 5_000_000
-    })
-    .await;
-    println!(
-        "used_memory: {before} before, {peak} at the peak, {} after",
-        used().await
-    );
+    until("the memory is freed", async || used().await <= before + 5_000_000).await;
+    println!("used_memory: {before} before, {peak} at the peak, {} after", used().await);
     Ok(())
 }

@@ -22,10 +22,7 @@ fn sweeping(space: &Space) -> RedisConfig {
 }
 
 async fn until_deleted(space: &Space, name: &str) {
-    until("the lease is deleted", async || {
-        !exists(space, &lease_key(space, name))
-    })
-    .await;
+    until("the lease is deleted", async || !exists(space, &lease_key(space, name))).await;
 }
 
 /// K3: cleanup keeps leases that are held, have waiters, or were released recently.
@@ -40,15 +37,7 @@ async fn released_and_expired_leases_are_deleted_and_those_in_use_are_kept() {
             acquire_and_release(&locks, name).await;
             let queue = |kind| key(&space, &format!("{kind}:g/lock/{name}"));
             ask(&space, &["ZADD", &queue("line"), "1", "ab/1/1"]);
-            ask(
-                &space,
-                &[
-                    "HSET",
-                    &queue("waiters"),
-                    "ab/1/1",
-                    &format!("{deadline} 1 c m"),
-                ],
-            );
+            ask(&space, &["HSET", &queue("waiters"), "ab/1/1", &format!("{deadline} 1 c m")]);
         }
         acquire_and_release(&locks, "released").await;
         grant(&locks, &claim("expired", 1, LONG)).await;
@@ -56,25 +45,12 @@ async fn released_and_expired_leases_are_deleted_and_those_in_use_are_kept() {
         let recent = claim("recent", 1, FAR);
         grant(&locks, &recent).await;
         age_leases(&space, OLD);
-        let holder = locks
-            .holder(&recent.key)
-            .await
-            .expect("a reply")
-            .expect("a holder");
-        locks
-            .release(&recent, holder.token, None)
-            .await
-            .expect("a release");
-        ask(
-            &space,
-            &["ZADD", &key(&space, "leases:"), "0", recent.key.as_str()],
-        );
+        let holder = locks.holder(&recent.key).await.expect("a reply").expect("a holder");
+        locks.release(&recent, holder.token, None).await.expect("a release");
+        ask(&space, &["ZADD", &key(&space, "leases:"), "0", recent.key.as_str()]);
         until("all leases were checked", async || {
             let index = key(&space, "leases:");
-            ask(
-                &space,
-                &["ZCOUNT", &index, "-inf", &holder.token.to_string()],
-            ) == "0"
+            ask(&space, &["ZCOUNT", &index, "-inf", &holder.token.to_string()]) == "0"
         })
         .await;
         let mut left = space.keys().expect("keys");
@@ -102,10 +78,7 @@ async fn tokens_rise_past_deleted_ones_even_if_the_clock_steps_back() {
     age_leases(&space, OLD);
     until_deleted(&space, "x").await;
     // Simulate a two-hour backward clock step, which leaves the deleted token in the future.
-    let mark = ask(
-        &space,
-        &["HINCRBY", &identity_key(&space), "deleted", "7200000"],
-    );
+    let mark = ask(&space, &["HINCRBY", &identity_key(&space), "deleted", "7200000"]);
     let deleted = first - 180_000 + 7_200_000;
     assert_eq!(mark, deleted.to_string());
     assert!(acquire_and_release(&locks, "x").await.get() > deleted);
@@ -118,31 +91,18 @@ async fn a_deleted_lease_allows_no_write_and_cannot_be_restored() -> anyhow::Res
         return Ok(());
     };
     let redis = RedisBackend::connect(sweeping(&space)).await?;
-    let node = Node::builder("g")
-        .backend(redis.clone())
-        .ttl(LONG)
-        .start()
-        .await?;
+    let node = Node::builder("g").backend(redis.clone()).ttl(LONG).start().await?;
     let held = node.lock("x").acquire().await?;
     let (target, locks) = (key(&space, "target"), locks(trusting(&space)).await);
     let write = redis.fenced(&held).set(&target, "stale");
     age_leases(&space, OLD);
     until_deleted(&space, "x").await;
     let refused = write.apply().await;
-    assert!(
-        matches!(refused, Err(FenceError::NoRow { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(FenceError::NoRow { .. })), "{refused:?}");
     assert!(!exists(&space, &target));
     let token = ask(&space, &["HGET", &identity_key(&space), "deleted"]).parse()?;
-    ask(
-        &space,
-        &["HSET", &identity_key(&space), "run_id", "restarted"],
-    );
-    assert_eq!(
-        locks.renew(&claim("x", 1, LONG), token).await?,
-        Renewal::Lost
-    );
+    ask(&space, &["HSET", &identity_key(&space), "run_id", "restarted"]);
+    assert_eq!(locks.renew(&claim("x", 1, LONG), token).await?, Renewal::Lost);
     Ok(())
 }
 

@@ -63,10 +63,7 @@ async fn enqueue(
     claim: &Claim,
 ) -> JoinHandle<FencingToken> {
     let waiter = take_in_turn(locks, claim);
-    until("the waiter is queued", || {
-        entry(space, claim.owner.as_str()).is_some()
-    })
-    .await;
+    until("the waiter is queued", || entry(space, claim.owner.as_str()).is_some()).await;
     assert!(!waiter.is_finished(), "the lease is still held");
     waiter
 }
@@ -120,14 +117,8 @@ fn entry(space: &Space, owner: &str) -> Option<Entry> {
 fn change_entry(space: &Space, owner: &str, change: impl FnOnce(&mut Entry)) {
     let mut entry = entry(space, owner).expect("the waiter should be queued");
     change(&mut entry);
-    let text = format!(
-        "{} {} {} {owner}",
-        entry.deadline, entry.turn, entry.channel
-    );
-    ask(
-        space,
-        &["HSET", &key(space, "waiters"), &entry.ticket, &text],
-    );
+    let text = format!("{} {} {} {owner}", entry.deadline, entry.turn, entry.channel);
+    ask(space, &["HSET", &key(space, "waiters"), &entry.ticket, &text]);
 }
 
 /// D2: a release wakes only the first waiter, which is in another process. A waiter that has stopped polling is skipped.
@@ -153,10 +144,7 @@ async fn a_release_wakes_the_first_remaining_waiter() {
         let released = here.release(&held, token, None).await.expect("a reply");
         assert_eq!(released, Release::Released);
         let token = ended(first_waits).await;
-        assert!(
-            !second_waits.is_finished(),
-            "a release should wake only one waiter"
-        );
+        assert!(!second_waits.is_finished(), "a release should wake only one waiter");
         there.release(&first, token, None).await.expect("a reply");
         ended(second_waits).await;
         assert!(!silent.is_finished());
@@ -181,10 +169,7 @@ async fn a_release_wakes_a_waiter_that_has_reconnected() {
             } else {
                 proxy.close_all().await;
             }
-            until("the waiter polls after reconnecting", || {
-                entry(&space, "b") != before
-            })
-            .await;
+            until("the waiter polls after reconnecting", || entry(&space, "b") != before).await;
         }
         here.release(&held, token, None).await.expect("a reply");
         assert!(ended(waiter).await > token);
@@ -233,10 +218,7 @@ async fn a_dropped_waiter_does_not_block_the_queue() {
         let dropped = enqueue(&space, &there, &claim("b", 1, FAR)).await;
         let waiter = enqueue(&space, &there, &claim("c", 1, FAR)).await;
         dropped.abort();
-        until("the waiter has left the queue", || {
-            entry(&space, "b").is_none()
-        })
-        .await;
+        until("the waiter has left the queue", || entry(&space, "b").is_none()).await;
         here.release(&held, token, None).await.expect("a reply");
         ended(waiter).await;
     }

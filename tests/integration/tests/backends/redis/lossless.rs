@@ -58,10 +58,7 @@ async fn a_durable_restart_has_a_short_quarantine_but_a_new_identity() -> anyhow
     let status = holder.store_status().await?;
     assert!(status.lossless && status.quarantine.is_none(), "{status:?}");
     let checkpoints = backend(trusting(&space).max_ttl(FAR)).await.checkpoints;
-    let time = checkpoints
-        .expect("checkpoints")
-        .store_time(&"g".into())
-        .await?;
+    let time = checkpoints.expect("checkpoints").store_time(&"g".into()).await?;
     assert!(time.expect("a time").intact_since.is_some());
     Ok(())
 }
@@ -85,21 +82,15 @@ async fn an_idle_holder_vetoes_a_failover_that_lost_its_grant() -> anyhow::Resul
 
     let newcomer = locks(config(copy.clone())).await;
     assert_eq!(full_quarantine(&newcomer).await, None);
-    replica
-        .ask(&["HINCRBY", &identity_key(&space), "writes", "100"])
-        .await?;
+    replica.ask(&["HINCRBY", &identity_key(&space), "writes", "100"]).await?;
     proxy.lead_to(replica.address());
     proxy.silence().await;
     let is_vetoed = async || full_quarantine(&newcomer).await == Some(QuarantineCause::WritesLost);
     until("the holder vetoes", is_vetoed).await;
     assert_quarantined(&newcomer, "x").await;
 
-    replica
-        .ask(&["CONFIG", "SET", "min-replicas-max-lag", "3600"])
-        .await?;
-    replica
-        .ask(&["CONFIG", "SET", "min-replicas-to-write", "1"])
-        .await?;
+    replica.ask(&["CONFIG", "SET", "min-replicas-max-lag", "3600"]).await?;
+    replica.ask(&["CONFIG", "SET", "min-replicas-to-write", "1"]).await?;
     let _second = Redis::replica_of(&replica, replica.port(), &[]).await?;
     let is_writable = async || replica.ask(&["SET", "k", "v"]).await.is_ok();
     until("the replica is online", is_writable).await;
@@ -119,10 +110,7 @@ async fn a_process_vetoes_if_it_missed_an_identity() {
         fake_restart(&space);
         assert_eq!(full_quarantine(&connect(&space).await).await, None);
     }
-    assert_eq!(
-        full_quarantine(&idle).await,
-        Some(QuarantineCause::ServerChanged)
-    );
+    assert_eq!(full_quarantine(&idle).await, Some(QuarantineCause::ServerChanged));
 }
 
 /// I6, I10: the write counter is intact, and the short quarantine has already ended.
@@ -137,30 +125,17 @@ async fn restoring_a_lease_is_a_veto() -> anyhow::Result<()> {
     fake_restart(&space);
     assert_eq!(full_quarantine(&holder).await, None);
     let earlier = format!("-{}", LOSSLESS_QUARANTINE.as_micros());
-    ask(
-        &space,
-        &["HINCRBY", &identity_key(&space), "since", &earlier],
-    );
+    ask(&space, &["HINCRBY", &identity_key(&space), "since", &earlier]);
     assert_eq!(holder.store_status().await?.quarantine, None);
     assert_eq!(holder.renew(&held, token).await?, Renewal::Renewed);
-    assert_eq!(
-        full_quarantine(&holder).await,
-        Some(QuarantineCause::WritesLost)
-    );
+    assert_eq!(full_quarantine(&holder).await, Some(QuarantineCause::WritesLost));
     Ok(())
 }
 
 /// I10: none of these quarantines is short, and a restart doesn't shorten them.
 #[tokio::test]
 async fn other_quarantines_are_full_and_stay_full() -> anyhow::Result<()> {
-    for case in [
-        "restored",
-        "marked",
-        "older release",
-        "withdrawn",
-        "flushed",
-        "too late",
-    ] {
+    for case in ["restored", "marked", "older release", "withdrawn", "flushed", "too late"] {
         let Some(space) = fresh_space() else {
             return Ok(());
         };
@@ -171,10 +146,7 @@ async fn other_quarantines_are_full_and_stay_full() -> anyhow::Result<()> {
                 QuarantineCause::Restored
             }
             "marked" => {
-                ask(
-                    &space,
-                    &["HSET", &identity_key(&space), "run_id", "restored"],
-                );
+                ask(&space, &["HSET", &identity_key(&space), "run_id", "restored"]);
                 QuarantineCause::Restored
             }
             "older release" => {
@@ -191,19 +163,14 @@ async fn other_quarantines_are_full_and_stay_full() -> anyhow::Result<()> {
             _ => {
                 locks.change_store(StoreChange::Lossless(false)).await?;
                 fake_restart(&space);
-                locks
-                    .change_store(StoreChange::Lossless(case == "too late"))
-                    .await?;
+                locks.change_store(StoreChange::Lossless(case == "too late")).await?;
                 QuarantineCause::ServerChanged
             }
         };
         assert_eq!(full_quarantine(&locks).await, Some(cause), "{case}");
         locks.change_store(StoreChange::Lossless(true)).await?;
         fake_restart(&space);
-        assert!(
-            full_quarantine(&connect(&space).await).await.is_some(),
-            "{case}"
-        );
+        assert!(full_quarantine(&connect(&space).await).await.is_some(), "{case}");
     }
     Ok(())
 }
@@ -248,10 +215,7 @@ async fn a_change_reaches_every_group_in_a_cluster() -> anyhow::Result<()> {
     operator.change_store(StoreChange::Restored).await?;
     for group in groups {
         let outcome = acquire(&operator, group, FAR / 2).await;
-        assert!(
-            matches!(outcome, Err(LockError::Quarantined { .. })),
-            "{outcome:?}"
-        );
+        assert!(matches!(outcome, Err(LockError::Quarantined { .. })), "{outcome:?}");
     }
     Ok(())
 }

@@ -26,25 +26,15 @@ async fn a_higher_setting_takes_effect_once_the_store_is_raised() -> anyhow::Res
     };
     let forgotten = locks(trusting(&space).max_ttl(LONG)).await;
     let idle = locks(trusting(&space).max_ttl(FAR)).await;
-    assert_eq!(
-        (idle.ttl_limit(), idle.store_status().await?.max_ttl),
-        (LONG, LONG)
-    );
+    assert_eq!((idle.ttl_limit(), idle.store_status().await?.max_ttl), (LONG, LONG));
     let too_long = idle.acquire(&claim("x", 1, FAR)).await;
-    assert!(
-        matches!(too_long, Err(LockError::Rejected { .. })),
-        "{too_long:?}"
-    );
+    assert!(matches!(too_long, Err(LockError::Rejected { .. })), "{too_long:?}");
 
     let operator = locks(trusting(&space).max_ttl(FAR)).await;
-    for (wanted, advice) in [
-        (FAR * 2, "in every URL"),
-        (FAR * 25, "limited to 24h"),
-        (LONG / 2, "can't be lowered"),
-    ] {
-        let refused = operator
-            .change_store(StoreChange::RaiseMaxTtl(wanted))
-            .await;
+    for (wanted, advice) in
+        [(FAR * 2, "in every URL"), (FAR * 25, "limited to 24h"), (LONG / 2, "can't be lowered")]
+    {
+        let refused = operator.change_store(StoreChange::RaiseMaxTtl(wanted)).await;
         let error = refused.expect_err("an invalid change");
         assert!(matches!(error, LockError::Rejected { .. }), "{error:?}");
         assert!(with_causes(&error).contains(advice), "{error:?}");
@@ -54,15 +44,9 @@ async fn a_higher_setting_takes_effect_once_the_store_is_raised() -> anyhow::Res
     grant(&idle, &claim("x", 1, FAR)).await;
 
     let refused = forgotten.acquire(&claim("y", 2, LONG)).await;
-    assert!(
-        matches!(refused, Err(LockError::Rejected { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(LockError::Rejected { .. })), "{refused:?}");
     let lower = RedisBackend::connect(trusting(&space).max_ttl(LONG)).await;
-    assert!(
-        matches!(lower, Err(ConnectError::OtherMaxTtl { .. })),
-        "{lower:?}"
-    );
+    assert!(matches!(lower, Err(ConnectError::OtherMaxTtl { .. })), "{lower:?}");
     Ok(())
 }
 
@@ -116,9 +100,7 @@ async fn a_higher_setting_extends_a_quarantine_that_has_ended() -> anyhow::Resul
         let inspector = locks(inspect_only(config.clone().max_ttl(FAR))).await;
         assert_eq!(inspector.store_status().await?.quarantine, None);
         if is_raised {
-            inspector
-                .change_store(StoreChange::RaiseMaxTtl(FAR))
-                .await?;
+            inspector.change_store(StoreChange::RaiseMaxTtl(FAR)).await?;
         }
         let high = locks(config.max_ttl(FAR)).await;
         assert_quarantined(&high, "x").await;

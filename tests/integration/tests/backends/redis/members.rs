@@ -48,17 +48,13 @@ async fn dead_members_do_not_count_toward_the_group_limit() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let members = members(&space, space.url(), client).await;
-        join(&members, "first")
-            .await
-            .expect("the join should succeed");
+        join(&members, "first").await.expect("the join should succeed");
         let expiry = format!("{{{}:g}}:expiry:", space.name());
         let mut connection = RedisConnection::to(space.url()).expect("a connection");
         let fill = "for i = 1, ARGV[2] do redis.call('ZADD', KEYS[1], ARGV[1], i .. ':killed') end";
         let most = MAX_MEMBERS.to_string();
         for (expires, is_full) in [("9000000000000000", true), ("1000000", false)] {
-            connection
-                .ask(&["EVAL", fill, "1", &expiry, expires, &most])
-                .expect("a reply");
+            connection.ask(&["EVAL", fill, "1", &expiry, expires, &most]).expect("a reply");
             let joined = join(&members, "one-more").await;
             assert_eq!(joined.is_err(), is_full, "{joined:?}");
         }
@@ -71,9 +67,7 @@ async fn dead_members_do_not_count_toward_the_group_limit() {
 async fn due_members_are_tombstoned_and_old_tombstones_deleted() {
     let Some(space) = fresh_space() else { return };
     let members = members(&space, space.url(), by_redis).await;
-    let killed = join(&members, "killed")
-        .await
-        .expect("the join should succeed");
+    let killed = join(&members, "killed").await.expect("the join should succeed");
     let mut connection = RedisConnection::to(space.url()).expect("a connection");
     let key = |kind: &str| format!("{{{}:g}}:{kind}:", space.name());
     let later = "redis.call('HSET', KEYS[1], 'swept', '0')
@@ -93,30 +87,17 @@ async fn due_members_are_tombstoned_and_old_tombstones_deleted() {
     words.extend(keys.iter().map(String::as_str));
     words.extend([killed.as_str(), now.as_str()]);
     connection.ask(&words).expect("a reply");
-    join(&members, "next")
-        .await
-        .expect("the join should succeed");
+    join(&members, "next").await.expect("the join should succeed");
     let snapshot = members.snapshot(&Group::from("g")).await;
     let snapshot = snapshot.expect("a reply").members;
-    let killed = snapshot
-        .iter()
-        .find(|member| member.id.as_str() == "killed");
+    let killed = snapshot.iter().find(|member| member.id.as_str() == "killed");
     let state = killed.map(|member| member.state);
     assert!(
-        matches!(
-            state,
-            Some(MemberState::Ended {
-                reason: EndReason::Expired,
-                ..
-            })
-        ),
+        matches!(state, Some(MemberState::Ended { reason: EndReason::Expired, .. })),
         "{state:?}"
     );
     let kept = connection.ask(&["HLEN", &keys[3]]).expect("a reply").text();
-    assert_eq!(
-        kept, "1102",
-        "expected two members and 1,100 referenced tombstones"
-    );
+    assert_eq!(kept, "1102", "expected two members and 1,100 referenced tombstones");
 }
 
 fn micros() -> u128 {
@@ -137,26 +118,15 @@ async fn a_join_produces_an_incremental_update() {
         for most in [10, 500] {
             while size < most {
                 size += 1;
-                join(&near, &format!("m{size}"))
-                    .await
-                    .expect("the join should succeed");
+                join(&near, &format!("m{size}")).await.expect("the join should succeed");
             }
             let known = far.snapshot(&Group::from("g")).await.expect("a reply");
-            join(&near, &format!("one-more-{size}"))
-                .await
-                .expect("the join should succeed");
+            join(&near, &format!("one-more-{size}")).await.expect("the join should succeed");
             let before = proxy.passed(Direction::ToClient);
-            let mut beat = Heartbeat::new(
-                Group::from("g"),
-                MemberId::from("far"),
-                incarnation,
-                size,
-                FAR,
-            );
+            let mut beat =
+                Heartbeat::new(Group::from("g"), MemberId::from("far"), incarnation, size, FAR);
             beat.known = known.versions;
-            let Ok(HeartbeatOutcome::Alive {
-                news: Some(news), ..
-            }) = far.heartbeat(&beat).await
+            let Ok(HeartbeatOutcome::Alive { news: Some(news), .. }) = far.heartbeat(&beat).await
             else {
                 panic!("expected a group update");
             };

@@ -38,26 +38,16 @@ impl<'a> Spy<'a> {
 }
 
 async fn subscriber(space: &Space) -> PubSub {
-    redis::Client::open(space.url())
-        .unwrap()
-        .get_async_pubsub()
-        .await
-        .unwrap()
+    redis::Client::open(space.url()).unwrap().get_async_pubsub().await.unwrap()
 }
 
 /// Starts a process that watches one lease of this kind.
 async fn watch(space: &Space, kind: &str) {
-    let (locks, lease) = (
-        locks(trusting(space)).await,
-        Key::from(format!("g/{kind}/x")),
-    );
+    let (locks, lease) = (locks(trusting(space)).await, Key::from(format!("g/{kind}/x")));
     tokio::spawn(async move { while locks.changed(&lease).await.is_ok() {} });
     let channel = key(space, &format!("bell:leases:{kind}"));
     let count = "return redis.call('PUBSUB', 'NUMSUB', ARGV[1])[2]";
-    until("it subscribes", async || {
-        ask(space, &["EVAL", count, "0", &channel]) == "1"
-    })
-    .await;
+    until("it subscribes", async || ask(space, &["EVAL", count, "0", &channel]) == "1").await;
 }
 
 /// D6.
@@ -105,10 +95,7 @@ async fn a_user_with_a_narrow_acl_tells_the_whole_group() {
     let space = Space::at(server.url());
     let mut spy = Spy::start(&space).await;
     watch(&space, "lock").await;
-    for (user, limits) in [
-        ("channels", "&*:bell &*:wake:*"),
-        ("commands", "&* -pubsub"),
-    ] {
+    for (user, limits) in [("channels", "&*:bell &*:wake:*"), ("commands", "&* -pubsub")] {
         let create = format!("ACL SETUSER {user} on >secret ~* +@all resetchannels {limits}");
         ask(&space, &create.split(' ').collect::<Vec<_>>());
         let config = RedisConfig::new(format!("redis://{user}:secret@{}", server.address()));

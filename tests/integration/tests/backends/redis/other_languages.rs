@@ -13,11 +13,7 @@ async fn the_documented_commands_work() {
     let config = RedisConfig::new(space.url()).namespace(space.name());
     let backend = RedisBackend::connect(config.trust_empty_store(true)).await;
     let node = Node::builder("shop").backend(backend.expect("a backend"));
-    let node = node
-        .member("ann")
-        .start()
-        .await
-        .expect("the node should start");
+    let node = node.member("ann").start().await.expect("the node should start");
     let term = node.election("scheduler").campaign().await;
     let term = term.expect("the only candidate should win");
     let token = term.token().expect("the term should be active").to_string();
@@ -25,9 +21,7 @@ async fn the_documented_commands_work() {
     let mut events = events.await.expect("subscribed");
 
     let mut connection = RedisConnection::to(space.url()).expect("a connection");
-    let commands = PAGE
-        .lines()
-        .filter_map(|line| line.strip_prefix("redis-cli "));
+    let commands = PAGE.lines().filter_map(|line| line.strip_prefix("redis-cli "));
     let mut reported = Vec::new();
     for command in commands {
         let command = command.replace("{coordinator:", &format!("{{{}:", space.name()));
@@ -40,16 +34,9 @@ async fn the_documented_commands_work() {
         reported.push(parts.join(" "));
     }
     let expected = ["ann", ":ann", ""];
-    assert_eq!(
-        reported.len(),
-        expected.len(),
-        "the number of examples on the page has changed"
-    );
+    assert_eq!(reported.len(), expected.len(), "the number of examples on the page has changed");
     for (reported, expected) in reported.iter().zip(expected) {
-        assert!(
-            reported.contains(expected),
-            "{expected} is not in {reported}"
-        );
+        assert!(reported.contains(expected), "{expected} is not in {reported}");
     }
     assert!(reported[0].contains(&token), "{}", reported[0]);
     let Some(Incoming::Message(event)) = events.next().await else {

@@ -30,22 +30,14 @@ async fn the_first_request_after_a_repair_succeeds() -> anyhow::Result<()> {
                 true,
             ),
             ("CONFIG SET maxmemory 1", "CONFIG SET maxmemory 0", false),
-            (
-                "CONFIG SET min-replicas-to-write 1",
-                "CONFIG SET min-replicas-to-write 0",
-                false,
-            ),
+            ("CONFIG SET min-replicas-to-write 1", "CONFIG SET min-replicas-to-write 0", false),
         ] {
             run(fault).await?;
             let error = locks.renew(&held, token).await.expect_err(fault);
             let is_rejected = matches!(error, LockError::Rejected { .. });
             assert_eq!(is_rejected, needs_operator, "{fault}: {error:?}");
             run(repair).await?;
-            assert_eq!(
-                locks.renew(&held, token).await?,
-                Renewal::Renewed,
-                "{fault}"
-            );
+            assert_eq!(locks.renew(&held, token).await?, Renewal::Renewed, "{fault}");
         }
     }
     Ok(())
@@ -58,11 +50,8 @@ async fn grants_resume_once_the_eviction_policy_is_repaired() -> anyhow::Result<
         return Ok(());
     };
     let locks = locks(RedisConfig::new(server.url()).trust_empty_store(true)).await;
-    let set_policy = async |policy| {
-        server
-            .ask(&["CONFIG", "SET", "maxmemory-policy", policy])
-            .await
-    };
+    let set_policy =
+        async |policy| server.ask(&["CONFIG", "SET", "maxmemory-policy", policy]).await;
     let is_served = async || locks.acquire(&claim("x", 1, LONG)).await.is_ok();
     set_policy("allkeys-lru").await?;
     server.ask(&["CLIENT", "KILL", "TYPE", "pubsub"]).await?;

@@ -39,10 +39,7 @@ async fn connect(space: &Space) -> Locks {
 
 async fn assert_quarantined(locks: &Locks, case: &str) {
     let outcome = locks.acquire(&claim("x", 2, FAR)).await;
-    assert!(
-        matches!(outcome, Err(LockError::Quarantined { .. })),
-        "{case}: {outcome:?}"
-    );
+    assert!(matches!(outcome, Err(LockError::Quarantined { .. })), "{case}: {outcome:?}");
 }
 
 /// I7: replaced data is detected even though the server's run ID doesn't change.
@@ -68,11 +65,7 @@ async fn a_process_that_saw_newer_data_starts_a_quarantine_and_the_holder_contin
         let rival = connect(&space).await;
         ask(&space, restore);
         assert_quarantined(&rival, &case).await;
-        assert_eq!(
-            holder.renew(&held, token).await?,
-            Renewal::Renewed,
-            "{case}"
-        );
+        assert_eq!(holder.renew(&held, token).await?, Renewal::Renewed, "{case}");
         server.ask(&["FLUSHALL"]).await?;
     }
     Ok(())
@@ -92,10 +85,7 @@ async fn a_holder_corrects_a_newcomer_that_trusted_the_flushed_store() -> anyhow
     let newcomer = connect(&space).await;
     assert_eq!(holder.renew(&held, token).await?, Renewal::Renewed);
     let outcome = newcomer.acquire(&claim("y", 2, FAR)).await;
-    assert!(
-        matches!(outcome, Err(LockError::Quarantined { .. })),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Err(LockError::Quarantined { .. })), "{outcome:?}");
     Ok(())
 }
 
@@ -107,10 +97,7 @@ async fn an_operator_can_start_a_quarantine() -> anyhow::Result<()> {
     };
     let space = Space::at(server.url());
     drop(connect(&space).await);
-    ask(
-        &space,
-        &["HSET", &identity_key(&space), "run_id", "restored"],
-    );
+    ask(&space, &["HSET", &identity_key(&space), "run_id", "restored"]);
     assert_quarantined(&connect(&space).await, "marked as restored").await;
     Ok(())
 }

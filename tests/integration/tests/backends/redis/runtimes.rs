@@ -39,19 +39,13 @@ async fn renewals_continue_after_a_worker_has_reconnected() -> anyhow::Result<()
     for client in CLIENTS {
         let space = Space::at(server.url());
         let config = client(trusting(&space).max_ttl(FAR).response_timeout(FAR));
-        let (locks, held) = (
-            backend(config).await.locks.expect("locks"),
-            claim("x", 1, FAR),
-        );
+        let (locks, held) = (backend(config).await.locks.expect("locks"), claim("x", 1, FAR));
         let token = grant(&locks, &held).await;
         server.ask(&["CLIENT", "KILL", "TYPE", "normal"]).await?;
         let (theirs, key) = (locks.clone(), held.key.clone());
         let reconnect = async move { while theirs.holder(&key).await.is_err() {} };
         let _idle = timeout(LONG, IdleWorker::after(reconnect)).await??;
-        assert_eq!(
-            timeout(LONG, locks.renew(&held, token)).await??,
-            Renewal::Renewed
-        );
+        assert_eq!(timeout(LONG, locks.renew(&held, token)).await??, Renewal::Renewed);
     }
     Ok(())
 }
@@ -72,10 +66,7 @@ async fn messages_flow_after_a_worker_was_the_first_to_use_the_bus() -> anyhow::
         let bus = backend(config).await.bus.expect("a bus");
         let theirs = bus.clone();
         let first_use = async move {
-            theirs
-                .subscribe(&[TOPIC], Start::Now)
-                .await
-                .expect("a feed");
+            theirs.subscribe(&[TOPIC], Start::Now).await.expect("a feed");
             theirs.publish(&[frame(1)]).await.expect("a stored message");
         };
         let _idle = IdleWorker::after(first_use).await?;

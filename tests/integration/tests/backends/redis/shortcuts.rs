@@ -18,18 +18,9 @@ fn config(server: &Redis) -> RedisConfig {
 
 /// Waits until the server has been running for longer than `max_ttl`.
 async fn until_old(server: &Redis) {
-    let uptime = async || {
-        server
-            .info("server", "uptime_in_seconds")
-            .await
-            .expect("a reply")
-    };
-    let is_old = async || {
-        uptime()
-            .await
-            .parse()
-            .is_ok_and(|seconds: u64| seconds > MAX_TTL.as_secs())
-    };
+    let uptime = async || server.info("server", "uptime_in_seconds").await.expect("a reply");
+    let is_old =
+        async || uptime().await.parse().is_ok_and(|seconds: u64| seconds > MAX_TTL.as_secs());
     until("the server is old", is_old).await;
 }
 
@@ -47,11 +38,9 @@ async fn initialize(server: &Redis) -> Locks {
 /// Asserts that a new process with default settings can't acquire `x` before `trusted_until`.
 async fn assert_no_overlap(server: &Redis, trusted_until: Instant) {
     let rival = locks(config(server)).await;
-    until("the lease is granted", async || {
-        match rival.acquire(&claim("x", 2, MAX_TTL)).await {
-            Err(LockError::Quarantined { .. }) => false,
-            outcome => outcome.map(|_| true).expect("a reply"),
-        }
+    until("the lease is granted", async || match rival.acquire(&claim("x", 2, MAX_TTL)).await {
+        Err(LockError::Quarantined { .. }) => false,
+        outcome => outcome.map(|_| true).expect("a reply"),
     })
     .await;
     assert!(Instant::now() >= trusted_until, "two holders");
@@ -63,10 +52,7 @@ async fn an_old_server_is_quarantined_after_a_flush() -> anyhow::Result<()> {
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };
-    initialize(&server)
-        .await
-        .change_store(StoreChange::Lossless(true))
-        .await?;
+    initialize(&server).await.change_store(StoreChange::Lossless(true)).await?;
     until_old(&server).await;
     let trusted_until = hold_and_disappear(&server).await;
     server.ask(&["FLUSHALL"]).await?;
@@ -104,19 +90,12 @@ async fn a_durable_server_that_restarts_from_a_backup_is_not_intact() -> anyhow:
     let trusted_until = hold_and_disappear(&server).await;
     let time = async || {
         let checkpoints = backend(config(&server)).await.checkpoints;
-        let time = checkpoints
-            .expect("checkpoints")
-            .store_time(&"g".into())
-            .await;
+        let time = checkpoints.expect("checkpoints").store_time(&"g".into()).await;
         time.expect("a reply").expect("a time")
     };
     let last_run = time().await;
     server.restart().await?;
-    assert_eq!(
-        server.ask(&["DBSIZE"]).await?.text(),
-        "1",
-        "only the identity"
-    );
+    assert_eq!(server.ask(&["DBSIZE"]).await?.text(), "1", "only the identity");
     assert_no_overlap(&server, trusted_until).await;
     assert!(time().await.intact_since >= Some(last_run.unix_millis));
     Ok(())

@@ -29,32 +29,21 @@ async fn survives_silence(server: &Redis, url: &str, proxies: &[&Proxy]) -> anyh
         let (token, waiter) = (grant(&locks, &held).await, locks.clone());
         let turn = tokio::spawn(async move { waiter.wait_turn(&claim("x", 2, FAR)).await });
         let queue = format!("{{{namespace}:g}}:line:g/lock/x");
-        let is_queued = async || {
-            server
-                .ask(&["ZCARD", &queue])
-                .await
-                .expect("a reply")
-                .text()
-                == "1"
-        };
+        let is_queued =
+            async || server.ask(&["ZCARD", &queue]).await.expect("a reply").text() == "1";
         until("the waiter is queued", is_queued).await;
         processes.push((locks, held, token, turn));
     }
     for proxy in proxies {
         proxy.silence().await;
     }
-    let checks = processes
-        .into_iter()
-        .map(async |(locks, held, token, turn)| {
-            let first = locks.renew(&held, token).await;
-            assert!(
-                matches!(first, Err(LockError::Indeterminate { .. })),
-                "{first:?}"
-            );
-            assert_eq!(locks.renew(&held, token).await?, Renewal::Renewed);
-            locks.release(&held, token, None).await?;
-            anyhow::Ok(turn.await??)
-        });
+    let checks = processes.into_iter().map(async |(locks, held, token, turn)| {
+        let first = locks.renew(&held, token).await;
+        assert!(matches!(first, Err(LockError::Indeterminate { .. })), "{first:?}");
+        assert_eq!(locks.renew(&held, token).await?, Renewal::Renewed);
+        locks.release(&held, token, None).await?;
+        anyhow::Ok(turn.await??)
+    });
     timeout(LONG, try_join_all(checks)).await??;
     Ok(())
 }
@@ -78,13 +67,9 @@ async fn silent_connections_to_a_cluster_node_are_replaced() -> anyhow::Result<(
     let node = &cluster.nodes()[0];
     let proxy = Proxy::to(node.address())?;
     let port = proxy.port().to_string();
-    node.ask(&["CONFIG", "SET", "cluster-announce-port", &port])
-        .await?;
+    node.ask(&["CONFIG", "SET", "cluster-announce-port", &port]).await?;
     let slots = async || format!("{:?}", node.ask(&["CLUSTER", "SLOTS"]).await);
-    until("the proxy is announced", async || {
-        slots().await.contains(&port)
-    })
-    .await;
+    until("the proxy is announced", async || slots().await.contains(&port)).await;
     survives_silence(node, &cluster.url(), &[&proxy]).await
 }
 
@@ -99,14 +84,8 @@ async fn silent_connections_to_a_sentinel_and_its_primary_are_replaced() -> anyh
     let sentinel = &sentinels.all()[0];
     let (front, back) = (Proxy::to(sentinel.address())?, Proxy::to(server.address())?);
     let port = back.port().to_string();
-    sentinel
-        .ask(&["SENTINEL", "MONITOR", "proxied", "127.0.0.1", &port, "2"])
-        .await?;
-    let url = format!(
-        "redis-sentinel://:{}@{}/proxied",
-        server.password(),
-        front.address()
-    );
+    sentinel.ask(&["SENTINEL", "MONITOR", "proxied", "127.0.0.1", &port, "2"]).await?;
+    let url = format!("redis-sentinel://:{}@{}/proxied", server.password(), front.address());
     survives_silence(&server, &url, &[&front, &back]).await
 }
 
@@ -132,10 +111,7 @@ async fn canceled_requests_reveal_a_silent_connection() -> anyhow::Result<()> {
         proxy.silence().await;
         let key = "g/lock/x".into();
         let read = async || timeout(Duration::from_millis(200), locks.holder(&key)).await;
-        until("a request succeeds", async || {
-            matches!(read().await, Ok(Ok(_)))
-        })
-        .await;
+        until("a request succeeds", async || matches!(read().await, Ok(Ok(_)))).await;
         Ok(())
     })
     .await
@@ -172,10 +148,7 @@ async fn a_slow_server_keeps_its_connection_and_is_not_flooded() -> anyhow::Resu
         };
         let key = "g/lock/x".into();
         locks.holder(&key).await?;
-        proxy.set(
-            Direction::ToClient,
-            Mode::Delay(Duration::from_millis(1200)),
-        );
+        proxy.set(Direction::ToClient, Mode::Delay(Duration::from_millis(1200)));
         let before = accepted().await?;
         for _ in 0..REQUESTS {
             locks.holder(&key).await?;
@@ -197,10 +170,7 @@ async fn a_large_reply_gets_through_a_slow_network() -> anyhow::Result<()> {
         }
         proxy.set(Direction::ToClient, Mode::Throttle(10_000));
         let prefix = "g/".into();
-        until("the list arrives", async || {
-            locks.holders(&prefix).await.is_ok()
-        })
-        .await;
+        until("the list arrives", async || locks.holders(&prefix).await.is_ok()).await;
         Ok(())
     })
     .await
@@ -222,9 +192,6 @@ async fn a_reconnect_does_not_wait_for_a_slow_credential_provider() -> anyhow::R
     let (locks, key) = (locks(config).await, "g/lock/x".into());
     is_sealed.send_replace(true);
     proxy.silence().await;
-    until("a request succeeds", async || {
-        locks.holder(&key).await.is_ok()
-    })
-    .await;
+    until("a request succeeds", async || locks.holder(&key).await.is_ok()).await;
     Ok(())
 }

@@ -32,9 +32,7 @@ async fn loading_a_snapshot_moves_intact_since_and_polling_writes_nothing() -> a
     assert!(after.intact_since > Some(before.unix_millis));
 
     // There are no replicas, so this makes every write fail.
-    server
-        .ask(&["CONFIG", "SET", "min-replicas-to-write", "1"])
-        .await?;
+    server.ask(&["CONFIG", "SET", "min-replicas-to-write", "1"]).await?;
     assert_eq!(time(&backend).await.intact_since, after.intact_since);
     let checkpoints = backend.checkpoints.expect("checkpoints");
     checkpoints.list(&"g".into(), &"k".into()).await?;

@@ -18,12 +18,7 @@ fn log_key(space: &Space, kind: &str) -> String {
 }
 
 async fn publish(bus: &dyn ClusterBus) {
-    let frame = Frame::new(
-        TOPIC,
-        "a".into(),
-        Instance::from_bytes([1; 16]),
-        Bytes::new(),
-    );
+    let frame = Frame::new(TOPIC, "a".into(), Instance::from_bytes([1; 16]), Bytes::new());
     bus.publish(&[frame]).await.expect("a stored message");
 }
 
@@ -59,18 +54,12 @@ async fn a_tool_neither_trims_the_log_nor_lets_it_expire_early() {
 #[tokio::test]
 async fn messages_from_a_tool_persist_until_the_fleet_sets_a_retention() {
     let Some(space) = fresh_space() else { return };
-    let tool = backend(config(&space, "durable=true&cleanup=false"))
-        .await
-        .bus
-        .expect("a bus");
+    let tool = backend(config(&space, "durable=true&cleanup=false")).await.bus.expect("a bus");
     for _ in 0..2 {
         let _feed = tool.subscribe(&[TOPIC], Start::Now).await.expect("a feed");
         publish(&*tool).await;
     }
-    assert_eq!(
-        ["log", "log-meta"].map(|kind| hours_left(&space, kind)),
-        [-1, -1]
-    );
+    assert_eq!(["log", "log-meta"].map(|kind| hours_left(&space, kind)), [-1, -1]);
     publish(&*backend(config(&space, FLEET)).await.bus.expect("a bus")).await;
     assert!((72..=144).contains(&hours_left(&space, "log")));
 }
@@ -84,13 +73,8 @@ async fn a_tool_leaves_max_ttl_to_the_fleet_and_then_honors_it() {
     assert_eq!(early.holders(&"g/".into()).await.expect("a list").len(), 0);
     let fleet = locks(config(&space, "max_ttl_seconds=900")).await;
     for (name, locks) in [("fleet", fleet), ("tool", locks(tool()).await)] {
-        let too_long = locks
-            .acquire(&claim(name, 1, limit + Duration::from_secs(1)))
-            .await;
-        assert!(
-            matches!(too_long, Err(LockError::Rejected { .. })),
-            "{too_long:?}"
-        );
+        let too_long = locks.acquire(&claim(name, 1, limit + Duration::from_secs(1))).await;
+        assert!(matches!(too_long, Err(LockError::Rejected { .. })), "{too_long:?}");
         grant(&locks, &claim(name, 1, limit)).await;
     }
 }
@@ -103,10 +87,7 @@ async fn a_tool_that_acquires_a_lease_records_max_ttl() {
     let tool = locks(config(&space, "cleanup=false&trust_empty_store=true")).await;
     grant(&tool, &claim("x", 1, LONG)).await;
     let fleet = RedisBackend::connect(config(&space, "max_ttl_seconds=5")).await;
-    assert!(
-        matches!(fleet, Err(ConnectError::OtherMaxTtl { .. })),
-        "{fleet:?}"
-    );
+    assert!(matches!(fleet, Err(ConnectError::OtherMaxTtl { .. })), "{fleet:?}");
 }
 
 /// I4: older releases record their `max_ttl` only if the stored run ID differs.
@@ -130,10 +111,7 @@ async fn a_tool_with_an_explicit_default_max_ttl_does_not_adopt_another() {
     let Some(space) = fresh_space() else { return };
     let _fleet = locks(config(&space, "max_ttl_seconds=60")).await;
     let tool = RedisBackend::connect(config(&space, "cleanup=false&max_ttl_seconds=30")).await;
-    assert!(
-        matches!(tool, Err(ConnectError::OtherMaxTtl { .. })),
-        "{tool:?}"
-    );
+    assert!(matches!(tool, Err(ConnectError::OtherMaxTtl { .. })), "{tool:?}");
 }
 
 /// I4: after data loss, a holder's longer `max_ttl` replaces a shorter one recorded by a new
@@ -148,13 +126,8 @@ async fn a_holder_restores_its_max_ttl_after_a_newcomer_recorded_a_shorter_one()
     let newcomer = locks(config(&space, "max_ttl_seconds=30")).await;
     let renewal = holder.renew(&held, token).await;
     assert!(matches!(renewal, Ok(Renewal::Renewed)), "{renewal:?}");
-    let refused = newcomer
-        .acquire(&claim("y", 2, Duration::from_secs(1)))
-        .await;
-    assert!(
-        matches!(refused, Err(LockError::Rejected { .. })),
-        "{refused:?}"
-    );
+    let refused = newcomer.acquire(&claim("y", 2, Duration::from_secs(1))).await;
+    assert!(matches!(refused, Err(LockError::Rejected { .. })), "{refused:?}");
     let waiting = holder.acquire(&claim("y", 3, Duration::from_secs(1))).await;
     assert!(
         matches!(waiting, Err(LockError::Quarantined { ends_within, .. }) if ends_within.as_secs() > 30),

@@ -32,9 +32,7 @@ async fn renewals_are_batched_per_hash_slot() -> anyhow::Result<()> {
     // The first round loads the script.
     for _ in 0..2 {
         server.ask(&["CONFIG", "RESETSTAT"]).await?;
-        let renewals = grants
-            .iter()
-            .map(|(claim, token)| locks.renew(claim, *token));
+        let renewals = grants.iter().map(|(claim, token)| locks.renew(claim, *token));
         for renewal in join_all(renewals).await {
             assert_eq!(renewal?, Renewal::Renewed);
         }

@@ -24,14 +24,9 @@ pub(crate) fn store(url: fn() -> Option<String>, change: Change) -> Fixture<Back
     let address = url.clone();
     let durable = change(RedisConfig::new("")).durable;
     let connect = async move |namespace: &str| {
-        let config = RedisConfig::new(url.clone()?)
-            .client(client())
-            .namespace(namespace);
-        let config = change(
-            config
-                .max_ttl(max_ttl_for(namespace, MAX_TTL))
-                .trust_empty_store(true),
-        );
+        let config = RedisConfig::new(url.clone()?).client(client()).namespace(namespace);
+        let config =
+            change(config.max_ttl(max_ttl_for(namespace, MAX_TTL)).trust_empty_store(true));
         let backend = RedisBackend::connect(config).await;
         let backend = backend.expect("the backend should connect");
         Some(Arc::new(Backend::from(backend)))
@@ -40,11 +35,7 @@ pub(crate) fn store(url: fn() -> Option<String>, change: Change) -> Fixture<Back
         .adjustable_max_ttl()
         .patience(MAX_WAIT)
         .expect_skips(Skip::NO_FAULTS)
-        .expect_skips([if durable {
-            Skip::Durable
-        } else {
-            Skip::NotDurable
-        }])
+        .expect_skips([if durable { Skip::Durable } else { Skip::NotDurable }])
         .expect_skips(address.is_none().then_some(Skip::NoPart))
         .address(move |_| address.clone().expect("the check has connected"))
 }

@@ -16,9 +16,7 @@ const BYTES: usize = 50_000;
 const ROUNDS: u64 = 25;
 
 fn topics() -> Vec<Topic> {
-    (0..TOPICS)
-        .map(|at| Topic::named(format!("t{at}")))
-        .collect()
+    (0..TOPICS).map(|at| Topic::named(format!("t{at}"))).collect()
 }
 
 async fn next_message(feed: &mut Box<dyn Feed>) -> (Topic, u64) {
@@ -35,15 +33,10 @@ async fn a_new_feed_skips_earlier_messages_from_every_node() {
     let Some(url) = shared_cluster() else { return };
     let client = client();
     let namespace = fresh_name();
-    let (publisher, subscriber) = (
-        bus(client, &url, &namespace).await,
-        bus(client, &url, &namespace).await,
-    );
+    let (publisher, subscriber) =
+        (bus(client, &url, &namespace).await, bus(client, &url, &namespace).await);
     let topics = topics();
-    let mut first = subscriber
-        .subscribe(&topics, Start::Now)
-        .await
-        .expect("a feed");
+    let mut first = subscriber.subscribe(&topics, Start::Now).await.expect("a feed");
     let drain = tokio::spawn(async move { while first.next().await.is_some() {} });
     let mut sequence = 0;
     for round in 0..ROUNDS {
@@ -54,15 +47,9 @@ async fn a_new_feed_skips_earlier_messages_from_every_node() {
             before.extend(frames);
         }
         publisher.publish(&before).await.expect("published");
-        let mut feed = subscriber
-            .subscribe(&topics, Start::Now)
-            .await
-            .expect("a feed");
+        let mut feed = subscriber.subscribe(&topics, Start::Now).await.expect("a feed");
         sequence += 1;
-        let after: Vec<_> = topics
-            .iter()
-            .map(|topic| frame(topic, sequence, 1))
-            .collect();
+        let after: Vec<_> = topics.iter().map(|topic| frame(topic, sequence, 1)).collect();
         publisher.publish(&after).await.expect("published");
         let mut received = BTreeSet::new();
         for _ in &topics {

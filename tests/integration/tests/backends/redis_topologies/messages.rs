@@ -52,10 +52,7 @@ pub(crate) async fn subscribe(bus: &dyn ClusterBus, topic: &Topic) -> Box<dyn Fe
     let started = Instant::now();
     loop {
         let subscribed = bus.subscribe(std::slice::from_ref(topic), Start::Now);
-        match timeout(LONG, subscribed)
-            .await
-            .expect("subscribe should not hang")
-        {
+        match timeout(LONG, subscribed).await.expect("subscribe should not hang") {
             Ok(feed) => return feed,
             Err(error) => assert!(started.elapsed() < LONG, "{error:?}"),
         }

@@ -36,10 +36,8 @@ async fn subscribing_during_a_slot_migration_fails_or_recovers() {
     let client = client();
     let started = Cluster::without_failover(3, &[]).await.expect("a cluster");
     let Some(cluster) = started else { return };
-    let (publisher, subscriber) = (
-        bus(client, &cluster.url(), "ours").await,
-        bus(client, &cluster.url(), "ours").await,
-    );
+    let (publisher, subscriber) =
+        (bus(client, &cluster.url(), "ours").await, bus(client, &cluster.url(), "ours").await);
     for round in 0..ROUNDS {
         let topic = Topic::named(format!("t{round}"));
         let moved = async {
@@ -83,10 +81,7 @@ async fn a_slot_that_moves_under_a_subscription_is_reported_and_followed() {
             );
             // Nodes forward plain pub/sub messages to each other, so it doesn't matter which node a
             // client subscribes on.
-            assert!(
-                losses > 0 || !is_sharded,
-                "{client:?}: the loss was not reported"
-            );
+            assert!(losses > 0 || !is_sharded, "{client:?}: the loss was not reported");
         }
     }
 }
@@ -102,22 +97,15 @@ async fn leases_and_members_survive_a_slot_migration() {
     // Redirects without a hostname require Redis 7, and are tested only with `fred`.
     let has_names = client == ClientKind::Redis || !Redis::has_sharded_channels();
     let settings = if has_names { &[][..] } else { &[nameless] };
-    let started = Cluster::without_failover(2, settings)
-        .await
-        .expect("a cluster");
+    let started = Cluster::without_failover(2, settings).await.expect("a cluster");
     let Some(cluster) = started else { return };
     let backend = RedisBackend::connect(config(client, &cluster.url(), "ours")).await;
     let backend = Backend::from(backend.expect("the backend should connect"));
-    let (locks, members) = (
-        backend.locks.expect("locks"),
-        backend.members.expect("members"),
-    );
+    let (locks, members) = (backend.locks.expect("locks"), backend.members.expect("members"));
     let key = Key::scoped(&group, "lock", "x");
     let claim = Claim::new(key, member.clone(), instance, ClaimId::new(1), TTL);
     let granted = locks.acquire(&claim).await.expect("a reply");
-    let Acquisition::Granted(token) = granted else {
-        panic!("expected a grant, got {granted:?}")
-    };
+    let Acquisition::Granted(token) = granted else { panic!("expected a grant, got {granted:?}") };
     let join = Join::new(group.clone(), member.clone(), instance, TTL);
     let joined = members.join(&join).await.expect("a reply");
     let Joined::Member { incarnation, .. } = joined else {
@@ -127,16 +115,10 @@ async fn leases_and_members_survive_a_slot_migration() {
     let mut assert_renews = async |when: &str| {
         beats += 1;
         let renewed = locks.renew(&claim, token).await;
-        assert!(
-            matches!(renewed, Ok(Renewal::Renewed)),
-            "{client:?}, {when}: {renewed:?}"
-        );
+        assert!(matches!(renewed, Ok(Renewal::Renewed)), "{client:?}, {when}: {renewed:?}");
         let beat = Heartbeat::new(group.clone(), member.clone(), incarnation, beats, TTL);
         let beat = members.heartbeat(&beat).await;
-        assert!(
-            matches!(beat, Ok(HeartbeatOutcome::Alive { .. })),
-            "{client:?}, {when}: {beat:?}"
-        );
+        assert!(matches!(beat, Ok(HeartbeatOutcome::Alive { .. })), "{client:?}, {when}: {beat:?}");
     };
     assert_renews("before").await;
     let any = "{ours:g}:any:";

@@ -16,9 +16,7 @@ const TOPIC: Topic = Topic::new("t");
 
 /// Starts three nodes that support sharded pub/sub.
 async fn cluster() -> Option<Cluster> {
-    let cluster = Cluster::without_failover(3, &[])
-        .await
-        .expect("a cluster")?;
+    let cluster = Cluster::without_failover(3, &[]).await.expect("a cluster")?;
     if !Redis::has_sharded_channels() {
         coordinator_harness::skip::skip("sharded channels need Redis 7");
         return None;
@@ -32,10 +30,8 @@ fn identity(namespace: &str) -> String {
 }
 
 async fn stored_mode(cluster: &Cluster, namespace: &str) -> String {
-    let (node, key) = (
-        cluster.node_of(&identity(namespace)).await.expect("a node"),
-        identity(namespace),
-    );
+    let (node, key) =
+        (cluster.node_of(&identity(namespace)).await.expect("a node"), identity(namespace));
     let reply = node.ask(&["HGET", &key, "pubsub"]).await;
     reply.expect("a reply").text()
 }
@@ -96,17 +92,8 @@ async fn sharded_channels_are_used_when_supported() {
         let tag = format!("{{{namespace}:t}}");
         let node = cluster.node_of(&tag).await.expect("a node");
         let received = channels(node, used).await;
-        assert_eq!(
-            (
-                received.len(),
-                stored_mode(&cluster, &namespace).await.as_str()
-            ),
-            (2, name)
-        );
-        assert!(
-            received.iter().all(|channel| channel.starts_with(&tag)),
-            "{received:?}"
-        );
+        assert_eq!((received.len(), stored_mode(&cluster, &namespace).await.as_str()), (2, name));
+        assert!(received.iter().all(|channel| channel.starts_with(&tag)), "{received:?}");
         assert!(channels(node, unused).await.is_empty());
         drop(feed);
     }
@@ -131,10 +118,7 @@ async fn the_first_process_chooses_the_mode() {
     let config = config(client, &url, &sharded).sharded(false);
     let refused = RedisBackend::connect(config).await.map(drop);
     let error = refused.expect_err("the namespace is sharded");
-    assert!(
-        matches!(error, ConnectError::ShardedChannels { .. }),
-        "{error:?}"
-    );
+    assert!(matches!(error, ConnectError::ShardedChannels { .. }), "{error:?}");
     assert!(error.to_string().contains(&identity(&sharded)), "{error}");
 }
 
@@ -189,10 +173,7 @@ async fn a_deleted_mode_field_is_restored() {
     assert_eq!(stored_mode(&cluster, &namespace).await, "sharded");
     let refused = RedisBackend::connect(config.sharded(false)).await.map(drop);
     let error = refused.expect_err("the namespace is sharded");
-    assert!(
-        matches!(error, ConnectError::ShardedChannels { .. }),
-        "{error:?}"
-    );
+    assert!(matches!(error, ConnectError::ShardedChannels { .. }), "{error:?}");
 }
 
 /// U18: new subscriptions fail while a channel's permission is revoked. Delivery resumes once the
@@ -282,10 +263,7 @@ async fn until_channels(cluster: &Cluster, namespace: &str, kind: &str) {
         if of_ours(used).await == 2 && of_ours(unused).await == 0 {
             return;
         }
-        assert!(
-            started.elapsed() < LONG,
-            "the topic did not switch to {kind} channels"
-        );
+        assert!(started.elapsed() < LONG, "the topic did not switch to {kind} channels");
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -295,14 +273,8 @@ async fn until_channels(cluster: &Cluster, namespace: &str, kind: &str) {
 #[tokio::test]
 async fn plain_channels_are_used_without_spublish() {
     let without = [("rename-command", "SPUBLISH \"\"")];
-    let settings = if Redis::has_sharded_channels() {
-        &without[..]
-    } else {
-        &[]
-    };
-    let started = Cluster::without_failover(3, settings)
-        .await
-        .expect("a cluster");
+    let settings = if Redis::has_sharded_channels() { &without[..] } else { &[] };
+    let started = Cluster::without_failover(3, settings).await.expect("a cluster");
     let Some(cluster) = started else { return };
     let client = client();
     let namespace = format!("ours-{client:?}");
@@ -312,16 +284,11 @@ async fn plain_channels_are_used_without_spublish() {
     assert_eq!(until_received(bus.as_ref(), &TOPIC, &mut feed).await, 0);
     assert_eq!(stored_mode(&cluster, &namespace).await, "plain");
     set_mode(&cluster, &namespace, "sharded").await;
-    let error = RedisBackend::connect(config)
-        .await
-        .expect_err("the nodes lack SPUBLISH");
+    let error = RedisBackend::connect(config).await.expect_err("the nodes lack SPUBLISH");
     let ConnectError::NoShardedChannels { host, .. } = &error else {
         panic!("{error:?}");
     };
-    assert!(
-        host.contains(&cluster.nodes()[0].port().to_string()),
-        "{host}"
-    );
+    assert!(host.contains(&cluster.nodes()[0].port().to_string()), "{host}");
     assert!(error.to_string().contains(&identity(&namespace)), "{error}");
 }
 

@@ -29,13 +29,8 @@ use crate::rules::store::{LONG, Store};
 const SWEEP_AFTER: Duration = Duration::from_secs(60);
 
 /// The quarantine rules that the random requests must exercise.
-const QUARANTINE_CASES: [&str; 5] = [
-    "acquire denied",
-    "join denied",
-    "lease restored",
-    "swap denied",
-    "untrusted renewal denied",
-];
+const QUARANTINE_CASES: [&str; 5] =
+    ["acquire denied", "join denied", "lease restored", "swap denied", "untrusted renewal denied"];
 
 pub(crate) async fn compare(store: &Store) {
     let new_run = |seed| Run::new(store.backend.clone(), seed);
@@ -63,13 +58,7 @@ pub(crate) async fn compare(store: &Store) {
 /// renewals by 10% of the shortest TTL in the batch.
 async fn hurry_renewals(backend: &Backend) {
     let (instance, locks) = (Instance::from_random(0), backend.locks.as_ref().unwrap());
-    let claim = Claim::new(
-        "free".into(),
-        "m".into(),
-        instance,
-        ClaimId::new(1),
-        MIN_TTL,
-    );
+    let claim = Claim::new("free".into(), "m".into(), instance, ClaimId::new(1), MIN_TTL);
     loop {
         locks.renew(&claim, FencingToken::new(1)).await.unwrap();
         tokio::time::sleep(MIN_TTL / 10).await;
@@ -158,21 +147,13 @@ impl Run {
     /// Returns the members that the store may sweep at any moment. This is empty except on slow
     /// machines.
     fn sweepable(&self) -> Vec<MemberLife> {
-        let old = self
-            .due_since
-            .iter()
-            .filter(|(_, since)| since.elapsed() >= SWEEP_AFTER);
+        let old = self.due_since.iter().filter(|(_, since)| since.elapsed() >= SWEEP_AFTER);
         old.map(|(key, _)| key.clone()).collect()
     }
 
     /// Applies any valid cleanup done by the store to the model as well.
     fn follow_sweep(&mut self, found: &[Member]) {
-        let mut swap = Swap::new(
-            self.group.clone(),
-            "k".into(),
-            FencingToken::new(1),
-            "".into(),
-        );
+        let mut swap = Swap::new(self.group.clone(), "k".into(), FencingToken::new(1), "".into());
         swap.ended = self.sweepable();
         swap.ended.retain(|key| {
             let is_ended = |it: &Member| matches!(it.state, MemberState::Ended { .. });
@@ -181,10 +162,7 @@ impl Run {
         if !swap.ended.is_empty() {
             // In the rules, only a swap can tombstone a specific expired member. The store's sweep
             // may have run just before a quarantine began.
-            let context = RequestContext {
-                quarantine: None,
-                ..self.context
-            };
+            let context = RequestContext { quarantine: None, ..self.context };
             let mut scratch = AssignmentRecord::default();
             scratch.swap(&swap, &mut self.members, context).unwrap();
         }
@@ -229,11 +207,8 @@ impl Run {
             granted @ Acquisition::Granted(_) => granted,
         };
         let found = self.store.locks.as_ref().unwrap().acquire(&claim).await;
-        let expected = self
-            .lease
-            .acquire(&claim, self.context)
-            .map(without_times)
-            .map_err(Refusal::kind);
+        let expected =
+            self.lease.acquire(&claim, self.context).map(without_times).map_err(Refusal::kind);
         self.assert_same(
             &claim,
             &found.map(without_times).map_err(|it| rounded(it.kind())),
@@ -288,13 +263,7 @@ impl Run {
             Err(ErrorKind::Quarantined { .. }) if !claim.trusted => Ok(Renewal::Lost),
             other => other,
         };
-        let found = self
-            .store
-            .locks
-            .as_ref()
-            .unwrap()
-            .renew(&claim, token)
-            .await;
+        let found = self.store.locks.as_ref().unwrap().renew(&claim, token).await;
         let expected = self.lease.renew(&claim, token, self.context);
         self.reach("untrusted renewal denied", expected.is_err());
         self.assert_same(
@@ -317,37 +286,24 @@ impl Run {
         let id = format!("m{}", self.below(5)).into();
         let last = self.members.last_incarnation(&id).map(Incarnation::get);
         match last {
-            Some(last) => (
-                id,
-                Incarnation::new((last - self.below(5) / 4).max(self.floor + 1)),
-            ),
+            Some(last) => (id, Incarnation::new((last - self.below(5) / 4).max(self.floor + 1))),
             None => ("unknown".into(), Incarnation::new(1 + self.below(3))),
         }
     }
 
     async fn join(&mut self, ttl: Duration) {
         let (id, instance) = (format!("m{}", self.below(4)), self.below(2).into());
-        let mut join = Join::new(
-            self.group.clone(),
-            id.into(),
-            Instance::from_random(instance),
-            ttl,
-        );
+        let mut join =
+            Join::new(self.group.clone(), id.into(), Instance::from_random(instance), ttl);
         (join.profile, join.fixed) = (self.profile(), self.below(2) == 0);
         // Quarantine rejects a static name without a floor. Outside quarantine, omitting the floor
         // would make the result depend on the clock.
         let omits_floor = join.fixed && self.context.quarantine.is_some() && self.below(2) == 0;
         join.floor = (!omits_floor).then_some(Incarnation::new(self.floor));
         let outcome = |joined| match joined {
-            Joined::Member {
-                incarnation,
-                mut snapshot,
-                ..
-            } => {
+            Joined::Member { incarnation, mut snapshot, .. } => {
                 // On a busy server, the minimum TTL can expire before the response is built.
-                snapshot
-                    .members
-                    .retain(|it| ttl == LONG || it.id != join.id);
+                snapshot.members.retain(|it| ttl == LONG || it.id != join.id);
                 (Some(incarnation), without_times(snapshot.members))
             }
             Joined::Taken(by) => (None, without_times(vec![*by])),
@@ -369,13 +325,8 @@ impl Run {
         beat.profile = (self.below(2) == 0).then(|| self.profile());
         for keyspace in 0..self.below(3) {
             let seen = Epoch::new(self.below(5));
-            let draining = (0..self.random.random_range(0..3))
-                .map(ShardId::new)
-                .collect();
-            beat.report.insert(
-                format!("k{keyspace}").into(),
-                KeyspaceReport { seen, draining },
-            );
+            let draining = (0..self.random.random_range(0..3)).map(ShardId::new).collect();
+            beat.report.insert(format!("k{keyspace}").into(), KeyspaceReport { seen, draining });
         }
         beat.wants_reports = self.below(2) == 0;
         let members = self.store.members.clone().unwrap();
@@ -411,33 +362,19 @@ impl Run {
             self.store.assignments.clone().unwrap(),
             FencingToken::new(1 + step / 10 + self.below(2)),
         );
-        let mut swap = Swap::new(
-            self.group.clone(),
-            "k".into(),
-            token,
-            step.to_string().into(),
-        );
+        let mut swap = Swap::new(self.group.clone(), "k".into(), token, step.to_string().into());
         if self.below(4) == 0 {
-            let found = store
-                .lead(&swap.group, &swap.keyspace, token)
-                .await
-                .unwrap();
+            let found = store.lead(&swap.group, &swap.keyspace, token).await.unwrap();
             let expected = self.assignment.lead(token);
             return self.assert_same(&("lead", token), &found, &expected);
         }
-        swap.expected = self
-            .assignment
-            .load()
-            .map(|it| it.epoch)
-            .filter(|_| self.below(5) > 0);
+        swap.expected = self.assignment.load().map(|it| it.epoch).filter(|_| self.below(5) > 0);
         swap.floor = Some(Epoch::new(self.floor + self.below(step)));
         swap.ended = (0..self.below(3)).map(|_| self.pick_member()).collect();
         swap.ended.sort();
         swap.ended.dedup();
-        let expected = self
-            .assignment
-            .swap(&swap, &mut self.members, self.context)
-            .map_err(Refusal::kind);
+        let expected =
+            self.assignment.swap(&swap, &mut self.members, self.context).map_err(Refusal::kind);
         let found = store.swap(&swap).await.map_err(|it| rounded(it.kind()));
         self.assert_same(&swap, &found, &expected);
         self.reach("swap denied", is_quarantined(&expected));
@@ -447,19 +384,10 @@ impl Run {
         let store = self.store.checkpoints.clone().unwrap();
         let token = FencingToken::new(1 + self.log.len() as u64 / 60 + self.below(2));
         let position = Position::new(self.below(2).to_string());
-        let new = Checkpoint::new(
-            self.group.clone(),
-            "k".into(),
-            ShardId::new(0),
-            token,
-            position,
-        );
+        let new = Checkpoint::new(self.group.clone(), "k".into(), ShardId::new(0), token, position);
         let new = new.number(1 + self.below(3));
         if self.below(3) == 0 {
-            let found = store
-                .load(&new.group, &new.keyspace, new.shard, token)
-                .await
-                .unwrap();
+            let found = store.load(&new.group, &new.keyspace, new.shard, token).await.unwrap();
             let expected = self.checkpoint.load(token);
             self.assert_same(&("load", token), &found, &expected);
         } else {
@@ -495,10 +423,7 @@ fn without_times(mut members: Vec<Member>) -> Vec<Member> {
             member.report.clear();
         }
         (member.beat, member.ttl) = (0, Duration::ZERO);
-        if let MemberState::Live {
-            expires_in: duration,
-            ..
-        }
+        if let MemberState::Live { expires_in: duration, .. }
         | MemberState::Ended { ago: duration, .. } = &mut member.state
         {
             *duration = Duration::ZERO;

@@ -38,10 +38,9 @@ impl Store {
     /// Like [`postgres`](Self::postgres), but single requests always use the batch functions.
     pub(crate) async fn postgres_in_batches() -> Option<Self> {
         let store = Self::postgres().await?;
-        for (function, condition) in [
-            ("acquire_lease", "when store.quarantine > 0"),
-            ("release_lease", "if not found"),
-        ] {
+        for (function, condition) in
+            [("acquire_lease", "when store.quarantine > 0"), ("release_lease", "if not found")]
+        {
             let always = format!("{condition} or true");
             store.edit_function(function, condition, &always).await;
         }
@@ -115,10 +114,7 @@ impl Store {
             Data::Redis(space) => {
                 let micros = i128::from(times) * i128::try_from(LONG.as_micros()).unwrap();
                 let lease = redis_key(space, "lock", key);
-                ask(
-                    space,
-                    &["HINCRBY", &lease, "kept_until", &micros.to_string()],
-                );
+                ask(space, &["HINCRBY", &lease, "kept_until", &micros.to_string()]);
             }
         }
     }
@@ -128,15 +124,9 @@ impl Store {
         let Data::Postgres(client, schema) = &self.data else {
             panic!("only Postgres stores its functions");
         };
-        let sql = format!(
-            "select pg_get_functiondef('{}.{name}'::regproc)",
-            schema.name()
-        );
+        let sql = format!("select pg_get_functiondef('{}.{name}'::regproc)", schema.name());
         let definition: String = client.query_one(&sql, &[]).await.unwrap().get(0);
-        assert!(
-            definition.contains(from),
-            "{name} does not contain `{from}`"
-        );
+        assert!(definition.contains(from), "{name} does not contain `{from}`");
         let edited = definition.replace(from, to);
         client.batch_execute(&edited).await.unwrap();
     }

@@ -78,10 +78,7 @@ impl<'a> Run<'a> {
                 self.cancel_waiter().await;
             }
             holder = self.pass_on(&holder).await;
-            assert_eq!(
-                self.lease.holder(self.context.now).unwrap().owner,
-                holder.owner
-            );
+            assert_eq!(self.lease.holder(self.context.now).unwrap().owner, holder.owner);
         }
     }
 
@@ -93,10 +90,7 @@ impl<'a> Run<'a> {
         let idle: Vec<_> = (0..MEMBERS).filter(|it| !is_waiting(*it)).collect();
         let number = idle[self.random.random_range(0..idle.len())];
         self.claims += 1;
-        let (instance, id) = (
-            Instance::from_random(number.into()),
-            ClaimId::new(self.claims),
-        );
+        let (instance, id) = (Instance::from_random(number.into()), ClaimId::new(self.claims));
         let floor = (self.context.now.as_duration().as_secs() + 36_000) * 1000;
         Claim::new(self.key.clone(), name(number), instance, id, LONG)
             .floor(Some(FencingToken::new(floor)))
@@ -149,10 +143,7 @@ impl<'a> Run<'a> {
             let left = self.acquire(rival).await.unwrap();
             let longest = LONG + HAND_OVER;
             let shortest = longest.saturating_sub(before_release.elapsed());
-            assert!(
-                (shortest..=longest).contains(&left),
-                "reserved for {left:?}"
-            );
+            assert!((shortest..=longest).contains(&left), "reserved for {left:?}");
         }
 
         if place < self.queue.len() {
@@ -187,10 +178,7 @@ impl<'a> Run<'a> {
         let token = self.lease.token();
         let found = self.locks.release(claim, token, named).await.unwrap();
         let expected = self.lease.release(claim, token, next, self.context.now);
-        assert_eq!(
-            found, expected,
-            "the store (left) broke the rules: {claim:?}"
-        );
+        assert_eq!(found, expected, "the store (left) broke the rules: {claim:?}");
     }
 
     /// Tries to acquire the lease. If it is unavailable, returns the remaining time reported by the

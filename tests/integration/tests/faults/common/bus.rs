@@ -20,9 +20,8 @@ async fn b7_messages_of_all_sizes_keep_their_order() -> Tested {
         members[1].until("subscribed").await?;
         members[0].until("ready").await?;
         // Publish the batches back to back.
-        for (number, size) in [10, 20_000, 100_000, 10, 9_000, 200_000, 5, 70_000, 8_000]
-            .iter()
-            .enumerate()
+        for (number, size) in
+            [10, 20_000, 100_000, 10, 9_000, 200_000, 5, 70_000, 8_000].iter().enumerate()
         {
             let first = number * 20;
             members[0].send(&format!("publish t 20 from={first} size={size}"))?;

@@ -11,11 +11,7 @@ async fn l4_the_waiter_is_woken_when_the_holder_dies() -> Tested {
     for sandbox in Sandbox::each_kind_of_lease() {
         let sandbox = sandbox.with_long_ttl();
 
-        let ttl = if sandbox.sees_deaths() {
-            LONG_TTL
-        } else {
-            ms(1_000)
-        };
+        let ttl = if sandbox.sees_deaths() { LONG_TTL } else { ms(1_000) };
         // Start the waiter first, so that the holder's short lease doesn't have to outlast process
         // startup.
         let mut waiter = Member::start("b", &sandbox.url(), LONG_TTL, &[])?;

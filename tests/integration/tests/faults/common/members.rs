@@ -24,12 +24,7 @@ async fn m3_a_member_rejoins_after_its_record_is_deleted() -> Tested {
         let sandbox = sandbox.with("max_ttl_seconds", "2");
         let mut members = Vec::new();
         for name in ["a", "b"] {
-            members.push(Member::start(
-                name,
-                &sandbox.url(),
-                TTL,
-                &["shards k 4", "members"],
-            )?);
+            members.push(Member::start(name, &sandbox.url(), TTL, &["shards k 4", "members"])?);
         }
         // Wait until both members own shards, regardless of which joined first.
         members[0].until("elected k/").await?;
@@ -73,14 +68,8 @@ impl Clock for SkewedClock {
     }
 
     fn wall_millis(&self) -> u64 {
-        let wall = SystemTime::now()
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default();
-        let wall = if self.ahead {
-            wall + HOUR
-        } else {
-            wall.saturating_sub(HOUR)
-        };
+        let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let wall = if self.ahead { wall + HOUR } else { wall.saturating_sub(HOUR) };
         u64::try_from(wall.as_millis()).unwrap_or(0)
     }
 }
@@ -91,21 +80,13 @@ impl Clock for SkewedClock {
 async fn m4_an_hour_of_clock_skew_causes_no_hot_loop_or_expiry() -> Tested {
     for sandbox in Sandbox::each() {
         let mut nodes = Vec::new();
-        for (name, clock) in [
-            ("right", None),
-            ("ahead", Some(true)),
-            ("behind", Some(false)),
-        ] {
+        for (name, clock) in [("right", None), ("ahead", Some(true)), ("behind", Some(false))] {
             let mut backend = connect(&sandbox.url()).await?;
             if let Some(ahead) = clock {
                 backend.clock = Some(Arc::new(SkewedClock { ahead }));
             }
-            let node = Node::builder("g")
-                .backend(backend)
-                .member(name)
-                .ttl(LONG_TTL)
-                .start()
-                .await?;
+            let node =
+                Node::builder("g").backend(backend).member(name).ttl(LONG_TTL).start().await?;
             nodes.push(node);
         }
         let began = now();
@@ -116,10 +97,7 @@ async fn m4_an_hour_of_clock_skew_causes_no_hot_loop_or_expiry() -> Tested {
         let mut terms = Vec::new();
         for node in &nodes {
             let election = |name: &str| node.election(ElectionConfig::new(name).ttl(LONG_TTL));
-            timeout(LONG, election("x").campaign())
-                .await??
-                .resign()
-                .await?;
+            timeout(LONG, election("x").campaign()).await??.resign().await?;
             let term = timeout(LONG, election(node.id().as_str()).campaign()).await??;
             terms.push((term, now() + LONG_TTL));
         }
@@ -132,9 +110,7 @@ async fn m4_an_hour_of_clock_skew_causes_no_hot_loop_or_expiry() -> Tested {
         }
         let all_beat = async || {
             let after = sandbox.heartbeats().await?;
-            Ok(before
-                .iter()
-                .all(|(member, beats)| after.get(member) != Some(beats)))
+            Ok(before.iter().all(|(member, beats)| after.get(member) != Some(beats)))
         };
         until_answer(true, "each member sends a heartbeat", all_beat).await?;
         let after = sandbox.heartbeats().await?;
@@ -146,21 +122,12 @@ async fn m4_an_hour_of_clock_skew_causes_no_hot_loop_or_expiry() -> Tested {
         }
         for (incarnation, before) in &before {
             // The member must still have its original incarnation.
-            let made = after
-                .get(incarnation)
-                .context("the incarnation has ended")?
-                - before;
+            let made = after.get(incarnation).context("the incarnation has ended")? - before;
             println!("M4 heartbeats of `{incarnation}` in {took:?}, {sandbox}: {made}");
-            assert!(
-                (1..=max).contains(&made),
-                "{incarnation}: {made} heartbeats"
-            );
+            assert!((1..=max).contains(&made), "{incarnation}: {made} heartbeats");
         }
         for node in &nodes {
-            assert!(matches!(
-                node.health().membership,
-                MembershipHealth::Member { .. }
-            ));
+            assert!(matches!(node.health().membership, MembershipHealth::Member { .. }));
             node.shutdown().await?;
         }
     }
@@ -174,12 +141,7 @@ async fn m7_members_recover_from_a_long_outage_without_a_request_storm() -> Test
     for (server, sandbox) in Sandbox::each_alone().await? {
         let mut members = Vec::new();
         for name in ["a", "b", "c", "d", "e"] {
-            members.push(Member::start(
-                name,
-                &sandbox.url(),
-                TTL,
-                &["shards k 10", "members"],
-            )?);
+            members.push(Member::start(name, &sandbox.url(), TTL, &["shards k 10", "members"])?);
         }
         // The first member may acquire its shards before it sees the others.
         members[0].until("members a,b,c,d,e").await?;

@@ -32,9 +32,7 @@ async fn operate(url: &str) -> Tested {
 
     for position in [Some(Position::new("2")), None] {
         let before = shard.load().await?;
-        let previous = placement
-            .reset_checkpoints("orders", None, position.clone())
-            .await?;
+        let previous = placement.reset_checkpoints("orders", None, position.clone()).await?;
         assert_eq!(previous[&0.into()], before);
         assert!(matches!(shard.save(6).await, Err(SaveError::Lost(_))));
         drop(shard);
@@ -45,9 +43,7 @@ async fn operate(url: &str) -> Tested {
     a.shutdown().await?;
     b.shutdown().await?;
 
-    placement
-        .resize("orders", 2, StartPositions::At(Position::new("9")))
-        .await?;
+    placement.resize("orders", 2, StartPositions::At(Position::new("9"))).await?;
     let c = builder("c").start().await?;
     let mut on_c = c.shards(config(2)).await?;
     for _ in 0..2 {

@@ -44,10 +44,7 @@ async fn conflicting_holders_never_overlap() -> Tested {
 
         let permit = a.semaphore("gpu", 3).acquire().await?;
         let other = b.semaphore("gpu", 2).acquire().await;
-        assert!(
-            matches!(other, Err(AcquireError::Rejected { .. })),
-            "{other:?}"
-        );
+        assert!(matches!(other, Err(AcquireError::Rejected { .. })), "{other:?}");
         permit.release().await?;
         a.shutdown().await?;
         b.shutdown().await?;
@@ -62,11 +59,7 @@ async fn free_slots_are_vacated_together() -> Tested {
         let sandbox = sandbox.with_long_ttl();
         let backend = connect(&sandbox.url()).await?;
         let locks = backend.locks.clone().unwrap();
-        let node = Node::builder("g")
-            .backend(backend)
-            .ttl(LONG_TTL)
-            .start()
-            .await?;
+        let node = Node::builder("g").backend(backend).ttl(LONG_TTL).start().await?;
         let slot = |slot| Key::new(format!("g/read-lock/index/{slot}"));
         let slots: Vec<_> = (0..64).map(slot).collect();
         // The first reader finds an unknown slot, and the second a vacated one.

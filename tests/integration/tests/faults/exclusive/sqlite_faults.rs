@@ -34,9 +34,7 @@ async fn no_file_stays_open_after_a_shutdown() -> Tested {
     let open = async || {
         let descriptors = std::fs::read_dir("/proc/self/fd")?.flatten();
         let files = descriptors.filter_map(|it| std::fs::read_link(it.path()).ok());
-        Ok(files
-            .filter(|it| it.to_string_lossy().starts_with(database))
-            .count())
+        Ok(files.filter(|it| it.to_string_lossy().starts_with(database)).count())
     };
     let node = Node::builder("g").url(sandbox.url()).start().await?;
     node.lock("l").acquire().await?.release().await?;

@@ -44,9 +44,6 @@ impl Authority {
         let certificate = CertificateParams::new(names)?.signed_by(&key, &self.issuer)?;
         let write =
             |kind: &str, text: &str| self.folder.write(&format!("{file}.{kind}"), text, None);
-        Ok((
-            write("pem", &certificate.pem())?,
-            write("key", &key.serialize_pem())?,
-        ))
+        Ok((write("pem", &certificate.pem())?, write("key", &key.serialize_pem())?))
     }
 }

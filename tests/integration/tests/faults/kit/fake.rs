@@ -30,11 +30,7 @@ impl<S> Fake<S> {
                 tokio::spawn(serve(client));
             }
         });
-        Ok(Self {
-            address,
-            task,
-            store: PhantomData,
-        })
+        Ok(Self { address, task, store: PhantomData })
     }
 
     pub(crate) fn address(&self) -> SocketAddr {

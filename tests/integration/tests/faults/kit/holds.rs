@@ -31,9 +31,7 @@ impl Hold {
     fn trusted_periods(&self) -> impl Iterator<Item = (Duration, Duration)> {
         let resumed = self.pauses.iter().map(|(_, end)| *end);
         let paused = self.pauses.iter().map(|(begin, _)| *begin);
-        std::iter::once(self.from)
-            .chain(resumed)
-            .zip(paused.chain([self.to]))
+        std::iter::once(self.from).chain(resumed).zip(paused.chain([self.to]))
     }
 
     /// Returns the duration of each completed pause.
@@ -44,9 +42,7 @@ impl Hold {
     }
 
     fn unended_pause(&mut self) -> Option<&mut (Duration, Duration)> {
-        self.pauses
-            .last_mut()
-            .filter(|(_, end)| *end == Duration::MAX)
+        self.pauses.last_mut().filter(|(_, end)| *end == Duration::MAX)
     }
 
     /// Returns the longest period during which both holders trusted the lease.
@@ -162,10 +158,7 @@ pub(crate) fn longest_overlap(holds: &[Hold]) -> Duration {
 pub(crate) fn one_at_a_time(holds: &[Hold], at_least: usize) {
     assert!(holds.len() >= at_least, "too few holds: {holds:?}");
     let overlap = longest_overlap(holds);
-    assert!(
-        overlap.is_zero(),
-        "holds overlap by {overlap:?}: {holds:#?}"
-    );
+    assert!(overlap.is_zero(), "holds overlap by {overlap:?}: {holds:#?}");
     let rise = holds.windows(2).all(|pair| pair[0].token < pair[1].token);
     assert!(rise, "tokens did not increase: {holds:#?}");
 }
@@ -189,10 +182,7 @@ fn holds_are_read_from_the_output() {
             (3, "lost x 7 expired"),
         ],
     );
-    all.extend(read(
-        "b",
-        &[(4, "elected x 8 1000000000"), (4, "stopped x 8")],
-    ));
+    all.extend(read("b", &[(4, "elected x 8 1000000000"), (4, "stopped x 8")]));
     assert_eq!((all[0].to, all[1].to), (second * 3, second * 4));
     assert_eq!(all[0].lost.as_deref(), Some("expired"));
     assert_eq!(all[0].trusted_until, second * 4);

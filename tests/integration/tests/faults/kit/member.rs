@@ -69,11 +69,9 @@ impl Member {
             }
             match timeout_at(deadline, self.program.next()).await {
                 Ok(Some(event)) => self.output.push(event),
-                Ok(None) => bail!(
-                    "{} exited before printing `{prefix}`: {}",
-                    self.name,
-                    self.transcript()
-                ),
+                Ok(None) => {
+                    bail!("{} exited before printing `{prefix}`: {}", self.name, self.transcript())
+                }
                 Err(_) => bail!(
                     "timed out waiting for {} to print `{prefix}`: {}",
                     self.name,
@@ -108,10 +106,7 @@ impl Member {
     /// Counts the events printed so far that start with `prefix`.
     pub(crate) async fn count(&mut self, prefix: &str) -> usize {
         let output = self.output().await;
-        output
-            .iter()
-            .filter(|event| event.text.starts_with(prefix))
-            .count()
+        output.iter().filter(|event| event.text.starts_with(prefix)).count()
     }
 
     pub(crate) fn kill(&mut self) -> io::Result<Duration> {
@@ -133,19 +128,15 @@ impl Member {
     pub(crate) async fn quit(&mut self) -> Tested {
         self.send("quit")?;
         self.until("down").await?;
-        let ended = timeout(LONG, self.program.end())
-            .await
-            .context("the process did not exit")??;
+        let ended =
+            timeout(LONG, self.program.end()).await.context("the process did not exit")??;
         anyhow::ensure!(ended.success(), "{} exited with {ended}", self.name);
         Ok(())
     }
 
     /// Formats the member's output for an error message, omitting the periodic `acts` lines.
     fn transcript(&self) -> String {
-        let words = self
-            .output
-            .iter()
-            .filter(|event| !event.text.starts_with("acts"));
+        let words = self.output.iter().filter(|event| !event.text.starts_with("acts"));
         let began = self.output.first().map_or_else(now, |event| event.at);
         let shown: Vec<_> = words
             .map(|event| format!("{:?} {}", event.at.saturating_sub(began), event.text))
@@ -168,9 +159,7 @@ fn with_session_name(url: &str, member: &str) -> String {
 /// Waits until one of these members prints an event with this prefix. Returns the member's index
 /// and the event.
 pub(crate) async fn first_of(members: &mut [Member], prefix: &str) -> Tested<(usize, Event)> {
-    let waits = members
-        .iter_mut()
-        .map(|member| Box::pin(member.until(prefix)));
+    let waits = members.iter_mut().map(|member| Box::pin(member.until(prefix)));
     let (event, index, _) = select_all(waits).await;
     let words = || {
         format!(

@@ -8,9 +8,7 @@ use super::Member;
 pub(crate) async fn got(member: &mut Member, topic: &str) -> Vec<u64> {
     let prefix = format!("got {topic} ");
     let output = member.output().await;
-    let texts = output
-        .iter()
-        .filter_map(|event| event.text.strip_prefix(&prefix));
+    let texts = output.iter().filter_map(|event| event.text.strip_prefix(&prefix));
     // `ORIGIN NUMBER CURSOR`
     let numbers = texts.filter_map(|text| text.split(' ').nth(1)?.parse().ok());
     numbers.collect()
@@ -27,9 +25,7 @@ pub(crate) async fn gaps(member: &mut Member, topic: &str) -> BTreeMap<String, (
         // `ORIGIN MISSING CAUSE`
         let mut words = text.split(' ').skip(1);
         let missing: u64 = words.next().and_then(|word| word.parse().ok()).unwrap_or(0);
-        let (count, sum) = gaps
-            .entry(words.next().unwrap_or("").to_owned())
-            .or_insert((0, 0));
+        let (count, sum) = gaps.entry(words.next().unwrap_or("").to_owned()).or_insert((0, 0));
         *count += 1;
         *sum += missing;
     }
@@ -38,12 +34,6 @@ pub(crate) async fn gaps(member: &mut Member, topic: &str) -> BTreeMap<String, (
 
 /// Asserts that the numbers strictly increase: no duplicates and no reordering.
 pub(crate) fn rise(numbers: &[u64]) {
-    let wrong: Vec<_> = numbers
-        .windows(2)
-        .filter(|pair| pair[0] >= pair[1])
-        .collect();
-    assert!(
-        wrong.is_empty(),
-        "duplicate or out-of-order messages: {wrong:?}"
-    );
+    let wrong: Vec<_> = numbers.windows(2).filter(|pair| pair[0] >= pair[1]).collect();
+    assert!(wrong.is_empty(), "duplicate or out-of-order messages: {wrong:?}");
 }

@@ -16,9 +16,7 @@ pub(crate) async fn refused<T, E: Error + 'static>(
     limit: Duration,
     operation: impl Future<Output = Result<T, E>>,
 ) -> (E, String) {
-    let operation = timeout(limit, operation)
-        .await
-        .expect("the operation timed out");
+    let operation = timeout(limit, operation).await.expect("the operation timed out");
     let error = operation.map(drop).expect_err("the operation should fail");
     let text = chain(&error);
     println!("{text}");

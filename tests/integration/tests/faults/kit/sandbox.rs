@@ -78,8 +78,6 @@ impl<S> fmt::Display for Sandbox<S> {
 }
 
 fn pairs(parameters: &[(String, String)]) -> String {
-    let pairs = parameters
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"));
+    let pairs = parameters.iter().map(|(name, value)| format!("{name}={value}"));
     pairs.collect::<Vec<_>>().join("&")
 }

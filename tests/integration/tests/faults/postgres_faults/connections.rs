@@ -25,10 +25,7 @@ const INSTANCE: Instance = Instance::from_bytes([1; 16]);
 async fn backend(config: impl Into<PostgresConfig>) -> Tested<Backend> {
     let config = config.into().trust_empty_store(true);
     let connect = PostgresBackend::connect(config.clean_every(Duration::MAX));
-    Ok(timeout(LONG, connect)
-        .await
-        .context("connect timed out")??
-        .into())
+    Ok(timeout(LONG, connect).await.context("connect timed out")??.into())
 }
 
 fn claim(key: &str) -> Claim {
@@ -45,12 +42,7 @@ async fn acquire(backend: &Backend, key: &str) -> Tested {
 /// Publishes one message, without retries.
 async fn publish(backend: &Backend, topic: &str) -> Result<(), BusError> {
     let frame = Frame::new(Topic::named(topic), "a".into(), INSTANCE, "text".into());
-    backend
-        .bus
-        .as_ref()
-        .expect("the backend has a bus")
-        .publish(&[frame])
-        .await
+    backend.bus.as_ref().expect("the backend has a bus").publish(&[frame]).await
 }
 
 /// Publishes a message and receives it. With `spill=always`, that uses every kind of session.

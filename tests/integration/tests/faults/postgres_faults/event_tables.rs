@@ -74,9 +74,7 @@ async fn write(url: String, writer: u32, is_done: Arc<AtomicBool>) {
         let prepared = format!("{PAUSE} from pg_prepared_xacts where gid = '{writer}'");
         loop {
             if client.execute(&prepared, &[]).await? > 0 {
-                client
-                    .batch_execute(&format!("commit prepared '{writer}'"))
-                    .await?;
+                client.batch_execute(&format!("commit prepared '{writer}'")).await?;
             }
             if is_done.load(Ordering::Relaxed) {
                 return Ok(());
@@ -109,15 +107,8 @@ impl Workload {
         let client = connect(&server.url()).await?;
         client.batch_execute(SETUP).await?;
         let is_done = Arc::new(AtomicBool::new(false));
-        let writers = (0..8)
-            .map(|writer| write(server.url(), writer, is_done.clone()))
-            .collect();
-        Ok(Some(Self {
-            writers,
-            is_done,
-            client,
-            server,
-        }))
+        let writers = (0..8).map(|writer| write(server.url(), writer, is_done.clone())).collect();
+        Ok(Some(Self { writers, is_done, client, server }))
     }
 
     async fn count(&self, query: &str) -> Tested<i64> {
@@ -142,19 +133,14 @@ impl Workload {
     async fn advance(&self) -> Tested {
         let highest = async || self.count("select coalesce(max(id), 0) from events").await;
         let last = highest().await? + 200;
-        until_answer(true, "the writers advance", async || {
-            Ok(highest().await? >= last)
-        })
-        .await?;
+        until_answer(true, "the writers advance", async || Ok(highest().await? >= last)).await?;
         self.until_applied(last).await
     }
 
     /// Opens a write transaction that stays open for as long as the returned session.
     async fn unrelated_transaction(&self) -> Tested<Client> {
         let session = connect(&self.server.url()).await?;
-        session
-            .batch_execute("begin; insert into audit values (-1)")
-            .await?;
+        session.batch_execute("begin; insert into audit values (-1)").await?;
         Ok(session)
     }
 
@@ -202,10 +188,8 @@ async fn each_event_is_applied_once_and_in_order_through_a_pooler() -> Tested {
     let Some(mut workload) = Workload::start().await? else {
         return Ok(());
     };
-    let settings = [
-        ("server_login_retry", "1"),
-        ("ignore_startup_parameters", "extra_float_digits"),
-    ];
+    let settings =
+        [("server_login_retry", "1"), ("ignore_startup_parameters", "extra_float_digits")];
     let url = workload.server.url();
     let Some(pooler) = PgBouncer::start(&url, Pooling::Transaction, &settings).await? else {
         return Ok(());

@@ -27,32 +27,19 @@ async fn l5_a_takeover_waits_for_the_open_transaction_and_rejects_later_ones() -
     let node = async |name: &str, url: String| -> Tested<Node> {
         let config = PostgresConfig::from_url(&url)?.application_name(sandbox.sessions_of(name));
         let backend = PostgresBackend::connect(config).await?;
-        Ok(Node::builder("g")
-            .backend(backend)
-            .member(name)
-            .ttl(LONG_TTL)
-            .start()
-            .await?)
+        Ok(Node::builder("g").backend(backend).member(name).ttl(LONG_TTL).start().await?)
     };
-    let (a, b) = (
-        node("a", sandbox.through(&proxy)).await?,
-        node("b", sandbox.url()).await?,
-    );
+    let (a, b) = (node("a", sandbox.through(&proxy)).await?, node("b", sandbox.url()).await?);
     let pool = PgPool::connect(sandbox.server()).await?;
-    sqlx::query(sqlx::AssertSqlSafe(
-        sandbox.sql("create table {schema}.t_written (token bigint)"),
-    ))
-    .execute(&pool)
-    .await?;
+    sqlx::query(sqlx::AssertSqlSafe(sandbox.sql("create table {schema}.t_written (token bigint)")))
+        .execute(&pool)
+        .await?;
     let write = sandbox.sql("insert into {schema}.t_written values ($1)");
     let held = a.lock("l").acquire().await?;
     let (key, old) = (held.lease()?.key.clone(), i64::from(held.token()?));
     let mut tx = pool.begin().await?;
     held.fence(&mut tx).await?;
-    sqlx::query(sqlx::AssertSqlSafe(write.clone()))
-        .bind(old)
-        .execute(&mut *tx)
-        .await?;
+    sqlx::query(sqlx::AssertSqlSafe(write.clone())).bind(old).execute(&mut *tx).await?;
 
     let lock = b.lock("l");
     let mut next = Box::pin(lock.acquire());
@@ -69,10 +56,7 @@ async fn l5_a_takeover_waits_for_the_open_transaction_and_rejects_later_ones() -
         held = &mut next => anyhow::bail!("the takeover did not wait: {held:?}"),
         granted = until_answer("b".to_owned(), "the successor's lease is granted", holder) => granted?,
     }
-    assert!(
-        timeout(ms(800), &mut next).await.is_err(),
-        "the takeover did not wait"
-    );
+    assert!(timeout(ms(800), &mut next).await.is_err(), "the takeover did not wait");
     proxy.accept().await?;
     timeout(LONG, held.lost()).await?;
     drop(held);
@@ -86,9 +70,7 @@ async fn l5_a_takeover_waits_for_the_open_transaction_and_rejects_later_ones() -
         for (token, passes) in [(old, false), (new, true)] {
             let mut tx = pool.begin().await?;
             let level = format!("set transaction isolation level {level}");
-            sqlx::query(sqlx::AssertSqlSafe(level))
-                .execute(&mut *tx)
-                .await?;
+            sqlx::query(sqlx::AssertSqlSafe(level)).execute(&mut *tx).await?;
             let fenced = sqlx::query(sqlx::AssertSqlSafe(fence.clone()))
                 .bind(key.as_str())
                 .bind(token)
@@ -113,10 +95,7 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
     };
     // It is safe to trust the empty store because this schema name has never been used (I5).
     let sandbox = sandbox.with("trust_empty_store", "true");
-    let settings = [
-        ("default_pool_size", "2"),
-        ("server_reset_query_always", "1"),
-    ];
+    let settings = [("default_pool_size", "2"), ("server_reset_query_always", "1")];
     let pooler = PgBouncer::start(sandbox.server(), Pooling::Transaction, &settings).await?;
     let Some(pooler) = pooler else { return Ok(()) };
     let url = sandbox.at(&pooler.url());
@@ -143,20 +122,14 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
     // This times out if the lease wasn't released.
     let deadline = Instant::now() + LONG;
     for _ in 0..5 {
-        timeout_at(deadline, lock.acquire())
-            .await??
-            .release()
-            .await?;
+        timeout_at(deadline, lock.acquire()).await??.release().await?;
     }
     node.shutdown().await?;
     let left = "select count(*) from pg_locks l join pg_stat_activity a using (pid) \
         where l.locktype = 'advisory' and a.application_name = any($1)";
     let ours = ["a", "b", "c"].map(|name| sandbox.sessions_of(name));
-    let count: i64 = connect(sandbox.server())
-        .await?
-        .query_one(left, &[&ours.as_slice()])
-        .await?
-        .get(0);
+    let count: i64 =
+        connect(sandbox.server()).await?.query_one(left, &[&ours.as_slice()]).await?.get(0);
     assert_eq!(count, 0);
     Ok(())
 }
@@ -165,11 +138,7 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
 /// dead. The next holder starts only after the job drops its guard or view, or the TTL expires.
 #[tokio::test]
 async fn p16_a_job_that_outlives_main_keeps_its_lock_until_it_finishes_or_expires() -> Tested {
-    for (ttl, ownership) in [
-        (LONG_TTL, "guard"),
-        (ms(4_000), "guard"),
-        (LONG_TTL, "view"),
-    ] {
+    for (ttl, ownership) in [(LONG_TTL, "guard"), (ms(4_000), "guard"), (LONG_TTL, "view")] {
         let Some(sandbox) = Sandbox::shared() else {
             return Ok(());
         };

@@ -38,18 +38,10 @@ pub(crate) fn url(server: &Postgres, host: &str, parameters: &str) -> String {
 async fn works(url: &str) -> Tested {
     let backend = PostgresBackend::connect(PostgresConfig::from_url(url)?.spill(Spill::Always));
     let backend = Backend::from(timeout(LONG, backend).await??);
-    let (bus, news) = (
-        backend.bus.clone().expect("the backend has a bus"),
-        Topic::named(url),
-    );
+    let (bus, news) = (backend.bus.clone().expect("the backend has a bus"), Topic::named(url));
     let node = Node::builder("g").backend(backend).start().await?;
     node.lock("l").acquire().await?.release().await?;
-    let frame = Frame::new(
-        news.clone(),
-        "a".into(),
-        Instance::from_bytes([1; 16]),
-        "said".into(),
-    );
+    let frame = Frame::new(news.clone(), "a".into(), Instance::from_bytes([1; 16]), "said".into());
     bus.publish(&[frame]).await?;
     let mut feed = bus.subscribe(&[news], Start::Oldest).await?;
     let received = timeout(LONG, feed.next()).await?;
@@ -79,10 +71,7 @@ async fn scram_works_without_tls_and_with_channel_binding() -> Tested {
     client.batch_execute(&role).await?;
     for parameters in ["sslmode=disable", "sslmode=require&channel_binding=require"] {
         let port = server.port();
-        works(&format!(
-            "postgres://app:secret@localhost:{port}/postgres?{parameters}"
-        ))
-        .await?;
+        works(&format!("postgres://app:secret@localhost:{port}/postgres?{parameters}")).await?;
     }
     Ok(())
 }
@@ -96,28 +85,16 @@ async fn only_trusted_servers_are_reached() -> Tested {
     let (ours, others) = (authority.ca().display(), other.ca().display());
     for (host, parameters) in [
         ("127.0.0.1", "sslmode=require".to_owned()),
-        (
-            "localhost",
-            format!("sslmode=verify-full&sslrootcert={ours}"),
-        ),
-        (
-            "localhost",
-            format!("hostaddr=127.0.0.1&sslmode=verify-full&sslrootcert={ours}"),
-        ),
+        ("localhost", format!("sslmode=verify-full&sslrootcert={ours}")),
+        ("localhost", format!("hostaddr=127.0.0.1&sslmode=verify-full&sslrootcert={ours}")),
         ("127.0.0.1", format!("sslmode=verify-ca&sslrootcert={ours}")),
     ] {
         let works = works(&url(&server, host, &parameters)).await;
         works.with_context(|| format!("{host}, {parameters}"))?;
     }
     for (host, parameters) in [
-        (
-            "127.0.0.1",
-            format!("sslmode=verify-full&sslrootcert={ours}"),
-        ),
-        (
-            "localhost",
-            format!("sslmode=verify-full&sslrootcert={others}"),
-        ),
+        ("127.0.0.1", format!("sslmode=verify-full&sslrootcert={ours}")),
+        ("localhost", format!("sslmode=verify-full&sslrootcert={others}")),
         ("localhost", format!("sslmode=require&sslrootcert={others}")),
         // No CA that the system trusts has signed a certificate for `localhost`.
         ("localhost", "sslrootcert=system".to_owned()),

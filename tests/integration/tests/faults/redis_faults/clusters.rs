@@ -83,9 +83,7 @@ async fn b8_cluster_failover_causes_no_silent_message_loss() -> Tested {
     let Some((cluster, primary, replica)) = cluster_of("{ours:g/topic/t}").await? else {
         return Ok(());
     };
-    let url = sandbox_in(&cluster)
-        .with("durable", "true")
-        .at(&cluster.url());
+    let url = sandbox_in(&cluster).with("durable", "true").at(&cluster.url());
     let mut members = [
         Member::start("p", &url, LONG_TTL, &[])?,
         Member::start("s", &url, LONG_TTL, &["subscribe t"])?,
@@ -101,9 +99,8 @@ async fn b8_cluster_failover_causes_no_silent_message_loss() -> Tested {
     members[1].until("got t p 3000 ").await?;
     let numbers: BTreeSet<u64> = got(&mut members[1], "t").await.into_iter().collect();
     let output = members[0].output().await;
-    let accepted = output
-        .iter()
-        .filter_map(|event| event.text.strip_prefix("accepted t ")?.parse().ok());
+    let accepted =
+        output.iter().filter_map(|event| event.text.strip_prefix("accepted t ")?.parse().ok());
     let accepted: BTreeSet<u64> = accepted.collect();
     let lost = accepted.difference(&numbers).count();
     let reported = gaps(&mut members[1], "t").await;
@@ -111,10 +108,7 @@ async fn b8_cluster_failover_causes_no_silent_message_loss() -> Tested {
         "B8 in a cluster, {client}: {} accepted, {lost} lost, gaps {reported:?}",
         accepted.len()
     );
-    assert!(
-        !reported.is_empty(),
-        "the identity change should be reported as a gap"
-    );
+    assert!(!reported.is_empty(), "the identity change should be reported as a gap");
     Ok(())
 }
 
@@ -135,17 +129,10 @@ async fn b8_best_effort_delivery_resumes_after_cluster_failover() -> Tested {
     ];
     members[0].until("ready").await?;
     members[1].until("subscribed").await?;
-    let kind = if Redis::has_sharded_channels() {
-        "SHARDCHANNELS"
-    } else {
-        "CHANNELS"
-    };
+    let kind = if Redis::has_sharded_channels() { "SHARDCHANNELS" } else { "CHANNELS" };
     let received_at = async |node: &Redis| -> Tested<bool> {
         let received = node.ask(&["PUBSUB", kind]).await?;
-        Ok(received
-            .list()
-            .iter()
-            .any(|received| received.text() == channel))
+        Ok(received.list().iter().any(|received| received.text() == channel))
     };
     assert!(received_at(&primary).await?);
     members[0].send(&format!("publish t {COUNT} every=2"))?;

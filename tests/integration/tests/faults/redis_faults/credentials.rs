@@ -23,18 +23,12 @@ const NEWS: Topic<String> = Topic::new("news");
 
 async fn set_password(server: &Redis, user: &str, password: &str) -> Tested {
     let password = format!(">{password}");
-    server
-        .ask(&[
-            "ACL", "SETUSER", user, "reset", "on", &password, "~*", "&*", "+@all",
-        ])
-        .await?;
+    server.ask(&["ACL", "SETUSER", user, "reset", "on", &password, "~*", "&*", "+@all"]).await?;
     Ok(())
 }
 
 fn url(server: &Redis, address: &str) -> String {
-    Sandbox::on(wanted_client(), server)
-        .with("trust_empty_store", "true")
-        .at(address)
+    Sandbox::on(wanted_client(), server).with("trust_empty_store", "true").at(address)
 }
 
 #[tokio::test]
@@ -50,11 +44,7 @@ async fn certificates_are_read_again_if_the_password_is_in_the_url() -> Tested {
 /// Checks that a leader survives a credential rotation. The server certificate and CA are replaced
 /// too, so none of the original certificates remain valid.
 async fn survives_a_rotation(rotates_password: bool) -> Tested {
-    let (old, new, files) = (
-        Authority::new("old")?,
-        Authority::new("new")?,
-        Folder::new(None)?,
-    );
+    let (old, new, files) = (Authority::new("old")?, Authority::new("new")?, Folder::new(None)?);
     let path = |name: &str| files.path().join(name).display().to_string();
     let deploy = |authority: &Authority, password: &str| {
         for role in ["server", "client"] {
@@ -63,10 +53,7 @@ async fn survives_a_rotation(rotates_password: bool) -> Tested {
             fs::copy(key, path(&format!("{role}.key")))?;
         }
         fs::copy(authority.ca(), path("ca.pem"))?;
-        fs::write(
-            path("users.acl"),
-            format!("user app on >{password} ~* &* +@all\n"),
-        )?;
+        fs::write(path("users.acl"), format!("user app on >{password} ~* &* +@all\n"))?;
         Tested::Ok(fs::write(path("password"), format!("{password}\n"))?)
     };
     deploy(&old, "first")?;
@@ -93,11 +80,7 @@ async fn survives_a_rotation(rotates_password: bool) -> Tested {
         server.tls_port()
     );
     let sandbox = Sandbox::on(wanted_client(), &server).initialized().await?;
-    let node = Node::builder("g")
-        .url(sandbox.at(&address))
-        .ttl(LONG_TTL)
-        .start()
-        .await?;
+    let node = Node::builder("g").url(sandbox.at(&address)).ttl(LONG_TTL).start().await?;
     let term = timeout(LONG, node.election("x").campaign()).await??;
     let token = term.token()?.to_string();
 
@@ -117,10 +100,7 @@ async fn survives_a_rotation(rotates_password: bool) -> Tested {
     let mut news = timeout(LONG, node.bus().subscribe(&NEWS)).await??;
     timeout(LONG, node.bus().publish(&NEWS, &"hello".to_owned())).await??;
     let received = timeout(LONG, news.next()).await?;
-    assert!(
-        matches!(received, Some(coordinator_node::Incoming::Message(_))),
-        "{received:?}"
-    );
+    assert!(matches!(received, Some(coordinator_node::Incoming::Message(_))), "{received:?}");
     term.resign().await?;
     Ok(node.shutdown().await?)
 }
@@ -135,46 +115,33 @@ async fn survives_a_late_rotation(server: &Redis, address: &str) -> Tested {
         async move { Ok::<_, BoxError>(Credentials::new(user, format!("{SECRET} 'quoted'"))) }
     });
     set_password(server, "app-0", &format!("{SECRET} 'quoted'")).await?;
-    let locks = Backend::from(RedisBackend::connect(config).await?)
-        .locks
-        .expect("locks");
+    let locks = Backend::from(RedisBackend::connect(config).await?).locks.expect("locks");
     let read = async || locks.holder(&"g/lock/x".into()).await;
     read().await?;
 
     let (before, started) = (calls.load(Ordering::Relaxed), Instant::now());
     server.ask(&["ACL", "DELUSER", "app-0"]).await?;
-    let is_refused = async || {
-        Ok(read()
-            .await
-            .is_err_and(|error| LoginRefused::find(&error).is_some()))
-    };
+    let is_refused =
+        async || Ok(read().await.is_err_and(|error| LoginRefused::find(&error).is_some()));
     until_answer(true, "logins are refused", is_refused).await?;
     let refusals = AtomicU32::new(0);
     until_answer(100, "many calls fail", async || {
         let error = read().await.expect_err("the user is gone");
         let text = chain(&error);
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{text}");
-        assert!(
-            LoginRefused::find(&error).is_some() && !text.contains(SECRET),
-            "{text}"
-        );
+        assert!(LoginRefused::find(&error).is_some() && !text.contains(SECRET), "{text}");
         Ok(refusals.fetch_add(1, Ordering::Relaxed) + 1)
     })
     .await?;
     // Allow one initial attempt per connection, four short backoffs, and then one attempt every 3
     // s.
-    let (attempts, allowed) = (
-        calls.load(Ordering::Relaxed) - before,
-        8 + started.elapsed().as_secs() / 3,
-    );
+    let (attempts, allowed) =
+        (calls.load(Ordering::Relaxed) - before, 8 + started.elapsed().as_secs() / 3);
     assert!(u64::from(attempts) <= allowed, "{attempts} logins");
 
     set_password(server, "app-1", &format!("{SECRET} 'quoted'")).await?;
     generation.store(1, Ordering::Relaxed);
-    until_answer(true, "the new user logs in", async || {
-        Ok(read().await.is_ok())
-    })
-    .await
+    until_answer(true, "the new user logs in", async || Ok(read().await.is_ok())).await
 }
 
 #[tokio::test]
@@ -218,10 +185,7 @@ async fn a_provider_that_fails_panics_or_hangs_gives_a_retryable_error() -> Test
             }
         });
         let (error, text) = refusal(config).await;
-        assert!(
-            matches!(error, ConnectError::NoCredentials { .. }),
-            "{error:?}"
-        );
+        assert!(matches!(error, ConnectError::NoCredentials { .. }), "{error:?}");
         assert!(error.is_transient() && text.contains(expected), "{text}");
     }
     Ok(())
@@ -245,18 +209,10 @@ async fn a_bad_password_file_or_a_missing_certificate_fails_the_first_start() ->
         ("wrong", "login refused"),
     ] {
         let file = files.path().join(name);
-        let address = format!(
-            "redis://{}?password_file={}",
-            redis.address(),
-            file.display()
-        );
+        let address = format!("redis://{}?password_file={}", redis.address(), file.display());
         let (error, text) = refusal(RedisConfig::from_url(&url(redis, &address))?).await;
         assert!(!error.is_transient() && text.contains(expected), "{text}");
-        assert_eq!(
-            LoginRefused::find(&error).is_some(),
-            name == "wrong",
-            "{text}"
-        );
+        assert_eq!(LoginRefused::find(&error).is_some(), name == "wrong", "{text}");
     }
     let without_certificate =
         crate::redis_faults::tls::trusting(&server, &authority, wanted_client());

@@ -22,9 +22,7 @@ async fn dead_host() -> Tested<Fake> {
 
 async fn connect(server: &Redis, url: &str) -> Tested<Arc<dyn LockBackend>> {
     let config = RedisConfig::from_url(&Sandbox::on(wanted_client(), server).at(url))?;
-    let config = config
-        .connect_timeout(LONG * 100)
-        .response_timeout(LONG * 100);
+    let config = config.connect_timeout(LONG * 100).response_timeout(LONG * 100);
     let backend = Backend::from(timeout(LONG, RedisBackend::connect(config)).await??);
     Ok(backend.locks.expect("locks"))
 }
@@ -44,10 +42,8 @@ async fn a_dead_host_delays_neither_the_start_nor_a_failover() -> Tested {
     let Some(primary) = Redis::start(&[]).await? else {
         return Ok(());
     };
-    let (replica, dead) = (
-        Redis::replica_of(&primary, primary.port(), &[]).await?,
-        dead_host().await?,
-    );
+    let (replica, dead) =
+        (Redis::replica_of(&primary, primary.port(), &[]).await?, dead_host().await?);
     let hosts = format!("@{},{},", dead.address(), primary.address());
     let locks = connect(&primary, &replica.url().replace('@', &hosts)).await?;
     primary.freeze().await?;
@@ -60,21 +56,14 @@ async fn neither_a_dead_sentinel_nor_the_frozen_primary_hides_a_failover() -> Te
     let Some(primary) = Redis::start(&[]).await? else {
         return Ok(());
     };
-    let (replica, dead) = (
-        Redis::replica_of(&primary, primary.port(), &[]).await?,
-        dead_host().await?,
-    );
+    let (replica, dead) =
+        (Redis::replica_of(&primary, primary.port(), &[]).await?, dead_host().await?);
     let sentinels = Sentinels::of(&primary, 1, LONG * 100).await?;
-    let url = sentinels
-        .url(&primary)
-        .replace('@', &format!("@{},", dead.address()));
+    let url = sentinels.url(&primary).replace('@', &format!("@{},", dead.address()));
     let locks = connect(&primary, &url).await?;
     primary.freeze().await?;
     until_answer(true, "the Sentinel starts a failover", async || {
-        Ok(sentinels.all()[0]
-            .ask(&["SENTINEL", "FAILOVER", SENTINEL_NAME])
-            .await
-            .is_ok())
+        Ok(sentinels.all()[0].ask(&["SENTINEL", "FAILOVER", SENTINEL_NAME]).await.is_ok())
     })
     .await?;
     sentinels.until_primary(replica.port()).await?;
@@ -93,8 +82,6 @@ async fn one_live_seed_among_many_is_enough() -> Tested {
         dead.push(dead_host().await?);
     }
     let hosts: Vec<_> = dead.iter().map(|host| host.address().to_string()).collect();
-    let url = cluster
-        .url()
-        .replace('@', &format!("@{},", hosts.join(",")));
+    let url = cluster.url().replace('@', &format!("@{},", hosts.join(",")));
     until_served(&connect(&cluster.nodes()[0], &url).await?).await
 }

@@ -25,10 +25,7 @@ impl ServerStore for Sandbox {
     }
 
     fn is_timeout(error: &ConnectError) -> bool {
-        matches!(
-            error,
-            ConnectError::Unreachable { .. } | ConnectError::Unusable { .. }
-        )
+        matches!(error, ConnectError::Unreachable { .. } | ConnectError::Unusable { .. })
     }
 
     async fn presenting(authority: &Authority) -> Tested<Option<(impl Sized, Vec<String>)>> {

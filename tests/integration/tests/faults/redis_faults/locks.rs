@@ -67,10 +67,7 @@ async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
         let (_, backend, old) = &held[0];
         let refused = backend.fenced(old).set(&key, "too late").apply().await;
         assert!(
-            matches!(
-                &refused,
-                Err(FenceError::Refused { .. } | FenceError::Lost(_))
-            ),
+            matches!(&refused, Err(FenceError::Refused { .. } | FenceError::Lost(_))),
             "{refused:?}"
         );
         let (_, backend, new) = &held[1];
@@ -103,10 +100,7 @@ async fn l5_a_lease_guards_writes_that_reach_the_server_by_another_url() -> Test
     assert_eq!(connection.ask(&["GET", &key])?.text(), "by a");
     let elsewhere = RedisBackend::connect(RedisConfig::from_url(&other.url())?).await?;
     let refused = elsewhere.fenced(&guard).set(&key, "no").apply().await;
-    assert!(
-        matches!(&refused, Err(FenceError::OtherStore { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(&refused, Err(FenceError::OtherStore { .. })), "{refused:?}");
     drop(guard);
     node.shutdown().await?;
     Ok(())

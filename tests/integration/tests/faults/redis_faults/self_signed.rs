@@ -22,10 +22,7 @@ fn self_signed(files: &Folder, names: &[&str], last_year: i32) -> Tested<(PathBu
     wanted.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     wanted.not_after = date_time_ymd(last_year, 1, 1);
     let certificate = files.write("own.pem", &wanted.self_signed(&key)?.pem(), None)?;
-    Ok((
-        certificate,
-        files.write("own.key", &key.serialize_pem(), None)?,
-    ))
+    Ok((certificate, files.write("own.key", &key.serialize_pem(), None)?))
 }
 
 /// Connects to 127.0.0.1. Expects success, or a TLS error that contains `advice`.
@@ -47,15 +44,9 @@ async fn check(server: &Server, parameters: &str, advice: Option<&str>) -> Teste
 #[tokio::test]
 async fn a_self_signed_certificate_is_accepted_only_if_it_is_pinned_or_verification_is_off()
 -> Tested {
-    let (files, others, authority) = (
-        Folder::new(None)?,
-        Folder::new(None)?,
-        Authority::new("ours")?,
-    );
-    let (own, other) = (
-        self_signed(&files, &[], 2200)?,
-        self_signed(&others, &[], 2200)?,
-    );
+    let (files, others, authority) =
+        (Folder::new(None)?, Folder::new(None)?, Authority::new("ours")?);
+    let (own, other) = (self_signed(&files, &[], 2200)?, self_signed(&others, &[], 2200)?);
     let pinned = format!("ca={}", own.0.display());
     let Some(server) = Server::with(&authority, own, false).await? else {
         return Ok(());
@@ -71,12 +62,7 @@ async fn a_pinned_certificate_must_be_current_and_match_its_own_names() -> Teste
     let authority = Authority::new("ours")?;
     for (names, last_year, advice, without_name_check) in [
         (&["127.0.0.1"][..], 2200, None, None),
-        (
-            &["elsewhere"],
-            2200,
-            Some("hostname listed in the certificate"),
-            None,
-        ),
+        (&["elsewhere"], 2200, Some("hostname listed in the certificate"), None),
         (&[], 2001, Some("expired"), Some("expired")),
     ] {
         let files = Folder::new(None)?;
@@ -86,12 +72,7 @@ async fn a_pinned_certificate_must_be_current_and_match_its_own_names() -> Teste
             return Ok(());
         };
         check(&server, &pinned, advice).await?;
-        check(
-            &server,
-            &format!("{pinned}&tls_verify=ca"),
-            without_name_check,
-        )
-        .await?;
+        check(&server, &format!("{pinned}&tls_verify=ca"), without_name_check).await?;
     }
     Ok(())
 }
@@ -103,12 +84,7 @@ async fn skipping_the_name_check_still_verifies_the_issuer() -> Tested {
         return Ok(());
     };
     let trusting = |authority: &Authority| format!("ca={}&tls_verify=ca", authority.ca().display());
-    check(
-        &server,
-        &format!("ca={}", ours.ca().display()),
-        Some("`tls_verify=ca`"),
-    )
-    .await?;
+    check(&server, &format!("ca={}", ours.ca().display()), Some("`tls_verify=ca`")).await?;
     check(&server, &trusting(&ours), None).await?;
     check(&server, &trusting(&other), Some("untrusted issuer")).await
 }
@@ -122,24 +98,13 @@ async fn an_x509_v1_certificate_works_for_the_server_and_the_client() -> Tested 
     let Some(server) = Server::with(&authority, (certificate, key), true).await? else {
         return Ok(());
     };
-    server
-        .redis
-        .ask(&["CONFIG", "SET", "tls-ca-cert-file", &certificate_path])
-        .await?;
+    server.redis.ask(&["CONFIG", "SET", "tls-ca-cert-file", &certificate_path]).await?;
     let client = format!("cert={certificate_path}&key={key_path}");
     for protocol in ["TLSv1.2", "TLSv1.3"] {
-        server
-            .redis
-            .ask(&["CONFIG", "SET", "tls-protocols", protocol])
-            .await?;
+        server.redis.ask(&["CONFIG", "SET", "tls-protocols", protocol]).await?;
         check(&server, &format!("{client}&ca={certificate_path}"), None).await?;
     }
-    check(
-        &server,
-        &format!("{client}&ca={}", authority.ca().display()),
-        Some("X.509 v1"),
-    )
-    .await
+    check(&server, &format!("{client}&ca={}", authority.ca().display()), Some("X.509 v1")).await
 }
 
 /// Encodes a self-signed v1 certificate, which rcgen can't issue.
@@ -160,22 +125,12 @@ fn version_1(files: &Folder) -> Tested<(PathBuf, PathBuf)> {
     let (serial, public_key) = (b"\x02\x01\x01", key.subject_public_key_info());
     let signed = element(
         0x30,
-        &[
-            serial,
-            ECDSA_WITH_SHA256,
-            COMMON_NAME,
-            VALIDITY,
-            COMMON_NAME,
-            &public_key,
-        ],
+        &[serial, ECDSA_WITH_SHA256, COMMON_NAME, VALIDITY, COMMON_NAME, &public_key],
     );
     let signature = element(0x03, &[&[0], &key.sign(&signed)?]);
     let der = element(0x30, &[&signed, ECDSA_WITH_SHA256, &signature]);
     let certificate = files.write("v1.pem", &pem(&der), None)?;
-    Ok((
-        certificate,
-        files.write("v1.key", &key.serialize_pem(), None)?,
-    ))
+    Ok((certificate, files.write("v1.key", &key.serialize_pem(), None)?))
 }
 
 fn pem(der: &[u8]) -> String {
@@ -183,9 +138,7 @@ fn pem(der: &[u8]) -> String {
     let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
     for line in der.chunks(48) {
         for bytes in line.chunks(3) {
-            let bits = bytes
-                .iter()
-                .fold(0, |bits, byte| bits << 8 | usize::from(*byte))
+            let bits = bytes.iter().fold(0, |bits, byte| bits << 8 | usize::from(*byte))
                 << (8 * (3 - bytes.len()));
             let digits = (0..=bytes.len()).map(|place| DIGITS[bits >> (18 - 6 * place) & 63]);
             text.extend(digits.map(char::from));

@@ -41,16 +41,10 @@ impl Server {
             ("tls-cert-file", text(&certificate)),
             ("tls-key-file", text(&key)),
             ("tls-ca-cert-file", text(authority.ca())),
-            (
-                "tls-auth-clients",
-                if requires_client_cert { "yes" } else { "no" },
-            ),
+            ("tls-auth-clients", if requires_client_cert { "yes" } else { "no" }),
         ];
         let redis = Redis::start(&settings).await?;
-        Ok(redis.map(|redis| Self {
-            port: redis.tls_port(),
-            redis,
-        }))
+        Ok(redis.map(|redis| Self { port: redis.tls_port(), redis }))
     }
 
     /// Returns a URL for the TLS port with the given scheme.
@@ -145,26 +139,15 @@ async fn mutual_tls_works_with_an_acl_user() -> Tested {
     };
     server
         .redis
-        .ask(&[
-            "ACL",
-            "SETUSER",
-            "guest",
-            "on",
-            ">open-sesame",
-            "~*",
-            "&*",
-            "+@all",
-        ])
+        .ask(&["ACL", "SETUSER", "guest", "on", ">open-sesame", "~*", "&*", "+@all"])
         .await?;
     let (certificate, key) = authority.certify("guest", &["guest"])?;
     let client = wanted_client();
     let sandbox = Sandbox::on(client, &server.redis).with("trust_empty_store", "true");
     let ca = format!("?ca={}", authority.ca().display());
     let address = format!("rediss://guest:open-sesame@127.0.0.1:{}", server.port);
-    let (error, text) = refusal(RedisConfig::from_url(
-        &sandbox.at(&format!("{address}{ca}")),
-    )?)
-    .await;
+    let (error, text) =
+        refusal(RedisConfig::from_url(&sandbox.at(&format!("{address}{ca}")))?).await;
     assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
     assert!(text.contains("`cert=`"), "{text}");
     let ours = format!("&cert={}&key={}", certificate.display(), key.display());
@@ -195,11 +178,7 @@ async fn an_untrusted_server_is_rejected_with_advice() -> Tested {
         ("localhost", alike_ca.as_str(), "`ca=`"),
         // Uses the system's CAs.
         ("localhost", "", "`ca=`"),
-        (
-            "127.0.0.1",
-            right_ca.as_str(),
-            "hostname listed in the certificate",
-        ),
+        ("127.0.0.1", right_ca.as_str(), "hostname listed in the certificate"),
     ] {
         let url = sandbox.at(&server.url("rediss", host, ca));
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
@@ -224,10 +203,7 @@ async fn a_tls_mismatch_is_reported_without_hanging() -> Tested {
     // Redis waits for a line ending that never comes. The configured timeout is longer than the
     // default, so the elapsed time shows which one was used.
     let config = RedisConfig::from_url(&url)?;
-    let (within, started) = (
-        config.connect_timeout + Duration::from_millis(500),
-        Instant::now(),
-    );
+    let (within, started) = (config.connect_timeout + Duration::from_millis(500), Instant::now());
     let (error, text) = refusal(config.connect_timeout(within)).await;
     assert!(started.elapsed() >= within, "{:?}", started.elapsed());
     assert!(error.is_transient(), "{error:?}");
@@ -254,10 +230,7 @@ async fn an_invalid_certificate_file_is_reported() -> Tested {
     ] {
         let url = format!("rediss://localhost:1?{parameters}&client={client}");
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-        assert!(
-            matches!(error, ConnectError::BadSetting { .. }),
-            "{error:?}"
-        );
+        assert!(matches!(error, ConnectError::BadSetting { .. }), "{error:?}");
         assert!(text.contains(file), "{text}");
     }
     Ok(())

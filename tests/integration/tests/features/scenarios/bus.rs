@@ -15,19 +15,12 @@ const COUNT: usize = 100;
 /// Every subscriber receives every message once, in order.
 pub(crate) async fn live_bus(fleet: &Fleet) -> Result<()> {
     let (a, b) = fleet.pair().await?;
-    let mut subscriptions = [
-        a.bus().subscribe(&NEWS).await?,
-        b.bus().subscribe(&NEWS).await?,
-    ];
+    let mut subscriptions = [a.bus().subscribe(&NEWS).await?, b.bus().subscribe(&NEWS).await?];
     for publisher in [&a, &b] {
         let sent = publish(publisher).await?;
         for subscription in &mut subscriptions {
             let received = receive(subscription, &sent).await?;
-            ensure!(
-                received
-                    .iter()
-                    .all(|message| message.origin == *publisher.id())
-            );
+            ensure!(received.iter().all(|message| message.origin == *publisher.id()));
         }
     }
     Ok(())
@@ -40,14 +33,9 @@ pub(crate) async fn durable_bus(fleet: &Fleet) -> Result<()> {
     stop(&a).await?;
     let mut replay = b.bus().subscribe(&NEWS).start(Start::Oldest).await?;
     let received = receive(&mut replay, &sent).await?;
-    let cursor = received[COUNT / 2]
-        .cursor
-        .clone()
-        .context("the message has no cursor")?;
+    let cursor = received[COUNT / 2].cursor.clone().context("the message has no cursor")?;
     let mut resumed = b.bus().subscribe(&NEWS).start(Start::After(cursor)).await?;
-    receive(&mut resumed, &sent[COUNT / 2 + 1..])
-        .await
-        .map(drop)
+    receive(&mut resumed, &sent[COUNT / 2 + 1..]).await.map(drop)
 }
 
 /// Each shard receives only its own keys, in order.
@@ -77,15 +65,8 @@ pub(crate) async fn sharded_topic(fleet: &Fleet) -> Result<()> {
 
 /// Publishes a batch of distinct messages, and returns them.
 async fn publish(node: &Node) -> Result<Vec<String>> {
-    let messages: Vec<_> = (0..COUNT)
-        .map(|number| format!("{} {number}", node.id()))
-        .collect();
-    try_join_all(
-        messages
-            .iter()
-            .map(|message| node.bus().publish(&NEWS, message)),
-    )
-    .await?;
+    let messages: Vec<_> = (0..COUNT).map(|number| format!("{} {number}", node.id())).collect();
+    try_join_all(messages.iter().map(|message| node.bus().publish(&NEWS, message))).await?;
     Ok(messages)
 }
 

@@ -46,18 +46,15 @@ pub(crate) async fn failover(fleet: &Fleet) -> Result<()> {
     let (report, stopped) = oneshot::channel();
     // Dropping its runtime stops the node without letting it release anything.
     let victim = move || {
-        Builder::new_current_thread()
-            .enable_all()
-            .build()?
-            .block_on(async {
-                let a = builder.start().await?;
-                let work = async { tokio::try_join!(lead(&a, &ledger, NAME), serve(&a, &ledger)) };
-                tokio::select! {
-                    result = work => drop(result?),
-                    _ = crashed => {}
-                }
-                anyhow::Ok(())
-            })
+        Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let a = builder.start().await?;
+            let work = async { tokio::try_join!(lead(&a, &ledger, NAME), serve(&a, &ledger)) };
+            tokio::select! {
+                result = work => drop(result?),
+                _ = crashed => {}
+            }
+            anyhow::Ok(())
+        })
     };
     thread::spawn(move || report.send(victim()));
     let survivor = async {
@@ -88,11 +85,7 @@ pub(crate) async fn resign(fleet: &Fleet) -> Result<()> {
     let operator = fleet.builder("operator").operator().await?;
     let key = Key::scoped(operator.group(), "election", NAME);
     repeat_until_standby_leads(fleet, async || {
-        if let Some(leader) = operator
-            .leader_of(NAME)
-            .await?
-            .filter(|it| it.id == *a.id())
-        {
+        if let Some(leader) = operator.leader_of(NAME).await?.filter(|it| it.id == *a.id()) {
             operator.ask_to_resign(key.clone(), leader.token).await?;
         }
         Ok(())
@@ -104,11 +97,7 @@ pub(crate) async fn resign(fleet: &Fleet) -> Result<()> {
 pub(crate) async fn drain(fleet: &Fleet) -> Result<()> {
     let (a, b) = leader_and_standby(fleet).await?;
     let operator = fleet.builder("operator").operator().await?;
-    let leader = a
-        .members()
-        .current()
-        .into_iter()
-        .find(|it| it.id == *a.id());
+    let leader = a.members().current().into_iter().find(|it| it.id == *a.id());
     let instance = leader.context("the leader is not a member")?.instance;
     repeat_until_standby_leads(fleet, async || Ok(operator.ask_to_drain(instance).await?)).await?;
     ensure!(a.health().draining && !b.health().draining);
@@ -130,11 +119,7 @@ pub(crate) async fn votes(fleet: &Fleet) -> Result<()> {
     let first = fleet.ledger.until(|owners| !owners.is_empty()).await?;
     let leader = voters.iter().find(|it| *it.id() == first[NAME]);
     stop(leader.context("the leader is not a voter")?).await?;
-    fleet
-        .ledger
-        .until(|owners| !owners.is_empty() && *owners != first)
-        .await
-        .map(drop)
+    fleet.ledger.until(|owners| !owners.is_empty() && *owners != first).await.map(drop)
 }
 
 /// Starts the leader `a` and the standby `b`.
@@ -167,8 +152,6 @@ fn lead<C: Into<ElectionConfig>>(
 ) -> impl Future<Output = Result<(), RunError>> + use<C> {
     let (member, ledger) = (node.id().clone(), ledger.clone());
     node.election(config).run_cloned(|term| async move {
-        ledger
-            .work(member, term.view(), vec![NAME.to_owned()])
-            .await
+        ledger.work(member, term.view(), vec![NAME.to_owned()]).await
     })
 }

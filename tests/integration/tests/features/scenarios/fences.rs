@@ -28,21 +28,11 @@ pub(crate) async fn fenced_writes(fleet: &Fleet) -> Result<()> {
     first.release().await?;
     let second = b.lock("account").acquire().await?;
     write(fleet, &b, &second).await?;
-    let error = write(fleet, &a, &paused)
-        .await
-        .err()
-        .context("a stale write was accepted")?;
+    let error = write(fleet, &a, &paused).await.err().context("a stale write was accepted")?;
     ensure!(
-        matches!(
-            error.downcast_ref(),
-            Some(postgres::FenceError::Refused { .. })
-        ) || matches!(
-            error.downcast_ref(),
-            Some(mysql::FenceError::Refused { .. })
-        ) || matches!(
-            error.downcast_ref(),
-            Some(redis::FenceError::Refused { .. })
-        ),
+        matches!(error.downcast_ref(), Some(postgres::FenceError::Refused { .. }))
+            || matches!(error.downcast_ref(), Some(mysql::FenceError::Refused { .. }))
+            || matches!(error.downcast_ref(), Some(redis::FenceError::Refused { .. })),
         "the stale write failed for another reason: {error:#}"
     );
     Ok(())

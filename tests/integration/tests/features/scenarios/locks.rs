@@ -35,10 +35,7 @@ pub(crate) async fn read_write_lock(fleet: &Fleet) -> Result<()> {
     let (a, b) = fleet.pair().await?;
     let (on_a, on_b) = (a.rw_lock("index"), b.rw_lock("index"));
     let (first, second) = (on_a.read().acquire().await?, on_b.read().acquire().await?);
-    ensure!(
-        first.token().is_ok(),
-        "the second reader displaced the first"
-    );
+    ensure!(first.token().is_ok(), "the second reader displaced the first");
     second.release().await?;
 
     let (attempt, waiter) = (|| on_b.write().try_acquire(), on_b.write().acquire());
@@ -57,11 +54,7 @@ pub(crate) async fn multi_lock(fleet: &Fleet) -> Result<()> {
     let first = a.locks(["x", "y"]).acquire().await?;
     let tokens = (first.token_of("x")?, first.token_of("y")?);
     ensure!(b.locks(["w", "x"]).try_acquire().await?.is_none());
-    let _free = b
-        .lock("w")
-        .try_acquire()
-        .await?
-        .context("the failed attempt kept a lock")?;
+    let _free = b.lock("w").try_acquire().await?.context("the failed attempt kept a lock")?;
     let (attempt, waiter) = (|| b.lock("y").try_acquire(), b.locks(["y", "x"]).acquire());
     let second = hand_off(first.view(), first.release(), attempt, waiter).await?;
     ensure!(second.token_of("x")? > tokens.0 && second.token_of("y")? > tokens.1);
@@ -76,24 +69,15 @@ async fn hand_off<G, A: Future<Output = Result<Option<G>, AcquireError>>, W>(
     attempt: impl Fn() -> A,
     waiter: impl Future<Output = Result<W, AcquireError>>,
 ) -> Result<W> {
-    ensure!(
-        attempt().await?.is_none(),
-        "the holder doesn't exclude others"
-    );
+    ensure!(attempt().await?.is_none(), "the holder doesn't exclude others");
     let wait = async {
         let guard = waiter.await?;
-        ensure!(
-            holder.token().is_err(),
-            "the previous holder's lease is still valid"
-        );
+        ensure!(holder.token().is_err(), "the previous holder's lease is still valid");
         Ok(guard)
     };
     let release = async {
         // This also gives the waiter time to reach the store.
-        ensure!(
-            attempt().await?.is_none(),
-            "the holder no longer excludes others"
-        );
+        ensure!(attempt().await?.is_none(), "the holder no longer excludes others");
         Ok(release.await?)
     };
     Ok(tokio::try_join!(wait, release)?.0)

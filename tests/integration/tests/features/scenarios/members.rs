@@ -7,12 +7,8 @@ use crate::fleet::{Fleet, stop};
 
 /// Members see each other join, change their metadata and leave.
 pub(crate) async fn membership(fleet: &Fleet) -> Result<()> {
-    let a = fleet
-        .start(fleet.builder("a").metadata("port", "1"))
-        .await?;
-    let b = fleet
-        .start(fleet.builder("b").metadata("port", "2"))
-        .await?;
+    let a = fleet.start(fleet.builder("a").metadata("port", "1")).await?;
+    let b = fleet.start(fleet.builder("b").metadata("port", "2")).await?;
     until_sees(&a, &["a:1", "b:2"]).await?;
     until_sees(&b, &["a:1", "b:2"]).await?;
     b.members().announce([("port", "3")])?;

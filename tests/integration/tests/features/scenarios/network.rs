@@ -18,10 +18,7 @@ pub(crate) async fn requests_are_delayed(fleet: &Fleet) -> Result<()> {
     let (before, began) = (fleet.server.proxied_bytes(), Instant::now());
     shard.save("x".repeat(CHECKPOINT_BYTES.into())).await?;
     let (proxied, elapsed) = (fleet.server.proxied_bytes() - before, began.elapsed());
-    ensure!(
-        proxied >= CHECKPOINT_BYTES.into(),
-        "only {proxied} bytes passed the proxies"
-    );
+    ensure!(proxied >= CHECKPOINT_BYTES.into(), "only {proxied} bytes passed the proxies");
     ensure!(elapsed >= fleet.round_trip, "a save took only {elapsed:?}");
     Ok(())
 }

@@ -50,10 +50,7 @@ pub(crate) async fn schedule_set(fleet: &Fleet) -> Result<()> {
     let before = runs.borrow().len();
     table.send_replace(vec![ROW]);
     let all = runs.wait_for(|runs| runs.len() > before).await?.clone();
-    ensure!(
-        all.is_sorted_by(|earlier, later| earlier < later),
-        "a run repeated: {all:?}"
-    );
+    ensure!(all.is_sorted_by(|earlier, later| earlier < later), "a run repeated: {all:?}");
     let history = schedule.report().await?.runs;
     ensure!(history.iter().any(|run| run.due == first), "{history:?}");
     Ok(())
@@ -75,20 +72,11 @@ async fn runs_once_per_due_time(fleet: &Fleet, configure: fn(Schedule) -> Schedu
     stop(if member == *a.id() { &a } else { &b }).await?;
     let before = runs.borrow().len();
     let all = runs.wait_for(|runs| runs.len() > before).await?.clone();
-    ensure!(
-        all.is_sorted_by(|earlier, later| earlier.0 < later.0),
-        "a run repeated: {all:?}"
-    );
+    ensure!(all.is_sorted_by(|earlier, later| earlier.0 < later.0), "a run repeated: {all:?}");
 
     let operator = fleet.builder("operator").operator().await?;
     let history = operator.schedule("backup").report().await?.runs;
-    let first = history
-        .iter()
-        .find(|run| run.due == due)
-        .context("the first run is missing")?;
-    ensure!(
-        first.outcome == RunOutcome::Succeeded && first.member == Some(member),
-        "{first:?}"
-    );
+    let first = history.iter().find(|run| run.due == due).context("the first run is missing")?;
+    ensure!(first.outcome == RunOutcome::Succeeded && first.member == Some(member), "{first:?}");
     Ok(())
 }

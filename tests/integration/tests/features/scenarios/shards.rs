@@ -60,14 +60,9 @@ pub(crate) async fn checkpoints(fleet: &Fleet) -> Result<()> {
     ensure!(second.load().await? == Some(2));
 
     let position = Some(Position::new("7"));
-    a.placement()
-        .reset_checkpoints(KEYSPACE, None, position)
-        .await?;
+    a.placement().reset_checkpoints(KEYSPACE, None, position).await?;
     let stale = second.save(3).await;
-    ensure!(
-        matches!(stale, Err(SaveError::Lost(_))),
-        "a stale save returned {stale:?}"
-    );
+    ensure!(matches!(stale, Err(SaveError::Lost(_))), "a stale save returned {stale:?}");
     drop(second);
     ensure!(next(&mut on_b).await?.load().await? == Some(7));
     Ok(())
@@ -79,15 +74,10 @@ pub(crate) async fn items(fleet: &Fleet) -> Result<()> {
     let list = watch::Sender::new(names(["x", "y"]));
     let serve = |node: &Node| {
         let (member, ledger) = (node.id().clone(), fleet.ledger.clone());
-        fleet.spawn(
-            node.items("tenants", list.subscribe())
-                .run(|item| async move {
-                    item.save(1).await?;
-                    ledger
-                        .work(member, item.view(), vec![item.name().to_owned()])
-                        .await
-                }),
-        );
+        fleet.spawn(node.items("tenants", list.subscribe()).run(|item| async move {
+            item.save(1).await?;
+            ledger.work(member, item.view(), vec![item.name().to_owned()]).await
+        }));
     };
     let (a, b) = fleet.pair().await?;
     serve(&a);
@@ -131,25 +121,14 @@ pub(crate) async fn controls(fleet: &Fleet) -> Result<()> {
 
     placement.freeze(KEYSPACE).await?;
     placement.cordon("a").await?;
-    let held_back = placement
-        .preview(Change::Unfreeze(Some(KEYSPACE.into())))
-        .await?;
-    let moves: Vec<_> = held_back
-        .into_values()
-        .flatten()
-        .map(|it| it.from)
-        .collect();
-    ensure!(
-        moves == [Some(a.id().clone())],
-        "the freeze holds back shards of {moves:?}"
-    );
+    let held_back = placement.preview(Change::Unfreeze(Some(KEYSPACE.into()))).await?;
+    let moves: Vec<_> = held_back.into_values().flatten().map(|it| it.from).collect();
+    ensure!(moves == [Some(a.id().clone())], "the freeze holds back shards of {moves:?}");
     placement.unfreeze(KEYSPACE).await?;
     fleet.ledger.until_held(2, &["b"]).await?;
 
     for shard in 0..2_u16 {
-        placement
-            .pin(KEYSPACE, shard, PinTarget::member("a"))
-            .await?;
+        placement.pin(KEYSPACE, shard, PinTarget::member("a")).await?;
     }
     placement.uncordon("a").await?;
     fleet.ledger.until_held(2, &["a"]).await.map(drop)
@@ -182,12 +161,9 @@ pub(super) fn serve(
     ledger: &Ledger,
 ) -> impl Future<Output = Result<(), RunError>> + use<> {
     let (member, ledger) = (node.id().clone(), ledger.clone());
-    node.sharding(ShardConfig::new(KEYSPACE, 2))
-        .run(|shard| async move {
-            ledger
-                .work(member, shard.view(), vec![format!("shard {}", shard.id())])
-                .await
-        })
+    node.sharding(ShardConfig::new(KEYSPACE, 2)).run(|shard| async move {
+        ledger.work(member, shard.view(), vec![format!("shard {}", shard.id())]).await
+    })
 }
 
 pub(super) async fn next(shards: &mut Shards) -> Result<OwnedShard> {

@@ -39,19 +39,13 @@ impl Sandbox {
     fn on(server: &Kubernetes) -> Self {
         let namespace = server.create_namespace().unwrap();
         // A proxy replaces this address with its own.
-        let url = format!(
-            "{}&server=https://{}/",
-            server.url_of(&namespace),
-            server.address()
-        );
+        let url = format!("{}&server=https://{}/", server.url_of(&namespace), server.address());
         Self::new(url, "prefix", namespace, None).with("trust_empty_store", "true")
     }
 
     async fn request(&self, method: &'static str, lease: &str) -> Tested<Value> {
-        let path = format!(
-            "/apis/coordination.k8s.io/v1/namespaces/{}/leases/{lease}",
-            self.name()
-        );
+        let path =
+            format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases/{lease}", self.name());
         let send = move || Kubernetes::shared().unwrap().request(method, &path, "");
         Ok(serde_json::from_str(&spawn_blocking(send).await??)?)
     }
@@ -78,9 +72,7 @@ impl Store for Sandbox {
 
     fn each() -> impl Iterator<Item = Self> {
         // Write locks send enough requests to delay other scenarios past their TTLs.
-        let is_heavy = thread::current()
-            .name()
-            .is_some_and(|it| it.contains("shared_locks"));
+        let is_heavy = thread::current().name().is_some_and(|it| it.contains("shared_locks"));
         slots::take(if is_heavy { ALL_SLOTS } else { 1 });
         Kubernetes::shared().map(Self::on).into_iter()
     }
@@ -122,35 +114,22 @@ impl Store for Sandbox {
     }
 
     async fn holder(&self) -> Tested<String> {
-        let lease = self
-            .leases("-lease-")
-            .await?
-            .pop()
-            .context("there is no lease")?;
-        Ok(lease["spec"]["holderIdentity"]
-            .as_str()
-            .context("the lease is not held")?
-            .to_owned())
+        let lease = self.leases("-lease-").await?.pop().context("there is no lease")?;
+        Ok(lease["spec"]["holderIdentity"].as_str().context("the lease is not held")?.to_owned())
     }
 
     async fn forget(&self, member: &str) -> Tested {
         let lease = self.leases(&format!("-member-g-{member}-")).await?.pop();
-        self.request("DELETE", name(&lease.context("the member has no record")?))
-            .await
-            .map(drop)
+        self.request("DELETE", name(&lease.context("the member has no record")?)).await.map(drop)
     }
 
     async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>> {
         let mut counts = BTreeMap::new();
         for lease in self.leases("-member-").await? {
             let value = lease["metadata"]["annotations"]["coordinator/value"].as_str();
-            let (_, body) = value
-                .and_then(|it| it.split_once('\n'))
-                .context("the record has no body")?;
-            for member in GroupRecord::from_bytes(body.as_bytes())?
-                .snapshot(Moment::ZERO)
-                .members
-            {
+            let (_, body) =
+                value.and_then(|it| it.split_once('\n')).context("the record has no body")?;
+            for member in GroupRecord::from_bytes(body.as_bytes())?.snapshot(Moment::ZERO).members {
                 counts.insert(
                     format!("{} {}", member.id, member.incarnation),
                     member.beat.cast_signed(),

@@ -66,16 +66,9 @@ impl Released {
             tokens: BTreeMap::new(),
             held_until: Instant::now(),
         };
-        let tokens = released
-            .dump
-            .client
-            .query(&released.dump.sql(TOKENS), &[])
-            .await;
+        let tokens = released.dump.client.query(&released.dump.sql(TOKENS), &[]).await;
         let tokens = tokens.expect("tokens");
-        released.tokens = tokens
-            .iter()
-            .map(|row| (row.get(0), token(row.get(1))))
-            .collect();
+        released.tokens = tokens.iter().map(|row| (row.get(0), token(row.get(1)))).collect();
         let held_for: f64 = released.dump.query_value(HELD_FOR).await;
         released.held_until = Instant::now() + Duration::from_secs_f64(held_for);
         let age = "clock_timestamp() - (select max(at) from {schema}.log)";
@@ -111,10 +104,7 @@ impl Released {
         let rejected = self.dump.client.batch_execute(&fence).await.err();
         let code = rejected.map(|error| error.code().map(|code| code.code().to_owned()));
         assert!(
-            matches!(
-                code.as_ref().map(Option::as_deref),
-                None | Some(Some("CO002"))
-            ),
+            matches!(code.as_ref().map(Option::as_deref), None | Some(Some("CO002"))),
             "{key}: {code:?}"
         );
         code.is_some()
@@ -143,13 +133,7 @@ fn fleet() -> Group {
 
 fn claim(key: &str) -> Claim {
     let instance = Instance::from_random(rand::random());
-    Claim::new(
-        Key::from(key),
-        MemberId::from("bob"),
-        instance,
-        ClaimId::new(1),
-        TTL,
-    )
+    Claim::new(Key::from(key), MemberId::from("bob"), instance, ClaimId::new(1), TTL)
 }
 
 /// Asserts that a free lease is granted on the first request, with a token above all earlier ones.
@@ -205,30 +189,14 @@ async fn assert_members(members: &Arc<dyn MembershipStore>, still_live: bool) {
             MemberState::Live { evicted: false, .. } => "live",
             MemberState::Live { evicted: true, .. } => "evicted, and live",
             MemberState::Due => "due",
-            MemberState::Ended {
-                reason: EndReason::Left,
-                ..
-            } => "left",
-            MemberState::Ended {
-                reason: EndReason::Expired,
-                ..
-            } => "expired",
-            MemberState::Ended {
-                reason: EndReason::Evicted,
-                ..
-            } => "evicted",
-            MemberState::Ended {
-                reason: EndReason::Died,
-                ..
-            } => "died",
+            MemberState::Ended { reason: EndReason::Left, .. } => "left",
+            MemberState::Ended { reason: EndReason::Expired, .. } => "expired",
+            MemberState::Ended { reason: EndReason::Evicted, .. } => "evicted",
+            MemberState::Ended { reason: EndReason::Died, .. } => "died",
         };
         states.insert((id.as_str(), state));
     }
-    let (living, unknown) = if still_live {
-        ("live", "evicted, and live")
-    } else {
-        ("due", "due")
-    };
+    let (living, unknown) = if still_live { ("live", "evicted, and live") } else { ("due", "due") };
     let known = [
         ("due", "due"),
         ("evicted", "evicted"),
@@ -246,33 +214,16 @@ async fn assert_members(members: &Arc<dyn MembershipStore>, still_live: bool) {
         .find(|one| one.id.as_str() == "living")
         .expect("member `living` should exist");
     assert_eq!(living.profile.metadata["address"], "10.0.0.7:80");
-    assert_eq!(
-        (living.profile.zone.as_deref(), living.profile.weight),
-        (Some("north"), 3)
-    );
-    assert_eq!(
-        living.profile.keyspaces,
-        [Keyspace::from("invoices")].into()
-    );
-    let report = KeyspaceReport {
-        seen: Epoch::new(7),
-        draining: [2, 5].map(ShardId::new).into(),
-    };
+    assert_eq!((living.profile.zone.as_deref(), living.profile.weight), (Some("north"), 3));
+    assert_eq!(living.profile.keyspaces, [Keyspace::from("invoices")].into());
+    let report = KeyspaceReport { seen: Epoch::new(7), draining: [2, 5].map(ShardId::new).into() };
     assert_eq!(living.report, [(Keyspace::from("invoices"), report)].into());
     let beat = Heartbeat::new(fleet(), living.id.clone(), living.incarnation, 2, TTL);
     let beat = members.heartbeat(&beat).await.expect("heartbeat failed");
-    assert_eq!(
-        matches!(beat, HeartbeatOutcome::Alive { .. }),
-        still_live,
-        "{beat:?}"
-    );
+    assert_eq!(matches!(beat, HeartbeatOutcome::Alive { .. }), still_live, "{beat:?}");
     // Only this member's incarnation number remains in the data.
-    let join = Join::new(
-        fleet(),
-        MemberId::from("far"),
-        Instance::from_random(rand::random()),
-        TTL,
-    );
+    let join =
+        Join::new(fleet(), MemberId::from("far"), Instance::from_random(rand::random()), TTL);
     let Ok(Joined::Member { incarnation, .. }) = members.join(&join).await else {
         panic!("joining with a free name should succeed");
     };
@@ -282,33 +233,21 @@ async fn assert_members(members: &Arc<dyn MembershipStore>, still_live: bool) {
 /// Asserts that documents are readable, that earlier planners are fenced, and that replacements get
 /// higher epochs.
 async fn assert_documents(assignments: &Arc<dyn AssignmentStore>) {
-    for (keyspace, layout) in [
-        ("orders", Layout::Fixed { shards: 4 }),
-        ("reports", Layout::Dense),
-    ] {
+    for (keyspace, layout) in [("orders", Layout::Fixed { shards: 4 }), ("reports", Layout::Dense)]
+    {
         let (group, keyspace) = (Group::from("shop"), Keyspace::from(keyspace));
-        let stored = assignments
-            .load(&group, &keyspace)
-            .await
-            .expect("load failed");
+        let stored = assignments.load(&group, &keyspace).await.expect("load failed");
         let stored = stored.expect("a document should be stored");
         let document =
             Document::decode(stored.epoch, &stored.document).expect("the document should decode");
         assert_eq!(document.layout, layout);
-        let owners = document
-            .numbered()
-            .filter_map(|(shard, _)| document.owner(shard));
+        let owners = document.numbered().filter_map(|(shard, _)| document.owner(shard));
         let owners: BTreeSet<_> = owners.map(|(id, _)| id.as_str()).collect();
         assert_eq!(owners, ["ann", "bob"].into(), "{keyspace}");
     }
     let keyspace = Keyspace::from("far");
-    let lead = assignments
-        .lead(&fleet(), &keyspace, FencingToken::new(4))
-        .await;
-    assert!(
-        matches!(lead, Ok(PlannerFence::Fenced { by }) if by.get() == 5),
-        "{lead:?}"
-    );
+    let lead = assignments.lead(&fleet(), &keyspace, FencingToken::new(4)).await;
+    assert!(matches!(lead, Ok(PlannerFence::Fenced { by }) if by.get() == 5), "{lead:?}");
     let token = FencingToken::new(5);
     let Ok(PlannerFence::Led(Some(stored))) = assignments.lead(&fleet(), &keyspace, token).await
     else {
@@ -318,10 +257,7 @@ async fn assert_documents(assignments: &Arc<dyn AssignmentStore>) {
     let mut swap = Swap::new(fleet(), keyspace, token, stored.document);
     swap.expected = Some(stored.epoch);
     let swapped = assignments.swap(&swap).await;
-    assert!(
-        matches!(swapped, Ok(Swapped::Stored(epoch)) if epoch > stored.epoch),
-        "{swapped:?}"
-    );
+    assert!(matches!(swapped, Ok(Swapped::Stored(epoch)) if epoch > stored.epoch), "{swapped:?}");
 }
 
 /// Asserts that an announced claim fences the previous owner's new transactions, and that a
@@ -334,12 +270,7 @@ async fn assert_checkpoints(released: &Released, checkpoints: &Arc<dyn Checkpoin
     let (keyspace, shard) = (Keyspace::from("claimed"), ShardId::new(3));
     let late = Checkpoint::new(fleet(), keyspace, shard, old, Position::new("late")).number(2);
     let saved = checkpoints.save(&late).await.expect("save failed");
-    assert_eq!(
-        saved,
-        Save::Fenced {
-            by: Some(FencingToken::new(11))
-        }
-    );
+    assert_eq!(saved, Save::Fenced { by: Some(FencingToken::new(11)) });
 }
 
 /// Asserts that a reader resumes after its cursor. On a different server, it must see a log reset
@@ -355,16 +286,11 @@ async fn assert_log_resumes(released: &Released, same_server: bool) {
     for (shard, (backend, topic, behind)) in (0..).zip(readers) {
         let cursor = released.cursor(&backend, shard, same_server).await;
         let bus = backend.bus.as_ref().expect("bus");
-        let feed = bus
-            .subscribe(&[Topic::named(topic)], Start::After(cursor))
-            .await;
+        let feed = bus.subscribe(&[Topic::named(topic)], Start::After(cursor)).await;
         let mut feed = feed.expect("the cursor should be accepted");
         let (mut texts, mut reset) = (Vec::<String>::new(), false);
         while texts.last().map(String::as_str) != behind.last().copied() {
-            match timeout(TIMEOUT, feed.next())
-                .await
-                .expect("timed out waiting for an event")
-            {
+            match timeout(TIMEOUT, feed.next()).await.expect("timed out waiting for an event") {
                 Some(FeedEvent::Frame { frame, .. }) => {
                     let text = String::from_utf8_lossy(&frame.payload);
                     texts.extend(text.split(' ').next().map(str::to_owned));
@@ -384,23 +310,15 @@ async fn assert_log_resumes(released: &Released, same_server: bool) {
 async fn a_node_takes_over(released: &Released) {
     let backend = PostgresBackend::connect(released.config()).await;
     let backend = backend.expect("connect failed");
-    let node = Node::builder("shop")
-        .backend(backend)
-        .member("carl")
-        .ttl(TTL);
+    let node = Node::builder("shop").backend(backend).member("carl").ttl(TTL);
     let node = node.start().await.expect("the node should start");
     let running = owns_the_recorded_orders(&node).await;
     let leadership = timeout(TIMEOUT, node.election("leader").campaign()).await;
-    let leadership = leadership
-        .expect("the campaign timed out")
-        .expect("elected");
+    let leadership = leadership.expect("the campaign timed out").expect("elected");
     assert!(leadership.term().token > released.tokens["shop/election/leader"]);
     drop(leadership);
     node.shutdown().await.expect("shutdown failed");
-    running
-        .await
-        .expect("the task panicked")
-        .expect("`run_shards` failed");
+    running.await.expect("the task panicked").expect("`run_shards` failed");
 }
 
 /// Tests an upgrade in which all processes are replaced at the same time, on the same server.
@@ -417,9 +335,8 @@ async fn opens_in_place(leases: Leases) {
     for key in ["released", "kept", "run-out", "far"] {
         assert_granted_immediately(&released, locks, key).await;
     }
-    let last = released
-        .dump
-        .query_value("select token from {schema}.fence where key = 'announced'");
+    let last =
+        released.dump.query_value("select token from {schema}.fence where key = 'announced'");
     let last = token(last.await);
     assert!(released.is_fenced("announced", last).await);
     let granted = wait_for_grant(&released, locks, "held").await;
@@ -430,11 +347,7 @@ async fn opens_in_place(leases: Leases) {
     );
     wait_for_grant(&released, locks, "announced").await;
     assert_documents(backend.assignments.as_ref().expect("assignments")).await;
-    assert_checkpoints(
-        &released,
-        backend.checkpoints.as_ref().expect("checkpoints"),
-    )
-    .await;
+    assert_checkpoints(&released, backend.checkpoints.as_ref().expect("checkpoints")).await;
     assert_log_resumes(&released, true).await;
     a_node_takes_over(&released).await;
 }
@@ -464,11 +377,7 @@ async fn opens_as_a_backup(leases: Leases) {
     }
     assert_members(backend.members.as_ref().expect("members"), false).await;
     assert_documents(backend.assignments.as_ref().expect("assignments")).await;
-    assert_checkpoints(
-        &released,
-        backend.checkpoints.as_ref().expect("checkpoints"),
-    )
-    .await;
+    assert_checkpoints(&released, backend.checkpoints.as_ref().expect("checkpoints")).await;
     assert_log_resumes(&released, false).await;
 }
 

@@ -132,11 +132,7 @@ async fn writes_the_recorded_metadata(mut store: Kubernetes, recording: &Recordi
     let new = store.leases.get(&recorded.name_any()).await;
     let new = new.expect("the Lease should have the recorded name");
     for (name, value) in recorded.labels() {
-        assert_eq!(
-            new.labels().get(name),
-            Some(value),
-            "the labels differ at `{name}`"
-        );
+        assert_eq!(new.labels().get(name), Some(value), "the labels differ at `{name}`");
     }
     for name in recorded.annotations().keys() {
         assert!(new.annotations().contains_key(name), "`{name}` is missing");

@@ -49,8 +49,7 @@ impl MySql {
     async fn columns(&self) -> BTreeSet<String> {
         let rows = self.session().await.fetch_all(COLUMNS).await;
         let rows = rows.expect("the query failed").into_iter();
-        rows.map(|row| row.try_get_unchecked(0).expect("text"))
-            .collect()
+        rows.map(|row| row.try_get_unchecked(0).expect("text")).collect()
     }
 
     async fn session(&self) -> MySqlConnection {
@@ -140,10 +139,7 @@ async fn a_subscriber_decodes_the_messages_of(release: &str) {
         return;
     };
     let operator = checks::operator(&store.connect().await, SHOP).await;
-    let events = operator
-        .bus()
-        .subscribe(&Topic::<String>::new("events"))
-        .await;
+    let events = operator.bus().subscribe(&Topic::<String>::new("events")).await;
     let mut events = events.expect("subscribe failed");
     let append = "SELECT MAX(id) - MIN(id) + 1 INTO @rows FROM coordinator_message;
         INSERT INTO coordinator_message
@@ -166,9 +162,7 @@ async fn a_subscriber_decodes_the_messages_of_every_release() {
 
 /// Covers the columns that reading the recorded data doesn't use, such as a message's topic filter.
 async fn has_the_columns_of_a_new_store(store: &MySql) {
-    let new = MySql::empty()
-        .await
-        .expect("the server should be available");
+    let new = MySql::empty().await.expect("the server should be available");
     let recorded = store.columns().await;
     // Connecting creates or upgrades the tables.
     tokio::join!(new.connect(), store.connect());

@@ -44,18 +44,12 @@ impl Dump {
         let schema = fresh_schema()?;
         let name = schema.name();
         let dump = dump
-            .replace(
-                "CREATE SCHEMA coordinator;",
-                &format!("CREATE SCHEMA {name};"),
-            )
+            .replace("CREATE SCHEMA coordinator;", &format!("CREATE SCHEMA {name};"))
             .replace("\"coordinator\"", &format!("\"{name}\""))
             .replace("coordinator.", &format!("{name}."));
         // Use a separate session because the dump changes session settings.
         let loader = client(schema.url()).await;
-        loader
-            .batch_execute(&dump)
-            .await
-            .expect("failed to load the dump");
+        loader.batch_execute(&dump).await.expect("failed to load the dump");
         let client = client(schema.url()).await;
         Some(Self { schema, client })
     }
@@ -115,14 +109,9 @@ impl Store for Postgres {
         let sql = recording.edit(&recording.read("postgres.sql"));
         let dump = Dump::load(str::from_utf8(&sql).expect("UTF-8")).await?;
         let age = recording.age_micros;
-        dump.move_times(&format!("make_interval(secs => {age} / 1e6)"))
-            .await;
+        dump.move_times(&format!("make_interval(secs => {age} / 1e6)")).await;
         let mut cursor = move_cursor(
-            recording
-                .manifest
-                .cursor
-                .as_ref()
-                .expect("the manifest should have a cursor"),
+            recording.manifest.cursor.as_ref().expect("the manifest should have a cursor"),
             age,
         );
         match server {
@@ -139,10 +128,7 @@ impl Store for Postgres {
 
     fn url(&self) -> String {
         let schema = &self.dump.schema;
-        with_query(
-            schema.url(),
-            &format!("schema={}&spill=always", schema.name()),
-        )
+        with_query(schema.url(), &format!("schema={}&spill=always", schema.name()))
     }
 
     fn cursor(&self) -> Option<Cursor> {

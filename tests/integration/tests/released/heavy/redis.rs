@@ -29,13 +29,10 @@ impl Store for Redis {
             renames.extend(adopt(&commands, &space));
         }
         let translate = |word: &str| {
-            let bytes = word
-                .chars()
-                .map(|char| u8::try_from(char).expect("each char encodes one byte"));
+            let bytes =
+                word.chars().map(|char| u8::try_from(char).expect("each char encodes one byte"));
             let bytes = recording.move_times(&recording.edit(&bytes.collect::<Vec<_>>()));
-            renames
-                .iter()
-                .fold(bytes, |bytes, (from, to)| replace(&bytes, from, to))
+            renames.iter().fold(bytes, |bytes, (from, to)| replace(&bytes, from, to))
         };
         let mut pipeline = redis::pipe();
         for command in &commands {
@@ -45,20 +42,11 @@ impl Store for Redis {
             }
         }
         let client = redis::Client::open(space.url()).expect("a URL");
-        let mut connection = client
-            .get_multiplexed_async_connection()
-            .await
-            .expect("connect failed");
-        pipeline
-            .exec_async(&mut connection)
-            .await
-            .expect("failed to replay the commands");
+        let mut connection =
+            client.get_multiplexed_async_connection().await.expect("connect failed");
+        pipeline.exec_async(&mut connection).await.expect("failed to replay the commands");
         let cursor = translate(
-            recording
-                .manifest
-                .cursor
-                .as_ref()
-                .expect("the manifest should have a cursor"),
+            recording.manifest.cursor.as_ref().expect("the manifest should have a cursor"),
         );
         let cursor = Cursor::new(String::from_utf8(cursor).expect("UTF-8"));
         Some(Self { space, cursor })
@@ -88,19 +76,12 @@ fn adopt(commands: &[Vec<String>], space: &Space) -> [(String, String); 3] {
     let recorded = |field: &str| {
         let sets_field =
             |command: &&Vec<String>| command[1].ends_with(":identity:") && command[2] == field;
-        commands
-            .iter()
-            .find(sets_field)
-            .expect("the recording should set the identity")[3]
-            .clone()
+        commands.iter().find(sets_field).expect("the recording should set the identity")[3].clone()
     };
     let mut connection = RedisConnection::to(space.url()).expect("connect failed");
     let mut info = |section, name| connection.info(section, name).expect("INFO").expect(name);
     let (old, new) = (recorded("run_id"), info("server", "run_id"));
     let followed = format!("{new} {}", info("replication", "master_replid2"));
-    let prefixes = (
-        old[..RUN_ID_IN_CURSOR].into(),
-        new[..RUN_ID_IN_CURSOR].into(),
-    );
+    let prefixes = (old[..RUN_ID_IN_CURSOR].into(), new[..RUN_ID_IN_CURSOR].into());
     [(recorded("followed"), followed), (old, new), prefixes]
 }

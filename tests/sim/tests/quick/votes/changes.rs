@@ -107,10 +107,7 @@ mod extended {
                 let known = fleet.leader(None, BOUND).await;
                 sleep(WINDOW * 8).await;
                 let now = fleet.leader(None, BOUND).await;
-                assert!(
-                    now.token >= known.token && now.token > leader.token,
-                    "seed {seed}: E15"
-                );
+                assert!(now.token >= known.token && now.token > leader.token, "seed {seed}: E15");
                 assert_eq!(
                     fleet.observer().leaders().len(),
                     1,
@@ -130,10 +127,7 @@ mod extended {
             let (mut fleet, mut random) = (Fleet::new(seed), StdRng::seed_from_u64(seed));
             let all = names(3 + 2 * usize::try_from(seed % 3).expect("the value is below 3"));
             let old = Plan::fixed(&all);
-            let new = Plan {
-                wrap: Some(Arc::new(|_| Arc::new(Later))),
-                ..old.clone()
-            };
+            let new = Plan { wrap: Some(Arc::new(|_| Arc::new(Later))), ..old.clone() };
             for name in &all {
                 fleet.start(name, &old);
             }

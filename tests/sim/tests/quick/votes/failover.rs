@@ -23,10 +23,7 @@ async fn kill(fleet: &mut Fleet, plan: &Plan, random: &mut StdRng) -> Duration {
     let leader = fleet.leader(None, MAX_FAILOVER * 2).await;
     sleep(WINDOW.mul_f64(random.random_range(1.0..3.0))).await;
     let now = fleet.leader(None, MAX_FAILOVER).await;
-    assert_eq!(
-        now.token, leader.token,
-        "E11: a healthy leader should keep its term"
-    );
+    assert_eq!(now.token, leader.token, "E11: a healthy leader should keep its term");
     let killed = Instant::now();
     fleet.kill(&leader.member).await;
     let next = fleet.leader(Some(leader.token), MAX_FAILOVER * 2).await;

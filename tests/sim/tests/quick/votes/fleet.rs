@@ -79,12 +79,8 @@ impl Plan {
     }
 
     fn backend(&self, store: &MemoryStore, name: &str) -> Backend {
-        let mut backend = Backend {
-            members: None,
-            assignments: None,
-            checkpoints: None,
-            ..store.connect(name)
-        };
+        let mut backend =
+            Backend { members: None, assignments: None, checkpoints: None, ..store.connect(name) };
         if !self.locks {
             backend.locks = None;
         }
@@ -126,23 +122,13 @@ impl Fleet {
         let (name, quorum) = (name.to_owned(), plan.quorum.clone());
         let window = plan.window;
         let process_main = async move {
-            let node = Node::builder("fleet")
-                .member(name.as_str())
-                .backend(backend);
+            let node = Node::builder("fleet").member(name.as_str()).backend(backend);
             let node = node.shutdown_on(async move { stopped.notified().await });
-            let node = node
-                .start()
-                .await
-                .expect("the node should start with only a bus");
-            let config = ElectionConfig::new("e")
-                .ttl(window)
-                .cool_down(Duration::ZERO);
+            let node = node.start().await.expect("the node should start with only a bus");
+            let config = ElectionConfig::new("e").ttl(window).cool_down(Duration::ZERO);
             let election = node.election(config.by_vote(quorum));
             let work = async |term| lead(term, &name, &newest, &observer).await;
-            election
-                .run(work)
-                .await
-                .expect("`run` should return `Ok` on shutdown");
+            election.run(work).await.expect("`run` should return `Ok` on shutdown");
             node.shutdown().await.ok();
         };
         let task = tokio::spawn(async move {
@@ -171,9 +157,7 @@ impl Fleet {
     async fn ended(&mut self, name: &str) {
         if let Some((task, _)) = self.running.remove(name) {
             let ended = timeout(Duration::from_secs(60), task).await;
-            ended
-                .expect("the process should exit in time")
-                .expect("the process should not panic");
+            ended.expect("the process should exit in time").expect("the process should not panic");
         }
     }
 
@@ -183,10 +167,7 @@ impl Fleet {
         let newer = |begun: &Option<Begun>| begun.as_ref().map(|begun| begun.token) > token;
         let found = timeout(within, newest.wait_for(newer)).await;
         let found = found.unwrap_or_else(|_| panic!("no leader within {within:?}"));
-        found
-            .expect("the fleet owns the sender")
-            .clone()
-            .expect("a newer term is always `Some`")
+        found.expect("the fleet owns the sender").clone().expect("a newer term is always `Some`")
     }
 
     pub(crate) fn observer(&self) -> MutexGuard<'_, Observer> {
@@ -212,10 +193,7 @@ async fn lead(
         view: term.view(),
     };
     let reported = begun.clone();
-    observer
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .begins(reported);
+    observer.lock().unwrap_or_else(PoisonError::into_inner).begins(reported);
     newest.send_replace(Some(begun));
     term.draining().await;
     Ok(())

@@ -100,8 +100,5 @@ async fn urgent_has_a_leader_on_each_side_of_a_split_bus_and_one_after_it() {
         cut.none / count,
         healed.more / count
     );
-    assert!(
-        cut.more > Duration::ZERO,
-        "`Urgent` should elect a leader on each side"
-    );
+    assert!(cut.more > Duration::ZERO, "`Urgent` should elect a leader on each side");
 }

@@ -13,10 +13,7 @@ fn counted(seed: u64, voters: usize) -> (Fleet, Arc<Count>) {
     let (mut fleet, mut plan) = (Fleet::new(seed), Plan::fixed(&names));
     let counting = count.clone();
     plan.wrap = Some(Arc::new(move |name| {
-        Arc::new(Counted {
-            name: name.to_owned(),
-            count: counting.clone(),
-        })
+        Arc::new(Counted { name: name.to_owned(), count: counting.clone() })
     }));
     for name in &names {
         let link = fleet.store.link(name.as_str());
@@ -35,16 +32,10 @@ async fn start_together(seed: u64, voters: usize) -> (u64, u64) {
     let members = voters as u64;
     // Every member receives and replies to a pre-vote, a vote and a heartbeat.
     assert!(sent <= 20 * members, "seed {seed}: {sent} messages sent");
-    assert!(
-        delivered <= 20 * members,
-        "seed {seed}: {delivered} messages delivered"
-    );
+    assert!(delivered <= 20 * members, "seed {seed}: {delivered} messages delivered");
     sleep(WINDOW * 6).await;
     let now = fleet.leader(None, Duration::ZERO).await;
-    assert_eq!(
-        now.token, leader.token,
-        "seed {seed}: the leader should keep its term (E11)"
-    );
+    assert_eq!(now.token, leader.token, "seed {seed}: the leader should keep its term (E11)");
     fleet.no_violations(seed);
     (sent / members, delivered / members)
 }
@@ -102,10 +93,7 @@ mod extended {
                  minute"
             );
             assert!(every >= 160, "a heartbeat every {every} ms");
-            assert!(
-                delivered <= 2 * members * (heartbeats + 1),
-                "{delivered} deliveries"
-            );
+            assert!(delivered <= 2 * members * (heartbeats + 1), "{delivered} deliveries");
         }
     }
 }

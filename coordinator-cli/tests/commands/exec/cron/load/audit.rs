@@ -69,9 +69,7 @@ pub(super) fn check(history: &[Value], log: &[Event]) {
     }
     let mut outcomes = BTreeMap::<_, usize>::new();
     for run in history.iter().flat_map(runs) {
-        *outcomes
-            .entry(run["outcome"].as_str().unwrap())
-            .or_default() += 1;
+        *outcomes.entry(run["outcome"].as_str().unwrap()).or_default() += 1;
     }
     println!("{outcomes:?}");
     assert!(outcomes.contains_key("interrupted"));
@@ -79,16 +77,9 @@ pub(super) fn check(history: &[Value], log: &[Event]) {
 
 fn every_due_time_is_recorded_once(versions: &[&Value]) {
     let mut recorded = Vec::new();
-    for (job, run) in versions
-        .iter()
-        .flat_map(|job| runs(job).iter().map(move |run| (job, run)))
-    {
+    for (job, run) in versions.iter().flat_map(|job| runs(job).iter().map(move |run| (job, run))) {
         let first = time(&run["due"]);
-        let last = if run["through"].is_null() {
-            first
-        } else {
-            time(&run["through"])
-        };
+        let last = if run["through"].is_null() { first } else { time(&run["through"]) };
         assert!(last <= Timestamp::now(), "a run was early: {job}");
         let covered = (first.as_second()..=last.as_second()).step_by(PERIOD);
         assert_eq!(run["count"], covered.clone().count(), "{run}");
@@ -123,11 +114,7 @@ fn history_matches_log(job: &Value, events: &[&Event]) {
         assert!(is_recorded, "{event:?} is missing from {job}");
     }
     for run in runs(job) {
-        let logged = |kind| {
-            events
-                .iter()
-                .any(|it| it.kind == kind && it.belongs_to(run))
-        };
+        let logged = |kind| events.iter().any(|it| it.kind == kind && it.belongs_to(run));
         let is_consistent = match run["outcome"].as_str().unwrap() {
             "succeeded" => logged("ended"),
             // A member can stop at any point between recording the start and the end.

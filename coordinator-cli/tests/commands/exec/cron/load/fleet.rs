@@ -39,14 +39,8 @@ impl<'a> Fleet<'a> {
         write(lab, "job.sh", SCRIPT);
         write(lab, "jobs.log", "");
         let url = format!("{url}?max_ttl_seconds=5");
-        let mut fleet = Self {
-            lab,
-            url,
-            members: VecDeque::new(),
-            started: 0,
-            edits: 0,
-            deployed_edits: 0,
-        };
+        let mut fleet =
+            Self { lab, url, members: VecDeque::new(), started: 0, edits: 0, deployed_edits: 0 };
         for _ in 0..3 {
             fleet.add_member(None);
         }
@@ -88,10 +82,7 @@ impl<'a> Fleet<'a> {
             let mut events = self.log().into_iter().skip(skipped);
             events.find(|event| event.kind == "held" && event.member == *member)
         });
-        HeldJob {
-            file,
-            pid: Pid::from_raw(event.pid),
-        }
+        HeldJob { file, pid: Pid::from_raw(event.pid) }
     }
 
     /// Waits until every job has succeeded again, and every member has run a job.
@@ -103,9 +94,7 @@ impl<'a> Fleet<'a> {
             let retired = all.extract_if(.., |job| job["status"] == "retired").count();
             let recovered = all.iter().filter(|job| runs(job).iter().any(is_success));
             let has_run = |name: &str| {
-                all.iter()
-                    .flat_map(runs)
-                    .any(|run| run["member"] == name && is_success(run))
+                all.iter().flat_map(runs).any(|run| run["member"] == name && is_success(run))
             };
             (recovered.count() == JOBS
                 && retired == self.deployed_edits * EDITED
@@ -141,8 +130,7 @@ impl<'a> Fleet<'a> {
             .env("COORDINATOR_URL", &self.url)
             .envs(preload.map(|library| ("LD_PRELOAD", library)))
             .stderr(File::options().create(true).append(true).open(log).unwrap());
-        self.members
-            .push_back((name, Running(command.spawn().unwrap())));
+        self.members.push_back((name, Running(command.spawn().unwrap())));
     }
 
     /// Each member reads the lines from a different path, and they start in different orders.
@@ -159,9 +147,7 @@ impl<'a> Fleet<'a> {
 
     fn log(&self) -> Vec<Event> {
         let text = self.read("jobs.log");
-        let complete = text
-            .split_inclusive('\n')
-            .filter(|line| line.ends_with('\n'));
+        let complete = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
         complete.map(Event::parse).collect()
     }
 
@@ -179,10 +165,7 @@ impl Drop for Fleet<'_> {
 }
 
 fn crontab_entry(job: usize, edits: usize) -> String {
-    let annotation = [
-        "",
-        "# coordinator: retries=2 retry-delay=1s retry-interrupted\n",
-    ][job % 2];
+    let annotation = ["", "# coordinator: retries=2 retry-delay=1s retry-interrupted\n"][job % 2];
     let version = if job < EDITED { edits } else { 0 };
     let script = format!("sh job.sh {version}");
     let command = match job % 4 {
@@ -191,10 +174,7 @@ fn crontab_entry(job: usize, edits: usize) -> String {
         2 => format!("setsid {script}"),
         _ => format!("{script} &"),
     };
-    format!(
-        "{annotation}{}-59/{PERIOD} * * * * * * JOB={job} {command}\n",
-        job % PERIOD
-    )
+    format!("{annotation}{}-59/{PERIOD} * * * * * * JOB={job} {command}\n", job % PERIOD)
 }
 
 /// A job that keeps running until this value is dropped.

@@ -70,11 +70,7 @@ impl LockBackend for Saboteur {
             Ok(Acquisition::Granted(token)) => {
                 if self.flaw == Flaw::EndsWithRuntime {
                     let (shared, claim) = (Arc::clone(&self.shared), claim.clone());
-                    let ends = ShutdownDetector {
-                        shared,
-                        claim,
-                        token,
-                    };
+                    let ends = ShutdownDetector { shared, claim, token };
                     tokio::spawn(async move {
                         let _ends = ends;
                         std::future::pending::<()>().await;
@@ -86,17 +82,11 @@ impl LockBackend for Saboteur {
             Err(LockError::Rejected { .. }) if self.flaw == Flaw::ReleasedComesBack => {
                 self.inner.acquire(&Self::with_new_id(claim)).await
             }
-            Err(LockError::Unavailable {
-                operation,
-                key,
-                source,
-            }) if self.flaw == Flaw::DoesTheUnavailable => {
+            Err(LockError::Unavailable { operation, key, source })
+                if self.flaw == Flaw::DoesTheUnavailable =>
+            {
                 let _done = self.aside.acquire(claim).await;
-                Err(LockError::Unavailable {
-                    operation,
-                    key,
-                    source,
-                })
+                Err(LockError::Unavailable { operation, key, source })
             }
             Err(LockError::Quarantined { .. }) if self.skips_quarantine(&claim.key) => {
                 Ok(Acquisition::Granted(FencingToken::new(1)))
@@ -137,9 +127,7 @@ impl LockBackend for Saboteur {
         }
         match self.inner.renew_with_identity(&claim, token).await? {
             (Renewal::Renewed, identity) => {
-                self.shared
-                    .expiry
-                    .extend(claim.key.as_str().into(), claim.ttl);
+                self.shared.expiry.extend(claim.key.as_str().into(), claim.ttl);
                 self.change(&claim.key, |note| note.identities.extend(identity.clone()));
                 let identity = identity.filter(|_| self.flaw != Flaw::NoHandoffs);
                 Ok((Renewal::Renewed, identity))
@@ -160,11 +148,7 @@ impl LockBackend for Saboteur {
         if self.flaw == Flaw::LostRelease {
             let held = self.inner.holder(&claim.key).await?;
             let holds = held.is_some_and(|holder| holder.token == token);
-            return Ok(if holds {
-                Release::Released
-            } else {
-                Release::NotHeld
-            });
+            return Ok(if holds { Release::Released } else { Release::NotHeld });
         }
         let released = self.inner.release(&claim, token, next).await?;
         match released {
@@ -181,11 +165,9 @@ impl LockBackend for Saboteur {
                 }
                 Ok(Release::Released)
             }
-            Release::NotHeld if self.flaw == Flaw::LateReleaseFails => Err(LockError::rejected(
-                "release",
-                claim.key,
-                "the lease is gone",
-            )),
+            Release::NotHeld if self.flaw == Flaw::LateReleaseFails => {
+                Err(LockError::rejected("release", claim.key, "the lease is gone"))
+            }
             Release::NotHeld if self.flaw == Flaw::AnyReleaseFrees => {
                 if let Some(holder) = self.inner.holder(&claim.key).await? {
                     let mut forged = claim.clone();
@@ -209,11 +191,7 @@ impl LockBackend for Saboteur {
         self.shared.expiry.read();
         if self.flaw == Flaw::GuessesHolder && self.note(key).grant.is_none() {
             let instance = coordinator_core::Instance::from_random(7);
-            return Ok(Some(Holder::new(
-                "nobody".into(),
-                instance,
-                FencingToken::new(1),
-            )));
+            return Ok(Some(Holder::new("nobody".into(), instance, FencingToken::new(1))));
         }
         Ok(holder.map(|holder| self.report_holder(key, holder)))
     }

@@ -35,11 +35,7 @@ impl MembershipStore for Saboteur {
                     && join.group.check().is_ok()
                     && join.id.check().is_ok()
                     && join.profile.metadata.is_empty();
-                if fine {
-                    Ok(Self::pretend(join.instance))
-                } else {
-                    joined
-                }
+                if fine { Ok(Self::pretend(join.instance)) } else { joined }
             }
             joined => joined,
         }?;
@@ -54,16 +50,8 @@ impl MembershipStore for Saboteur {
             });
         }
         match (&joined, self.flaw) {
-            (
-                Joined::Member {
-                    memory, snapshot, ..
-                },
-                Flaw::DueRejoins,
-            ) => {
-                let own = snapshot
-                    .members
-                    .iter()
-                    .filter(|member| member.instance == join.instance);
+            (Joined::Member { memory, snapshot, .. }, Flaw::DueRejoins) => {
+                let own = snapshot.members.iter().filter(|member| member.instance == join.instance);
                 Ok(Joined::Member {
                     incarnation: own.map(|member| member.incarnation).min().unwrap(),
                     memory: memory.clone(),
@@ -76,14 +64,7 @@ impl MembershipStore for Saboteur {
                 self.inner.leave(&join.group, id, incarnation).await?;
                 self.inner.join(join).await
             }
-            (
-                Joined::Member {
-                    incarnation,
-                    snapshot,
-                    ..
-                },
-                Flaw::EachJoinIsNew,
-            ) => {
+            (Joined::Member { incarnation, snapshot, .. }, Flaw::EachJoinIsNew) => {
                 let live = snapshot.get(&join.id, *incarnation);
                 let old = live.is_some_and(|record| {
                     self.shared
@@ -96,9 +77,7 @@ impl MembershipStore for Saboteur {
                 if !old {
                     return Ok(joined);
                 }
-                self.inner
-                    .leave(&join.group, &join.id, *incarnation)
-                    .await?;
+                self.inner.leave(&join.group, &join.id, *incarnation).await?;
                 self.inner.join(join).await
             }
             _ => Ok(self.reported(&join.id, joined)),
@@ -110,10 +89,7 @@ impl MembershipStore for Saboteur {
         beat.group = self.distort_group(&beat.group);
         beat.ttl = self.distort_ttl(beat.ttl);
         beat.incarnation = self.real(&beat.id, beat.incarnation);
-        beat.profile = beat
-            .profile
-            .as_ref()
-            .map(|profile| self.distort_profile(profile));
+        beat.profile = beat.profile.as_ref().map(|profile| self.distort_profile(profile));
         self.shared.beats.fetch_add(1, Ordering::SeqCst);
         match self.flaw {
             Flaw::ShortHeartbeats => beat.ttl = beat.ttl * 7 / 10,
@@ -128,17 +104,12 @@ impl MembershipStore for Saboteur {
         let member_key = (beat.id.clone(), beat.incarnation);
         if self.flaw == Flaw::OldHeartbeatsCount {
             let mut newest = self.shared.newest.lock().unwrap();
-            let newest = newest
-                .entry((beat.group.clone(), member_key.0.clone(), member_key.1))
-                .or_default();
+            let newest =
+                newest.entry((beat.group.clone(), member_key.0.clone(), member_key.1)).or_default();
             beat.beat = beat.beat.max(*newest + 1);
             *newest = beat.beat;
         }
-        self.shared
-            .reports
-            .lock()
-            .unwrap()
-            .insert(member_key.clone(), beat.report.clone());
+        self.shared.reports.lock().unwrap().insert(member_key.clone(), beat.report.clone());
         match self.flaw {
             Flaw::AlwaysChanged => beat.known = Versions::default(),
             Flaw::HeartbeatsAreChanges | Flaw::ReportsAreChanges | Flaw::VersionsStandStill
@@ -172,20 +143,17 @@ impl MembershipStore for Saboteur {
             HeartbeatOutcome::Expired if self.flaw == Flaw::Revives => {
                 let state = self.state(&beat.group, (&member_key.0, member_key.1)).await;
                 Ok(if state == Some(MemberState::Due) {
-                    HeartbeatOutcome::Alive {
-                        memory: MemoryId::new("none"),
-                        news: None,
-                    }
+                    HeartbeatOutcome::Alive { memory: MemoryId::new("none"), news: None }
                 } else {
                     HeartbeatOutcome::Expired
                 })
             }
-            HeartbeatOutcome::Evicted if self.flaw == Flaw::DueHidesEviction => Ok(
-                match self.state(&beat.group, (&member_key.0, member_key.1)).await {
+            HeartbeatOutcome::Evicted if self.flaw == Flaw::DueHidesEviction => {
+                Ok(match self.state(&beat.group, (&member_key.0, member_key.1)).await {
                     Some(MemberState::Due) => HeartbeatOutcome::Expired,
                     _ => HeartbeatOutcome::Evicted,
-                },
-            ),
+                })
+            }
             ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => Ok(ended),
         }
     }

@@ -12,16 +12,10 @@ use super::kit::Kit;
 use crate::postgres::waits::LONG;
 
 async fn next(events: &mut Subscription<String>) -> String {
-    let next = timeout(LONG, events.next())
-        .await
-        .expect("timed out waiting for an event");
+    let next = timeout(LONG, events.next()).await.expect("timed out waiting for an event");
     match next.expect("the subscription closed") {
         Incoming::Message(message) => {
-            assert_eq!(
-                message.origin.as_str(),
-                "",
-                "raw notifications have no sender"
-            );
+            assert_eq!(message.origin.as_str(), "", "raw notifications have no sender");
             message.payload
         }
         Incoming::Gap(gap) if gap.cause == GapCause::Disconnected => "disconnected".to_owned(),
@@ -31,9 +25,7 @@ async fn next(events: &mut Subscription<String>) -> String {
 
 async fn refusal(bus: &Bus, topic: &Topic<String>, message: &str) -> String {
     let refused = bus.publish(topic, &message.to_owned()).await;
-    refused
-        .expect_err("the message should be rejected")
-        .to_string()
+    refused.expect_err("the message should be rejected").to_string()
 }
 
 /// U22: raw channels interoperate with other clients, such as `psql` and triggers.
@@ -57,10 +49,7 @@ async fn raw_channels_support_publish_and_subscribe() {
              create trigger tells after insert on {schema}.orders for each row execute function {schema}.tell(); \
              insert into {schema}.orders values (7)",
         );
-        client
-            .batch_execute(&trigger)
-            .await
-            .expect("statement failed");
+        client.batch_execute(&trigger).await.expect("statement failed");
         assert_eq!(next(&mut events).await, r#"{"id":7}"#);
         // Messages arrive unchanged, and identical ones aren't deduplicated.
         let (bus, refresh) = (node.bus(), "refresh".to_owned());
@@ -76,26 +65,15 @@ async fn raw_channels_support_publish_and_subscribe() {
         client.batch_execute(&notify).await.expect("notified");
         assert_eq!(next(&mut events).await, "again");
 
-        assert!(
-            refusal(&bus, &topic, "a\0b")
-                .await
-                .contains("only accepts text")
-        );
+        assert!(refusal(&bus, &topic, "a\0b").await.contains("only accepts text"));
         let large = "x".repeat(8_000);
         assert!(refusal(&bus, &topic, &large).await.contains("7999"));
         let long = Topic::channel_named("x".repeat(64));
         assert!(refusal(&bus, &long, "").await.contains("64 bytes"));
         let own = Topic::channel_named(format!("{}_bus", kit.schema.name()));
-        assert!(
-            refusal(&bus, &own, "")
-                .await
-                .contains("reserved for Coordinator")
-        );
+        assert!(refusal(&bus, &own, "").await.contains("reserved for Coordinator"));
         let others = bus.subscribe(&topic).others_only().await;
-        assert!(
-            others.is_err(),
-            "raw notifications can't be filtered by sender"
-        );
+        assert!(others.is_err(), "raw notifications can't be filtered by sender");
 
         // Dropping one of two subscriptions doesn't affect the other.
         let mut other = bus.subscribe(&topic).await.expect("subscribed");

@@ -30,16 +30,10 @@ async fn the_outbox_delivers_what_is_committed_and_nothing_else() {
         let pool = PgPool::connect(kit.schema.url()).await.unwrap();
         let mut feed = subscribe(&kit.bus().await, WIRE, Start::Now).await;
         let mut gone = pool.begin().await.unwrap();
-        outbox
-            .publish(&mut gone, &NEWS, &"gone".to_owned())
-            .await
-            .unwrap();
+        outbox.publish(&mut gone, &NEWS, &"gone".to_owned()).await.unwrap();
         let mut kept = pool.begin().await.unwrap();
         for message in ["one", "two"] {
-            outbox
-                .publish(&mut kept, &NEWS, &message.to_owned())
-                .await
-                .unwrap();
+            outbox.publish(&mut kept, &NEWS, &message.to_owned()).await.unwrap();
         }
         gone.rollback().await.unwrap();
         feed.assert_silent(Duration::from_millis(100)).await;
@@ -64,10 +58,7 @@ async fn the_outbox_requires_a_durable_bus() {
     let outbox = backend.outbox("g", "ann").unwrap();
     let pool = PgPool::connect(kit.schema.url()).await.unwrap();
     let mut tx = pool.begin().await.unwrap();
-    let error = outbox
-        .publish(&mut tx, &NEWS, &String::new())
-        .await
-        .unwrap_err();
+    let error = outbox.publish(&mut tx, &NEWS, &String::new()).await.unwrap_err();
     let text = error.to_string();
     assert!(text.contains("Spill::Always"), "{text}");
     tx.rollback().await.unwrap();
@@ -87,10 +78,7 @@ async fn a_commit_that_was_overtaken_is_not_skipped() {
         let pool = PgPool::connect(kit.schema.url()).await.unwrap();
         let mut feed = subscribe(&bus, WIRE, Start::Oldest).await;
         let mut slow = pool.begin().await.unwrap();
-        outbox
-            .publish(&mut slow, &NEWS, &"slow".to_owned())
-            .await
-            .unwrap();
+        outbox.publish(&mut slow, &NEWS, &"slow".to_owned()).await.unwrap();
         let mut fast = Publisher::new(bus.clone());
         fast.publish(WIRE, "fast 1").await;
         fast.publish(WIRE, "fast 2").await;
@@ -192,21 +180,14 @@ async fn a_long_transaction_elsewhere_stalls_the_watermark_and_not_the_counter()
         let mut ann = Publisher::new(bus.clone());
         let mut feed = subscribe(&bus, "news", Start::Now).await;
         let long = kit.client().await;
-        long.batch_execute("begin; select pg_current_xact_id()")
-            .await
-            .unwrap();
+        long.batch_execute("begin; select pg_current_xact_id()").await.unwrap();
         let sent = ann.publish("news", "held up").await;
         match cursors {
             Cursors::Watermark => {
                 feed.assert_silent(Duration::from_millis(1_500)).await;
                 let blocker = kit.sql("select {schema}.log_blocker()");
-                let blocker: String = kit
-                    .client()
-                    .await
-                    .query_one(&blocker, &[])
-                    .await
-                    .unwrap()
-                    .get(0);
+                let blocker: String =
+                    kit.client().await.query_one(&blocker, &[]).await.unwrap().get(0);
                 assert!(blocker.starts_with("server process "), "{blocker}");
             }
             Cursors::Counter => assert_eq!(feed.frame().await, sent),
@@ -226,9 +207,7 @@ async fn a_stall_is_reported_with_the_blocking_transaction() {
     let Some(server) = Postgres::start(&settings).await.unwrap() else {
         return;
     };
-    let kit = Kit::at(Schema::at(server.url()), |config| {
-        config.spill(Spill::Always)
-    });
+    let kit = Kit::at(Schema::at(server.url()), |config| config.spill(Spill::Always));
     let mut warnings = Warnings::listen();
     let bus = kit.bus().await;
     let mut ann = Publisher::new(bus.clone());
@@ -276,10 +255,7 @@ async fn a_subscription_begins_at_its_snapshot() {
     let outbox = backend.outbox("g", "ann").unwrap();
     let pool = PgPool::connect(kit.schema.url()).await.unwrap();
     let mut open = pool.begin().await.unwrap();
-    outbox
-        .publish(&mut open, &NEWS, &"open".to_owned())
-        .await
-        .unwrap();
+    outbox.publish(&mut open, &NEWS, &"open".to_owned()).await.unwrap();
     let mut ann = Publisher::new(bus.clone());
     ann.publish(WIRE, "before").await;
     let mut feed = subscribe(&bus, WIRE, Start::Now).await;
@@ -329,9 +305,7 @@ async fn a_subscriber_behind_the_retention_gets_a_gap_with_the_range() {
         let after = ann.publish("news", "after").await;
         assert_eq!(live.frame().await, after);
         let mut late = subscribe(&bus, "news", Start::After(first.unwrap())).await;
-        let FeedEvent::Gap(gap) = late.event().await else {
-            panic!("expected a gap")
-        };
+        let FeedEvent::Gap(gap) = late.event().await else { panic!("expected a gap") };
         assert_eq!(gap.cause, GapCause::Retention);
         assert!(gap.range.is_some());
         assert_eq!(gap.missing, (cursors == Cursors::Counter).then_some(19));
@@ -391,10 +365,7 @@ async fn count(client: &Client, rows: &str) -> i64 {
 async fn until(client: &Client, rows: &str, wanted: i64) {
     let deadline = Instant::now() + LONG;
     while count(client, rows).await != wanted {
-        assert!(
-            Instant::now() < deadline,
-            "`{rows}` never returned {wanted}"
-        );
+        assert!(Instant::now() < deadline, "`{rows}` never returned {wanted}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -418,15 +389,11 @@ async fn a_replaced_log_is_reported_and_rewound() {
         let reborn = kit.sql("update {schema}.identity set birth = gen_random_uuid()");
         kit.client().await.batch_execute(&reborn).await.unwrap();
         let three = ann.publish("news", "three").await;
-        let FeedEvent::Gap(gap) = feed.event().await else {
-            panic!("expected a gap")
-        };
+        let FeedEvent::Gap(gap) = feed.event().await else { panic!("expected a gap") };
         assert_eq!((gap.cause, gap.missing), (GapCause::LogReset, None));
         assert_eq!(feed.frame().await, three);
         let mut again = subscribe(&bus, "news", Start::After(cursor)).await;
-        let FeedEvent::Gap(gap) = again.event().await else {
-            panic!("expected a gap")
-        };
+        let FeedEvent::Gap(gap) = again.event().await else { panic!("expected a gap") };
         assert_eq!(gap.cause, GapCause::LogReset);
         for expected in ["one", "two", "three"] {
             assert_eq!(text(&again.frame().await), expected);
@@ -452,10 +419,7 @@ async fn a_restored_log_is_refused_until_it_is_repaired() {
     let refused = coordinator_postgres::PostgresBackend::connect(kit.config.clone()).await;
     let error = refused.map(drop).unwrap_err().to_string();
     assert!(error.contains("log_repair()"), "{error}");
-    client
-        .batch_execute(&kit.sql("select {schema}.log_repair()"))
-        .await
-        .unwrap();
+    client.batch_execute(&kit.sql("select {schema}.log_repair()")).await.unwrap();
     let mut feed = subscribe(&kit.bus().await, "news", Start::Oldest).await;
     for number in 0..5 {
         assert_eq!(text(&feed.frame().await), number.to_string());

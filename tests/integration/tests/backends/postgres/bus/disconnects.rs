@@ -112,13 +112,8 @@ async fn a_hundred_reconnects_leak_nothing() {
     feed.frame().await;
     let client = kit.client().await;
     let count = "select count(*) from pg_stat_activity where application_name = $1";
-    let sessions = async || {
-        client
-            .query_one(count, &[&kit.schema.name()])
-            .await
-            .unwrap()
-            .get::<_, i64>(0)
-    };
+    let sessions =
+        async || client.query_one(count, &[&kit.schema.name()]).await.unwrap().get::<_, i64>(0);
     let before = sessions().await;
     for _ in 0..100 {
         assert_eq!(kit.end_listeners(&client).await, 2);
@@ -129,10 +124,7 @@ async fn a_hundred_reconnects_leak_nothing() {
     let sent = ann.publish("news", "after").await;
     assert_eq!(feed.frame().await, sent);
     feed.assert_silent(Duration::from_millis(300)).await;
-    until("no session is left behind", async || {
-        sessions().await == before
-    })
-    .await;
+    until("no session is left behind", async || sessions().await == before).await;
 }
 
 /// U5: the probe detects a half-open listener, which is then replaced.
@@ -225,11 +217,7 @@ async fn a_read_only_pool_session_is_discarded() {
         end $$");
     kit.client().await.batch_execute(&demote).await.unwrap();
     let mut refused = 0;
-    while bus
-        .subscribe(&[coordinator_core::Topic::new("news")], Start::Now)
-        .await
-        .is_err()
-    {
+    while bus.subscribe(&[coordinator_core::Topic::new("news")], Start::Now).await.is_err() {
         refused += 1;
         assert!(refused <= 2, "the pool has two sessions");
     }

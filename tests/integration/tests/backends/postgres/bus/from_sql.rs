@@ -130,21 +130,15 @@ async fn sql_topic_ids_match_for_all_name_lengths() {
     drop(kit.backend().await);
     let client = kit.client().await;
     let lengths = (9..=300).chain([1_018, 1_019, 1_020, 2_055]);
-    let names: Vec<Vec<u8>> = lengths
-        .map(|length| (1..=u8::MAX).cycle().skip(length).take(length).collect())
-        .collect();
+    let names: Vec<Vec<u8>> =
+        lengths.map(|length| (1..=u8::MAX).cycle().skip(length).take(length).collect()).collect();
     let ids = kit.sql(
         "select replace({schema}.topic_id(name)::text, '-', '') from unnest($1::bytea[]) as name",
     );
     let ids = client.query(&ids, &[&names]).await.expect("query failed");
     for (name, id) in names.iter().zip(ids) {
         let expected = xxh3_128(&[b"topic\0", &name[..]].concat());
-        assert_eq!(
-            id.get::<_, String>(0),
-            format!("{expected:032x}"),
-            "{} bytes",
-            name.len()
-        );
+        assert_eq!(id.get::<_, String>(0), format!("{expected:032x}"), "{} bytes", name.len());
     }
 }
 
@@ -157,10 +151,7 @@ async fn sql_gets_an_error_that_explains_a_bad_message() {
     drop(kit.backend().await);
     let client = kit.client().await;
     let refused = [
-        (
-            "'', 'news', ''",
-            "group name is 0 bytes; it must be 1 to 512",
-        ),
+        ("'', 'news', ''", "group name is 0 bytes; it must be 1 to 512"),
         ("'g', repeat('é', 257), ''", "topic name is 514 bytes"),
         ("'g', 'news', null::text", "the message is null"),
     ];
@@ -182,10 +173,7 @@ async fn counter_cursors_deliver_in_the_order_of_a_rows_updates() {
     let bus = kit.bus().await;
     let first = kit.client().await;
     let second = kit.client().await;
-    second
-        .batch_execute("begin; select pg_current_xact_id()")
-        .await
-        .unwrap();
+    second.batch_execute("begin; select pg_current_xact_id()").await.unwrap();
     publish(&kit, &first, "100").await;
     publish(&kit, &second, "200").await;
     second.batch_execute("commit").await.unwrap();

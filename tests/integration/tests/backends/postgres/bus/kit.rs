@@ -42,16 +42,11 @@ impl Kit {
 
     /// Returns a proxy in front of the server, and a bus that connects through it.
     pub(super) async fn behind_proxy(&self) -> (Proxy, Arc<dyn ClusterBus>) {
-        let proxy = Proxy::before(self.schema.url())
-            .await
-            .expect("cannot start the proxy");
+        let proxy = Proxy::before(self.schema.url()).await.expect("cannot start the proxy");
         let mut far = self.config.clone();
         far.url = proxy.url(self.schema.url());
         let connected = PostgresBackend::connect(far).await;
-        (
-            proxy,
-            bus_of(connected.expect("cannot connect through the proxy")),
-        )
+        (proxy, bus_of(connected.expect("cannot connect through the proxy")))
     }
 
     pub(super) fn durable(cursors: Cursors) -> Option<Self> {
@@ -91,26 +86,17 @@ impl Kit {
         let pids: Vec<i32> = ended.iter().map(|row| row.get(0)).collect();
         let listed = "select from pg_stat_activity where pid = any ($1)";
         let gone = async {
-            while client
-                .execute(listed, &[&pids])
-                .await
-                .expect("query failed")
-                > 0
-            {
+            while client.execute(listed, &[&pids]).await.expect("query failed") > 0 {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(LONG, gone)
-            .await
-            .expect("the listeners did not exit");
+        timeout(LONG, gone).await.expect("the listeners did not exit");
         pids.len()
     }
 }
 
 pub(super) fn bus_of(backend: PostgresBackend) -> Arc<dyn ClusterBus> {
-    Backend::from(backend)
-        .bus
-        .expect("a server without a pooler has a bus")
+    Backend::from(backend).bus.expect("a server without a pooler has a bus")
 }
 
 /// A publisher that assigns sequence numbers to frames, as a node does.
@@ -122,11 +108,7 @@ pub(super) struct Publisher {
 
 impl Publisher {
     pub(super) fn new(bus: Arc<dyn ClusterBus>) -> Self {
-        Self {
-            bus,
-            instance: Instance::from_random(rand::random()),
-            next: BTreeMap::new(),
-        }
+        Self { bus, instance: Instance::from_random(rand::random()), next: BTreeMap::new() }
     }
 
     pub(super) fn frame(&mut self, topic: &str, payload: impl Into<Bytes>) -> Frame {
@@ -157,9 +139,7 @@ pub(super) async fn subscribe(bus: &Arc<dyn ClusterBus>, topic: &str, start: Sta
 impl Reader {
     pub(super) async fn event(&mut self) -> FeedEvent {
         let event = timeout(LONG, self.0.next()).await;
-        event
-            .expect("timed out waiting for an event")
-            .expect("the subscription closed")
+        event.expect("timed out waiting for an event").expect("the subscription closed")
     }
 
     /// Returns the next event, which must be a frame.

@@ -21,10 +21,7 @@ async fn a_large_message_does_not_time_out_on_a_slow_link() {
         let backend = PostgresBackend::connect(far).await.unwrap();
         let node = Node::builder("g").backend(backend).start().await.unwrap();
         proxy.set(Direction::ToServer, Mode::Throttle(16_000_000));
-        let (topic, large) = (
-            Topic::<Bytes>::new("large"),
-            Bytes::from(vec![7; 40_000_000]),
-        );
+        let (topic, large) = (Topic::<Bytes>::new("large"), Bytes::from(vec![7; 40_000_000]));
         node.bus().publish(&topic, &large).await.unwrap();
         node.shutdown().await.unwrap();
     }

@@ -28,10 +28,7 @@ async fn stored_messages_pass_a_pooler_in_both_directions() {
     let Some(server) = Postgres::start(&settings).await.unwrap() else {
         return;
     };
-    for (pooling, cursors) in [Pooling::Transaction, Pooling::Session]
-        .into_iter()
-        .zip(MODES)
-    {
+    for (pooling, cursors) in [Pooling::Transaction, Pooling::Session].into_iter().zip(MODES) {
         let Some(pooler) = PgBouncer::start(&server.url(), pooling, &[]).await.unwrap() else {
             return;
         };
@@ -58,10 +55,7 @@ async fn stored_messages_pass_a_pooler_in_both_directions() {
         let mut transaction = client.transaction().await.unwrap();
         let (outbox, news) = (backend.outbox("g", "outbox").unwrap(), Topic::new("news"));
         let message = "outbox".to_owned();
-        outbox
-            .publish(&mut transaction, &news, &message)
-            .await
-            .unwrap();
+        outbox.publish(&mut transaction, &news, &message).await.unwrap();
         transaction.commit().await.unwrap();
         for feed in &mut feeds {
             for expected in ["direct", "pooled", "outbox"] {

@@ -18,10 +18,7 @@ async fn readers(kit: &Kit, client: &Client) -> Vec<i32> {
     let readers = "select pid from pg_stat_activity where application_name = $1 \
         and query ~ 'log_(here|read|keep)|select payload|sweep' order by pid";
     let rows = client.query(readers, &[&kit.config.application_name]).await;
-    rows.expect("query failed")
-        .iter()
-        .map(|row| row.get(0))
-        .collect()
+    rows.expect("query failed").iter().map(|row| row.get(0)).collect()
 }
 
 /// Slows down the statement that the pool runs for each new subscription with [`Cursors::Counter`].
@@ -31,10 +28,7 @@ async fn delay_subscriptions(kit: &Kit, client: &Client, delay: Duration) {
          language sql as 'select 0 from pg_sleep({})'",
         delay.as_secs_f64()
     ));
-    client
-        .batch_execute(&replace)
-        .await
-        .expect("statement failed");
+    client.batch_execute(&replace).await.expect("statement failed");
 }
 
 #[tokio::test]
@@ -52,9 +46,7 @@ async fn an_application_pool_replaces_the_built_in_one() {
         };
         let bus = kit.bus().await;
         let mut feed = subscribe(&bus, "t", Start::Now).await;
-        let sent = Publisher::new(bus.clone())
-            .publish("t", vec![7; 200_000])
-            .await;
+        let sent = Publisher::new(bus.clone()).publish("t", vec![7; 200_000]).await;
         assert_eq!(feed.frame().await.payload, sent.payload);
         assert_eq!(readers(&kit, &kit.client().await).await.len(), 0);
         kit.config.pool.as_ref().unwrap().close().await;
@@ -93,10 +85,7 @@ async fn a_read_that_hangs_fails_in_time_and_its_connection_is_closed() {
     let topics = [Topic::named("t")];
     let failed = time::timeout(LONG, bus.subscribe(&topics, Start::Now)).await;
     let failed = failed.expect("the read should time out").map(drop);
-    assert!(
-        matches!(failed, Err(BusError::Unavailable { .. })),
-        "{failed:?}"
-    );
+    assert!(matches!(failed, Err(BusError::Unavailable { .. })), "{failed:?}");
     let hanging = kit.sql("select from pg_stat_activity where application_name = '{schema}' and wait_event = 'PgSleep'");
     until_rows(&client, &hanging, 0).await;
 }
@@ -105,9 +94,7 @@ async fn a_read_that_hangs_fails_in_time_and_its_connection_is_closed() {
 #[tokio::test]
 async fn a_canceled_read_does_not_return_its_connection_to_the_applications_pool() {
     let Some(kit) = Kit::new(|config| {
-        let options = PgPoolOptions::new()
-            .max_connections(1)
-            .acquire_timeout(LONG);
+        let options = PgPoolOptions::new().max_connections(1).acquire_timeout(LONG);
         let pool = options.connect_lazy(&config.url).unwrap();
         let mut config = config.pool(pool);
         config.cleanup = false;

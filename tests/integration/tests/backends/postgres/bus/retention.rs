@@ -32,10 +32,7 @@ async fn log_of_a_stopped_fleet(server: &Postgres) -> (Kit, Client) {
     publisher.publish("news", "100 hours").await;
     publisher.publish("news", "30 hours").await;
     let client = kit.client().await;
-    client
-        .batch_execute(&kit.sql(AGE))
-        .await
-        .expect("statement failed");
+    client.batch_execute(&kit.sql(AGE)).await.expect("statement failed");
     (kit, client)
 }
 

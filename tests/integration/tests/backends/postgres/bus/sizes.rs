@@ -15,9 +15,7 @@ async fn payloads_around_every_limit_arrive_whole_and_in_order() {
     };
     let mut ann = Publisher::new(kit.bus().await);
     let mut feed = subscribe(&kit.bus().await, "news", Start::Now).await;
-    let limits = [
-        7_800, 7_998, 7_999, 8_000, 8_001, 65_535, 65_536, 65_537, 1_000_000,
-    ];
+    let limits = [7_800, 7_998, 7_999, 8_000, 8_001, 65_535, 65_536, 65_537, 1_000_000];
     for size in limits {
         for letter in ["x", "é", "\u{1F980}", "\0"] {
             let mut payload = letter.repeat(size / letter.len());
@@ -38,13 +36,8 @@ async fn a_batch_of_all_sizes_keeps_its_order() {
     };
     let mut ann = Publisher::new(kit.bus().await);
     let mut feed = subscribe(&kit.bus().await, "news", Start::Now).await;
-    let sizes = [
-        3, 100_000, 10, 20_000, 0, 200_000, 7_990, 1, 70_000, 70_000, 5,
-    ];
-    let batch: Vec<_> = sizes
-        .iter()
-        .map(|size| ann.frame("news", "x".repeat(*size)))
-        .collect();
+    let sizes = [3, 100_000, 10, 20_000, 0, 200_000, 7_990, 1, 70_000, 70_000, 5];
+    let batch: Vec<_> = sizes.iter().map(|size| ann.frame("news", "x".repeat(*size))).collect();
     ann.bus.publish(&batch).await.unwrap();
     for sent in &batch {
         assert!(feed.frame().await == *sent, "frame {}", sent.sequence);
@@ -62,17 +55,11 @@ async fn an_oversized_payload_is_rejected_without_affecting_later_messages() {
     let refused = [
         // The first payload is over the limit. The second only exceeds it after base64 encoding.
         ("x".repeat(8_000), "is 8000 bytes; the limit is 7800"),
-        (
-            "\0".repeat(7_000),
-            "is 7000 bytes, but the NOTIFY limit for this message is 5",
-        ),
+        ("\0".repeat(7_000), "is 7000 bytes, but the NOTIFY limit for this message is 5"),
     ];
     for (payload, expected) in refused {
         let mut doomed = Publisher::new(ann.bus.clone());
-        let batch = [
-            doomed.frame("news", "before"),
-            doomed.frame("news", payload),
-        ];
+        let batch = [doomed.frame("news", "before"), doomed.frame("news", payload)];
         let error = ann.bus.publish(&batch).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Rejected);
         let text = error.to_string();
@@ -108,13 +95,7 @@ async fn a_full_notify_queue_error_suggests_a_fix() {
     assert!(text.contains("pg_stat_activity"), "{text}");
 
     let emptied = kit.sql("drop trigger full_queue on {schema}.log");
-    client
-        .batch_execute(&emptied)
-        .await
-        .expect("cannot drop the trigger");
-    ann.bus
-        .publish(std::slice::from_ref(&frame))
-        .await
-        .expect("published");
+    client.batch_execute(&emptied).await.expect("cannot drop the trigger");
+    ann.bus.publish(std::slice::from_ref(&frame)).await.expect("published");
     assert_eq!(feed.frame().await, frame);
 }

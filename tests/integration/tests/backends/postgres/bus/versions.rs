@@ -26,10 +26,7 @@ async fn packets_of_a_newer_version_are_reported_and_affect_nothing_else() {
         reported.expect("statement failed");
         for reader in [&mut news, &mut sport] {
             let event = reader.event().await;
-            assert!(
-                matches!(event, FeedEvent::Malformed(_)),
-                "{newer}: {event:?}"
-            );
+            assert!(matches!(event, FeedEvent::Malformed(_)), "{newer}: {event:?}");
         }
         let sent = ann.publish("news", "behind").await;
         assert_eq!(news.frame().await, sent);

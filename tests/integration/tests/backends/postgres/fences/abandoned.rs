@@ -131,10 +131,7 @@ async fn waiters_list_their_blocker_in_the_health_report_until_it_commits() {
     held.release().await.unwrap();
     term.resign().await.unwrap();
 
-    let (held, term) = (
-        tokio::spawn(lock.acquire()),
-        tokio::spawn(election.campaign()),
-    );
+    let (held, term) = (tokio::spawn(lock.acquire()), tokio::spawn(election.campaign()));
     until_listed(&node, "lock/l", pid).await;
     until_listed(&node, "election/e", pid).await;
     assert!(!held.is_finished() && !term.is_finished());
@@ -274,10 +271,7 @@ async fn a_fenced_transaction_always_ends() {
         panic!("the work ran without a fence")
     });
     let error = run.await.unwrap_err();
-    assert!(
-        matches!(error.downcast_ref(), Some(FenceError::Refused { .. })),
-        "{error}"
-    );
+    assert!(matches!(error.downcast_ref(), Some(FenceError::Refused { .. })), "{error}");
     until_rows(&server, &format!("{session} and state = 'idle'"), 1).await;
 }
 
@@ -304,8 +298,5 @@ async fn failed_work_can_be_retried_on_the_same_connection() {
         }
         results
     });
-    assert_eq!(
-        timeout(LONG, attempts).await.unwrap().unwrap(),
-        [None, Some(2)]
-    );
+    assert_eq!(timeout(LONG, attempts).await.unwrap().unwrap(), [None, Some(2)]);
 }

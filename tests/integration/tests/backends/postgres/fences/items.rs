@@ -18,10 +18,7 @@ async fn an_items_transactions_share_its_checkpoint_and_fence() {
     let names = vec!["o'neil/é%2F/7".to_owned()];
     let (list, source) = watch::channel(names.clone());
     let (granted, mut grants) = mpsc::unbounded_channel();
-    tokio::spawn(
-        node.items("ten/an%ts", source)
-            .run(async move |item| Ok(granted.send(item)?)),
-    );
+    tokio::spawn(node.items("ten/an%ts", source).run(async move |item| Ok(granted.send(item)?)));
     let item = grants.recv().await.expect("a grant");
     let mut tx = sandbox.begin(LEVELS[0]).await;
     item.save_in(&mut tx, 12).await.expect("save failed");
@@ -40,10 +37,7 @@ async fn an_items_transactions_share_its_checkpoint_and_fence() {
 
     let stale = sandbox.guard(lease.key.as_str(), lease.token.get());
     let error = stale.fence(&mut sandbox.begin(LEVELS[0]).await).await;
-    assert!(
-        matches!(error, Err(FenceError::Refused { .. })),
-        "{error:?}"
-    );
+    assert!(matches!(error, Err(FenceError::Refused { .. })), "{error:?}");
     let unknown = sandbox.guard("fleet/shard/$item/unknown/x/0", 1);
     let error = unknown.fence(&mut sandbox.begin(LEVELS[0]).await).await;
     assert!(matches!(error, Err(FenceError::NoRow { .. })), "{error:?}");

@@ -20,14 +20,10 @@ async fn run(
     sql: &str,
     parameters: &[String],
 ) -> Result<PgRow, (String, Option<String>)> {
-    let query = parameters
-        .iter()
-        .fold(sqlx::query(AssertSqlSafe(sql)), sqlx::query::Query::bind);
+    let query = parameters.iter().fold(sqlx::query(AssertSqlSafe(sql)), sqlx::query::Query::bind);
     query.fetch_one(&mut **tx).await.map_err(|error| {
-        let error: &PgDatabaseError = error
-            .as_database_error()
-            .expect("not from the server")
-            .downcast_ref();
+        let error: &PgDatabaseError =
+            error.as_database_error().expect("not from the server").downcast_ref();
         (error.code().to_owned(), error.detail().map(str::to_owned))
     })
 }
@@ -49,9 +45,7 @@ async fn fence_statements_reject_a_stale_token_and_keep_a_position() {
     assert_eq!(row.get::<&str, _>("load_in"), "12");
 
     let stale = FenceStatement::fence(sandbox.guard(KEY, 6).lease().unwrap()).unwrap();
-    let (code, detail) = run(&mut tx, stale.sql(), stale.parameters())
-        .await
-        .unwrap_err();
+    let (code, detail) = run(&mut tx, stale.sql(), stale.parameters()).await.unwrap_err();
     let error = stale.error(Some(&code), detail.as_deref(), "failed".into());
     assert!(
         matches!(error, FenceError::Refused { higher, .. } if higher == FencingToken::new(7)),
@@ -66,29 +60,20 @@ async fn outbox_statements_deliver_on_commit_only() {
         return;
     };
     assert!(matches!(
-        sandbox
-            .backend
-            .outbox("g", "ann")
-            .unwrap()
-            .statement(&NEWS, &Bytes::new()),
+        sandbox.backend.outbox("g", "ann").unwrap().statement(&NEWS, &Bytes::new()),
         Err(BusError::Rejected { .. })
     ));
     let config = PostgresConfig::new(sandbox.schema.url()).spill(Spill::Always);
     let backend = connect(&sandbox.schema, config.cursors(Cursors::Counter)).await;
     let outbox = backend.outbox("g", "ann").unwrap();
-    let (bus, topics) = (
-        Backend::from(backend).bus.unwrap(),
-        [Topic::named("g/topic/news")],
-    );
+    let (bus, topics) = (Backend::from(backend).bus.unwrap(), [Topic::named("g/topic/news")]);
     let mut feed = bus.subscribe(&topics, Start::Now).await.unwrap();
 
     for (last, commits, is_watched) in [(1, false, true), (2, true, true), (3, true, false)] {
         let payload = Bytes::from(vec![0, 0xff, b'\'', last]);
         let statement = outbox.statement(&NEWS, &payload).unwrap();
         let mut tx = sandbox.begin(LEVELS[0]).await;
-        let row = run(&mut tx, statement.sql(), statement.parameters())
-            .await
-            .unwrap();
+        let row = run(&mut tx, statement.sql(), statement.parameters()).await.unwrap();
         if is_watched {
             statement.inserted(row.get("xid")).unwrap();
         }
@@ -105,14 +90,10 @@ async fn outbox_statements_deliver_on_commit_only() {
         }
     }
 
-    sandbox
-        .run("alter table {schema}.log rename to moved")
-        .await;
+    sandbox.run("alter table {schema}.log rename to moved").await;
     let statement = outbox.statement(&NEWS, &Bytes::new()).unwrap();
     let mut tx = sandbox.begin(LEVELS[0]).await;
-    let (code, _) = run(&mut tx, statement.sql(), statement.parameters())
-        .await
-        .unwrap_err();
+    let (code, _) = run(&mut tx, statement.sql(), statement.parameters()).await.unwrap_err();
     let error = |code| statement.error(code, "failed".into());
     assert!(matches!(error(Some(&code)), BusError::Rejected { .. }));
     assert!(matches!(error(None), BusError::Unavailable { .. }));

@@ -49,19 +49,13 @@ async fn only_a_writing_update_refreshes_old_totals() {
     let Some(schema) = fresh_schema() else { return };
     let (_backend, members, client) = backend(&schema).await;
     join(&members, "own").await;
-    let sql = |text: &str| {
-        text.replace("{schema}", schema.name())
-            .replace("{size}", "1")
-    };
+    let sql = |text: &str| text.replace("{schema}", schema.name()).replace("{size}", "1");
     let old = "insert into {schema}.member_census (group_id, members, taken_at, unended, first_expiry) \
         select id, members, '2000-01-01', 300, '2000-01-01' from {schema}.member_group";
     client.batch_execute(&sql(old)).await.unwrap();
     let totals = sql("select unended from {schema}.member_census");
     for (write, expected) in [("", 300), ("update {schema}.member set beat = 1;", 1)] {
-        client
-            .batch_execute(&sql(&format!("{write}{UPDATE}")))
-            .await
-            .unwrap();
+        client.batch_execute(&sql(&format!("{write}{UPDATE}"))).await.unwrap();
         let row = client.query_one(&totals, &[]).await.unwrap();
         assert_eq!(row.get::<_, i64>(0), expected);
     }
@@ -119,9 +113,6 @@ async fn members_read(client: &Client, schema: &Schema, statement: &str) -> i64 
     let row = client.query_one(statement, &[]).await;
     assert!(row.expect("statement failed").get::<_, bool>(0));
     let read = count().await - before;
-    client
-        .batch_execute("rollback")
-        .await
-        .expect("rollback failed");
+    client.batch_execute("rollback").await.expect("rollback failed");
     read
 }

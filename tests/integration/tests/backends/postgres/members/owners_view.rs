@@ -25,28 +25,15 @@ async fn every_shard_state_is_shown_and_unreadable_documents_are_skipped() {
     let planner = FencingToken::new(300);
     let mut document = Document::new(planner, Layout::Fixed { shards: 200 }, Routing::default());
     for name in ["a", "größe", "gone"] {
-        document
-            .members
-            .push((name.into(), join(&members, name).await));
+        document.members.push((name.into(), join(&members, name).await));
     }
     let (gone, incarnation) = &document.members[2];
-    members
-        .leave(&"fleet".into(), gone, *incarnation)
-        .await
-        .unwrap();
+    members.leave(&"fleet".into(), gone, *incarnation).await.unwrap();
     let (token, since) = (Epoch::new(1 << 40), Epoch::new(0));
     document.slots[0] = Slot::Free { reserved: Some(0) };
     document.slots[1] = Slot::Owned { member: 2, token };
-    document.slots[2] = Slot::Revoking {
-        member: 1,
-        token,
-        since,
-        next: Some(0),
-    };
-    document.slots[3..].fill(Slot::Owned {
-        member: 0,
-        token: since,
-    });
+    document.slots[2] = Slot::Revoking { member: 1, token, since, next: Some(0) };
+    document.slots[3..].fill(Slot::Owned { member: 0, token: since });
     let bytes = document.encode().unwrap();
     let assignments = backend.assignments.unwrap();
     let store = async |name: &str, bytes| {
@@ -60,11 +47,7 @@ async fn every_shard_state_is_shown_and_unreadable_documents_are_skipped() {
     store("foreign", "{}".into()).await;
     let epoch = store("orders", bytes).await;
 
-    let mut expected = vec![
-        "0 free".into(),
-        "1 free".into(),
-        format!("2 draining größe {token}"),
-    ];
+    let mut expected = vec!["0 free".into(), "1 free".into(), format!("2 draining größe {token}")];
     expected.extend((3..200).map(|shard| format!("{shard} owned a {epoch}")));
     assert_eq!(owners(&client, &schema).await, expected);
 }
@@ -73,11 +56,7 @@ async fn every_shard_state_is_shown_and_unreadable_documents_are_skipped() {
 async fn items_are_shown_with_the_tokens_that_their_work_received() {
     let Some(schema) = fresh_schema() else { return };
     let (backend, _, client) = backend(&schema).await;
-    let node = Node::builder("fleet")
-        .backend(backend)
-        .start()
-        .await
-        .unwrap();
+    let node = Node::builder("fleet").backend(backend).start().await.unwrap();
     let names = vec!["acme".to_owned(), "ü'".repeat(50)];
     let (sender, mut started) = mpsc::unbounded_channel();
     let id = node.id().clone();
@@ -100,11 +79,7 @@ async fn the_views_hide_controls_and_owner_suffixes() -> anyhow::Result<()> {
     };
     let (backend, _, client) = backend(&schema).await;
     let member = "a (reader)";
-    let node = Node::builder("fleet")
-        .member(member)
-        .backend(backend)
-        .start()
-        .await?;
+    let node = Node::builder("fleet").member(member).backend(backend).start().await?;
     node.placement().freeze_all().await?;
     let _held = (
         node.lock("l").acquire().await?,
@@ -117,9 +92,6 @@ async fn the_views_hide_controls_and_owner_suffixes() -> anyhow::Result<()> {
         "select owner from {name}.leases union select group_name from {name}.keyspaces \
          union select group_name from {name}.owners"
     );
-    assert_eq!(
-        client.query_one(&select, &[]).await?.get::<_, &str>(0),
-        member
-    );
+    assert_eq!(client.query_one(&select, &[]).await?.get::<_, &str>(0), member);
     Ok(())
 }

@@ -8,10 +8,8 @@ use tokio_postgres::Client;
 
 use crate::postgres::store::{Locks, claim, granted, locks};
 
-const SETTINGS: &[(&str, &str)] = &[
-    ("shared_preload_libraries", "pg_stat_statements"),
-    ("pg_stat_statements.track", "all"),
-];
+const SETTINGS: &[(&str, &str)] =
+    &[("shared_preload_libraries", "pg_stat_statements"), ("pg_stat_statements.track", "all")];
 
 /// Matches statements by their text, so that background requests are left out.
 const COSTS: &str = r"select
@@ -32,12 +30,7 @@ struct Cost {
 
 /// The cost of a request that takes one round trip and doesn't need a batch function.
 const fn single(statements: i64, rows_written: i64) -> Cost {
-    Cost {
-        round_trips: 1,
-        batch_calls: 0,
-        statements,
-        rows_written,
-    }
+    Cost { round_trips: 1, batch_calls: 0, statements, rows_written }
 }
 
 async fn measure<T>(server: &Client, request: impl Future<Output = T>) -> (T, Cost) {
@@ -62,16 +55,11 @@ async fn release(locks: &Locks, claim: &Claim, token: FencingToken) {
 /// P25.
 #[tokio::test]
 async fn single_requests_have_a_fixed_cost() {
-    let Some(postgres) = Postgres::start(SETTINGS)
-        .await
-        .expect("cannot start Postgres")
-    else {
+    let Some(postgres) = Postgres::start(SETTINGS).await.expect("cannot start Postgres") else {
         return;
     };
     let server = client(&postgres.url()).await;
-    let created = server
-        .batch_execute("create extension pg_stat_statements")
-        .await;
+    let created = server.batch_execute("create extension pg_stat_statements").await;
     created.expect("cannot create the extension");
     let locks = locks(PostgresConfig::new(postgres.url()).trust_empty_store(true)).await;
     let (mut first, second) = (claim("key", "first"), claim("key", "second"));
@@ -87,16 +75,10 @@ async fn single_requests_have_a_fixed_cost() {
     let queue = "insert into coordinator.lease_waiter (id, instance, attempt, owner, bell, until) \
         select id, $1::text::uuid, 1, 'second', id, 'infinity' from coordinator.row_lease";
     let instance = format!("{:032x}", u128::from_be_bytes(second.instance.to_bytes()));
-    server
-        .execute(queue, &[&instance])
-        .await
-        .expect("cannot enqueue");
+    server.execute(queue, &[&instance]).await.expect("cannot enqueue");
     let ((), handoff_release) = measure(&server, release(&locks, &first, token)).await;
     let extend = "update coordinator.row_lease set released_at = now() + interval '1 hour'";
-    server
-        .batch_execute(extend)
-        .await
-        .expect("cannot extend the reservation");
+    server.batch_execute(extend).await.expect("cannot extend the reservation");
     // Call the function directly, because a backend would repair the extended reservation (R3).
     let third = "select coordinator.acquire_lease(id, key, 'third', id, 1, 1000000, null, 1, false, \
         true) from coordinator.row_lease";
@@ -110,23 +92,12 @@ async fn single_requests_have_a_fixed_cost() {
         update coordinator.fence set session_identity = ''; \
         insert into coordinator.process (instance, backend, version, silence, server_start, dead) \
         select id, id, 1, 3600000, pg_postmaster_start_time(), true from coordinator.row_lease";
-    server
-        .batch_execute(die)
-        .await
-        .expect("cannot mark the holder as dead");
+    server.batch_execute(die).await.expect("cannot mark the holder as dead");
     first.id = ClaimId::new(3);
     let (_, takeover) = measure(&server, granted(&locks, &first)).await;
 
     assert_eq!(
-        [
-            new_name,
-            known_name,
-            free_release,
-            denied,
-            handoff_release,
-            handoff_grant,
-            takeover
-        ],
+        [new_name, known_name, free_release, denied, handoff_release, handoff_grant, takeover],
         [
             single(7, 2),
             single(6, 2),

@@ -23,10 +23,7 @@ async fn many_idle_elections_share_their_scripts_even_if_the_runtime_stalls() ->
     let space = Space::at(server.url());
     let (mut nodes, mut campaigns, mut leaderships) = (Vec::new(), JoinSet::new(), Vec::new());
     for _ in 0..2 {
-        let backend = Backend {
-            locks: Some(locks(trusting(&space)).await),
-            ..Backend::default()
-        };
+        let backend = Backend { locks: Some(locks(trusting(&space)).await), ..Backend::default() };
         let node = Node::builder("g").backend(backend).start().await?;
         for number in 0..ELECTIONS {
             let mut config = ElectionConfig::new(format!("e{number}"));

@@ -48,10 +48,7 @@ pub(crate) async fn lead_in_turn(sandbox: &Sandbox, a: &Node, b: &Node) -> Teste
         }
     }
     took.sort();
-    println!(
-        "E3 handoff after resigning, {sandbox}: p50 {:?}, max {:?}",
-        took[10], took[19]
-    );
+    println!("E3 handoff after resigning, {sandbox}: p50 {:?}, max {:?}", took[10], took[19]);
 
     a.shutdown().await?;
     b.shutdown().await?;
@@ -66,11 +63,7 @@ async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
     const KILLS: usize = 100;
     for sandbox in Sandbox::each() {
         let sandbox = sandbox.with_long_ttl();
-        let ttl = if sandbox.sees_deaths() {
-            LONG_TTL
-        } else {
-            ms(500)
-        };
+        let ttl = if sandbox.sees_deaths() { LONG_TTL } else { ms(500) };
         let command = format!("lead x ttl={} every=2", ttl.as_millis());
         let start = |number: usize| {
             let name = format!("m{number}");

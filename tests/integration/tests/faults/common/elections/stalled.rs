@@ -23,10 +23,7 @@ async fn e12_a_suspended_follower_does_not_seize_leadership() -> Tested {
         one_at_a_time(&all, 1);
         // A lease may expire on a busy machine, but it must not be lost for any other reason.
         let mut causes = all.iter().filter_map(|hold| hold.lost.as_deref());
-        assert!(
-            causes.all(|cause| cause == "expired"),
-            "{sandbox}: {all:#?}"
-        );
+        assert!(causes.all(|cause| cause == "expired"), "{sandbox}: {all:#?}");
     }
     Ok(())
 }
@@ -58,19 +55,9 @@ async fn e21_a_stuck_leader_is_replaced() -> Tested {
         let healthy = format!("lead x ttl={} stall={}", ttl.as_millis(), limit.as_millis());
         let stuck = format!("{healthy} cool=3000 stuck=1");
         let started = now();
-        let mut members = vec![Member::start(
-            "a",
-            &sandbox.url(),
-            LONG_TTL,
-            &[stuck.as_str()],
-        )?];
+        let mut members = vec![Member::start("a", &sandbox.url(), LONG_TTL, &[stuck.as_str()])?];
         let began = members[0].until("elected x").await?;
-        members.push(Member::start(
-            "b",
-            &sandbox.url(),
-            LONG_TTL,
-            &[healthy.as_str()],
-        )?);
+        members.push(Member::start("b", &sandbox.url(), LONG_TTL, &[healthy.as_str()])?);
         let lost = members[0].until("lost x").await?;
         assert!(lost.text.ends_with("stalled"), "{}", lost.text);
         let took = lost.at.saturating_sub(began.at);
@@ -80,10 +67,7 @@ async fn e21_a_stuck_leader_is_replaced() -> Tested {
         let outlasts = |hold: &Hold| hold.trusted_until > hold.from + limit + ttl;
         let all = until_holds(&mut members, "x", |all| all.iter().any(outlasts)).await?;
         let mut renewed = all.iter().filter(|hold| outlasts(hold));
-        assert!(
-            renewed.all(|hold| hold.member == "b"),
-            "stuck work was renewed: {all:#?}"
-        );
+        assert!(renewed.all(|hold| hold.member == "b"), "stuck work was renewed: {all:#?}");
         one_at_a_time(&all, 2);
     }
     Ok(())

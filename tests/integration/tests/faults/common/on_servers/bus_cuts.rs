@@ -66,15 +66,10 @@ async fn b8_a_durable_subscriber_that_is_cut_off_loses_nothing() -> Tested {
         subscriber.until(&format!("got t p {COUNT} ")).await?;
         let numbers = got(&mut subscriber, "t").await;
         rise(&numbers);
-        println!(
-            "B8 durable, {sandbox}: {} of {} after 8 disconnects",
-            numbers.len(),
-            COUNT + 1
-        );
+        println!("B8 durable, {sandbox}: {} of {} after 8 disconnects", numbers.len(), COUNT + 1);
         let lost = gaps(&mut subscriber, "t").await;
-        let missing: Vec<_> = (0..=COUNT)
-            .filter(|number| numbers.binary_search(number).is_err())
-            .collect();
+        let missing: Vec<_> =
+            (0..=COUNT).filter(|number| numbers.binary_search(number).is_err()).collect();
         assert!(missing.is_empty(), "missing {missing:?}, gaps {lost:?}");
         assert!(lost.values().all(|(_, sum)| *sum == 0), "{lost:?}");
     }
@@ -173,16 +168,10 @@ async fn reconnects_even_if_call_timeouts_are_shorter_than_connecting() -> Teste
     for sandbox in Sandbox::each() {
         let proxy = Proxy::before(sandbox.server()).await?;
         let backend = coordinator_node::connect(&sandbox.through(&proxy)).await?;
-        let (bus, locks) = backend
-            .bus
-            .zip(backend.locks)
-            .expect("the backend should support the bus and locks");
-        let frames = [Frame::new(
-            Topic::new("t"),
-            "a".into(),
-            Instance::from_random(1),
-            "x".into(),
-        )];
+        let (bus, locks) =
+            backend.bus.zip(backend.locks).expect("the backend should support the bus and locks");
+        let frames =
+            [Frame::new(Topic::new("t"), "a".into(), Instance::from_random(1), "x".into())];
         let key = Key::new("k");
         locks.holder(&key).await?;
         proxy.set(Direction::Both, Mode::Delay(one_way));

@@ -32,11 +32,7 @@ impl Pair {
         b.until("ready").await?;
         sandbox.until_waiting(1).await?;
         let members = vec![a, b];
-        Ok(Self {
-            sandbox,
-            proxy,
-            members,
-        })
+        Ok(Self { sandbox, proxy, members })
     }
 
     /// Waits until `b` is elected, and returns how long after `since` that happened.
@@ -65,10 +61,7 @@ async fn e5_a_leader_behind_a_silent_network_steps_down_before_the_next_starts()
         let cut = now();
         pair.proxy.set(Direction::Both, Mode::Hold);
         let took = pair.taken_over(cut).await?;
-        println!(
-            "E5 failover after a silent partition, {}: {took:?}",
-            pair.sandbox
-        );
+        println!("E5 failover after a silent partition, {}: {took:?}", pair.sandbox);
         pair.healed().await?;
         let terms = holds([&mut pair.members[0]], "x").await;
         let expired = |term: &Hold| term.lost.as_deref() == Some("expired");
@@ -125,12 +118,7 @@ async fn e16_late_heartbeats_do_not_revive_a_term() -> Tested {
         for name in ["a", "b", "c"] {
             let proxy = Proxy::before(sandbox.server()).await?;
             let commands = ["lead x ttl=1000 voters=a,b,c"];
-            members.push(Member::start(
-                name,
-                &sandbox.through(&proxy),
-                TTL,
-                &commands,
-            )?);
+            members.push(Member::start(name, &sandbox.through(&proxy), TTL, &commands)?);
             proxies.push(proxy);
         }
         let (leader, _) = first_of(&mut members, "elected x").await?;

@@ -55,12 +55,7 @@ async fn cut_off(sandbox: &Sandbox, command: &str, fleet: usize, cuts: usize) ->
     let (mut proxies, mut members) = (Vec::new(), Vec::new());
     for name in ["a", "b", "c"] {
         let proxy = Proxy::before(sandbox.server()).await?;
-        members.push(Member::start(
-            name,
-            &sandbox.through(&proxy),
-            TTL,
-            &[command],
-        )?);
+        members.push(Member::start(name, &sandbox.through(&proxy), TTL, &[command])?);
         proxies.push(proxy);
     }
     // Wait for startup before injecting faults because a process exits if its initial connection
@@ -74,11 +69,7 @@ async fn cut_off(sandbox: &Sandbox, command: &str, fleet: usize, cuts: usize) ->
         // takeover.
         let (victim, fault, min) = match cut {
             0 => (leader, 4, 4_000),
-            _ => (
-                random.random_range(0..proxies.len()),
-                random.random_range(0..5),
-                500,
-            ),
+            _ => (random.random_range(0..proxies.len()), random.random_range(0..5), 500),
         };
         let proxy = &proxies[victim];
         match fault {

@@ -18,10 +18,7 @@ async fn the_leader_steps_down_when_the_primary_is_demoted() -> Tested {
         members[0].listen(KEPT_TTL + TTL).await;
         for member in &mut members {
             let terms = until_deposed(member).await?;
-            assert!(
-                terms.iter().all(|term| term.trusted_until < limit),
-                "{terms:#?}"
-            );
+            assert!(terms.iter().all(|term| term.trusted_until < limit), "{terms:#?}");
             assert_eq!(member.count("error").await, 0);
         }
         server.promote().await?;

@@ -44,10 +44,7 @@ async fn h15_events_take_effect_once_and_in_order_under_faults() -> Tested {
         }
         let faults = disturb(&mut workers, start).await?;
         let at_last_fault = effects.count().await?;
-        assert!(
-            at_last_fault < all,
-            "all events were processed before the last fault"
-        );
+        assert!(at_last_fault < all, "all events were processed before the last fault");
         let (mut done, mut deadline) = (at_last_fault, now() + LONG);
         while done < all {
             // The deadline only detects hangs, so extend it on progress.

@@ -35,10 +35,7 @@ async fn a_closed_port_is_unreachable() -> Tested {
     let unused = Port::free()?;
     for url in Sandbox::urls(&format!("127.0.0.1:{}", unused.number())) {
         let (error, text) = refusal(Config::from_url(&url)?).await;
-        assert!(
-            matches!(error, ConnectError::Unreachable { .. }),
-            "{error:?}"
-        );
+        assert!(matches!(error, ConnectError::Unreachable { .. }), "{error:?}");
         assert!(text.contains("check that the server is running"), "{text}");
     }
     Ok(())
@@ -55,11 +52,7 @@ async fn an_unknown_host_name_is_a_transient_error() -> Tested {
 
 #[tokio::test]
 async fn a_server_that_hangs_up_or_sends_garbage_is_a_transient_error() -> Tested {
-    for garbage in [
-        b"".as_slice(),
-        b"HTTP/1.1 400 Bad Request\r\n\r\n",
-        &[0xff; 64],
-    ] {
+    for garbage in [b"".as_slice(), b"HTTP/1.1 400 Bad Request\r\n\r\n", &[0xff; 64]] {
         let fake = Fake::that_says(garbage.to_vec()).await?;
         for url in Sandbox::plain_urls(&fake.address().to_string()) {
             let (error, _) = refusal(Config::from_url(&url)?.connect_timeout(ms(2_000))).await;
@@ -79,10 +72,7 @@ async fn a_wrong_url_scheme_and_a_zero_max_ttl_are_rejected() -> Tested {
     start_refusal(&oracle).await;
     for url in Sandbox::urls(&address) {
         let (error, text) = refusal(Config::from_url(&url)?.max_ttl(Duration::ZERO)).await;
-        assert!(
-            matches!(error, ConnectError::BadSetting { .. }),
-            "{error:?}"
-        );
+        assert!(matches!(error, ConnectError::BadSetting { .. }), "{error:?}");
         assert!(text.contains("max_ttl"), "{text}");
     }
     Ok(())

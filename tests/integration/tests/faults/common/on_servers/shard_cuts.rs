@@ -44,12 +44,8 @@ async fn h12_a_lost_release_is_resent() -> Tested {
     for sandbox in Sandbox::each() {
         let proxy = Proxy::before(sandbox.server()).await?;
         let serve = format!("{SERVE} linger=200");
-        let mut members = vec![Member::start(
-            "a",
-            &sandbox.through(&proxy),
-            LONG_TTL,
-            &[serve.as_str()],
-        )?];
+        let mut members =
+            vec![Member::start("a", &sandbox.through(&proxy), LONG_TTL, &[serve.as_str()])?];
         all_served(&mut members).await?;
         members.push(Member::start("b", &sandbox.url(), LONG_TTL, &[SERVE])?);
         // The owner has seen the revocation and is draining. Drop its report, then reset the

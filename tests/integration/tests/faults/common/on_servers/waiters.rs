@@ -32,10 +32,7 @@ async fn e19_a_wait_that_is_dropped_leaves_the_queue() -> Tested {
             left.with_context(|| format!("round {round}: the dropped waiter is still queued"))??;
         }
         held.release().await?;
-        timeout_at(deadline, b.lock(lock).acquire())
-            .await??
-            .release()
-            .await?;
+        timeout_at(deadline, b.lock(lock).acquire()).await??.release().await?;
         a.shutdown().await?;
         b.shutdown().await?;
     }

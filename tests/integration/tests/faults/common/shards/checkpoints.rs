@@ -9,22 +9,13 @@ use super::kit::{Sandbox, Store as _, Tested};
 
 async fn store(sandbox: &Sandbox) -> Tested<Arc<dyn CheckpointStore>> {
     let backend = coordinator_node::connect(&sandbox.url()).await?;
-    Ok(backend
-        .checkpoints
-        .expect("every store supports checkpoints"))
+    Ok(backend.checkpoints.expect("every store supports checkpoints"))
 }
 
 fn at(token: u64, number: u64, position: &str) -> Checkpoint {
     let (group, keyspace) = (Group::from("g"), Keyspace::from("k"));
     let token = FencingToken::new(token);
-    Checkpoint::new(
-        group,
-        keyspace,
-        ShardId::new(3),
-        token,
-        Position::new(position),
-    )
-    .number(number)
+    Checkpoint::new(group, keyspace, ShardId::new(3), token, Position::new(position)).number(number)
 }
 
 /// H14, H8: after a shard has moved, the old owner's writes are rejected, both before and after the
@@ -49,15 +40,9 @@ async fn h14_checkpoints_never_regress_and_stale_owners_are_fenced() -> Tested {
         };
         assert_eq!(position, Some(Position::new("20")));
         // The old owner is fenced even though the new owner hasn't saved a checkpoint yet.
-        assert!(matches!(
-            old.save(&at(5, 3, "30")).await?,
-            Save::Fenced { .. }
-        ));
+        assert!(matches!(old.save(&at(5, 3, "30")).await?, Save::Fenced { .. }));
         assert_eq!(new.save(&at(7, 1, "25")).await?, Save::Saved);
-        assert!(matches!(
-            old.save(&at(5, 4, "40")).await?,
-            Save::Fenced { .. }
-        ));
+        assert!(matches!(old.save(&at(5, 4, "40")).await?, Save::Fenced { .. }));
         assert!(matches!(claim(&old, 5).await?, Load::Fenced { .. }));
         let Load::Loaded(position) = claim(&new, 7).await? else {
             panic!("the newest token should not be fenced");

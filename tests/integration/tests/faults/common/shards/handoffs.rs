@@ -12,12 +12,8 @@ async fn h8_the_next_owner_waits_for_the_drain_even_if_it_overruns() -> Tested {
     for (linger, drain, took) in [(500, 5_000, ms(500)), (60_000, 700, ms(700))] {
         for sandbox in Sandbox::each() {
             let serve = format!("{SERVE} linger={linger} drain={drain}");
-            let mut members = vec![Member::start(
-                "a",
-                &sandbox.url(),
-                LONG_TTL,
-                &[serve.as_str()],
-            )?];
+            let mut members =
+                vec![Member::start("a", &sandbox.url(), LONG_TTL, &[serve.as_str()])?];
             all_served(&mut members).await?;
             members.push(Member::start("b", &sandbox.url(), LONG_TTL, &[SERVE])?);
             let joined = members[1].until("ready").await?;

@@ -69,7 +69,5 @@ pub(crate) async fn disturb(
         }
     }
     let [kills, pauses, cuts, joins] = faults;
-    Ok(format!(
-        "{kills} kills, {pauses} pauses, {cuts} partitions, {joins} joins"
-    ))
+    Ok(format!("{kills} kills, {pauses} pauses, {cuts} partitions, {joins} joins"))
 }

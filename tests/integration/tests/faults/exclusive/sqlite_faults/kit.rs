@@ -28,17 +28,9 @@ pub(crate) struct Outage {
 
 impl Outage {
     fn of(url: &str) -> io::Result<Self> {
-        let path = url
-            .trim_start_matches("sqlite:")
-            .split('?')
-            .next()
-            .unwrap()
-            .to_owned();
+        let path = url.trim_start_matches("sqlite:").split('?').next().unwrap().to_owned();
         fs::create_dir_all(format!("{path}-run"))?;
-        let lock = File::options()
-            .append(true)
-            .create(true)
-            .open(format!("{path}-run/lock"))?;
+        let lock = File::options().append(true).create(true).open(format!("{path}-run/lock"))?;
         Ok(Self { lock, path })
     }
 
@@ -86,9 +78,7 @@ impl Store for Sandbox {
     }
 
     async fn each_alone() -> Tested<Vec<(Outage, Self)>> {
-        Self::each()
-            .map(|sandbox| Ok((Outage::of(sandbox.server())?, sandbox)))
-            .collect()
+        Self::each().map(|sandbox| Ok((Outage::of(sandbox.server())?, sandbox))).collect()
     }
 
     /// Returns the commit count from the database header.
@@ -109,14 +99,8 @@ impl Store for Sandbox {
     fn suspend(member: &mut Member) -> io::Result<Duration> {
         let lock = Outage::of(&member.url)?.lock;
         lock.lock()?;
-        let (at, id) = (
-            member.suspend()?,
-            Pid::from_raw(member.program.id().cast_signed()),
-        );
-        waitid(
-            WaitId::Pid(id.unwrap()),
-            WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT,
-        )?;
+        let (at, id) = (member.suspend()?, Pid::from_raw(member.program.id().cast_signed()));
+        waitid(WaitId::Pid(id.unwrap()), WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT)?;
         lock.unlock().map(|()| at)
     }
 
@@ -135,20 +119,14 @@ impl Store for Sandbox {
         let (header, mut group) = self.group()?;
         group.erase(&member.into());
         let sql = "UPDATE record SET value = ?, revision = 1 WHERE name = 'group.g'";
-        self.sql()?
-            .execute(sql, [[&*header, &group.to_bytes()].concat()])?;
+        self.sql()?.execute(sql, [[&*header, &group.to_bytes()].concat()])?;
         Ok(outage.start_again().await?)
     }
 
     async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>> {
         let members = self.group()?.1.snapshot(Moment::ZERO).members.into_iter();
         Ok(members
-            .map(|it| {
-                (
-                    format!("{} {}", it.id, it.incarnation),
-                    it.beat.cast_signed(),
-                )
-            })
+            .map(|it| (format!("{} {}", it.id, it.incarnation), it.beat.cast_signed()))
             .collect())
     }
 }

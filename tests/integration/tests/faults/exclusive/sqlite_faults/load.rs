@@ -23,10 +23,7 @@ async fn killing_a_writer_mid_transaction_does_not_corrupt_the_file() -> Tested 
         writer.kill()?;
     }
     rise(&got(&mut leader, "t").await);
-    assert_eq!(
-        leader.count("malformed").await + leader.count("lost").await,
-        0
-    );
+    assert_eq!(leader.count("malformed").await + leader.count("lost").await, 0);
     assert_eq!(leader.count("elected x").await, 1);
     leader.quit().await?;
     let sql = "SELECT integrity_check, began_unused FROM pragma_integrity_check, state";

@@ -32,23 +32,14 @@ impl Shop {
         let pool = pool.connect(sandbox.server()).await?;
         let config = sandbox.config().spill(Spill::Always).cursors(cursors);
         let backend = PostgresBackend::connect(config).await?;
-        let outbox = backend
-            .outbox("g", "shop")
-            .expect("a direct connection has a bus");
+        let outbox = backend.outbox("g", "shop").expect("a direct connection has a bus");
         let node = Node::builder("g").backend(backend).start().await?;
-        Ok(Some(Self {
-            node,
-            outbox,
-            pool,
-            sandbox,
-        }))
+        Ok(Some(Self { node, outbox, pool, sandbox }))
     }
 
     async fn publish(&self, text: &str, wait: Duration, commits: bool) -> Tested {
         let mut tx = self.pool.begin().await?;
-        self.outbox
-            .publish(&mut tx, &NEWS, &text.to_owned())
-            .await?;
+        self.outbox.publish(&mut tx, &NEWS, &text.to_owned()).await?;
         tokio::time::sleep(wait).await;
         if commits {
             tx.commit().await?;
@@ -61,10 +52,9 @@ impl Shop {
 
 async fn next(news: &mut Subscription<String>) -> Tested<(String, coordinator_node::Cursor)> {
     match timeout(LONG, news.next()).await? {
-        Some(Incoming::Message(message)) => Ok((
-            message.payload,
-            message.cursor.expect("durable messages have a cursor"),
-        )),
+        Some(Incoming::Message(message)) => {
+            Ok((message.payload, message.cursor.expect("durable messages have a cursor")))
+        }
         other => anyhow::bail!("expected a message, got {other:?}"),
     }
 }
@@ -78,30 +68,17 @@ async fn b18_a_subscriber_that_resumes_from_any_cursor_misses_no_overtaken_commi
             return Ok(());
         };
         let mut draw = StdRng::seed_from_u64(18);
-        let mut follows = shop
-            .node
-            .bus()
-            .subscribe(&NEWS)
-            .start(Start::Oldest)
-            .await?;
+        let mut follows = shop.node.bus().subscribe(&NEWS).start(Start::Oldest).await?;
         let mut plan = |writer: u32| -> Vec<(String, Duration, bool)> {
             let one = |number: u32| {
                 let commits = draw.random_range(0..4) != 0;
-                (
-                    format!("{writer}.{number}"),
-                    ms(draw.random_range(0..60)),
-                    commits,
-                )
+                (format!("{writer}.{number}"), ms(draw.random_range(0..60)), commits)
             };
             (0..12).map(one).collect()
         };
         let plans: Vec<_> = (0..8).map(&mut plan).collect();
-        let committed: BTreeSet<_> = plans
-            .iter()
-            .flatten()
-            .filter(|one| one.2)
-            .map(|one| one.0.clone())
-            .collect();
+        let committed: BTreeSet<_> =
+            plans.iter().flatten().filter(|one| one.2).map(|one| one.0.clone()).collect();
         let writers = plans.iter().map(async |plan| -> Tested {
             for (text, wait, commits) in plan {
                 shop.publish(text, *wait, *commits).await?;
@@ -128,10 +105,7 @@ async fn b18_a_subscriber_that_resumes_from_any_cursor_misses_no_overtaken_commi
         }
         assert_eq!(resumed, followed, "both readers should see the same order");
         assert_eq!(followed.into_iter().collect::<BTreeSet<_>>(), committed);
-        println!(
-            "B18 {cursors:?}: {} committed, none lost or duplicated",
-            committed.len()
-        );
+        println!("B18 {cursors:?}: {} committed, none lost or duplicated", committed.len());
         shop.node.shutdown().await?;
     }
     Ok(())
@@ -147,12 +121,9 @@ async fn b19_a_long_transaction_elsewhere_delays_at_worst_and_skips_nothing() ->
         };
         let mut news = shop.node.bus().subscribe(&NEWS).await?;
         let other = connect(shop.sandbox.server()).await?;
-        other
-            .batch_execute("begin; select pg_current_xact_id()")
-            .await?;
+        other.batch_execute("begin; select pg_current_xact_id()").await?;
         for number in 0..5 {
-            shop.publish(&number.to_string(), Duration::ZERO, true)
-                .await?;
+            shop.publish(&number.to_string(), Duration::ZERO, true).await?;
         }
         if cursors == Cursors::Watermark {
             assert!(

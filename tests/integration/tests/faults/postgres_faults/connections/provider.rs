@@ -25,10 +25,7 @@ async fn every_new_connection_calls_the_provider() -> Tested {
     admin.batch_execute(roles).await?;
     let (vault, current) = watch::channel(Some(Credentials::new("first", SECRET)));
     // Omit the database, to check that its default doesn't change with the provider's user.
-    let url = format!(
-        "postgres://postgres:unused@{}?spill=always",
-        server.address()
-    );
+    let url = format!("postgres://postgres:unused@{}?spill=always", server.address());
     let config = PostgresConfig::new(url).cleanup(false);
     let config = config.credentials(move || ready(current.borrow().clone().ok_or("sealed")));
     let (error, _) = refusal(config.clone()).await;
@@ -69,16 +66,11 @@ async fn a_provider_that_fails_panics_or_hangs_gives_a_retryable_error() -> Test
     let fails = config().credentials(|| ready(Provided::Err(io::Error::other("sealed"))));
     let panics = config().credentials(|| -> std::future::Ready<Provided> { panic!("{SECRET}") });
     let hangs = config().credentials(pending::<Provided>);
-    for (config, reason) in [
-        (fails, "sealed"),
-        (panics, "panicked"),
-        (hangs.connect_timeout(ms(1_000)), "timed out"),
-    ] {
+    for (config, reason) in
+        [(fails, "sealed"), (panics, "panicked"), (hangs.connect_timeout(ms(1_000)), "timed out")]
+    {
         let (error, text) = refusal(config).await;
-        assert!(
-            matches!(error, ConnectError::CredentialProvider { .. }),
-            "{text}"
-        );
+        assert!(matches!(error, ConnectError::CredentialProvider { .. }), "{text}");
         assert!(error.is_transient() && text.contains(reason), "{text}");
     }
     Ok(())

@@ -112,9 +112,7 @@ async fn a_proxy_between_unix_sockets_is_not_a_direct_connection() -> Tested {
     let proxied = format!("{direct}?host={}", near.path().display());
     assert_eq!(path(&proxied).await?, NetworkPath::Translated);
     assert!(!sees_deaths(&backend(proxied.as_str()).await?));
-    assert!(sees_deaths(
-        &backend(format!("{proxied}&direct=true")).await?
-    ));
+    assert!(sees_deaths(&backend(format!("{proxied}&direct=true")).await?));
     assert_eq!(path(&direct).await?, NetworkPath::Direct);
     assert!(sees_deaths(&backend(direct).await?));
     Ok(())
@@ -173,19 +171,13 @@ async fn settings_change_only_on_dedicated_connections() -> Tested {
     };
     let proxy = rewriting_proxy(server.address(), with_stand_in_for_transaction_timeout).await?;
     let url = server.url_at(proxy.address().port());
-    let settings = [
-        ("ignore_startup_parameters", "options"),
-        ("default_pool_size", "1"),
-    ];
+    let settings = [("ignore_startup_parameters", "options"), ("default_pool_size", "1")];
     let Some(pooler) = PgBouncer::start(&url, Pooling::Transaction, &settings).await? else {
         return Ok(());
     };
     let application = connect(&pooler.url()).await?;
     let state = async || -> Tested<Vec<String>> {
-        Ok(application
-            .query_typed_one(SESSION_STATE, &[])
-            .await?
-            .get(0))
+        Ok(application.query_typed_one(SESSION_STATE, &[]).await?.get(0))
     };
     let before = state().await?;
     let pooled = backend(format!("{}?spill=always", pooler.url())).await?;

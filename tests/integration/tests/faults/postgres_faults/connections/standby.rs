@@ -74,11 +74,7 @@ async fn a_write_whose_wait_for_the_standby_is_canceled_has_an_unknown_outcome()
             return Ok(());
         };
         let sandbox = Sandbox::on(&server).with("spill", "always");
-        let url = if is_pooled {
-            pooler.url()
-        } else {
-            server.url()
-        };
+        let url = if is_pooled { pooler.url() } else { server.url() };
         let store = backend(sandbox.with("cleanup", "false").at(&url)).await?;
         let locks = store.locks.clone().context("locks")?;
         let members = store.members.clone().context("members")?;
@@ -133,10 +129,7 @@ async fn an_abandoned_session_frees_its_slots_in_the_pooler_and_on_the_server() 
     let application = connect(&pooler.url()).await?;
     let served = timeout(LONG, application.batch_execute("select 1")).await;
     served.context("the pool is exhausted")??;
-    until_answer(Vec::new(), "no commits are waiting", async || {
-        waiting(&admin).await
-    })
-    .await
+    until_answer(Vec::new(), "no commits are waiting", async || waiting(&admin).await).await
 }
 
 /// P24: each canceled publish closes its session.

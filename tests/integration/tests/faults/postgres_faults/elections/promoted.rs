@@ -18,9 +18,7 @@ async fn e20_a_lagging_standby_is_quarantined_after_promotion() -> Tested {
         };
         let stream = Proxy::to(primary.address())?;
         let standby = Postgres::standby_of(&primary, stream.port(), &[]).await?;
-        let sandbox = Sandbox::on(&primary)
-            .leases(leases)
-            .with("max_ttl_seconds", "4");
+        let sandbox = Sandbox::on(&primary).leases(leases).with("max_ttl_seconds", "4");
         let both = format!(
             "postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres",
             primary.port(),
@@ -64,20 +62,13 @@ async fn e20_a_lagging_standby_is_quarantined_after_promotion() -> Tested {
             let (_, elected) = first_of(&mut members[1..], "elected x").await?;
             elected
         };
-        assert!(
-            elected.at.saturating_sub(down) >= ms(4_000),
-            "no quarantine"
-        );
+        assert!(elected.at.saturating_sub(down) >= ms(4_000), "no quarantine");
         for member in &mut members[1..] {
             member.listen(ms(300)).await;
         }
         one_at_a_time(&holds(&mut members, "x").await, 3);
         let known = sandbox.sql("select token from {schema}.fence");
-        let token: i64 = connect(&standby.url())
-            .await?
-            .query_one(&known, &[])
-            .await?
-            .get(0);
+        let token: i64 = connect(&standby.url()).await?.query_one(&known, &[]).await?.get(0);
         let granted: i64 = elected.text.split(' ').nth(2).unwrap_or_default().parse()?;
         assert!(token >= granted, "{token}: {}", elected.text);
     }
@@ -94,20 +85,14 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
         };
         let stream = Proxy::to(primary.address())?;
         let standby = Postgres::standby_of(&primary, stream.port(), &[]).await?;
-        primary
-            .make_standby_synchronous()
-            .await
-            .map_err(anyhow::Error::from_boxed)?;
-        let sandbox = Sandbox::on(&primary)
-            .leases(leases)
-            .with("max_ttl_seconds", "2");
+        primary.make_standby_synchronous().await.map_err(anyhow::Error::from_boxed)?;
+        let sandbox = Sandbox::on(&primary).leases(leases).with("max_ttl_seconds", "2");
         let mut a = candidate("a", &sandbox.url(), KEPT_TTL)?;
         a.until("elected x").await?;
         // While the standby is connected, renewals succeed.
         let renewed = |hold: &Hold| hold.trusted_until > hold.from + KEPT_TTL;
         until_holds(std::slice::from_mut(&mut a), "x", |all| {
-            all.last()
-                .is_some_and(|hold| renewed(hold) && hold.lost.is_none())
+            all.last().is_some_and(|hold| renewed(hold) && hold.lost.is_none())
         })
         .await?;
         stream.set(Direction::Both, Mode::Hold);
@@ -130,9 +115,7 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
         a.listen(ms(1_500)).await;
         let terms = holds([&mut a], "x").await;
         assert!(
-            terms
-                .iter()
-                .all(|term| term.trusted_until < partitioned_at + KEPT_TTL),
+            terms.iter().all(|term| term.trusted_until < partitioned_at + KEPT_TTL),
             "the old primary granted or renewed a lease: {terms:#?}"
         );
         one_at_a_time(&holds([&mut a, &mut b], "x").await, 2);
@@ -142,23 +125,15 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
 
 /// Copies the password from one URL into another.
 fn with_password(from: &str, to: &str) -> String {
-    let credentials = from
-        .strip_prefix("postgres://")
-        .and_then(|rest| rest.split_once('@'));
+    let credentials = from.strip_prefix("postgres://").and_then(|rest| rest.split_once('@'));
     let credentials = credentials.map_or("postgres", |(credentials, _)| credentials);
     to.replacen("postgres@", &format!("{credentials}@"), 1)
 }
 
 /// Waits for the standby to catch up.
 async fn caught_up(primary: &Postgres, standby: &Postgres) -> Tested {
-    let (from, to) = (
-        connect(&primary.url()).await?,
-        connect(&standby.url()).await?,
-    );
-    let written: String = from
-        .query_one("select pg_current_wal_lsn()::text", &[])
-        .await?
-        .get(0);
+    let (from, to) = (connect(&primary.url()).await?, connect(&standby.url()).await?);
+    let written: String = from.query_one("select pg_current_wal_lsn()::text", &[]).await?.get(0);
     let there = format!("select pg_last_wal_replay_lsn() >= '{written}'::pg_lsn");
     let began = std::time::Instant::now();
     while to.query_one(&there, &[]).await?.get::<_, Option<bool>>(0) != Some(true) {

@@ -18,12 +18,7 @@ async fn three(sandbox: &Sandbox, ttl: Duration) -> Tested<Vec<Member>> {
     let order = format!("lead x ttl={}", ttl.as_millis());
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {
-        members.push(Member::start(
-            name,
-            &sandbox.url(),
-            LONG_TTL,
-            &[order.as_str()],
-        )?);
+        members.push(Member::start(name, &sandbox.url(), LONG_TTL, &[order.as_str()])?);
         if name == "a" {
             members[0].until("elected x").await?;
         }
@@ -58,10 +53,7 @@ async fn e7_members_survive_server_restarts_and_elect_one_leader() -> Tested {
             }
         }
         let (_, leads) = until_one_leads(&mut members, now()).await?;
-        println!(
-            "E7 time to a leader after a {how} restart: {:?}",
-            leads.saturating_sub(down)
-        );
+        println!("E7 time to a leader after a {how} restart: {:?}", leads.saturating_sub(down));
         for member in &mut members {
             member.listen(ms(700)).await;
         }
@@ -99,11 +91,7 @@ async fn e7_a_restart_within_the_ttl_only_pauses_the_leader() -> Tested {
                 timeout(LONG, until_ended(&proof)).await?;
                 Tested::Ok(members[0].resume()?)
             };
-            let stop = if how == "fast" {
-                Stop::Fast
-            } else {
-                Stop::Immediate
-            };
+            let stop = if how == "fast" { Stop::Fast } else { Stop::Immediate };
             let (stopped, resumed) = tokio::join!(server.stop(stop), resume);
             stopped?;
             resumed?;
@@ -133,16 +121,11 @@ async fn i1_the_leader_survives_a_server_reinitialization() -> Tested {
     let mut members = three(&sandbox, LONG_TTL).await?;
     for _ in 0..3 {
         let sessions = Sessions::of(&sandbox).await?;
-        let victim = sessions
-            .client
-            .query_one("select pg_backend_pid()", &[])
-            .await?;
+        let victim = sessions.client.query_one("select pg_backend_pid()", &[]).await?;
         let proof = sessions.proof("a").await?;
         // Suspend the leader, so that it finds both sessions closed.
         let down = members[0].suspend()?;
-        server
-            .kill_session(u32::try_from(victim.get::<_, i32>(0))?)
-            .await?;
+        server.kill_session(u32::try_from(victim.get::<_, i32>(0))?).await?;
         timeout(LONG, until_ended(&proof)).await?;
         members[0].resume()?;
         members[0].until("paused x").await?;

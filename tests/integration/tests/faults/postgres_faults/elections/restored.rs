@@ -18,9 +18,7 @@ async fn i2_an_older_copy_of_the_data_is_quarantined() -> Tested {
         let Some(server) = Postgres::start(&[]).await? else {
             return Ok(());
         };
-        let sandbox = Sandbox::on(&server)
-            .leases(leases)
-            .with("max_ttl_seconds", "4");
+        let sandbox = Sandbox::on(&server).leases(leases).with("max_ttl_seconds", "4");
         let start = |name: &str| Member::start(name, &sandbox.url(), TTL * 3, &["lead x ttl=3000"]);
         let mut members = vec![start("a")?];
         members[0].until("elected x").await?;
@@ -52,10 +50,7 @@ async fn i2_an_older_copy_of_the_data_is_quarantined() -> Tested {
         until_answer(true, "a member starts the quarantine", began).await?;
         members[1 + leader].kill()?;
         let elected = members[other].until("elected x").await?;
-        assert!(
-            elected.at.saturating_sub(back) >= ms(4_000),
-            "no quarantine"
-        );
+        assert!(elected.at.saturating_sub(back) >= ms(4_000), "no quarantine");
         one_at_a_time(&holds(&mut members, "x").await, 3);
     }
     Ok(())

@@ -92,11 +92,7 @@ async fn e6_a_leader_that_is_declared_dead_is_replaced_once() -> Tested {
     }
     took.sort();
     for member in &mut members {
-        assert_eq!(
-            member.count("lost x").await,
-            5,
-            "expected one loss per term"
-        );
+        assert_eq!(member.count("lost x").await, 5, "expected one loss per term");
     }
     let all = holds(&mut members, "x").await;
     println!(

@@ -16,9 +16,8 @@ async fn a_save_is_retried_until_the_disk_has_space() -> Tested {
     };
     let node = Node::builder("g").url(sandbox.url()).start().await?;
     let mut shards = node.shards("k").await?;
-    let shard = timeout(LONG, shards.next())
-        .await?
-        .expect("the only member should own every shard");
+    let shard =
+        timeout(LONG, shards.next()).await?.expect("the only member should own every shard");
     shard.save(1_u64).await?;
     let owner = connect(sandbox.server()).await?;
     owner
@@ -38,9 +37,7 @@ async fn a_save_is_retried_until_the_disk_has_space() -> Tested {
     let retried = async || Ok(owner.query_one(&attempts, &[]).await?.get(0));
     until_answer(true, "the save is retried", retried).await?;
     assert!(!saved.is_finished(), "the save should still be pending");
-    owner
-        .batch_execute(&sandbox.sql("drop trigger full_disk on {schema}.checkpoint"))
-        .await?;
+    owner.batch_execute(&sandbox.sql("drop trigger full_disk on {schema}.checkpoint")).await?;
     timeout(LONG, saved).await???;
     assert_eq!(shard.load::<u64>().await?, Some(2));
     drop((shard, shards));
@@ -56,16 +53,11 @@ async fn a_dropped_table_fails_requests_immediately() -> Tested {
     };
     let node = Node::builder("g").url(sandbox.url()).start().await?;
     let mut shards = node.shards("k").await?;
-    let shard = timeout(LONG, shards.next())
-        .await?
-        .expect("the only member should own every shard");
+    let shard =
+        timeout(LONG, shards.next()).await?.expect("the only member should own every shard");
     let owner = connect(sandbox.server()).await?;
-    owner
-        .batch_execute(&sandbox.sql("drop table {schema}.checkpoint cascade"))
-        .await?;
-    let error = timeout(LONG, shard.save(1_u64))
-        .await?
-        .expect_err("no table");
+    owner.batch_execute(&sandbox.sql("drop table {schema}.checkpoint cascade")).await?;
+    let error = timeout(LONG, shard.save(1_u64)).await?.expect_err("no table");
     assert!(matches!(error, SaveError::Rejected { .. }), "{error:?}");
     let text = chain(&error);
     assert!(text.contains("migration_sql"), "{text}");
@@ -81,11 +73,7 @@ async fn debug_output_hides_the_password() -> Tested {
         return Ok(());
     };
     let sandbox = Sandbox::on(&server);
-    let password = sandbox
-        .server()
-        .split([':', '@'])
-        .nth(2)
-        .unwrap_or_default();
+    let password = sandbox.server().split([':', '@']).nth(2).unwrap_or_default();
     assert!(!password.is_empty(), "{}", sandbox.server());
     let config = sandbox.config();
     let backend = PostgresBackend::connect(config.clone()).await?;

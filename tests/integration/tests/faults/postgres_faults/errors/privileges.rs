@@ -49,20 +49,11 @@ async fn a_denied_schema_creation_reports_the_missing_privilege() -> Tested {
     };
     let (error, text) = refusal(guest.config()).await;
     assert!(matches!(error, ConnectError::NoRights { .. }), "{error:?}");
-    assert!(
-        text.contains("permission denied") && text.contains("role_sql"),
-        "{text}"
-    );
+    assert!(text.contains("permission denied") && text.contains("role_sql"), "{text}");
 
     let (error, text) = refusal(guest.config().migrate(false)).await;
-    assert!(
-        matches!(error, ConnectError::NotMigrated { found: 0, .. }),
-        "{error:?}"
-    );
-    assert!(
-        text.contains("migration_sql") && text.contains(guest.schema.name()),
-        "{text}"
-    );
+    assert!(matches!(error, ConnectError::NotMigrated { found: 0, .. }), "{error:?}");
+    assert!(text.contains("migration_sql") && text.contains(guest.schema.name()), "{text}");
     Ok(())
 }
 
@@ -75,10 +66,9 @@ async fn a_denied_upgrade_suggests_running_as_the_owner() -> Tested {
             return Ok(());
         };
         let owner = connect(guest.schema.url()).await?;
-        for statements in [
-            migration_up_to(&guest.config(), version),
-            role_sql(&guest.config(), &guest.role)?,
-        ] {
+        for statements in
+            [migration_up_to(&guest.config(), version), role_sql(&guest.config(), &guest.role)?]
+        {
             owner.batch_execute(&statements).await?;
         }
         let (error, text) = refusal(guest.config()).await;
@@ -99,16 +89,12 @@ async fn role_sql_grants_everything_a_node_needs() -> Tested {
         return Ok(());
     };
     let owner = connect(guest.schema.url()).await?;
-    owner
-        .batch_execute(&migration_sql(&guest.config())?)
-        .await?;
+    owner.batch_execute(&migration_sql(&guest.config())?).await?;
     let (error, text) = refusal(guest.config().migrate(false)).await;
     assert!(matches!(error, ConnectError::NoRights { .. }), "{error:?}");
     assert!(text.contains("permission denied for schema"), "{text}");
 
-    owner
-        .batch_execute(&role_sql(&guest.config(), &guest.role)?)
-        .await?;
+    owner.batch_execute(&role_sql(&guest.config(), &guest.role)?).await?;
     let config = guest.config().migrate(false).spill(Spill::Always);
     let backend = PostgresBackend::connect(config).await?;
     let outbox = backend.outbox("g", "guest").expect("the backend has a bus");
@@ -124,9 +110,8 @@ async fn role_sql_grants_everything_a_node_needs() -> Tested {
     tx.commit().await?;
     held.release().await?;
     let mut shards = node.shards("k").await?;
-    let shard = timeout(LONG, shards.next())
-        .await?
-        .expect("the only member should own every shard");
+    let shard =
+        timeout(LONG, shards.next()).await?.expect("the only member should own every shard");
     shard.save(7_u64).await?;
     assert_eq!(shard.load::<u64>().await?, Some(7));
     drop((shard, shards));
@@ -139,10 +124,8 @@ async fn role_sql_grants_everything_a_node_needs() -> Tested {
         "delete from {schema}.history",
     ] {
         let forbidden = forbidden.replace("{schema}", guest.schema.name());
-        let error = itself
-            .batch_execute(&forbidden)
-            .await
-            .expect_err("permission should be denied");
+        let error =
+            itself.batch_execute(&forbidden).await.expect_err("permission should be denied");
         let code = error.code().expect("expected a server error").code();
         assert_eq!(code, "42501", "{forbidden}");
     }
@@ -163,14 +146,8 @@ async fn a_conflicting_table_is_reported_and_left_alone() -> Tested {
         other.batch_execute(&made).await?;
         let config = coordinator_postgres::PostgresConfig::new(schema.url()).schema(schema.name());
         let (error, text) = refusal(config).await;
-        assert!(
-            matches!(error, ConnectError::ForeignObjects { .. }),
-            "{error:?}"
-        );
-        assert!(
-            text.contains(named) && text.contains("use another schema"),
-            "{text}"
-        );
+        assert!(matches!(error, ConnectError::ForeignObjects { .. }), "{error:?}");
+        assert!(text.contains(named) && text.contains("use another schema"), "{text}");
         // The failed migration left nothing behind.
         let count = "select count(*) from pg_class where relnamespace = $1::text::regnamespace";
         let count: i64 = other.query_one(count, &[&schema.name()]).await?.get(0);

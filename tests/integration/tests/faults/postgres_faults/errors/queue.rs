@@ -36,9 +36,7 @@ impl Full {
             return Ok(None);
         };
         let hog = connect(&server.url()).await?;
-        let row = hog
-            .query_one("select current_setting('server_version_num')::int", &[])
-            .await?;
+        let row = hog.query_one("select current_setting('server_version_num')::int", &[]).await?;
         let is_settable = row.get::<_, i32>(0) >= SETTABLE;
         if is_settable {
             server.set(&[("max_notify_queue_pages", PAGES)]).await?;
@@ -72,9 +70,7 @@ impl Full {
         );
         let filled = filler.batch_execute(&fill).await;
         let error = filled.expect_err("the queue should fill up");
-        let code = error
-            .as_db_error()
-            .map(|error| error.code().code().to_owned());
+        let code = error.as_db_error().map(|error| error.code().code().to_owned());
         assert_eq!(code.as_deref(), Some("54000"), "{error:?}");
         Ok(())
     }
@@ -108,10 +104,7 @@ impl Full {
         let mut usage = 1.0;
         while usage > 0.1 {
             sleep(ms(50)).await;
-            let row = self
-                .hog
-                .query_one("select pg_notification_queue_usage()", &[])
-                .await?;
+            let row = self.hog.query_one("select pg_notification_queue_usage()", &[]).await?;
             usage = row.get::<_, f64>(0);
         }
         Ok(())

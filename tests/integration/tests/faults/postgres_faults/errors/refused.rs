@@ -24,10 +24,7 @@ async fn login_errors_suggest_a_fix() -> Tested {
     assert!(text.contains("check the user, password"), "{text}");
     let (error, text) = start_refusal(&wrong).await;
     // The top-level message includes the cause.
-    assert!(
-        error.to_string().contains("authentication failed"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("authentication failed"), "{error}");
     assert!(text.contains("check the user"), "{text}");
     let StartError::Connect(coordinator_node::ConnectError::Rejected { url: redacted, .. }) =
         &error
@@ -73,10 +70,7 @@ async fn the_error_names_each_unreachable_host() -> Tested {
 /// only once.
 #[tokio::test]
 async fn a_full_or_starting_server_is_reported_once() -> Tested {
-    let settings = [
-        ("max_connections", "4"),
-        ("superuser_reserved_connections", "0"),
-    ];
+    let settings = [("max_connections", "4"), ("superuser_reserved_connections", "0")];
     let Some(server) = Postgres::start(&settings).await? else {
         return Ok(());
     };
@@ -90,10 +84,7 @@ async fn a_full_or_starting_server_is_reported_once() -> Tested {
     tokio::time::timeout(LONG, fill).await?;
     let (error, text) = refusal(server.url()).await;
     assert!(matches!(error, ConnectError::NotNow { .. }), "{error:?}");
-    assert!(
-        error.is_transient() && text.contains("max_connections"),
-        "{text}"
-    );
+    assert!(error.is_transient() && text.contains("max_connections"), "{text}");
     assert_eq!(text.matches("too many clients").count(), 1, "{text}");
     drop(all);
 
@@ -111,10 +102,7 @@ async fn postgres_13_is_too_old() -> Tested {
     let fake = Fake::of_version(130_014, "13.14").await?;
     let (error, text) = refusal(fake.url()).await;
     assert!(matches!(error, ConnectError::TooOld { .. }), "{error:?}");
-    assert!(
-        text.contains("13.14") && text.contains("version 14 or later"),
-        "{text}"
-    );
+    assert!(text.contains("13.14") && text.contains("version 14 or later"), "{text}");
     Ok(())
 }
 
@@ -137,20 +125,12 @@ async fn l6_a_transaction_pooler_disables_the_bus_with_a_warning() -> Tested {
     let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
-    for settings in [
-        [("default_pool_size", "2")],
-        [("server_reset_query_always", "1")],
-    ] {
+    for settings in [[("default_pool_size", "2")], [("server_reset_query_always", "1")]] {
         let pooler = PgBouncer::start(sandbox.server(), Pooling::Transaction, &settings).await?;
         let Some(pooler) = pooler else { return Ok(()) };
         let mut warnings = Warnings::listen();
-        let node = Node::builder("g")
-            .url(sandbox.at(&pooler.url()))
-            .start()
-            .await?;
-        let warning = warnings
-            .until(&["pooler", "the bus is unavailable"], LONG)
-            .await;
+        let node = Node::builder("g").url(sandbox.at(&pooler.url())).start().await?;
+        let warning = warnings.until(&["pooler", "the bus is unavailable"], LONG).await;
         assert!(warning.contains("connect directly"), "{warning}");
         let topic = Topic::<Bytes>::named("t".to_owned());
         let error = node.bus().publish(&topic, &Bytes::new()).await.unwrap_err();
@@ -182,10 +162,7 @@ async fn a_node_waits_for_a_store_that_is_not_up_yet() -> Tested {
     up?;
     node?.shutdown().await?;
     let unknown = format!("{}_none", server.url());
-    let unknown = Node::builder("g")
-        .url(unknown)
-        .wait_for_store(LONG * 2)
-        .start();
+    let unknown = Node::builder("g").url(unknown).wait_for_store(LONG * 2).start();
     assert!(tokio::time::timeout(LONG, unknown).await?.is_err());
     Ok(())
 }

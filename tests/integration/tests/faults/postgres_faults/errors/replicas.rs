@@ -18,22 +18,14 @@ async fn a_read_replica_is_rejected() -> Tested {
     let standby = Postgres::standby_of(&primary, primary.port(), &[]).await?;
     let (error, text) = refusal(standby.url()).await;
     assert!(matches!(error, ConnectError::ReadOnly { .. }), "{error:?}");
-    assert!(
-        error.is_transient() && text.contains("connect to the primary"),
-        "{text}"
-    );
+    assert!(error.is_transient() && text.contains("connect to the primary"), "{text}");
 
     // A standby listed alongside its primary is skipped, in either order.
     let credentials = primary.url();
-    let credentials = credentials
-        .rsplit_once('@')
-        .map_or("", |(credentials, _)| credentials);
+    let credentials = credentials.rsplit_once('@').map_or("", |(credentials, _)| credentials);
     for (one, other) in [(&standby, &primary), (&primary, &standby)] {
-        let url = format!(
-            "{credentials}@127.0.0.1:{},127.0.0.1:{}/postgres",
-            one.port(),
-            other.port()
-        );
+        let url =
+            format!("{credentials}@127.0.0.1:{},127.0.0.1:{}/postgres", one.port(), other.port());
         timeout(LONG, PostgresBackend::connect(url.as_str())).await??;
     }
     Ok(())
@@ -56,9 +48,7 @@ async fn sessions_move_off_a_demoted_primary_with_open_sockets() -> Tested {
     };
     let standby = Postgres::standby_of(&primary, primary.port(), &[]).await?;
     let name = Proxy::to(primary.address())?;
-    let sandbox = Sandbox::on(&primary)
-        .with("direct", "true")
-        .with("max_ttl_seconds", "2");
+    let sandbox = Sandbox::on(&primary).with("direct", "true").with("max_ttl_seconds", "2");
     let ttl = Duration::from_secs(1);
     let mut member = Member::start("a", &sandbox.through(&name), ttl, &["lead x ttl=1000"])?;
     member.until("elected x").await?;
@@ -70,10 +60,7 @@ async fn sessions_move_off_a_demoted_primary_with_open_sockets() -> Tested {
     }
     name.lead_to(standby.address());
     standby.promote().await?;
-    connect(&primary.url())
-        .await?
-        .batch_execute(&sandbox.sql(DEMOTE))
-        .await?;
+    connect(&primary.url()).await?.batch_execute(&sandbox.sql(DEMOTE)).await?;
     // Both sessions must switch to the new server, even though one of them never writes.
     Sessions::of(&there).await?.proof("a").await?;
     let back = now();

@@ -93,9 +93,7 @@ async fn connect_applies_url_parameters() -> Tested {
     let url = format!("{}?schema=of_the_url", server.url());
     PostgresBackend::connect(PostgresConfig::new(url)).await?;
     let client = connect(&server.url()).await?;
-    let found = client
-        .query_one("select to_regnamespace('of_the_url') is not null", &[])
-        .await?;
+    let found = client.query_one("select to_regnamespace('of_the_url') is not null", &[]).await?;
     assert!(found.get::<_, bool>(0));
     Ok(())
 }
@@ -126,9 +124,7 @@ async fn role_defaults_do_not_affect_our_sessions() -> Tested {
     require_disabled(&admin, "transaction_timeout").await?;
     let topic = Topic::<Bytes>::named("t".to_owned());
     let mut received = b.bus().subscribe(&topic).await?;
-    a.bus()
-        .publish(&topic, &Bytes::from_static(b"stored"))
-        .await?;
+    a.bus().publish(&topic, &Bytes::from_static(b"stored")).await?;
     timeout(LONG, received.next()).await?;
     let held = a.lock("l").acquire().await?;
     let waits = b.lock("l");

@@ -35,13 +35,8 @@ impl Store for Sandbox {
 
     fn each_durable() -> impl Iterator<Item = Self> {
         let cursors = ["watermark", "counter"].into_iter();
-        let sandbox = |cursors| {
-            Some(
-                Self::shared()?
-                    .with("spill", "always")
-                    .with("cursors", cursors),
-            )
-        };
+        let sandbox =
+            |cursors| Some(Self::shared()?.with("spill", "always").with("cursors", cursors));
         cursors.map_while(sandbox)
     }
 
@@ -81,20 +76,13 @@ impl Store for Sandbox {
 
     async fn disable_polling(&self) -> Tested {
         let client = connect(self.server()).await?;
-        Ok(client
-            .batch_execute(&disable_polling_sql(self.name()))
-            .await?)
+        Ok(client.batch_execute(&disable_polling_sql(self.name())).await?)
     }
 
     async fn until_waiting(&self, wanted: usize) -> Tested {
         let (client, waiting) = (connect(self.server()).await?, self.sql(WAITING));
         let ask = async || Ok(client.query_one(&waiting, &[]).await?.get::<_, i64>(0));
-        until_answer(
-            i64::try_from(wanted)?,
-            &format!("{wanted} waiters are queued"),
-            ask,
-        )
-        .await
+        until_answer(i64::try_from(wanted)?, &format!("{wanted} waiters are queued"), ask).await
     }
 
     async fn holder(&self) -> Tested<String> {

@@ -35,11 +35,7 @@ pub(crate) struct Sessions<'a> {
 
 impl<'a> Sessions<'a> {
     pub(crate) async fn of(sandbox: &'a Sandbox) -> Tested<Self> {
-        Ok(Self {
-            client: connect(sandbox.server()).await?,
-            sandbox,
-            proof: sandbox.sql(PROOF),
-        })
+        Ok(Self { client: connect(sandbox.server()).await?, sandbox, proof: sandbox.sql(PROOF) })
     }
 
     pub(crate) async fn all(&self, member: &str) -> Tested<Vec<i32>> {
@@ -65,17 +61,12 @@ impl<'a> Sessions<'a> {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(LONG, search)
-            .await
-            .context("the liveness proof was not reported")?
+        timeout(LONG, search).await.context("the liveness proof was not reported")?
     }
 
     /// Waits until all these members are being watched for crashes.
     pub(crate) async fn until_watched(&self, members: &[&str]) -> Tested {
-        let names: Vec<_> = members
-            .iter()
-            .map(|member| self.sandbox.sessions_of(member))
-            .collect();
+        let names: Vec<_> = members.iter().map(|member| self.sandbox.sessions_of(member)).collect();
         let count = async || Ok(self.client.query_one(WATCHED, &[&names]).await?.get(0));
         until_answer(i64::try_from(names.len())?, "all are watched", count).await
     }

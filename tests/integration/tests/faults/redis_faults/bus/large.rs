@@ -19,13 +19,7 @@ async fn b7_a_large_message_does_not_delay_renewals() -> Tested {
         let Backend { locks, bus, .. } = Backend::from(backend);
         let (locks, bus) = (locks.expect("locks"), bus.expect("a bus"));
         let instance = Instance::from_bytes([1; 16]);
-        let claim = Claim::new(
-            "g/lock/l".into(),
-            "a".into(),
-            instance,
-            ClaimId::new(1),
-            far,
-        );
+        let claim = Claim::new("g/lock/l".into(), "a".into(), instance, ClaimId::new(1), far);
         let Acquisition::Granted(token) = locks.acquire(&claim).await? else {
             panic!("the lock should be free");
         };
@@ -33,12 +27,7 @@ async fn b7_a_large_message_does_not_delay_renewals() -> Tested {
         assert_eq!(locks.renew(&claim, token).await?, Renewal::Renewed);
         proxy.set(Direction::ToServer, Mode::Throttle(20_000));
         let before = proxy.passed(Direction::ToServer);
-        let large = [Frame::new(
-            Topic::new("t"),
-            "a".into(),
-            instance,
-            vec![7; 4_000_000].into(),
-        )];
+        let large = [Frame::new(Topic::new("t"), "a".into(), instance, vec![7; 4_000_000].into())];
         let renewal = async {
             let in_flight = async || Ok(proxy.passed(Direction::ToServer) > before + 10_000);
             until_answer(true, "the message is in flight", in_flight).await?;

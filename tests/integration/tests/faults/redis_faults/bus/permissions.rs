@@ -94,8 +94,7 @@ async fn a_denied_channel_does_not_affect_others() -> Tested {
         println!("{text}");
         assert!(text.contains("{ours:never}:"), "{text}");
         assert!(text.contains("ACL SETUSER guest "), "{text}");
-        ours.publish(&[frame(&RECEIVED, 1), frame(&TAKEN, 1)])
-            .await?;
+        ours.publish(&[frame(&RECEIVED, 1), frame(&TAKEN, 1)]).await?;
         assert_eq!(
             next(&mut received).await?,
             (1, vec![]),
@@ -105,8 +104,7 @@ async fn a_denied_channel_does_not_affect_others() -> Tested {
 
         admit(&server, &sandbox, &[&RECEIVED]).await?;
         until_connected(&mut received).await?;
-        ours.publish(&[frame(&RECEIVED, 2), frame(&TAKEN, 2)])
-            .await?;
+        ours.publish(&[frame(&RECEIVED, 2), frame(&TAKEN, 2)]).await?;
         assert_eq!(next(&mut received).await?.0, 2, "delivery should resume");
         let again = bus.subscribe(&[TAKEN], Start::Now).await;
         let text = chain(&again.map(drop).expect_err("the permission was revoked"));
@@ -135,17 +133,11 @@ async fn a_temporarily_denied_channel_works_afterward() -> Tested {
         let taken = bus.subscribe(&[TAKEN], Start::Now).await?;
         proxy.refuse().await?;
         proxy.close_all().await;
-        assert_eq!(
-            timeout(LONG, received.next()).await?,
-            Some(FeedEvent::Disconnected)
-        );
+        assert_eq!(timeout(LONG, received.next()).await?, Some(FeedEvent::Disconnected));
         drop(taken);
         admit(&server, &sandbox, &[&RECEIVED]).await?;
         proxy.accept().await?;
-        assert_eq!(
-            timeout(LONG, received.next()).await?,
-            Some(FeedEvent::Connected)
-        );
+        assert_eq!(timeout(LONG, received.next()).await?, Some(FeedEvent::Connected));
         admit(&server, &sandbox, &[&RECEIVED, &TAKEN]).await?;
         let mut taken = bus.subscribe(&[TAKEN], Start::Now).await?;
         proxy.close_all().await;
@@ -166,10 +158,7 @@ async fn a_subscription_without_a_listener_fails_with_the_reason() -> Tested {
         let mut feed = bus.subscribe(&[RECEIVED], Start::Now).await?;
         proxy.refuse().await?;
         proxy.close_all().await;
-        assert_eq!(
-            timeout(LONG, feed.next()).await?,
-            Some(FeedEvent::Disconnected)
-        );
+        assert_eq!(timeout(LONG, feed.next()).await?, Some(FeedEvent::Disconnected));
         let refused = bus.subscribe(&[TAKEN], Start::Now).await;
         let error = refused.map(drop).expect_err("the connection is down");
         assert!(matches!(error, BusError::Unavailable { .. }), "{error:?}");
@@ -177,10 +166,7 @@ async fn a_subscription_without_a_listener_fails_with_the_reason() -> Tested {
         println!("{text}");
         assert!(text.contains("is down: "), "{text}");
         proxy.accept().await?;
-        assert_eq!(
-            timeout(LONG, feed.next()).await?,
-            Some(FeedEvent::Connected)
-        );
+        assert_eq!(timeout(LONG, feed.next()).await?, Some(FeedEvent::Connected));
         timeout(LONG, bus.subscribe(&[TAKEN], Start::Now)).await??;
     }
     Ok(())

@@ -16,10 +16,9 @@ const NEWS: Topic<String> = Topic::new("news");
 
 async fn next(news: &mut Subscription<String>) -> Tested<(String, Cursor)> {
     match timeout(LONG, news.next()).await? {
-        Some(Incoming::Message(message)) => Ok((
-            message.payload,
-            message.cursor.expect("durable messages have a cursor"),
-        )),
+        Some(Incoming::Message(message)) => {
+            Ok((message.payload, message.cursor.expect("durable messages have a cursor")))
+        }
         other => anyhow::bail!("expected a message, got {other:?}"),
     }
 }
@@ -62,10 +61,7 @@ async fn b18_resuming_from_any_cursor_misses_no_messages() -> Tested {
         assert_eq!(resumed, followed, "readers should see the same order");
         let different: BTreeSet<_> = followed.iter().collect();
         assert_eq!(different.len(), WRITERS * EACH, "duplicate messages");
-        println!(
-            "B18 {sandbox}: {} published, no losses or duplicates",
-            followed.len()
-        );
+        println!("B18 {sandbox}: {} published, no losses or duplicates", followed.len());
         for node in nodes {
             node.shutdown().await?;
         }
@@ -78,9 +74,7 @@ async fn b18_resuming_from_any_cursor_misses_no_messages() -> Tested {
 #[tokio::test]
 async fn b8_accepted_messages_survive_a_restart_with_persistence() -> Tested {
     for (server, sandbox) in Sandbox::each_on(PERSISTENT).await? {
-        let sandbox = sandbox
-            .with("trust_empty_store", "true")
-            .with(DURABLE.0, DURABLE.1);
+        let sandbox = sandbox.with("trust_empty_store", "true").with(DURABLE.0, DURABLE.1);
         let mut members = [
             Member::start("p", &sandbox.url(), LONG, &[])?,
             Member::start("s", &sandbox.url(), LONG, &["subscribe t"])?,
@@ -123,9 +117,7 @@ async fn b8_accepted_messages_survive_a_restart_with_persistence() -> Tested {
 #[tokio::test]
 async fn b8_a_cursor_survives_a_restart_with_persistence() -> Tested {
     for (server, sandbox) in Sandbox::each_on(PERSISTENT).await? {
-        let sandbox = sandbox
-            .with("trust_empty_store", "true")
-            .with(DURABLE.0, DURABLE.1);
+        let sandbox = sandbox.with("trust_empty_store", "true").with(DURABLE.0, DURABLE.1);
         let node = Node::builder("g").url(sandbox.url()).start().await?;
         let bus = node.bus();
         let mut news = bus.subscribe(&NEWS).start(Start::Oldest).await?;
@@ -165,14 +157,11 @@ async fn b8_messages_that_a_promoted_replica_lacks_are_reported_as_a_gap() -> Te
     let stream = Proxy::to(primary.address())?;
     let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
     let front = Proxy::to(primary.address())?;
-    let sandbox = Sandbox::on(client, &primary)
-        .with("trust_empty_store", "true")
-        .with(DURABLE.0, DURABLE.1);
+    let sandbox =
+        Sandbox::on(client, &primary).with("trust_empty_store", "true").with(DURABLE.0, DURABLE.1);
     let url = sandbox.through(&front);
-    let mut members = [
-        Member::start("p", &url, LONG, &[])?,
-        Member::start("s", &url, LONG, &["subscribe t"])?,
-    ];
+    let mut members =
+        [Member::start("p", &url, LONG, &[])?, Member::start("s", &url, LONG, &["subscribe t"])?];
     members[0].until("ready").await?;
     members[1].until("subscribed").await?;
     members[0].send("publish t 20")?;

@@ -45,14 +45,7 @@ impl Lagging {
         b.until("elected x").await?;
         let mut c = start("c")?;
         c.until("ready").await?;
-        Ok(Some(Self {
-            members: [a, b, c],
-            url,
-            primary,
-            replica,
-            front,
-            _stream: stream,
-        }))
+        Ok(Some(Self { members: [a, b, c], url, primary, replica, front, _stream: stream }))
     }
 
     /// Fails over to the replica. Returns a time at which neither server was reachable.
@@ -109,10 +102,7 @@ async fn i8_a_primary_below_min_replicas_rejects_renewals() -> Tested {
         let counted = server.until_info("replication", "min_slaves_good_slaves", "1");
         counted.await
     };
-    let must = [
-        ("min-replicas-to-write", "1"),
-        ("min-replicas-max-lag", "1"),
-    ];
+    let must = [("min-replicas-to-write", "1"), ("min-replicas-max-lag", "1")];
     let Some(primary) = Redis::start(&must).await? else {
         return Ok(());
     };
@@ -134,19 +124,14 @@ async fn i8_a_primary_below_min_replicas_rejects_renewals() -> Tested {
     takes_writes(&replica).await?;
     let url = sandbox.at(&replica.url());
     let mut b = Member::start("b", &url, TTL, &[LEAD])?;
-    primary
-        .until_info("replication", "min_slaves_good_slaves", "0")
-        .await?;
+    primary.until_info("replication", "min_slaves_good_slaves", "0").await?;
     let read_only = now();
     a.until("lost x").await?;
     let elected = b.until("elected x").await?;
     let took = elected.at.saturating_sub(cut);
     println!("I8 time from partition to new leader, {client}: {took:?}");
     let of_a = holds([&mut a], "x").await;
-    assert!(
-        of_a.iter().all(|hold| hold.to < read_only + TTL),
-        "{of_a:#?}"
-    );
+    assert!(of_a.iter().all(|hold| hold.to < read_only + TTL), "{of_a:#?}");
     one_at_a_time(&holds([&mut a, &mut b], "x").await, 2);
     Ok(())
 }

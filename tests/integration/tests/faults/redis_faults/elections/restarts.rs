@@ -108,9 +108,7 @@ async fn i5_an_empty_server_is_quarantined_unless_trusted() -> Tested {
     }
     for (_server, sandbox) in Sandbox::each_on(&[]).await? {
         // A quarantine this long would time out the test.
-        let sandbox = sandbox
-            .max_ttl(LONG * 100)
-            .with("trust_empty_store", "true");
+        let sandbox = sandbox.max_ttl(LONG * 100).with("trust_empty_store", "true");
         campaigning(&sandbox, &["a"]).await?;
     }
     Ok(())

@@ -22,9 +22,8 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
     };
     let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
     let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
-    let sandbox = Sandbox::on(client, &primary)
-        .max_ttl(QUARANTINE)
-        .with("trust_empty_store", "true");
+    let sandbox =
+        Sandbox::on(client, &primary).max_ttl(QUARANTINE).with("trust_empty_store", "true");
     let url = sandbox.at(&sentinels.url(&primary));
     let start = |name: &str| Member::start(name, &url, TTL, &[LEAD]);
     let mut members = vec![start("a")?];
@@ -65,9 +64,8 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
         };
         let stream = Proxy::to(primary.address())?;
         let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
-        let sandbox = Sandbox::on(client, &primary)
-            .max_ttl(QUARANTINE)
-            .with("trust_empty_store", "true");
+        let sandbox =
+            Sandbox::on(client, &primary).max_ttl(QUARANTINE).with("trust_empty_store", "true");
         let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
         let url = sandbox.at(&sentinels.url(&primary));
         let start = |name: &str| Member::start(name, &url, TTL, &[LEAD]);
@@ -127,9 +125,8 @@ async fn replace_a_running_primary(standby: Standby, ttl: Duration) -> Tested {
         return Ok(());
     };
     let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
-    let sandbox = Sandbox::on(client, &primary)
-        .max_ttl(quarantine)
-        .with("trust_empty_store", "true");
+    let sandbox =
+        Sandbox::on(client, &primary).max_ttl(quarantine).with("trust_empty_store", "true");
     let sentinels = Sentinels::of(&primary, 3, LONG).await?;
     let url = sandbox.at(&sentinels.url(&primary));
     let mut members = vec![Member::start("a", &url, ttl, &[&lead])?];

@@ -13,10 +13,7 @@ use crate::redis_faults::kit::{LONG, LONG_TTL, Sandbox, Store as _, Tested, chai
 async fn flushed_scripts_are_reloaded_transparently() -> Tested {
     for (server, sandbox) in Sandbox::each_on(&[]).await? {
         let backend = connect(&sandbox.with("trust_empty_store", "true").url()).await?;
-        let (locks, members) = backend
-            .locks
-            .zip(backend.members)
-            .expect("locks and members");
+        let (locks, members) = backend.locks.zip(backend.members).expect("locks and members");
         let flush = async || server.ask(&["SCRIPT", "FLUSH"]).await;
         let instance = Instance::from_bytes([1; 16]);
         for round in 1..=2 {
@@ -31,12 +28,8 @@ async fn flushed_scripts_are_reloaded_transparently() -> Tested {
             flush().await?;
             assert_eq!(locks.release(&claim, token, None).await?, Release::Released);
             flush().await?;
-            let join = Join::new(
-                "g".into(),
-                format!("m{round}").as_str().into(),
-                instance,
-                LONG_TTL,
-            );
+            let join =
+                Join::new("g".into(), format!("m{round}").as_str().into(), instance, LONG_TTL);
             let joined = members.join(&join).await?;
             assert!(matches!(joined, Joined::Member { .. }), "{joined:?}");
         }
@@ -49,25 +42,17 @@ async fn flushed_scripts_are_reloaded_transparently() -> Tested {
 async fn a_save_is_retried_while_the_server_is_out_of_memory() -> Tested {
     for (server, sandbox) in Sandbox::each_on(&[]).await? {
         let sandbox = sandbox.with("trust_empty_store", "true");
-        let node = Node::builder("g")
-            .url(sandbox.url())
-            .ttl(LONG_TTL)
-            .start()
-            .await?;
+        let node = Node::builder("g").url(sandbox.url()).ttl(LONG_TTL).start().await?;
         let mut shards = node.shards("k").await?;
-        let shard = timeout(LONG, shards.next())
-            .await?
-            .expect("the only member should get a shard");
+        let shard =
+            timeout(LONG, shards.next()).await?.expect("the only member should get a shard");
         shard.save(1_u64).await?;
         server.ask(&["CONFIG", "SET", "maxmemory", "1mb"]).await?;
         let errors = async || Tested::Ok(server.info("stats", "total_error_replies").await?);
         let before = errors().await?;
         // The save is retried until the shard's trust window expires.
         let saved = tokio::spawn(shard.save(2_u64));
-        until_answer(true, "the save is rejected", async || {
-            Ok(errors().await? != before)
-        })
-        .await?;
+        until_answer(true, "the save is rejected", async || Ok(errors().await? != before)).await?;
         assert!(!saved.is_finished(), "the save should still be pending");
         server.ask(&["CONFIG", "SET", "maxmemory", "0"]).await?;
         timeout(LONG, saved).await???;

@@ -31,14 +31,8 @@ async fn a_cluster_outage_is_reported_with_advice() -> Tested {
     }
     first.until_cluster("cluster_state:fail").await?;
     let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-    assert!(
-        matches!(error, ConnectError::ClusterDown { .. }),
-        "{error:?}"
-    );
-    assert!(
-        error.is_transient() && text.contains("start the missing primaries"),
-        "{text}"
-    );
+    assert!(matches!(error, ConnectError::ClusterDown { .. }), "{error:?}");
+    assert!(error.is_transient() && text.contains("start the missing primaries"), "{text}");
     for server in others {
         server.start_again().await?;
     }
@@ -51,10 +45,9 @@ async fn a_cluster_outage_is_reported_with_advice() -> Tested {
 /// that is not a Sentinel.
 #[tokio::test]
 async fn a_mismatched_url_scheme_is_reported() -> Tested {
-    let (Some(server), Some(cluster)) = (
-        Redis::start(&[]).await?,
-        Cluster::without_failover(3, &[]).await?,
-    ) else {
+    let (Some(server), Some(cluster)) =
+        (Redis::start(&[]).await?, Cluster::without_failover(3, &[]).await?)
+    else {
         return Ok(());
     };
     let client = wanted_client();

@@ -40,9 +40,7 @@ impl Fake {
             client.shutdown().await?;
             // Drain the socket because closing it with unread data would reset the connection and
             // could discard the reply.
-            tokio::io::copy(&mut client, &mut tokio::io::sink())
-                .await
-                .map(drop)
+            tokio::io::copy(&mut client, &mut tokio::io::sink()).await.map(drop)
         })
         .await
     }
@@ -89,9 +87,7 @@ async fn length(client: &mut BufReader<TcpStream>) -> io::Result<usize> {
     let mut line = String::new();
     client.read_line(&mut line).await?;
     let digits = line.trim().trim_start_matches(['*', '$']);
-    digits
-        .parse()
-        .map_err(|_| io::ErrorKind::UnexpectedEof.into())
+    digits.parse().map_err(|_| io::ErrorKind::UnexpectedEof.into())
 }
 
 fn reply(words: &[String], version: &str) -> String {

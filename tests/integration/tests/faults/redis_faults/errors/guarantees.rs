@@ -42,26 +42,16 @@ async fn a_required_guarantee_is_checked_at_startup_and_afterward() -> Tested {
     };
     let refused = timeout(LONG, start_node()).await?;
     let error = refused.map(drop).expect_err("`everysec` can lose writes");
-    assert!(
-        matches!(error, StartError::MissingGuarantee { .. }),
-        "{error:?}"
-    );
+    assert!(matches!(error, StartError::MissingGuarantee { .. }), "{error:?}");
     let text = chain(&error);
     println!("{text}");
     assert!(text.contains("appendfsync = everysec"), "{text}");
-    assert!(
-        text.contains("set `appendonly yes` and `appendfsync always`"),
-        "{text}"
-    );
+    assert!(text.contains("set `appendonly yes` and `appendfsync always`"), "{text}");
 
-    server
-        .ask(&["CONFIG", "SET", "appendfsync", "always"])
-        .await?;
+    server.ask(&["CONFIG", "SET", "appendfsync", "always"]).await?;
     let node = timeout(LONG, start_node()).await??;
     assert_eq!(node.health().missing, None);
-    server
-        .ask(&["CONFIG", "SET", "appendfsync", "everysec"])
-        .await?;
+    server.ask(&["CONFIG", "SET", "appendfsync", "everysec"]).await?;
     disconnect(&server).await?;
     let missed = timeout(LONG, async {
         while node.health().missing.is_none() {
@@ -84,9 +74,7 @@ async fn d3_a_server_that_begins_to_evict_grants_nothing_until_it_stops() -> Tes
         let locks = Backend::from(backend).locks.expect("locks");
         let mut number = 0;
         for (policy, is_granted) in [("allkeys-lru", false), ("noeviction", true)] {
-            server
-                .ask(&["CONFIG", "SET", "maxmemory-policy", policy])
-                .await?;
+            server.ask(&["CONFIG", "SET", "maxmemory-policy", policy]).await?;
             disconnect(&server).await?;
             let outcome = timeout(LONG, async {
                 loop {
@@ -102,10 +90,7 @@ async fn d3_a_server_that_begins_to_evict_grants_nothing_until_it_stops() -> Tes
                 assert!(matches!(error, LockError::Unavailable { .. }), "{error:?}");
                 let text = chain(&error);
                 println!("{text}");
-                assert!(
-                    text.contains(policy) && text.contains("noeviction"),
-                    "{text}"
-                );
+                assert!(text.contains(policy) && text.contains("noeviction"), "{text}");
             }
         }
     }
@@ -120,10 +105,7 @@ async fn i4_a_max_ttl_mismatch_reports_both_values() -> Tested {
         let first = config.clone().max_ttl(Duration::from_secs(20));
         let _first = RedisBackend::connect(first).await?;
         let (error, text) = refusal(config.max_ttl(Duration::from_secs(7))).await;
-        assert!(
-            matches!(error, ConnectError::OtherMaxTtl { .. }),
-            "{error:?}"
-        );
+        assert!(matches!(error, ConnectError::OtherMaxTtl { .. }), "{error:?}");
         assert!(text.contains("20s") && text.contains("7s"), "{text}");
         assert!(!error.is_transient(), "{error:?}");
     }

@@ -13,10 +13,7 @@ async fn user(server: &Redis, permissions: &[&str]) -> Tested<String> {
     let password = format!(">{SECRET}");
     let set = ["ACL", "SETUSER", "guest", "reset", "on", &password];
     server.ask(&[&set, permissions].concat()).await?;
-    Ok(format!(
-        "redis://guest:{SECRET}@127.0.0.1:{}",
-        server.port()
-    ))
+    Ok(format!("redis://guest:{SECRET}@127.0.0.1:{}", server.port()))
 }
 
 #[tokio::test]
@@ -67,9 +64,7 @@ async fn permission_errors_suggest_a_working_acl_command() -> Tested {
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
         assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
         assert!(text.contains(named), "{missing:?}: {text}");
-        let rule = text
-            .split('`')
-            .find(|part| part.starts_with("ACL SETUSER guest "));
+        let rule = text.split('`').find(|part| part.starts_with("ACL SETUSER guest "));
         let rule = rule.ok_or_else(|| anyhow::anyhow!("no command in: {text}"))?;
         // Redis 6.2 gives new users access to all channels by default.
         user(&server, &["resetchannels"]).await?;
@@ -97,14 +92,9 @@ async fn namespace_permissions_are_sufficient_for_a_node() -> Tested {
     let node = Node::builder("g").url(&url).start().await?;
     let lead = node.election(ElectionConfig::new("x"));
     timeout(LONG, lead.campaign()).await??.resign().await?;
-    timeout(LONG, node.lock("l").acquire())
-        .await??
-        .release()
-        .await?;
+    timeout(LONG, node.lock("l").acquire()).await??.release().await?;
     let mut shards = node.shards("k").await?;
-    let shard = timeout(LONG, shards.next())
-        .await?
-        .expect("the only member should get a shard");
+    let shard = timeout(LONG, shards.next()).await?.expect("the only member should get a shard");
     shard.save(7_u64).await?;
     assert_eq!(shard.load::<u64>().await?, Some(7));
     drop((shard, shards));
@@ -139,16 +129,13 @@ async fn passwords_can_contain_special_characters() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };
-    for (number, password) in ["a b", "it's", "say \"no\"", "\\x41", "%", "ü€", "a\tb"]
-        .into_iter()
-        .enumerate()
+    for (number, password) in
+        ["a b", "it's", "say \"no\"", "\\x41", "%", "ü€", "a\tb"].into_iter().enumerate()
     {
         let name = format!("guest-{number}");
         let given = format!(">{password}");
         let permissions = ["on", &given, "~*", "&*", "+@all"];
-        server
-            .ask(&[&["ACL", "SETUSER", &name], permissions.as_slice()].concat())
-            .await?;
+        server.ask(&[&["ACL", "SETUSER", &name], permissions.as_slice()].concat()).await?;
         let bytes = password.bytes().map(|byte| format!("%{byte:02x}"));
         let (word, port) = (bytes.collect::<String>(), server.port());
         let client = wanted_client();
@@ -170,9 +157,7 @@ async fn a_passwordless_user_is_authenticated() -> Tested {
         return Ok(());
     };
     let permissions = ["on", "nopass", "~*", "&*", "+@all"];
-    server
-        .ask(&[&["ACL", "SETUSER", "open"], permissions.as_slice()].concat())
-        .await?;
+    server.ask(&[&["ACL", "SETUSER", "open"], permissions.as_slice()].concat()).await?;
     let port = server.port();
     let client = wanted_client();
     let sandbox = Sandbox::on(client, &server);

@@ -16,11 +16,7 @@ async fn a_wrong_or_missing_password_is_reported() -> Tested {
     };
     let client = wanted_client();
     let sandbox = Sandbox::on(client, &server);
-    for who in [
-        format!(":{SECRET}@"),
-        format!("nobody:{SECRET}@"),
-        String::new(),
-    ] {
+    for who in [format!(":{SECRET}@"), format!("nobody:{SECRET}@"), String::new()] {
         let wrong = sandbox.at(&format!("redis://{who}127.0.0.1:{}", server.port()));
         let (error, text) = refusal(RedisConfig::from_url(&wrong)?).await;
         assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
@@ -51,10 +47,7 @@ async fn a_server_that_forbids_info_in_scripts_is_refused_with_the_reason() -> T
     let url = with_client(&fake.url(), wanted_client());
     let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
     assert!(!error.is_transient(), "{error:?}");
-    assert!(
-        text.contains("`INFO`") && text.contains("Redis Cloud"),
-        "{text}"
-    );
+    assert!(text.contains("`INFO`") && text.contains("Redis Cloud"), "{text}");
     Ok(())
 }
 
@@ -67,10 +60,7 @@ async fn loading_is_a_transient_error() -> Tested {
     let url = with_client(&fake.url(), client);
     let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
     assert!(error.is_transient(), "{error:?}");
-    assert!(
-        text.contains("try again once loading has finished"),
-        "{text}"
-    );
+    assert!(text.contains("try again once loading has finished"), "{text}");
     assert!(matches!(error, ConnectError::Unusable { .. }), "{error:?}");
     Ok(())
 }
@@ -86,10 +76,7 @@ async fn an_invalid_database_is_a_permanent_error() -> Tested {
     let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
     assert!(matches!(error, ConnectError::Declined { .. }), "{error:?}");
     assert!(!error.is_transient(), "{error:?}");
-    assert!(
-        text.contains("DB index is out of range") && text.contains("`databases`"),
-        "{text}"
-    );
+    assert!(text.contains("DB index is out of range") && text.contains("`databases`"), "{text}");
     Ok(())
 }
 
@@ -128,9 +115,7 @@ async fn a_server_without_hello_is_too_old_and_shows_no_password() -> Tested {
         "-ERR unknown command 'HELLO'\r\n",
     ] {
         let fake = Fake::replying_with(words).await?;
-        let url = fake
-            .url()
-            .replace("redis://", &format!("redis://:{SECRET}@"));
+        let url = fake.url().replace("redis://", &format!("redis://:{SECRET}@"));
         let (error, text) = refusal(RedisConfig::from_url(&with_client(&url, client))?).await;
         assert!(matches!(error, ConnectError::TooOld { .. }), "{error:?}");
         assert!(text.contains("`HELLO`") && text.contains("6.2"), "{text}");

@@ -33,18 +33,11 @@ async fn guarded() -> Tested<Option<Guarded>> {
         anyhow::bail!("expected one Sentinel");
     };
     let password = format!(">{SECRET}");
-    let guard = [
-        "ACL", "SETUSER", "guard", "on", &password, "~*", "&*", "+@all",
-    ];
+    let guard = ["ACL", "SETUSER", "guard", "on", &password, "~*", "&*", "+@all"];
     sentinel.ask(&guard).await?;
     sentinel.ask(&["ACL", "SETUSER", "default", "off"]).await?;
     let port = sentinel.port();
-    Ok(Some(Guarded {
-        primary,
-        _replica: replica,
-        sentinels,
-        port,
-    }))
+    Ok(Some(Guarded { primary, _replica: replica, sentinels, port }))
 }
 
 async fn works(node: Node) -> Tested {
@@ -66,14 +59,8 @@ async fn the_sentinel_password_is_used_and_a_wrong_one_is_reported() -> Tested {
     let with = |password| format!("{bare}&sentinel_user=guard&sentinel_password={password}");
     for url in [&bare, &with("wrong")] {
         let (error, text) = refusal(RedisConfig::from_url(url)?).await;
-        assert!(
-            matches!(error, ConnectError::SentinelRefused { .. }),
-            "{error:?}"
-        );
-        assert!(
-            text.contains("sentinel_password") && !error.is_transient(),
-            "{text}"
-        );
+        assert!(matches!(error, ConnectError::SentinelRefused { .. }), "{error:?}");
+        assert!(text.contains("sentinel_password") && !error.is_transient(), "{text}");
     }
     let backend = timeout(LONG, connect(&with(SECRET))).await??;
     works(Node::builder("g").backend(backend).start().await?).await?;

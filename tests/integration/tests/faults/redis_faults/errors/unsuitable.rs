@@ -18,10 +18,7 @@ async fn a_read_only_replica_is_rejected() -> Tested {
     let url = Sandbox::on(client, &replica).url();
     let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
     assert!(matches!(error, ConnectError::Replica { .. }), "{error:?}");
-    assert!(
-        error.is_transient() && text.contains("connect to the primary"),
-        "{text}"
-    );
+    assert!(error.is_transient() && text.contains("connect to the primary"), "{text}");
     Ok(())
 }
 
@@ -62,17 +59,11 @@ async fn d3_allkeys_eviction_requires_opting_in() -> Tested {
         let config = RedisConfig::from_url(&sandbox.url())?;
         let (error, text) = refusal(config.clone()).await;
         assert!(matches!(error, ConnectError::Evicts { .. }), "{error:?}");
-        assert!(
-            text.contains(policy) && text.contains("noeviction"),
-            "{text}"
-        );
+        assert!(text.contains(policy) && text.contains("noeviction"), "{text}");
         // The accepted policy must match exactly.
         refusal(config.clone().accept_eviction("allkeys-lfu")).await;
         let accepted = format!("{}&accept_eviction={policy}", sandbox.url());
-        for accepted in [
-            config.accept_eviction(policy),
-            RedisConfig::from_url(&accepted)?,
-        ] {
+        for accepted in [config.accept_eviction(policy), RedisConfig::from_url(&accepted)?] {
             timeout(LONG, RedisBackend::connect(accepted)).await??;
         }
     }

@@ -26,10 +26,7 @@ impl TokenMark {
     pub(crate) fn assert_quarantined_until(&self, end: Duration, holds: &[Hold]) {
         let mut later = holds.iter().filter(|hold| u128::from(hold.token) > self.0);
         let early = later.find(|hold| hold.from < end);
-        assert_eq!(
-            early, None,
-            "lease granted before the quarantine ended at {end:?}"
-        );
+        assert_eq!(early, None, "lease granted before the quarantine ended at {end:?}");
     }
 }
 

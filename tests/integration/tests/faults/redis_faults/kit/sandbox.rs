@@ -116,10 +116,7 @@ impl Store for Sandbox {
     /// Reads the heartbeat count, which is the fourth field of each record.
     async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>> {
         let count = |(incarnation, record): (String, String)| {
-            let count = record
-                .split(' ')
-                .nth(3)
-                .context("missing heartbeat count")?;
+            let count = record.split(' ').nth(3).context("missing heartbeat count")?;
             Ok((incarnation, count.parse()?))
         };
         self.incarnations()?.into_iter().map(count).collect()

@@ -41,11 +41,7 @@ async fn s12_owners_stop_and_rejoin_when_their_assignment_is_lost() -> Tested {
     members[1].until("stopped k/").await?;
     for shard in 0..SHARDS {
         let is_kept = |hold: &Hold| hold.from < down && hold.to > now();
-        while holds(&mut members[1..], &format!("k/{shard}"))
-            .await
-            .iter()
-            .any(is_kept)
-        {
+        while holds(&mut members[1..], &format!("k/{shard}")).await.iter().any(is_kept) {
             members[1].until("stopped k/").await?;
         }
     }

@@ -49,15 +49,9 @@ impl Effects for Projection {
 
     async fn assert_exact(&self) -> Tested {
         for shard in 0..SHARDS {
-            let sql = format!(
-                "SELECT event FROM {} WHERE shard = {shard} ORDER BY id",
-                self.table
-            );
-            let events: Vec<u32> = query(&self.url, &sql)
-                .await?
-                .iter()
-                .map(|row| row.get(0))
-                .collect();
+            let sql = format!("SELECT event FROM {} WHERE shard = {shard} ORDER BY id", self.table);
+            let events: Vec<u32> =
+                query(&self.url, &sql).await?.iter().map(|row| row.get(0)).collect();
             assert_eq!(events, (0..PER_SHARD).collect::<Vec<_>>(), "shard {shard}");
         }
         Ok(())

@@ -24,9 +24,7 @@ impl Server {
     }
 
     pub(crate) async fn promote(&self) -> Tested {
-        query(&self.0.url(), "SET GLOBAL read_only = 0")
-            .await
-            .map(drop)
+        query(&self.0.url(), "SET GLOBAL read_only = 0").await.map(drop)
     }
 }
 
@@ -68,9 +66,7 @@ impl Store for Sandbox {
     }
 
     async fn demote(server: &Server) -> Tested {
-        query(&server.0.url(), "SET GLOBAL read_only = 1")
-            .await
-            .map(drop)
+        query(&server.0.url(), "SET GLOBAL read_only = 1").await.map(drop)
     }
 
     fn sees_deaths(&self) -> bool {
@@ -84,11 +80,8 @@ impl Store for Sandbox {
 
     async fn holder(&self) -> Tested<String> {
         let locks = coordinator_node::connect(&self.url()).await?.locks.unwrap();
-        let (_, holder) = locks
-            .holders(&"g/election/".into())
-            .await?
-            .pop_first()
-            .context("no lease is held")?;
+        let (_, holder) =
+            locks.holders(&"g/election/".into()).await?.pop_first().context("no lease is held")?;
         Ok(holder.owner.to_string())
     }
 
@@ -101,26 +94,15 @@ impl Store for Sandbox {
     }
 
     async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>> {
-        let store = coordinator_node::connect(&self.url())
-            .await?
-            .members
-            .unwrap();
+        let store = coordinator_node::connect(&self.url()).await?.members.unwrap();
         let members = store.snapshot(&"g".into()).await?.members;
         Ok(members
             .iter()
-            .map(|it| {
-                (
-                    format!("{} {}", it.id, it.incarnation),
-                    it.beat.cast_signed(),
-                )
-            })
+            .map(|it| (format!("{} {}", it.id, it.incarnation), it.beat.cast_signed()))
             .collect())
     }
 }
 
 pub(crate) async fn query(url: &str, sql: &str) -> Tested<Vec<MySqlRow>> {
-    Ok(MySqlConnection::connect(url)
-        .await?
-        .fetch_all(AssertSqlSafe(sql))
-        .await?)
+    Ok(MySqlConnection::connect(url).await?.fetch_all(AssertSqlSafe(sql)).await?)
 }
