@@ -155,7 +155,8 @@ pub struct Frame {
 impl Frame {
     /// Creates a frame for a message received on a native channel, where the sender is unknown.
     pub fn of_channel(topic: Topic, payload: Bytes) -> Self {
-        let (origin, instance) = (MemberId::from(""), Instance::from_bytes([0; 16]));
+        let origin = MemberId::from("");
+        let instance = Instance::from_bytes([0; 16]);
         Self { stream: 0, ..Self::new(topic, origin, instance, payload) }
     }
 

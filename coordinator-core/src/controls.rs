@@ -89,8 +89,7 @@ impl PinTarget {
 
     /// Creates a [`Self::Label`] target.
     pub fn label(key: impl Into<String>, value: impl Into<String>) -> Self {
-        let (key, value) = (key.into(), value.into());
-        Self::Label { key, value }
+        Self::Label { key: key.into(), value: value.into() }
     }
 
     /// Returns whether the member has this name or label.

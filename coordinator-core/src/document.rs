@@ -243,16 +243,15 @@ impl Document {
 
     /// Returns a member's index in [`Self::members`].
     pub fn index_of(&self, member_key: &MemberLife) -> Option<MemberIndex> {
-        let at = self.members.iter().position(|member| member == member_key)?;
-        MemberIndex::try_from(at).ok()
+        let index = self.members.iter().position(|member| member == member_key)?;
+        MemberIndex::try_from(index).ok()
     }
 
     /// Returns `false` while a dense split is draining. Always returns `true` for the fixed layout.
     pub fn is_stable(&self) -> bool {
-        let owned = |slot: &Slot| matches!(slot, Slot::Owned { .. });
         match self.layout {
             Layout::Fixed { .. } => true,
-            Layout::Dense => self.slots.iter().all(owned),
+            Layout::Dense => self.slots.iter().all(|slot| matches!(slot, Slot::Owned { .. })),
         }
     }
 
@@ -300,6 +299,7 @@ impl Document {
         let is_valid =
             |(id, incarnation): &MemberLife| id.check().is_ok() && incarnation.get() < NUMBER_LIMIT;
         require(self.members.iter().all(is_valid), "invalid member name or incarnation")?;
+
         let known = |index: MemberIndex| usize::from(index) < self.members.len();
         for slot in &self.slots {
             require(
@@ -308,6 +308,7 @@ impl Document {
             )?;
             require(self.has_valid_epochs(slot), "a slot has an invalid epoch")?;
         }
+
         self.check_items()?;
         self.check_layout()
     }
@@ -379,7 +380,7 @@ impl Document {
 }
 
 fn require(holds: bool, what: &'static str) -> Result<(), BadDocument> {
-    holds.then_some(()).ok_or(BadDocument::Malformed { what })
+    if holds { Ok(()) } else { Err(BadDocument::Malformed { what }) }
 }
 
 fn all_distinct<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {

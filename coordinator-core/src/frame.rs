@@ -96,7 +96,8 @@ pub enum FrameError {
 impl Frame {
     /// Encodes the frame using [`FRAME_VERSION`]. The age is truncated to microseconds.
     pub fn to_bytes(&self) -> Bytes {
-        let (topic, origin) = (self.topic.name(), self.origin.as_str());
+        let topic = self.topic.name();
+        let origin = self.origin.as_str();
         let mut out = Writer::with_capacity(64 + topic.len() + origin.len() + self.payload.len());
         out.byte(FRAME_VERSION);
         out.byte(match self.kind {

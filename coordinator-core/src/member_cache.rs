@@ -43,8 +43,11 @@ pub struct GroupNews {
 impl GroupNews {
     /// Returns the newest incarnation of `id` in this update.
     pub fn newest(&self, id: &MemberId) -> Option<Member> {
-        let records = self.lives.iter().filter(|(member, _)| member.id == *id);
-        let (member, at) = records.max_by_key(|(member, _)| member.incarnation)?;
+        let (member, at) = self
+            .lives
+            .iter()
+            .filter(|(member, _)| member.id == *id)
+            .max_by_key(|(member, _)| member.incarnation)?;
         Some(as_of_now(member, *at, self.now, self.first_expiry))
     }
 }
@@ -60,8 +63,8 @@ impl KnownMembers {
     /// Returns the baseline for the next incremental update, or `None` if a full update is needed.
     pub fn since(&self, group: &Group) -> Option<KnownSince> {
         let groups = self.groups();
-        let known = groups.iter().find(|(other, _)| other == group);
-        known.and_then(|(_, known)| known.state.clone())
+        let (_, known) = groups.iter().find(|(other, _)| other == group)?;
+        known.state.clone()
     }
 
     /// Applies an update that was requested with baseline `since`, and returns the whole group.
@@ -75,9 +78,11 @@ impl KnownMembers {
         update: GroupNews,
     ) -> Option<Snapshot> {
         let mut groups = self.groups();
-        let at = groups.iter().position(|(other, _)| other == group);
-        let known = at.and_then(|at| groups.remove(at));
-        let mut known = known.map_or_else(CachedGroup::default, |(_, known)| known);
+        let mut known = groups
+            .iter()
+            .position(|(other, _)| other == group)
+            .and_then(|index| groups.remove(index))
+            .map_or_else(CachedGroup::default, |(_, known)| known);
         let snapshot = known.merge(since, update);
         groups.push_back((group.clone(), known));
         if groups.len() > MAX_GROUPS {
@@ -109,12 +114,16 @@ struct CachedGroup {
 impl CachedGroup {
     /// Applies an update unless it is outdated, and returns the whole group.
     fn merge(&mut self, since: Option<&KnownSince>, update: GroupNews) -> Option<Snapshot> {
-        let known = self.state.as_ref().filter(|(identity, _)| *identity == update.memory);
-        let known = known.map(|(_, versions)| *versions);
+        let known = self
+            .state
+            .as_ref()
+            .filter(|(identity, _)| *identity == update.memory)
+            .map(|(_, versions)| *versions);
         let has = |versions| known.is_some_and(|known| covers(known, versions));
         if !update.is_whole && !since.is_some_and(|(_, versions)| has(*versions)) {
             return None;
         }
+
         // Ignore out-of-order updates, with two exceptions. Zero versions mean that the store has
         // deleted the group, and versions below the request's baseline mean that it has lost data.
         let is_later = known == Some(update.versions) && update.now >= self.updated_at;
@@ -127,12 +136,15 @@ impl CachedGroup {
                 *self = Self::default();
                 return None;
             }
-            (self.state, self.updated_at) = (Some((update.memory, update.versions)), update.now);
+            self.state = Some((update.memory, update.versions));
+            self.updated_at = update.now;
         }
-        let records = self.records.values();
+
         let snapshot = Snapshot {
             versions: self.state.as_ref().map_or_else(Versions::default, |(_, versions)| *versions),
-            members: records
+            members: self
+                .records
+                .values()
                 .map(|(member, at)| as_of_now(member, *at, update.now, update.first_expiry))
                 .collect(),
         };
@@ -152,17 +164,22 @@ impl CachedGroup {
         let reported: BTreeSet<_> = update.lives.iter().map(|(member, _)| key(member)).collect();
         // Every update lists all due members. If one is no longer listed, the store's clock stepped
         // back and the member is live again.
-        let is_back = |(key, (member, _)): (&_, &(Member, u64))| {
-            member.state == MemberState::Due && !reported.contains(key)
-        };
-        if self.records.iter().any(is_back) {
+        let is_back = self
+            .records
+            .iter()
+            .any(|(key, (member, _))| member.state == MemberState::Due && !reported.contains(key));
+        if is_back {
             return false;
         }
-        let records = update.lives.iter().cloned();
-        self.records.extend(records.map(|(member, at)| (key(&member), (member, at))));
-        let ended =
-            |(member, _): &&(Member, u64)| matches!(member.state, MemberState::Ended { .. });
-        let unended = self.records.len() - self.records.values().filter(ended).count();
+
+        for (member, at) in &update.lives {
+            self.records.insert(key(member), (member.clone(), *at));
+        }
+        let unended = self
+            .records
+            .values()
+            .filter(|(member, _)| !matches!(member.state, MemberState::Ended { .. }))
+            .count();
         update.is_whole || unended == update.unended
     }
 
@@ -170,13 +187,16 @@ impl CachedGroup {
     /// have deleted since the last full update.
     fn is_stale(&self, now: u64) -> bool {
         let retention = u64::try_from(TOMBSTONE_RETENTION.as_micros()).unwrap_or(u64::MAX);
-        let old = |(member, at): &&(Member, u64)| {
-            let is_over = |now: u64| now.saturating_sub(*at) > retention;
-            matches!(member.state, MemberState::Ended { .. })
-                && is_over(now)
-                && !is_over(self.full_update_at)
-        };
-        let old = self.records.values().filter(old).count();
+        let old = self
+            .records
+            .values()
+            .filter(|(member, at)| {
+                let is_over = |now: u64| now.saturating_sub(*at) > retention;
+                matches!(member.state, MemberState::Ended { .. })
+                    && is_over(now)
+                    && !is_over(self.full_update_at)
+            })
+            .count();
         self.records.len() > RELOAD_THRESHOLD && old > self.records.len() / 2
             || self.records.len() > MAX_RECORDS
     }

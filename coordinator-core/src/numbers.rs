@@ -102,7 +102,8 @@ pub fn next_number(last: Option<u64>, wall_ms: u64, floor: Option<u64>) -> Optio
     const DAY_MS: u64 = 24 * 60 * 60 * 1000;
     let floor = floor.filter(|floor| *floor <= wall_ms.saturating_add(DAY_MS));
     let above = |number: Option<u64>| number.map_or(0, |number| number.saturating_add(1));
-    Some(above(last).max(above(floor)).max(wall_ms).max(1)).filter(|next| *next < NUMBER_LIMIT)
+    let next = above(last).max(above(floor)).max(wall_ms).max(1);
+    (next < NUMBER_LIMIT).then_some(next)
 }
 
 /// A random id for one run of a node. A member with a static name gets a new instance each time it

@@ -107,8 +107,7 @@ impl Profile {
         for keyspace in &self.keyspaces {
             keyspace.check()?;
         }
-        let entries = self.metadata.iter();
-        let given = entries.map(|(key, value)| key.len() + value.len()).sum();
+        let given = self.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
         if given > MAX_METADATA_BYTES {
             return Err(BadRequest::Metadata { given });
         }

@@ -72,7 +72,7 @@ impl<'a> PlacementInput<'a> {
 
     /// Returns the holder's index if it is in range.
     fn holder(&self, held: Option<MemberIndex>) -> Option<usize> {
-        held.map(usize::from).filter(|at| *at < self.candidates.len())
+        held.map(usize::from).filter(|member| *member < self.candidates.len())
     }
 }
 
@@ -119,6 +119,6 @@ pub trait Strategy: Send + Sync + fmt::Debug + 'static {
     fn target(&self, input: &PlacementInput<'_>) -> Vec<Option<MemberIndex>>;
 }
 
-fn index(at: usize) -> Option<MemberIndex> {
-    MemberIndex::try_from(at).ok()
+fn index(member: usize) -> Option<MemberIndex> {
+    MemberIndex::try_from(member).ok()
 }

@@ -32,7 +32,7 @@ pub fn without_passwords(url: &str) -> String {
 ///
 /// Such a setting can have a password anywhere, so [`without_passwords`] isn't enough.
 pub fn only_scheme(setting: &str) -> String {
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "+-._".contains(it);
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "+-._".contains(letter);
     match setting.split_once("://") {
         Some((scheme, _)) if scheme.chars().all(is_allowed) => format!("{}://***", excerpt(scheme)),
         _ if setting.is_empty() => String::new(),
@@ -49,7 +49,7 @@ pub fn quoted_parameter(text: &str) -> String {
 
 /// Hides everything after the ASCII character at `position`.
 fn cut_after(text: &str, position: Option<usize>) -> String {
-    position.map_or_else(|| text.to_owned(), |at| format!("{}***", &text[..=at]))
+    position.map_or_else(|| text.to_owned(), |index| format!("{}***", &text[..=index]))
 }
 
 /// Redacts `rest`, the text after `://`.
@@ -92,9 +92,11 @@ pub fn unquotable_query(url: &str) -> Option<&'static str> {
 fn has_invalid_port(rest: &str) -> bool {
     let hosts = rest.split(['/', '?']).next().unwrap_or_default();
     hosts.split(',').any(|host| {
-        let after_address = host.strip_prefix('[').and_then(|it| it.split_once(']'));
-        let port = after_address.map_or(host, |(_, it)| it).split_once(':');
-        port.is_some_and(|(_, port)| port.parse::<u16>().is_err())
+        let after_address = host
+            .strip_prefix('[')
+            .and_then(|bracketed| bracketed.split_once(']'))
+            .map_or(host, |(_, after)| after);
+        after_address.split_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err())
     })
 }
 
@@ -129,9 +131,10 @@ fn is_host_list(rest: &str) -> bool {
 /// or `?`. Use this only for redaction, because a database name can also contain `@`.
 fn end_of_ambiguous_login(rest: &str) -> Option<usize> {
     let path = &rest[..rest.find('?').unwrap_or(rest.len())];
-    let odd =
-        || (has_stray_question_mark(rest) || has_invalid_port(rest)).then(|| rest.find('@'))?;
-    path.rfind('@').or_else(odd)
+    match path.rfind('@') {
+        None if has_stray_question_mark(rest) || has_invalid_port(rest) => rest.find('@'),
+        end => end,
+    }
 }
 
 /// Returns whether the password contains an unescaped `?`, which must be written as `%3F` because
@@ -159,7 +162,9 @@ pub fn percent_decoded(text: &str) -> Option<String> {
         let (digits, after) = rest.split_at_checked(2)?;
         let digits = std::str::from_utf8(digits).ok()?;
         // `from_str_radix` would accept a leading `+`.
-        let digits = Some(digits).filter(|digits| !digits.starts_with('+'))?;
+        if digits.starts_with('+') {
+            return None;
+        }
         bytes.push(u8::from_str_radix(digits, 16).ok()?);
         rest = after;
     }
@@ -190,8 +195,10 @@ fn password_in(text: &str) -> Option<usize> {
         (after.starts_with("={") || after.starts_with("=%7b"))
             && (after.contains("pass") || after.contains("key"))
     };
-    let mut signs = lower.match_indices('=').map(|(at, _)| at);
-    signs.find(|&at| is_password(&lower[..at]) || is_secret_json(&lower[at..]))
+    lower
+        .match_indices('=')
+        .map(|(index, _)| index)
+        .find(|&index| is_password(&lower[..index]) || is_secret_json(&lower[index..]))
 }
 
 #[cfg(test)]

@@ -70,8 +70,7 @@ impl Writer {
 
     /// Creates a writer that doesn't write a header.
     pub(crate) fn with_capacity(bytes: usize) -> Self {
-        let out = Vec::with_capacity(bytes);
-        Self { out }
+        Self { out: Vec::with_capacity(bytes) }
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -17,7 +17,8 @@ impl AssignmentRequests for Connection {
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, StoreError> {
-        let (group, keyspace) = (group.clone(), keyspace.clone());
+        let group = group.clone();
+        let keyspace = keyspace.clone();
         self.request(move |state| Ok(state.data.document(&group, &keyspace))).await
     }
 
@@ -28,22 +29,21 @@ impl AssignmentRequests for Connection {
         token: FencingToken,
     ) -> Result<PlannerFence, StoreError> {
         let key = (group.clone(), keyspace.clone());
-        self.request(move |state| {
-            let record = state.data.assignments.entry(key).or_default();
-            Ok(record.lead(token))
-        })
-        .await
+        self.request(move |state| Ok(state.data.assignments.entry(key).or_default().lead(token)))
+            .await
     }
 
     async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
         let swap = swap.clone();
-        let is_stored = |it: &Swapped| matches!(it, Swapped::Stored(_));
+        let is_stored = |swapped: &Swapped| matches!(swapped, Swapped::Stored(_));
         self.write(is_stored, move |state| {
             let context = state.context();
-            let (group, keyspace) = (swap.group.clone(), swap.keyspace.clone());
-            let record = state.data.assignments.entry((group.clone(), keyspace.clone()));
+            let group = swap.group.clone();
+            let keyspace = swap.keyspace.clone();
+            let record =
+                state.data.assignments.entry((group.clone(), keyspace.clone())).or_default();
             let members = state.data.groups.entry(group.clone()).or_default();
-            let swapped = record.or_default().swap(&swap, members, context)?;
+            let swapped = record.swap(&swap, members, context)?;
             if let Swapped::Stored(epoch) = swapped {
                 state.record(Event::Swapped {
                     group: swap.group,
@@ -75,8 +75,14 @@ impl AssignmentRequests for Connection {
     async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
         let group = group.clone();
         self.request(move |state| {
-            let keys = state.data.assignments.keys().filter(|key| key.0 == group);
-            Ok(Some(keys.map(|key| key.1.clone()).collect()))
+            let keyspaces = state
+                .data
+                .assignments
+                .keys()
+                .filter(|(other, _)| *other == group)
+                .map(|(_, keyspace)| keyspace.clone())
+                .collect();
+            Ok(Some(keyspaces))
         })
         .await
     }

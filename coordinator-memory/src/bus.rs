@@ -68,8 +68,7 @@ impl Bus {
     pub(crate) fn update_connections(&self) {
         let running = !self.is_stopped();
         for subscriber in self.routes.lock().feeds.values() {
-            let process = subscriber.process.upgrade();
-            if process.is_none_or(|process| process.is_crashed()) {
+            if subscriber.process.upgrade().is_none_or(|process| process.is_crashed()) {
                 subscriber.queue.close();
             } else {
                 let connected = running && !subscriber.link.faults().cut_bus;
@@ -143,9 +142,11 @@ impl Bus {
 impl Routes {
     /// Returns the subscribers to any topic in the batch, oldest first and without duplicates.
     fn subscribers_of(&self, batch: &[Frame]) -> impl Iterator<Item = &Subscriber> {
-        let runs = batch.chunk_by(|one, next| one.topic == next.topic);
-        let routes = runs.filter_map(|run| self.topics.get(&run.first()?.topic));
-        let ids: BTreeSet<&FeedId> = routes.flatten().collect();
+        let ids: BTreeSet<&FeedId> = batch
+            .chunk_by(|one, next| one.topic == next.topic)
+            .filter_map(|run| self.topics.get(&run.first()?.topic))
+            .flatten()
+            .collect();
         ids.into_iter().filter_map(|id| self.feeds.get(id))
     }
 
@@ -160,7 +161,8 @@ impl Routes {
 impl Subscriber {
     /// Queues the frames that match this subscription, sampling faults per frame.
     fn send(&self, batch: &[Frame], from: &LinkState, is_durable: bool) {
-        let (faults, random) = (self.link.faults(), &self.link.random);
+        let faults = self.link.faults();
+        let random = &self.link.random;
         let publisher_delay = from.faults().delay;
         let mut delayed = Vec::with_capacity(batch.len());
         for frame in batch {

@@ -21,7 +21,8 @@ impl CheckpointRequests for Connection {
         shard: ShardId,
         token: FencingToken,
     ) -> Result<Load, StoreError> {
-        let (group, keyspace) = (group.clone(), keyspace.clone());
+        let group = group.clone();
+        let keyspace = keyspace.clone();
         self.request(move |state| {
             let key = (group.clone(), keyspace.clone(), shard);
             let load = state.data.checkpoints.entry(key).or_default().load(token);
@@ -40,7 +41,8 @@ impl CheckpointRequests for Connection {
     }
 
     async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, StoreError> {
-        let (new, changes) = (checkpoint.clone(), self.server.changes.clone());
+        let new = checkpoint.clone();
+        let changes = self.server.changes.clone();
         self.request(move |state| {
             let key = (new.group.clone(), new.keyspace.clone(), new.shard);
             let save = state.data.checkpoints.entry(key).or_default().save(&new);
@@ -67,9 +69,13 @@ impl CheckpointRequests for Connection {
         let key = |shard| (group.clone(), keyspace.clone(), ShardId::new(shard));
         let keys = key(0)..=key(u16::MAX);
         self.request(move |state| {
-            let records = state.data.checkpoints.range(keys);
-            let stored = records.filter_map(|(key, record)| Some((key.2, record.stored()?)));
-            Ok(Some(stored.collect()))
+            let stored = state
+                .data
+                .checkpoints
+                .range(keys)
+                .filter_map(|((_, _, shard), record)| Some((*shard, record.stored()?)))
+                .collect();
+            Ok(Some(stored))
         })
         .await
     }
@@ -80,9 +86,14 @@ impl CheckpointRequests for Connection {
     ) -> Result<Option<CheckpointKeyspaces>, StoreError> {
         let group = group.clone();
         self.request(move |state| {
-            let records = state.data.checkpoints.iter();
-            let claimed = records.filter(|(key, it)| key.0 == group && it.stored().is_some());
-            Ok(Some(claimed.map(|(key, _)| key.1.clone()).collect()))
+            let claimed = state
+                .data
+                .checkpoints
+                .iter()
+                .filter(|((other, _, _), record)| *other == group && record.stored().is_some())
+                .map(|((_, keyspace, _), _)| keyspace.clone())
+                .collect();
+            Ok(Some(claimed))
         })
         .await
     }
@@ -94,7 +105,8 @@ impl CheckpointRequests for Connection {
         shard: ShardId,
         new: &StoredCheckpoint,
     ) -> Result<Option<bool>, StoreError> {
-        let (key, new) = ((group.clone(), keyspace.clone(), shard), new.clone());
+        let key = (group.clone(), keyspace.clone(), shard);
+        let new = new.clone();
         let changes = self.server.changes.clone();
         self.request(move |state| {
             changes.notify();
@@ -115,7 +127,7 @@ impl CheckpointRequests for Connection {
         let changes = self.server.changes.clone();
         self.request(move |state| {
             let checkpoints = &mut state.data.checkpoints;
-            if checkpoints.get(&key).is_some_and(|it| it.is_claimed_above(up_to)) {
+            if checkpoints.get(&key).is_some_and(|record| record.is_claimed_above(up_to)) {
                 return Ok(Some(false));
             }
             checkpoints.remove(&key);
@@ -130,7 +142,8 @@ impl CheckpointRequests for Connection {
     }
 
     fn __next_change(&self) -> Option<NextChange> {
-        let next = self.server.changes.next();
-        next.filter(|_| self.link.faults() == Faults::none() && !self.server.is_stopped())
+        let change = self.server.changes.next()?;
+        let is_undisturbed = self.link.faults() == Faults::none() && !self.server.is_stopped();
+        is_undisturbed.then_some(change)
     }
 }

@@ -49,8 +49,10 @@ impl Connection {
         if delivery.is_undisturbed() {
             return operation(&mut self.server.state.lock());
         }
+
         let (send, reply) = oneshot::channel();
-        let (server, link) = (self.server.clone(), self.link.clone());
+        let server = self.server.clone();
+        let link = self.link.clone();
         drop(tokio::spawn(async move {
             sleep_if_needed(delivery.request_delay).await;
             if delivery.request_lost || link.faults().cut_requests || server.is_stopped() {
@@ -67,7 +69,7 @@ impl Connection {
         tokio::select! {
             biased;
             // The member can't detect a lost request or reply, so it waits for the timeout.
-            Ok(response) = reply => Ok(response?),
+            Ok(response) = reply => response,
             failure = self.reply_timeout() => Err(failure),
         }
     }
@@ -83,12 +85,13 @@ impl Connection {
         F: FnOnce(&mut State) -> Result<T, StoreError> + Send + 'static,
         T: Send + 'static,
     {
-        let request = self.request(move |state| {
-            let response = operation(state)?;
-            state.data.position.writes += u64::from(is_write(&response));
-            Ok((response, state.data.position))
-        });
-        let (response, position) = request.await?;
+        let (response, position) = self
+            .request(move |state| {
+                let response = operation(state)?;
+                state.data.position.writes += u64::from(is_write(&response));
+                Ok((response, state.data.position))
+            })
+            .await?;
         if is_write(&response) {
             self.witness.acknowledge(position);
         }
@@ -168,7 +171,7 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            () = next_disconnect => Ok(self.check_connected()?),
+            () = next_disconnect => self.check_connected(),
             () = arrived => Ok(()),
         }
     }

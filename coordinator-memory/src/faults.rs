@@ -78,7 +78,8 @@ impl Faults {
 
     /// Samples the delays and losses for a request.
     pub(crate) fn draw_request(&self, random: &Random) -> Delivery {
-        let (request_delay, reply_delay) = (random.delay(self.delay), random.delay(self.delay));
+        let request_delay = random.delay(self.delay);
+        let reply_delay = random.delay(self.delay);
         let losses = self.draw_publish(random);
         Delivery {
             request_delay,

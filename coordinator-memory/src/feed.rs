@@ -33,6 +33,7 @@ impl ClusterBus for Connection {
         };
         let limit = self.server.settings.payload_limit;
         check_batch(batch, limit.unwrap_or(usize::MAX))?;
+
         let failed = |error: StoreError| error.into_bus_error("publish to", &first.topic);
         let faults = self.reach_bus().await.map_err(failed)?;
         let delivery = faults.draw_publish(&self.link.random);
@@ -59,14 +60,20 @@ impl ClusterBus for Connection {
         for topic in topics {
             check_topic("subscribe to", topic)?;
         }
-        let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
-        self.reach_bus().await.map_err(failed)?;
-        let topics = topics.iter().cloned().collect();
-        let reader = self.is_durable.then(|| self.log_reader(&topics, &start));
-        let reader =
-            reader.transpose().map_err(|bad| BusError::rejected("subscribe to", &any, bad))?;
-        let (link, process) = (self.link.clone(), self.process.pause_switch.clone());
-        let (id, queue) = self.server.bus.subscribe(topics, link, &process, self.is_durable);
+        self.reach_bus().await.map_err(|error| error.into_bus_error("subscribe to", &any))?;
+
+        let topics: BTreeSet<_> = topics.iter().cloned().collect();
+        let reader = if self.is_durable {
+            let reader = self
+                .log_reader(&topics, &start)
+                .map_err(|bad| BusError::rejected("subscribe to", &any, bad))?;
+            Some(reader)
+        } else {
+            None
+        };
+        let process = self.process.pause_switch.clone();
+        let (id, queue) =
+            self.server.bus.subscribe(topics, self.link.clone(), &process, self.is_durable);
         let live = MemoryFeed { id, queue, server: self.server.clone(), process };
         let Some(reader) = reader else {
             return Ok(Box::new(live));

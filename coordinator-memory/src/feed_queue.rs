@@ -60,6 +60,7 @@ impl FeedQueue {
         }
         let now = Instant::now();
         state.deliver_due(now);
+
         let room = if state.bytes < self.limits.bytes {
             self.limits.frames.saturating_sub(state.frames)
         } else {
@@ -73,6 +74,7 @@ impl FeedQueue {
             state.add((*frame).clone(), arrival, now);
         }
         state.missed += batch.len().saturating_sub(room) as u64;
+
         if room == 0 && !state.in_transit.is_empty() {
             // Let the next delayed frame wake the reader. Otherwise, the reader would see the gap
             // ahead of earlier frames.
@@ -136,8 +138,7 @@ impl FeedQueue {
 impl QueueState {
     /// Postpones `arrival` if necessary to keep the publisher's frames in order.
     fn keep_order(&mut self, publisher: Instance, arrival: Instant, now: Instant) -> Instant {
-        let last = self.last_arrival.get(&publisher);
-        let arrival = last.map_or(arrival, |last| arrival.max(*last));
+        let arrival = self.last_arrival.get(&publisher).map_or(arrival, |last| arrival.max(*last));
         if arrival > now {
             self.last_arrival.insert(publisher, arrival);
         }
@@ -200,8 +201,7 @@ impl QueueState {
     }
 
     fn push_frame(&mut self, frame: Frame) {
-        let cursor = None;
-        self.ready.push_back(FeedEvent::Frame { frame, cursor });
+        self.ready.push_back(FeedEvent::Frame { frame, cursor: None });
     }
 
     fn push_gap(&mut self) {
@@ -212,10 +212,11 @@ impl QueueState {
 
     fn take_gap(&mut self) -> Option<FeedEvent> {
         let missed = std::mem::take(&mut self.missed);
-        (missed > 0).then(|| {
-            let mut gap = Gap::new(GapCause::Slow);
-            gap.missing = Some(missed);
-            FeedEvent::Gap(gap)
-        })
+        if missed == 0 {
+            return None;
+        }
+        let mut gap = Gap::new(GapCause::Slow);
+        gap.missing = Some(missed);
+        Some(FeedEvent::Gap(gap))
     }
 }

@@ -20,7 +20,7 @@ use crate::wait_for_turn::wait_for_turn;
 impl LeaseRequests for Connection {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         let claim = claim.clone();
-        let is_granted = |it: &Acquisition| matches!(it, Acquisition::Granted(_));
+        let is_granted = |response: &Acquisition| matches!(response, Acquisition::Granted(_));
         self.write(is_granted, move |state| {
             let response = state.acquire(&claim);
             if let Ok(Acquisition::Granted(_)) = response {
@@ -33,7 +33,8 @@ impl LeaseRequests for Connection {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
-        Ok(self.renew_with_identity(claim, token).await?.0)
+        let (renewal, _) = self.renew_with_identity(claim, token).await?;
+        Ok(renewal)
     }
 
     async fn renew_with_identity(
@@ -42,20 +43,20 @@ impl LeaseRequests for Connection {
         token: FencingToken,
     ) -> Result<(Renewal, Option<MemoryId>), StoreError> {
         let claim = claim.clone();
-        let is_renewed = |it: &(Renewal, Option<MemoryId>)| it.0 == Renewal::Renewed;
+        let is_renewed = |(renewal, _): &(Renewal, Option<MemoryId>)| *renewal == Renewal::Renewed;
         self.write(is_renewed, move |state| {
-            let (context, mut identity) = (state.context_for(&claim.key), None);
-            let record = state.data.lease(&claim.key);
-            let renewal = record.renew(&claim, token, context)?;
-            if renewal == Renewal::Renewed {
-                identity = state.quarantine().map(|_| state.identity.clone());
-                state.record(Event::Renewed {
-                    key: claim.key,
-                    owner: claim.owner,
-                    token,
-                    ttl: claim.ttl,
-                });
+            let context = state.context_for(&claim.key);
+            let renewal = state.data.lease(&claim.key).renew(&claim, token, context)?;
+            if renewal != Renewal::Renewed {
+                return Ok((renewal, None));
             }
+            let identity = state.quarantine().map(|_| state.identity.clone());
+            state.record(Event::Renewed {
+                key: claim.key,
+                owner: claim.owner,
+                token,
+                ttl: claim.ttl,
+            });
             Ok((renewal, identity))
         })
         .await
@@ -67,7 +68,8 @@ impl LeaseRequests for Connection {
         token: FencingToken,
         next: Option<&MemberId>,
     ) -> Result<Release, StoreError> {
-        let (claim, next) = (claim.clone(), next.cloned());
+        let claim = claim.clone();
+        let next = next.cloned();
         self.request(move |state| {
             let now = state.now();
             let record = state.data.lease(&claim.key);
@@ -91,8 +93,7 @@ impl LeaseRequests for Connection {
     async fn holders_of(&self, keys: &[Key]) -> Result<Option<Vec<Option<Holder>>>, StoreError> {
         let keys = keys.to_vec();
         self.request(move |state| {
-            let holder = |key| state.data.holder(key, state.now());
-            Ok(Some(keys.iter().map(holder).collect()))
+            Ok(Some(keys.iter().map(|key| state.data.holder(key, state.now())).collect()))
         })
         .await
     }
@@ -100,9 +101,9 @@ impl LeaseRequests for Connection {
     async fn vacate(&self, keys: &[Key]) -> Result<Vec<bool>, StoreError> {
         let keys = keys.to_vec();
         self.request(move |state| {
-            let (high_water, context) = (state.data.high_water, state.context());
-            let vacate = |key| state.data.lease(key).vacate(high_water, context);
-            Ok(keys.iter().map(vacate).collect())
+            let high_water = state.data.high_water;
+            let context = state.context();
+            Ok(keys.iter().map(|key| state.data.lease(key).vacate(high_water, context)).collect())
         })
         .await
     }
@@ -178,6 +179,7 @@ impl State {
             // still takes priority over this claim.
             self.wait_queues.start_next_turn(&claim.key, context.now);
         }
+
         let turn = self.wait_queues.turn(&claim.key, context.now);
         let high_water = self.data.high_water;
         let record = self.data.lease(&claim.key);
@@ -190,13 +192,12 @@ impl State {
                 return Ok(Acquisition::HeldBy(waiter));
             }
             *record = changed;
-            let token = *token;
             self.wait_queues.granted(&claim.key);
             self.record(Event::Granted {
                 key: claim.key.clone(),
                 owner: claim.owner.clone(),
                 instance: claim.instance,
-                token,
+                token: *token,
                 ttl: claim.ttl,
             });
         }

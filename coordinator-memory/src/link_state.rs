@@ -116,8 +116,12 @@ impl LinkState {
     fn for_each_process(&self, act: impl Fn(&SimProcess)) {
         let processes = {
             let processes = self.processes.lock();
-            let former = processes.former.iter().filter_map(Weak::upgrade);
-            former.chain([processes.current.clone()]).collect::<Vec<_>>()
+            processes
+                .former
+                .iter()
+                .filter_map(Weak::upgrade)
+                .chain([processes.current.clone()])
+                .collect::<Vec<_>>()
         };
         for process in processes {
             act(&process);

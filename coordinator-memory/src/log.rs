@@ -53,8 +53,12 @@ impl Log {
 
     /// Returns the number of the latest message that was deleted from any of the topics.
     pub(crate) fn floor(&self, topics: &BTreeSet<Topic>) -> u64 {
-        let logs = topics.iter().filter_map(|name| self.topics.get(name));
-        logs.map(|topic| topic.floor).max().unwrap_or(0)
+        topics
+            .iter()
+            .filter_map(|name| self.topics.get(name))
+            .map(|topic| topic.floor)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Returns the topics' first message with a number above `after`.

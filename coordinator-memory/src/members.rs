@@ -14,7 +14,7 @@ use crate::state::State;
 impl MemberRequests for Connection {
     async fn join(&self, join: &Join) -> Result<Joined, StoreError> {
         let join = join.clone();
-        let is_member = |it: &Joined| matches!(it, Joined::Member { .. });
+        let is_member = |joined: &Joined| matches!(joined, Joined::Member { .. });
         self.write(is_member, move |state| {
             let context = state.context();
             let members = state.data.group(&join.group);
@@ -40,11 +40,12 @@ impl MemberRequests for Connection {
 
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, StoreError> {
         let beat = heartbeat.clone();
-        let is_alive = |it: &HeartbeatOutcome| matches!(it, HeartbeatOutcome::Alive { .. });
+        let is_alive =
+            |outcome: &HeartbeatOutcome| matches!(outcome, HeartbeatOutcome::Alive { .. });
         self.write(is_alive, move |state| {
-            let (now, before) = (state.now(), state.data.versions(&beat.group));
-            let members = state.data.group(&beat.group);
-            let outcome = members.heartbeat(&beat, &state.identity, now);
+            let now = state.now();
+            let before = state.data.versions(&beat.group);
+            let outcome = state.data.group(&beat.group).heartbeat(&beat, &state.identity, now);
             if let HeartbeatOutcome::Alive { .. } = outcome {
                 state.observe_heartbeat(&beat.group, &beat.id, beat.incarnation);
             }
@@ -62,7 +63,8 @@ impl MemberRequests for Connection {
         id: &MemberId,
         incarnation: Incarnation,
     ) -> Result<Leave, StoreError> {
-        let (group, id) = (group.clone(), id.clone());
+        let group = group.clone();
+        let id = id.clone();
         self.request(move |state| {
             let now = state.now();
             let leave = state.data.group(&group).leave(&id, incarnation, now);
@@ -86,7 +88,8 @@ impl MemberRequests for Connection {
         id: &MemberId,
         incarnation: Incarnation,
     ) -> Result<Eviction, StoreError> {
-        let (group, id) = (group.clone(), id.clone());
+        let group = group.clone();
+        let id = id.clone();
         self.request(move |state| {
             let context = state.context();
             let eviction = state.data.group(&group).evict(&id, incarnation, context);

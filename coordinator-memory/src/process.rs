@@ -69,7 +69,9 @@ impl PauseSwitch {
         // There are only tasks to wake if the process was paused.
         let woken = std::mem::take(&mut *waiting);
         drop(waiting);
-        woken.into_iter().for_each(Waker::wake);
+        for waker in woken {
+            waker.wake();
+        }
     }
 
     fn crash(&self) {
@@ -79,7 +81,9 @@ impl PauseSwitch {
             std::mem::take(&mut *waiting)
         };
         self.crashed.notify_waiters();
-        waiting.into_iter().for_each(Waker::wake);
+        for waker in waiting {
+            waker.wake();
+        }
     }
 
     /// Returns `Ready` if the process is running. Otherwise, registers the task to be woken on
@@ -206,12 +210,15 @@ impl SimProcess {
 
 impl Executor for SimExecutor {
     fn spawn(&self, task: Task) {
-        let runtime = self.runtime.handle().or_else(|| self.connected_on.clone());
         // Without a runtime, or after a crash, the task is dropped.
-        let Some(runtime) = runtime.filter(|_| !self.pause_switch.is_crashed()) else {
+        let Some(runtime) = self.runtime.handle().or_else(|| self.connected_on.clone()) else {
             return;
         };
-        let (pause_switch, tasks) = (self.pause_switch.clone(), self.tasks.clone());
+        if self.pause_switch.is_crashed() {
+            return;
+        }
+        let pause_switch = self.pause_switch.clone();
+        let tasks = self.tasks.clone();
         let task = async move {
             // A crash must also find the tasks that outlive the executor.
             let _tasks = tasks;

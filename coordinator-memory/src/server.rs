@@ -73,7 +73,7 @@ impl Server {
     pub(crate) fn add_witness(&self, witness: &Arc<Witness>) {
         let mut witnesses = self.witnesses.lock();
         if witnesses.len() == witnesses.capacity() {
-            witnesses.retain(|it| it.strong_count() > 0);
+            witnesses.retain(|witness| witness.strong_count() > 0);
         }
         witnesses.push(Arc::downgrade(witness));
     }
@@ -125,9 +125,12 @@ impl StoreInfo for Server {
 /// Derives a per-process seed from the store's seed, using FNV-1a and a final mixing step.
 pub(crate) fn derive_seed(seed: u64, name: &str, count: u64) -> u64 {
     let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let bytes = seed.to_le_bytes().into_iter();
-    let bytes = bytes.chain(name.bytes()).chain(count.to_le_bytes());
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325, fnv);
+    let hash = seed
+        .to_le_bytes()
+        .into_iter()
+        .chain(name.bytes())
+        .chain(count.to_le_bytes())
+        .fold(0xcbf2_9ce4_8422_2325, fnv);
     let hash = (hash ^ (hash >> 31)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     hash ^ (hash >> 32)
 }

@@ -104,8 +104,8 @@ impl State {
     pub(crate) fn status(&self) -> StoreStatus {
         let mut status = StoreStatus::new(self.max_ttl);
         status.lossless = self.data.is_lossless;
-        let left = self.quarantine();
-        status.quarantine = left.map(|left| QuarantineStatus::new(self.quarantine_cause, left));
+        status.quarantine =
+            self.quarantine().map(|left| QuarantineStatus::new(self.quarantine_cause, left));
         status
     }
 
@@ -131,7 +131,8 @@ impl State {
         if elapsed < self.next_sweep || self.quarantine().is_some() {
             return;
         }
-        let (now, retention) = (self.now(), self.lease_retention);
+        let now = self.now();
+        let retention = self.lease_retention;
         self.next_sweep = elapsed.saturating_add(retention / 4);
         self.wait_queues.remove_abandoned(now);
         let removed = self.data.remove_leases(|key, lease| {
@@ -183,6 +184,7 @@ impl State {
         // The snapshot may have been taken before the clock was set back.
         self.data.clamp_to(self.now(), self.max_ttl);
         self.wait_queues.clear_turns();
+
         self.lost_at = Some(self.date());
         self.identities += 1;
         self.identity = identity(self.identities);
@@ -213,7 +215,8 @@ impl State {
         }
         // A running quarantine is never shortened (I10).
         if ends >= self.quarantine_ends {
-            (self.quarantine_ends, self.quarantine_cause) = (ends, cause);
+            self.quarantine_ends = ends;
+            self.quarantine_cause = cause;
         }
     }
 
@@ -224,7 +227,7 @@ impl State {
         if seen.identity == identity {
             return seen;
         }
-        let WritePosition { writes, .. } = self.inherited;
+        let writes = self.inherited.writes;
         let is_intact = seen.identity == self.inherited.identity && seen.writes <= writes;
         if !is_intact && self.quarantine_ends < self.full_quarantine_ends {
             self.quarantine_ends = self.full_quarantine_ends;
@@ -235,8 +238,7 @@ impl State {
 
     /// Reports an event to the observer and adds it to the history.
     pub(crate) fn record(&mut self, event: Event) {
-        let at = self.clock.elapsed();
-        let entry = Entry { at, event };
+        let entry = Entry { at: self.clock.elapsed(), event };
         self.call_observer(&entry);
         self.history.record(entry);
     }
@@ -244,8 +246,7 @@ impl State {
     /// Reports an event to the observer only. The event isn't built if there is no observer.
     pub(crate) fn observe(&self, event: impl FnOnce() -> Event) {
         if self.observer.is_some() {
-            let (at, event) = (self.clock.elapsed(), event());
-            self.call_observer(&Entry { at, event });
+            self.call_observer(&Entry { at: self.clock.elapsed(), event: event() });
         }
     }
 

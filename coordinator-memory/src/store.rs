@@ -163,7 +163,7 @@ impl MemoryStore {
 
     fn restart_with(&self, data: StoreData, cause: QuarantineCause) {
         self.stop();
-        let cause = (!self.server.settings.trust_empty_store).then_some(cause);
+        let cause = if self.server.settings.trust_empty_store { None } else { Some(cause) };
         self.server.state.lock().replace_data(data, cause);
         self.start();
         self.server.check_for_lost_writes();
@@ -216,8 +216,7 @@ impl MemoryStore {
     /// Deletes a member's records, simulating a manual edit, and returns how many there were.
     /// Coordinator doesn't treat a missing record as proof that the member has stopped.
     pub fn erase_member(&self, group: impl Into<Group>, id: impl Into<MemberId>) -> usize {
-        let mut state = self.server.state.lock();
-        state.data.group(&group.into()).erase(&id.into())
+        self.server.state.lock().data.group(&group.into()).erase(&id.into())
     }
 
     /// Force-expires a lease and returns whether there was one.

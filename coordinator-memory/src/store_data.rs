@@ -49,8 +49,11 @@ impl StoreData {
         &mut self,
         matches: impl Fn(&Key, &LeaseRecord) -> bool,
     ) -> Vec<(Key, FencingToken)> {
-        let removed = self.leases.extract_if(.., |key, lease| matches(key, lease));
-        let removed: Vec<_> = removed.map(|(key, lease)| (key, lease.token())).collect();
+        let removed: Vec<_> = self
+            .leases
+            .extract_if(.., |key, lease| matches(key, lease))
+            .map(|(key, lease)| (key, lease.token()))
+            .collect();
         for (_, token) in &removed {
             self.high_water = self.high_water.max(*token);
         }
@@ -58,8 +61,7 @@ impl StoreData {
     }
 
     pub(crate) fn highest_token(&self) -> FencingToken {
-        let tokens = self.leases.values().map(LeaseRecord::token);
-        tokens.fold(self.high_water, Ord::max)
+        self.leases.values().map(LeaseRecord::token).fold(self.high_water, Ord::max)
     }
 
     /// Caps every expiry at one TTL from now after the clock is set back (R3).
@@ -91,32 +93,34 @@ impl StoreData {
     }
 
     pub(crate) fn snapshot(&self, group: &Group, now: Moment) -> Snapshot {
-        let record = self.groups.get(group);
-        record.map_or_else(Snapshot::default, |record| record.snapshot(now))
+        self.groups.get(group).map_or_else(Snapshot::default, |record| record.snapshot(now))
     }
 
     pub(crate) fn versions(&self, group: &Group) -> Versions {
-        let record = self.groups.get(group);
-        record.map(GroupRecord::versions).unwrap_or_default()
+        self.groups.get(group).map(GroupRecord::versions).unwrap_or_default()
     }
 
     pub(crate) fn document(&self, group: &Group, keyspace: &Keyspace) -> Option<StoredDocument> {
-        let key = (group.clone(), keyspace.clone());
-        self.assignments.get(&key)?.load()
+        self.assignments.get(&(group.clone(), keyspace.clone()))?.load()
     }
 
     /// Prepares this data to replace `former` after data loss. Raises versions above any previously
     /// reported, so members that saw a lost version still notice the change.
     pub(crate) fn succeed(&mut self, former: &Self, now: Moment) {
-        let reported = former.groups.values().map(GroupRecord::versions);
-        let reported =
-            reported.map(|it| it.members.max(it.reports)).fold(former.version_floor, Ord::max);
+        let reported = former
+            .groups
+            .values()
+            .map(GroupRecord::versions)
+            .map(|versions| versions.members.max(versions.reports))
+            .fold(former.version_floor, Ord::max);
         self.version_floor = Version::new((reported.get() + 1).max(millis(now)));
         for group in self.groups.values_mut() {
             group.raise_versions(self.version_floor);
         }
         self.log.last = self.log.last.max(former.log.last);
-        self.leases.values_mut().for_each(LeaseRecord::mark_inherited);
+        for lease in self.leases.values_mut() {
+            lease.mark_inherited();
+        }
     }
 }
 

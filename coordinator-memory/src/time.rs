@@ -156,8 +156,7 @@ impl Clock for MemberClock {
     }
 
     fn __next_change(&self) -> Option<NextChange> {
-        let next = self.changes.next();
-        next.filter(|_| self.state.lock().has_default_rate())
+        self.changes.next().filter(|_| self.state.lock().has_default_rate())
     }
 }
 

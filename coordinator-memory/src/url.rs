@@ -9,7 +9,7 @@ pub fn is_durable(url: &str) -> bool {
     // A Postgres connection string separates its parameters with spaces.
     let mut query = Query::parse(&url.replace(['?', ' '], "&"));
     matches!(query.take("durable"), Ok(Some(true)))
-        || matches!(query.take::<String>("spill"), Ok(Some(it)) if it == "always")
+        || matches!(query.take::<String>("spill"), Ok(Some(spill)) if spill == "always")
 }
 
 /// Returns the name of the store at a `memory:` URL, or `None` for any other URL.

@@ -12,12 +12,14 @@ use crate::wait_queues::Ticket;
 pub(crate) async fn wait_for_turn(server: Arc<Server>, claim: Claim) {
     let enqueued = {
         let mut state = server.state.lock();
-        let (now, held_until) = (state.now(), state.held_until(&claim.key));
+        let now = state.now();
+        let held_until = state.held_until(&claim.key);
         state.wait_queues.enqueue(&claim, held_until, now)
     };
     let Some(enqueued) = enqueued else {
         return;
     };
+
     let mut guard = QueueGuard {
         server: server.clone(),
         key: claim.key.clone(),
@@ -54,8 +56,7 @@ struct QueueGuard {
 impl Drop for QueueGuard {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
-            let mut state = self.server.state.lock();
-            state.wait_queues.leave(&self.key, ticket);
+            self.server.state.lock().wait_queues.leave(&self.key, ticket);
         }
     }
 }
@@ -65,9 +66,10 @@ impl Drop for QueueGuard {
 async fn run_queue_task(mut task: QueueTask) {
     loop {
         let (next, now) = {
-            let (mut state, key) = (task.server.state.lock(), &task.key);
-            let (now, held_until) = (state.now(), state.held_until(key));
-            (state.wait_queues.poll(key, held_until, now), now)
+            let mut state = task.server.state.lock();
+            let now = state.now();
+            let held_until = state.held_until(&task.key);
+            (state.wait_queues.poll(&task.key, held_until, now), now)
         };
         let Some((at, recheck)) = next else {
             task.finished = true;
@@ -92,8 +94,7 @@ struct QueueTask {
 impl Drop for QueueTask {
     fn drop(&mut self) {
         if !self.finished {
-            let mut state = self.server.state.lock();
-            state.wait_queues.report_lost_task(&self.key);
+            self.server.state.lock().wait_queues.report_lost_task(&self.key);
         }
     }
 }

@@ -124,6 +124,7 @@ impl WaitQueues {
             self.remove_if_idle(&claim.key);
             return None;
         }
+
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         let woken = Arc::new(Notify::new());
@@ -148,8 +149,7 @@ impl WaitQueues {
 
     /// Returns `true` if the queue has no task, in which case the caller must start one.
     pub(crate) fn claim_task(&mut self, key: &Key) -> bool {
-        let queue = self.by_key.get_mut(key);
-        queue.is_some_and(|queue| !std::mem::replace(&mut queue.has_task, true))
+        self.by_key.get_mut(key).is_some_and(|queue| !std::mem::replace(&mut queue.has_task, true))
     }
 
     /// Removes a canceled waiter, ending its turn if it had one.
@@ -174,8 +174,7 @@ impl WaitQueues {
     /// Reserves a released lease for `next` if given, and for the first waiter otherwise.
     pub(crate) fn released(&mut self, key: &Key, next: Option<&MemberId>, now: Moment) {
         if let Some(next) = next {
-            let queue = self.by_key.entry(key.clone()).or_default();
-            queue.hand_over(next, now);
+            self.by_key.entry(key.clone()).or_default().hand_over(next, now);
         } else if let Some(queue) = self.by_key.get_mut(key) {
             queue.start_next_turn(now);
             queue.recheck.notify_one();
@@ -222,8 +221,9 @@ impl WaitQueues {
 
     /// Preserves the remaining length of each turn when the clock is set back by `step`.
     pub(crate) fn move_turns_back(&mut self, step: Duration) {
-        for turn in self.by_key.values_mut().filter_map(|it| it.turn.as_mut()) {
-            (turn.shared_from, turn.until) = (turn.shared_from - step, turn.until - step);
+        for turn in self.by_key.values_mut().filter_map(|queue| queue.turn.as_mut()) {
+            turn.shared_from = turn.shared_from - step;
+            turn.until = turn.until - step;
         }
     }
 
@@ -289,7 +289,8 @@ impl WaitQueue {
         if std::mem::replace(&mut turn.shared, is_due) || !is_due {
             return;
         }
-        let (instance, last) = (turn.instance(), turn.last_ticket);
+        let instance = turn.instance();
+        let last = turn.last_ticket;
         self.wake_first(|waiter| Some(waiter.claim.0) == instance && waiter.ticket > last);
     }
 

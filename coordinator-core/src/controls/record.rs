@@ -47,10 +47,11 @@ pub struct Restart {
 impl ControlRecord {
     /// Encodes the record.
     pub fn encode(&self) -> Bytes {
-        let (mut out, controls) = (Writer::new(VERSION, 1), &self.controls);
+        let mut out = Writer::new(VERSION, 1);
+        let controls = &self.controls;
         out.flag(controls.all_frozen);
-        write_list(&mut out, &controls.frozen, |out, it| out.text(it.as_str()));
-        write_list(&mut out, &controls.cordons, |out, it| out.text(it.as_str()));
+        write_list(&mut out, &controls.frozen, |out, keyspace| out.text(keyspace.as_str()));
+        write_list(&mut out, &controls.cordons, |out, member| out.text(member.as_str()));
         write_list(&mut out, &controls.pins, |out, (keyspace, pins)| {
             out.text(keyspace.as_str());
             write_list(out, pins, write_pin);
@@ -59,7 +60,7 @@ impl ControlRecord {
             out.text(restart.keyspace.as_str());
             out.number(restart.fence.get());
             out.flag(restart.is_due);
-            write_list(out, &restart.slots, |out, it| out.number(it.get().into()));
+            write_list(out, &restart.slots, |out, slot| out.number(slot.get().into()));
         });
         out.finish()
     }
@@ -136,7 +137,8 @@ fn read_pin(input: &mut Reader<'_>) -> Result<(Work, PinTarget), WireError> {
     };
     let target = if input.flag("target kind")? {
         let key = input.text("label key", 0..=MAX_METADATA_BYTES)?;
-        PinTarget::label(key, input.text("label value", 0..=MAX_METADATA_BYTES)?)
+        let value = input.text("label value", 0..=MAX_METADATA_BYTES)?;
+        PinTarget::label(key, value)
     } else {
         PinTarget::Member(read_name(input)?)
     };

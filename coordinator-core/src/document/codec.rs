@@ -287,6 +287,7 @@ fn read_document(mut input: Reader<'_>, has_items: bool) -> Result<Document, Wir
     if input.remaining() < usize::from(shards) * 2 {
         return Err(WireError::Truncated { field: "holders" });
     }
+
     let mut document = Document::new(planner, layout, routing);
     document.members = read_members(&mut input)?;
     document.slots = read_slots(&mut input, usize::from(shards))?;
@@ -325,6 +326,7 @@ fn read_slots(input: &mut Reader<'_>, shards: usize) -> Result<Vec<Slot>, WireEr
     let mut tokens = read_runs(input, held, last, "tokens")?.into_iter();
     let mut sinces = read_runs(input, revoked, last, "revocation epochs")?.into_iter();
     let mut nexts = read_indexes(input, revoked, "next holders")?.into_iter();
+
     let bad = WireError::Malformed { field: "slot" };
     let epoch =
         |position: Option<usize>| position.and_then(|position| epochs.get(position).copied());
@@ -371,8 +373,11 @@ fn read_indexes(
 ) -> Result<Vec<Option<MemberIndex>>, WireError> {
     let bytes = input.take(field, count * 2)?;
     let (pairs, _) = bytes.as_chunks::<2>();
-    let index = |pair: &[u8; 2]| MemberIndex::from_le_bytes(*pair);
-    Ok(pairs.iter().map(|pair| Some(index(pair)).filter(|index| *index != NO_MEMBER)).collect())
+    Ok(pairs
+        .iter()
+        .map(|pair| MemberIndex::from_le_bytes(*pair))
+        .map(|index| (index != NO_MEMBER).then_some(index))
+        .collect())
 }
 
 /// Reads exactly `count` run-length encoded values, none greater than `max`.

@@ -51,8 +51,9 @@ impl Document {
             return step.check_new_split();
         }
         let shards = previous.slots.len().max(self.slots.len());
-        for (shard, at) in (0..=u16::MAX).map(ShardId::new).zip(0..shards) {
-            let (from, to) = (previous.slots.get(at), self.slots.get(at));
+        for (shard, index) in (0..=u16::MAX).map(ShardId::new).zip(0..shards) {
+            let from = previous.slots.get(index);
+            let to = self.slots.get(index);
             // An item set grows and shrinks, so its missing slots count as free.
             let missing = self.is_item_set().then_some(&Slot::Free { reserved: None });
             let legal = match (from.or(missing), to.or(missing)) {
@@ -155,9 +156,9 @@ impl Transition<'_> {
         let Slot::Revoking { since, .. } = from else {
             return false;
         };
-        let report =
-            self.record(owner).and_then(|member| member.report.get(self.evidence.keyspace));
-        report.is_some_and(|report| report.seen >= *since && !report.draining.contains(&shard))
+        self.record(owner)
+            .and_then(|member| member.report.get(self.evidence.keyspace))
+            .is_some_and(|report| report.seen >= *since && !report.draining.contains(&shard))
     }
 
     /// Returns whether `epoch` is the next document's epoch or its placeholder.
@@ -166,8 +167,9 @@ impl Transition<'_> {
     }
 
     fn is_live(&self, member_key: Option<&MemberLife>) -> bool {
-        let record = member_key.and_then(|member_key| self.record(member_key));
-        record.is_some_and(|member| matches!(member.state, MemberState::Live { .. }))
+        member_key
+            .and_then(|member_key| self.record(member_key))
+            .is_some_and(|member| matches!(member.state, MemberState::Live { .. }))
     }
 
     fn record(&self, member_key: &MemberLife) -> Option<&Member> {

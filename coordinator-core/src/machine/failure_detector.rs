@@ -248,9 +248,10 @@ impl FailureDetector {
             return None;
         }
         let isolation = (!self.isolated).then(|| self.received_at + self.config.ttl);
-        let others = [self.probe_at, isolation, self.peers.deadline()];
-        let others = others.into_iter().flatten();
-        Some(others.fold(self.next_heartbeat_at, Moment::min))
+        [Some(self.next_heartbeat_at), self.probe_at, isolation, self.peers.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns the members we consider alive, including ourselves, sorted by name.
@@ -263,8 +264,8 @@ impl FailureDetector {
             ..Member::new(config.id.clone(), Incarnation::new(1), config.instance, config.ttl)
         };
         let mut members: Vec<_> = self.peers.members(now).collect();
-        let at = members.partition_point(|other| other.id < me.id);
-        members.insert(at, me);
+        let index = members.partition_point(|other| other.id < me.id);
+        members.insert(index, me);
         members
     }
 
@@ -358,6 +359,7 @@ impl FailureDetector {
         if std::mem::replace(&mut self.isolated, false) {
             self.actions.push(FailureDetectorAction::Rejoined);
         }
+
         let asks = matches!(&message.word, MessageKind::Beat(beat) if beat.asks);
         let change = if message.instance == self.config.instance {
             self.requests_replies &= !asks;
@@ -375,7 +377,8 @@ impl FailureDetector {
     }
 
     fn handle_peer(&mut self, now: Moment, message: &HeartbeatMessage) -> PeerChange {
-        let (id, instance) = (message.id.clone(), message.instance);
+        let id = message.id.clone();
+        let instance = message.instance;
         let change = if id == self.config.id {
             self.handle_duplicate(now, message)
         } else {
@@ -384,7 +387,7 @@ impl FailureDetector {
         match change {
             PeerChange::Nothing | PeerChange::Changed => {}
             PeerChange::Duplicate => {
-                self.actions.push(FailureDetectorAction::Duplicate { id, instance })
+                self.actions.push(FailureDetectorAction::Duplicate { id, instance });
             }
             PeerChange::Full => self.actions.push(FailureDetectorAction::Crowded { id }),
         }

@@ -308,7 +308,7 @@ impl LeaseMachine {
         }
         if let Phase::Leading(term) = &mut self.phase {
             // These have already been repeated.
-            term.unanswered.retain(|it| it.request != request);
+            term.unanswered.retain(|renewal| renewal.request != request);
             term.exclusive_time = Duration::ZERO;
         }
         if let Some(sent_at) = self.renewal_sent_at(request) {

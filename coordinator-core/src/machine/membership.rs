@@ -179,12 +179,12 @@ impl Membership {
             return;
         }
         self.requests += 1;
-        let (request, timing) = (self.requests, self.timing);
+        let request = self.requests;
+        let timing = self.timing;
         match &mut self.phase {
             Phase::Joining(joining) => {
                 joining.in_flight = Some((request, now));
-                let floor = self.last;
-                self.actions.push(MembershipAction::Join { request, floor });
+                self.actions.push(MembershipAction::Join { request, floor: self.last });
             }
             Phase::Joined(joined) => {
                 self.beats += 1;
@@ -294,8 +294,9 @@ impl Membership {
             });
         }
         if !joined.exclusive_time.is_zero() && joined.awaits_latest() {
-            let (sent_at, time) = (joined.sent_at, joined.exclusive_time);
-            due = due.max(self.timing.exclusive_until(sent_at, time, joined.until));
+            let exclusive_until =
+                self.timing.exclusive_until(joined.sent_at, joined.exclusive_time, joined.until);
+            due = due.max(exclusive_until);
         }
         due
     }
@@ -339,7 +340,9 @@ impl Membership {
         let Phase::Joined(joined) = &mut self.phase else {
             return;
         };
-        if let Some((identity, until)) = joined.unverified.take_if(|(it, _)| it == identity) {
+        if let Some((identity, until)) =
+            joined.unverified.take_if(|(pending, _)| pending == identity)
+        {
             joined.identity = identity;
             extend(joined, until, &mut self.actions);
         }

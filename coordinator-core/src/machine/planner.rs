@@ -491,8 +491,9 @@ impl Planner {
             self.floor = self.floor.max(Some(epoch));
             let document = Document::decode(epoch, &document).map_err(ResignCause::Document)?;
             let config = &self.config;
-            let agreement = document.agrees_with(config.layout, config.routing, config.items);
-            agreement.map_err(ResignCause::Mismatch)?;
+            document
+                .agrees_with(config.layout, config.routing, config.items)
+                .map_err(ResignCause::Mismatch)?;
             self.last_document = Some(document);
         }
         Ok(())

@@ -366,7 +366,7 @@ impl ShardRunner {
         if self.membership.is_none() {
             return; // The next incarnation will reread the document.
         }
-        let epoch = document.as_ref().map_or(Epoch::default(), |it| it.epoch);
+        let epoch = document.as_ref().map_or(Epoch::default(), |document| document.epoch);
         if self.unread.as_ref() == Some(&under) {
             if epoch < self.seen {
                 // The store lost assignments that we already acted on, so our shards may be granted
@@ -378,8 +378,8 @@ impl ShardRunner {
             self.unread = None;
             self.actions.push(ShardRunnerAction::Verified(under));
         }
-        let is_new = |it: Epoch| it > self.seen || (it == self.seen && !self.acted);
-        if let Some(document) = document.filter(|document| is_new(document.epoch)) {
+        let is_new = epoch > self.seen || (epoch == self.seen && !self.acted);
+        if is_new && let Some(document) = document {
             self.act_on(now, &document);
         }
     }
@@ -438,8 +438,11 @@ impl ShardRunner {
     }
 
     fn ended(&mut self, now: Moment, runs: &[(ShardId, Epoch)]) {
-        let known = runs.iter().filter(|run| self.runs.remove(run).is_some());
-        let shards: Vec<ShardId> = known.map(|(shard, _)| *shard).collect();
+        let shards: Vec<ShardId> = runs
+            .iter()
+            .filter(|run| self.runs.remove(run).is_some())
+            .map(|(shard, _)| *shard)
+            .collect();
         if shards.is_empty() {
             return;
         }
@@ -469,8 +472,11 @@ impl ShardRunner {
         };
         if trusted && self.serving && !self.is_blocked(shard, token) {
             self.runs.insert((shard, token), RunState::Running);
-            let count = self.assigned.count;
-            self.actions.push(ShardRunnerAction::Start { shard, token, count });
+            self.actions.push(ShardRunnerAction::Start {
+                shard,
+                token,
+                count: self.assigned.count,
+            });
         }
     }
 
@@ -505,8 +511,10 @@ impl ShardRunner {
     /// Returns the stalled grants whose work has stopped, and their restart times. Work that can't
     /// be canceled stays in the report until it is revoked.
     fn stopped_stalls(&self) -> impl Iterator<Item = ((ShardId, Epoch), Moment)> {
-        let stalls = self.stalled.iter().map(|(run, at)| (*run, *at));
-        stalls.filter(|(run, _)| !self.runs.contains_key(run))
+        self.stalled
+            .iter()
+            .map(|(run, at)| (*run, *at))
+            .filter(|(run, _)| !self.runs.contains_key(run))
     }
 
     fn restart_stalled(&mut self, now: Moment) {
@@ -543,14 +551,15 @@ impl ShardRunner {
             return; // The next incarnation will send its own report.
         }
         let old_split_running = self.assigned.dense && !self.runs.is_empty();
-        let revoked = self.assigned.revoked.keys().copied();
-        let report = KeyspaceReport {
-            seen: self.seen,
-            draining: revoked
-                .filter(|shard| old_split_running || self.is_busy(*shard))
-                .chain(self.stalled.keys().map(|(shard, _)| *shard))
-                .collect(),
-        };
+        let draining = self
+            .assigned
+            .revoked
+            .keys()
+            .copied()
+            .filter(|shard| old_split_running || self.is_busy(*shard))
+            .chain(self.stalled.keys().map(|(shard, _)| *shard))
+            .collect();
+        let report = KeyspaceReport { seen: self.seen, draining };
         if report != self.reported {
             self.reported = report.clone();
             self.actions.push(ShardRunnerAction::Report(report));

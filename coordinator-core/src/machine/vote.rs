@@ -34,6 +34,7 @@ pub use self::protocol::{
 };
 pub use self::wire::{BadMessage, ElectionFingerprint, MESSAGE_VERSION};
 use crate::names::MemberId;
+use crate::numbers::FencingToken;
 use crate::renamed::renamed;
 use crate::time::Moment;
 
@@ -174,9 +175,8 @@ impl<R: Rng> Vote<R> {
                 }
             }
             Event::Stand { floor } => {
-                let floor = floor.map(crate::numbers::FencingToken::get);
                 self.wants_to_lead = true;
-                self.floor = self.floor.max(floor);
+                self.floor = self.floor.max(floor.map(FencingToken::get));
             }
             Event::StandDown => self.stand_down(at),
             Event::Confirm { request } => self.confirm(at, request),
@@ -193,7 +193,7 @@ impl<R: Rng> Vote<R> {
             Role::Leading(state) => Some(state.deadline(&self.config.trust)),
         };
         let campaign = (self.wants_to_lead && self.is_voter() && !self.is_leading())
-            .then(|| (self.clock_offset).now(self.promised_until()).max(self.campaign_at));
+            .then(|| self.clock_offset.now(self.promised_until()).max(self.campaign_at));
         let confirming = self.confirming.values().map(|waiting| waiting.until).min();
         let repeat = self.repeat_at();
         let leader = self.leader.as_ref().map(|leader| leader.until);
@@ -211,8 +211,7 @@ impl<R: Rng> Vote<R> {
             return VoterStatus::Observing;
         }
         if self.abstains(at) {
-            let left = self.abstains_until.since(at.steady);
-            return VoterStatus::Abstaining { left };
+            return VoterStatus::Abstaining { left: self.abstains_until.since(at.steady) };
         }
         match &self.role {
             Role::Following => VoterStatus::Following,
@@ -292,8 +291,9 @@ impl<R: Rng> Vote<R> {
         if !self.counts_messages_of(&from) {
             return;
         }
-        let (instance, term) = (message.instance, message.body.term());
-        let leader_id = LeaderId { instance, term };
+
+        let term = message.body.term();
+        let leader_id = LeaderId { instance: message.instance, term };
         match message.body {
             Body::PreVote { .. } => self.pre_vote(at, from, leader_id),
             Body::PreVoteReply { granted, highest, .. } => {
@@ -334,8 +334,7 @@ impl<R: Rng> Vote<R> {
 
     /// Returns our id as the leader of `term`.
     fn own_id(&self, term: u64) -> LeaderId {
-        let instance = self.config.instance;
-        LeaderId { instance, term }
+        LeaderId { instance: self.config.instance, term }
     }
 
     /// Returns whether we started less than `E` ago, and so may have forgotten a promise (V4).
@@ -355,8 +354,7 @@ impl<R: Rng> Vote<R> {
     /// Returns the earliest steady-clock time at which we can vote for any candidate, including
     /// ourselves.
     fn promised_until(&self) -> Moment {
-        let promised = self.promise.map_or(Moment::ZERO, |promise| promise.until);
-        promised.max(self.abstains_until)
+        self.promise.map_or(Moment::ZERO, |promise| promise.until).max(self.abstains_until)
     }
 
     /// Cancels our promise if it was made to the leader that resigned (V7).
@@ -370,14 +368,12 @@ impl<R: Rng> Vote<R> {
     /// Returns the interval over which campaigns are staggered, so that one candidate usually wins
     /// before the next one starts.
     fn spread(&self) -> Duration {
-        let window = self.config.trust.ttl();
-        self.handoff_spread().max(window)
+        self.handoff_spread().max(self.config.trust.ttl())
     }
 
     fn handoff_spread(&self) -> Duration {
         let voters = u32::try_from(self.config.electorate.names().len()).unwrap_or(u32::MAX);
-        let spread = self.config.round_trip.saturating_mul(4);
-        spread.saturating_mul(voters)
+        self.config.round_trip.saturating_mul(4).saturating_mul(voters)
     }
 
     /// Resets the election timeout.

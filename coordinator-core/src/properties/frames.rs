@@ -59,7 +59,7 @@ fn frame(input: &[u8]) -> Option<()> {
 }
 
 fn packet(input: &[u8]) -> Option<()> {
-    let frames = unpack(Bytes::copy_from_slice(input)).filter(|it| !it.is_empty())?;
+    let frames = unpack(Bytes::copy_from_slice(input)).filter(|frames| !frames.is_empty())?;
     assert_eq!(unpack(pack(&frames)), Some(frames));
     Some(())
 }

@@ -56,8 +56,10 @@ fn controls(input: &[u8]) -> Option<()> {
 
 fn lease(input: &[u8]) -> Option<()> {
     let mut record: LeaseRecord = decode(input)?;
-    let (before, was_held) = (record.token(), record.holder(CONTEXT.now).is_some());
-    let (instance, id) = (Instance::from_random(u128::MAX), ClaimId::new(u64::MAX));
+    let before = record.token();
+    let was_held = record.holder(CONTEXT.now).is_some();
+    let instance = Instance::from_random(u128::MAX);
+    let id = ClaimId::new(u64::MAX);
     let claim = Claim::new("key".into(), "new".into(), instance, id, TTL);
     record.clamp_to(CONTEXT.now, TTL);
     if let Ok(Acquisition::Granted(token)) = record.acquire(&claim, CONTEXT) {
@@ -74,7 +76,8 @@ fn group(input: &[u8]) -> Option<()> {
     for member in record.snapshot(now).members {
         let last = record.last_incarnation(&member.id);
         record.leave(&member.id, member.incarnation, now);
-        let (before, instance) = (record.versions(), Instance::from_random(u128::MAX));
+        let before = record.versions();
+        let instance = Instance::from_random(u128::MAX);
         let join = Join::new("g".into(), member.id, instance, TTL);
         if let Ok(Joined::Member { incarnation, .. }) = record.join(&join, &"m".into(), CONTEXT) {
             assert!(Some(incarnation) >= last);

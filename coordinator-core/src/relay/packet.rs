@@ -97,7 +97,8 @@ impl Packer {
                 self.out.number(frame.sequence);
                 // Rounding down is safe, as in `Frame::write_header` (U4).
                 self.out.duration(frame.age);
-                (at.sequence, at.age) = (frame.sequence, frame.age);
+                at.sequence = frame.sequence;
+                at.age = frame.age;
             }
             None => {
                 self.out.byte(STREAM);
@@ -153,9 +154,9 @@ impl Unpacker {
                 SEEK => {
                     let sequence = self.reader.nonzero("sequence")?;
                     let age = Duration::from_micros(self.reader.number("age")?);
-                    let at = self.at.as_mut();
-                    let at = at.ok_or(FrameError::UnknownKind { found: item })?;
-                    (at.sequence, at.age) = (sequence, age);
+                    let at = self.at.as_mut().ok_or(FrameError::UnknownKind { found: item })?;
+                    at.sequence = sequence;
+                    at.age = age;
                 }
                 MESSAGE | BEACON => {
                     let payload = self.reader.blob("payload")?;
@@ -174,8 +175,7 @@ impl Unpacker {
     }
 
     fn frame(&mut self, item: u8, payload: Bytes) -> Result<Frame, FrameError> {
-        let at = self.at.as_mut();
-        let at = at.ok_or(FrameError::UnknownKind { found: item })?;
+        let at = self.at.as_mut().ok_or(FrameError::UnknownKind { found: item })?;
         let mut frame = at.clone();
         frame.payload = payload;
         if item == BEACON {

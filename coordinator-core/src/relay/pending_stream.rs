@@ -63,8 +63,8 @@ impl PendingStream {
     /// Records the result of a fetch, where `None` means that it failed. Returns the frames that
     /// can now be delivered.
     pub fn settle(&mut self, pending_id: PendingId, payload: Option<Bytes>) -> Vec<Frame> {
-        let mut all = self.waiting.iter_mut();
-        if let Some(waiting) = all.find(|waiting| waiting.pending_id == Some(pending_id)) {
+        let fetched = self.waiting.iter_mut().find(|queued| queued.pending_id == Some(pending_id));
+        if let Some(waiting) = fetched {
             self.bytes -= waiting.cost();
             waiting.pending_id = None;
             if let Some(payload) = payload {
@@ -74,6 +74,7 @@ impl PendingStream {
             }
             self.bytes += waiting.cost();
         }
+
         let mut free = Vec::new();
         while let Some(first) = self.waiting.pop_front_if(|first| first.pending_id.is_none()) {
             self.bytes -= first.cost();

@@ -106,11 +106,10 @@ impl SubscriberBuffer {
 
     fn take_gap(&mut self) -> Option<FeedEvent> {
         let missed = std::mem::take(&mut self.missed);
-        (missed > 0).then(|| {
-            let mut gap = Gap::new(GapCause::Slow);
-            gap.missing = Some(missed);
-            FeedEvent::Gap(gap)
-        })
+        if missed == 0 {
+            return None;
+        }
+        Some(FeedEvent::Gap(Gap { missing: Some(missed), ..Gap::new(GapCause::Slow) }))
     }
 
     /// Removes and returns the next event.

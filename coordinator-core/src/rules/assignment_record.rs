@@ -46,8 +46,7 @@ impl Codec for AssignmentRecord {
 impl AssignmentRecord {
     /// Reads the document.
     pub fn load(&self) -> Option<StoredDocument> {
-        let (epoch, document) = (self.header.epoch?, self.document.clone());
-        Some(StoredDocument { epoch, document })
+        Some(StoredDocument { epoch: self.header.epoch?, document: self.document.clone() })
     }
 
     /// Fences off planners with a lower token and reads the document.
@@ -72,10 +71,11 @@ impl AssignmentRecord {
         context: RequestContext,
     ) -> Result<Swapped, Refusal> {
         context.check_quarantine()?;
-        let (by, found) = (self.header.planner, self.header.epoch);
+        let by = self.header.planner;
         if swap.token < by {
             return Ok(Swapped::Fenced { by });
         }
+        let found = self.header.epoch;
         if found != swap.expected {
             return Ok(Swapped::Conflict { found });
         }
@@ -83,9 +83,11 @@ impl AssignmentRecord {
         if !live.is_empty() {
             return Ok(Swapped::NotEnded(live));
         }
+
         let epoch = Epoch::new(context.next_number(found, swap.floor)?);
         members.mark_due_as_ended(&swap.ended, context.now);
-        (self.header.planner, self.header.epoch) = (swap.token, Some(epoch));
+        self.header.planner = swap.token;
+        self.header.epoch = Some(epoch);
         self.document = swap.document.clone();
         Ok(Swapped::Stored(epoch))
     }

@@ -40,12 +40,14 @@ impl CheckpointRecord {
             return Save::Fenced { by: self.fence };
         }
         self.claim(checkpoint.token);
-        let (number, position) = (checkpoint.number, Some(&checkpoint.position));
+        let number = checkpoint.number;
+        let position = Some(&checkpoint.position);
         match self.number {
             Some(last) if number == last && self.position.as_ref() == position => Save::Saved,
             Some(last) if number <= last => Save::Superseded,
             Some(_) | None => {
-                (self.number, self.position) = (Some(number), position.cloned());
+                self.number = Some(number);
+                self.position = position.cloned();
                 Save::Saved
             }
         }
@@ -79,7 +81,8 @@ impl CheckpointRecord {
 
     fn claim(&mut self, token: FencingToken) {
         if Some(token) > self.fence {
-            (self.fence, self.number) = (Some(token), None);
+            self.fence = Some(token);
+            self.number = None;
         }
     }
 }

@@ -112,7 +112,7 @@ impl<T: Field> Field for Verbatim<T> {
 
     fn read(stored: Value) -> Option<Self> {
         let value = T::read(stored.clone())?;
-        let stored = Some(stored).filter(|stored| *stored != value.write());
+        let stored = if stored == value.write() { None } else { Some(stored) };
         Some(Self { value, stored })
     }
 }
@@ -141,23 +141,26 @@ const END_REASONS: [(EndReason, &str); 4] = [
 ];
 
 scalars! {
-    u16, u32, u64: |it| (*it).into(), |value| serde_json::from_value(value).ok();
-    bool: |it| it.then_some(true).into(), |value| value.as_bool().or(value.as_null().map(|()| false));
+    u16, u32, u64: |number| (*number).into(), |value| serde_json::from_value(value).ok();
+    bool:
+        |flag| flag.then_some(true).into(),
+        |value| value.as_bool().or(value.as_null().map(|()| false));
     // No store accepts a token this high, and callers add one to a checkpoint's fence.
     FencingToken:
-        |it| it.get().into(), |value| u64::try_from(value.as_i64()?).ok().map(Self::new);
+        |token| token.get().into(), |value| u64::try_from(value.as_i64()?).ok().map(Self::new);
     Epoch, Incarnation, Version, ClaimId, ShardId:
-        |it| it.get().into(), |value| Field::read(value).map(Self::new);
+        |number| number.get().into(), |value| Field::read(value).map(Self::new);
     String, MemberId, MemoryId, Keyspace:
-        |it| it.as_str().into(), |value| value.as_str().map(Self::from);
-    Instance, Position: |it| it.to_string().into(), |value| value.as_str()?.parse().ok();
+        |text| text.as_str().into(), |value| value.as_str().map(Self::from);
+    Instance, Position: |field| field.to_string().into(), |value| value.as_str()?.parse().ok();
     Duration:
-        |it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX).into(),
+        |duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX).into(),
         |value| value.as_u64().map(Self::from_nanos);
-    Moment: |it| it.as_duration().write(), |value| Field::read(value).map(Self::since_origin);
+    Moment:
+        |moment| moment.as_duration().write(), |value| Field::read(value).map(Self::since_origin);
     EndReason:
-        |it| END_REASONS.iter().find(|known| known.0 == *it).map(|known| known.1).into(),
-        |value| END_REASONS.iter().find(|known| value == known.1).map(|known| known.0);
+        |reason| END_REASONS.iter().find(|(known, _)| known == reason).map(|&(_, name)| name).into(),
+        |value| END_REASONS.iter().find(|(_, name)| value == *name).map(|&(reason, _)| reason);
 }
 
 impl<T: Field> Field for Option<T> {

@@ -121,7 +121,8 @@ impl GroupRecord {
         incarnation: Incarnation,
         context: RequestContext,
     ) -> Eviction {
-        let (member_key, now) = ((id.clone(), incarnation), context.now);
+        let member_key = (id.clone(), incarnation);
+        let now = context.now;
         let Some(record) = self.members.get_mut(&member_key) else {
             // A member with no entry may still rely on its membership for up to `max_ttl` (G7).
             let mut record = MemberRecord::new(Instance::from_bytes([0; 16]), context.max_ttl, now);
@@ -140,8 +141,7 @@ impl GroupRecord {
 
     /// Returns an incarnation's liveness proof.
     pub fn proof(&self, id: &MemberId, incarnation: Incarnation) -> Option<&str> {
-        let record = self.members.get(&(id.clone(), incarnation))?;
-        record.proof.as_deref()
+        self.members.get(&(id.clone(), incarnation))?.proof.as_deref()
     }
 
     /// Sets an incarnation's liveness proof, an opaque value that lets the store check whether the
@@ -154,8 +154,10 @@ impl GroupRecord {
 
     /// Returns the liveness proofs of the live members.
     pub fn proofs(&self, now: Moment) -> impl Iterator<Item = &str> {
-        let live = self.members.values().filter(move |it| it.is_live(now));
-        live.filter_map(|it| it.proof.as_deref())
+        self.members
+            .values()
+            .filter(move |record| record.is_live(now))
+            .filter_map(|record| record.proof.as_deref())
     }
 
     /// Ends each live incarnation whose proof shows that its process has died. Does nothing during
@@ -166,9 +168,13 @@ impl GroupRecord {
             return;
         }
         let now = context.now;
-        let live = self.members.iter().filter(|(_, it)| it.is_live(now));
-        let dead = live.filter(|(_, it)| it.proof.as_deref().is_some_and(&is_dead));
-        let dead: Vec<_> = dead.map(|(key, it)| (key.clone(), it.evicted)).collect();
+        let dead: Vec<_> = self
+            .members
+            .iter()
+            .filter(|(_, record)| record.is_live(now))
+            .filter(|(_, record)| record.proof.as_deref().is_some_and(&is_dead))
+            .map(|(key, record)| (key.clone(), record.evicted))
+            .collect();
         for (member_key, is_evicted) in dead {
             let reason = if is_evicted { EndReason::Evicted } else { EndReason::Died };
             self.mark_ended(&member_key, reason, now, now);
@@ -191,10 +197,12 @@ impl GroupRecord {
 
     /// Returns all members, including those that have ended.
     pub fn snapshot(&self, now: Moment) -> Snapshot {
-        let members = self.members.iter();
-        let members =
-            members.map(|((id, incarnation), record)| record.member(id, *incarnation, now));
-        Snapshot { versions: self.versions(), members: members.collect() }
+        let members = self
+            .members
+            .iter()
+            .map(|((id, incarnation), record)| record.member(id, *incarnation, now))
+            .collect();
+        Snapshot { versions: self.versions(), members }
     }
 
     /// Returns one incarnation of a member.
@@ -236,8 +244,10 @@ impl GroupRecord {
     /// deleted.
     // See G7 and M3.
     pub fn erase(&mut self, id: &MemberId) -> usize {
-        let (before, last) = (self.members.len(), self.last_incarnation(id));
-        self.retired.extend(last.map(|last| (id.clone(), last)));
+        let before = self.members.len();
+        if let Some(last) = self.last_incarnation(id) {
+            self.retired.insert(id.clone(), last);
+        }
         self.members.retain(|(name, _), _| name != id);
         before - self.members.len()
     }
@@ -268,8 +278,7 @@ impl GroupRecord {
     ) -> impl DoubleEndedIterator<Item = (Incarnation, &MemberRecord)> {
         let first = (id.clone(), Incarnation::new(0));
         let last = (id.clone(), Incarnation::new(u64::MAX));
-        let incarnations = self.members.range(first..=last);
-        incarnations.map(|((_, incarnation), record)| (*incarnation, record))
+        self.members.range(first..=last).map(|((_, incarnation), record)| (*incarnation, record))
     }
 
     /// Handles a join that was retried after its response was lost. The member measures its trust
@@ -297,14 +306,17 @@ impl GroupRecord {
         if self.members.len() >= MAX_MEMBERS && live.count() >= MAX_MEMBERS {
             return Err(Refusal::GroupFull);
         }
+
         let last = self.last_incarnation(&join.id).max(self.high_water);
         let incarnation = Incarnation::new(context.next_number(last, join.floor)?);
         if context.quarantine.is_none() {
-            let former = self.incarnations_of(&join.id);
-            let former: Vec<_> =
-                former.map(|(incarnation, _)| (join.id.clone(), incarnation)).collect();
+            let former: Vec<_> = self
+                .incarnations_of(&join.id)
+                .map(|(incarnation, _)| (join.id.clone(), incarnation))
+                .collect();
             self.mark_due_as_ended(&former, now);
         }
+
         let mut record = MemberRecord::new(join.instance, join.ttl, now);
         record.fixed = join.fixed;
         record.profile.set(&join.profile);
@@ -328,12 +340,14 @@ impl GroupRecord {
         ended_at: Moment,
         now: Moment,
     ) {
-        let earlier = self.incarnations_of(member_key.id());
-        let earlier = earlier.filter_map(|(_, record)| record.tombstone.as_ref());
         let window = ended_at - FLAP_WINDOW..=ended_at;
         let is_flap = |reason| matches!(reason, EndReason::Expired | EndReason::Died);
-        let recent = earlier.filter(|it| is_flap(it.reason) && window.contains(&it.ended_at));
-        let flaps = recent.count() + usize::from(is_flap(reason));
+        let earlier_flaps = self
+            .incarnations_of(member_key.id())
+            .filter_map(|(_, record)| record.tombstone.as_ref())
+            .filter(|tombstone| is_flap(tombstone.reason) && window.contains(&tombstone.ended_at))
+            .count();
+        let flaps = earlier_flaps + usize::from(is_flap(reason));
         if let Some(record) = self.members.get_mut(member_key) {
             record.tombstone = Some(Tombstone {
                 ended_at,
@@ -357,8 +371,7 @@ impl TimedRecord for GroupRecord {
 
     fn clamp_to(&mut self, now: Moment, _max_ttl: Duration) -> Duration {
         self.last_sweep = self.last_sweep.min(now);
-        let corrections = self.members.values_mut().map(|it| it.clamp_to(now));
-        corrections.max().unwrap_or_default()
+        self.members.values_mut().map(|record| record.clamp_to(now)).max().unwrap_or_default()
     }
 }
 

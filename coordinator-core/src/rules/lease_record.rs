@@ -181,12 +181,16 @@ impl LeaseRecord {
     // See Q8.
     pub fn vacate(&mut self, high_water: FencingToken, context: RequestContext) -> bool {
         let is_grantable = self.lease(context.now).is_none() && context.quarantine.is_none();
-        let number = context.next_number(Some(high_water.max(self.token)), None);
-        let Some(number) = number.ok().filter(|_| is_grantable) else {
+        if !is_grantable {
+            return false;
+        }
+        let Ok(number) = context.next_number(Some(high_water.max(self.token)), None) else {
             return false;
         };
-        (self.token, self.grant) = (FencingToken::new(number), None);
-        (self.released_at, self.reserved) = (Some(context.now), None);
+        self.token = FencingToken::new(number);
+        self.grant = None;
+        self.released_at = Some(context.now);
+        self.reserved = None;
         self.inherited = false;
         true
     }
@@ -196,7 +200,7 @@ impl LeaseRecord {
     // See I9.
     pub fn context_under(&self, identity: &MemoryId, context: RequestContext) -> RequestContext {
         let is_exempt = self.exempt_under.as_ref() == Some(identity);
-        RequestContext { quarantine: context.quarantine.filter(|_| !is_exempt), ..context }
+        if is_exempt { RequestContext { quarantine: None, ..context } } else { context }
     }
 
     /// Returns the holder, or `None` if the lease is free or has expired.
@@ -239,8 +243,11 @@ impl LeaseRecord {
     /// Forces the lease to expire without resetting its token. Returns whether the lease was held.
     // See K4.
     pub fn expire(&mut self, now: Moment) -> bool {
-        let lease = self.grant.as_mut().filter(|grant| grant.expires > now);
-        lease.map(|lease| lease.expires = now).is_some()
+        let Some(grant) = self.grant.as_mut().filter(|grant| grant.expires > now) else {
+            return false;
+        };
+        grant.expires = now;
+        true
     }
 
     /// Returns whether a store with a high-water mark may delete the record. The lease must have
@@ -278,8 +285,11 @@ impl LeaseRecord {
     /// Reports another member's reservation as if that member held the lease.
     fn reservation(&self, claim: &Claim, now: Moment) -> Option<Holder> {
         let (next, until) = self.reserved.clone()?;
+        if until <= now || next == claim.owner {
+            return None;
+        }
         let holder = Holder::new(next, Instance::from_bytes([0; 16]), self.token);
-        (until > now && holder.owner != claim.owner).then(|| holder.free_in(until.since(now)))
+        Some(holder.free_in(until.since(now)))
     }
 
     /// Returns whether the lease with `token` can be restored. Nothing is granted during a
@@ -303,8 +313,10 @@ impl LeaseRecord {
             proof: None,
             unknown: Unknown::new(),
         });
-        (self.released, self.released_at) = (None, None);
-        (self.reserved, self.inherited) = (None, false);
+        self.released = None;
+        self.released_at = None;
+        self.reserved = None;
+        self.inherited = false;
     }
 }
 
@@ -322,10 +334,11 @@ impl TimedRecord for LeaseRecord {
 
     fn clamp_to(&mut self, now: Moment, max_ttl: Duration) -> Duration {
         self.released_at = self.released_at.map(|at| at.min(now));
-        let lease = self.grant.as_mut();
-        let lease = lease.map(|it| clamp(&mut it.expires, now + it.ttl.unwrap_or(max_ttl)));
-        let reservation = self.reserved.as_mut();
-        let reservation = reservation.map(|(_, until)| clamp(until, now + HAND_OVER));
+        let lease = self
+            .grant
+            .as_mut()
+            .map(|grant| clamp(&mut grant.expires, now + grant.ttl.unwrap_or(max_ttl)));
+        let reservation = self.reserved.as_mut().map(|(_, until)| clamp(until, now + HAND_OVER));
         lease.max(reservation).unwrap_or_default()
     }
 }

@@ -89,14 +89,18 @@ impl MemberRecord {
     /// tombstone dated in the future would prolong the grace period.
     pub(super) fn clamp_to(&mut self, now: Moment) -> Duration {
         match &mut self.tombstone {
-            Some(it) => clamp(&mut it.ended_at, now).max(clamp(&mut it.recorded_at, now)),
+            Some(tombstone) => {
+                clamp(&mut tombstone.ended_at, now).max(clamp(&mut tombstone.recorded_at, now))
+            }
             None => clamp(&mut self.expires, now + self.longer_ttl.unwrap_or(self.ttl)),
         }
     }
 
     /// Applies a heartbeat and returns `(profile_changed, report_changed)`.
     pub(super) fn apply(&mut self, beat: &Heartbeat, now: Moment) -> (bool, bool) {
-        (self.beat, self.ttl, self.expires) = (beat.beat, beat.ttl, now + beat.ttl);
+        self.beat = beat.beat;
+        self.ttl = beat.ttl;
+        self.expires = now + beat.ttl;
         self.longer_ttl = None;
         let mut report = beat.report.clone();
         for (keyspace, reported) in &mut report {
@@ -104,14 +108,14 @@ impl MemberRecord {
                 reported.seen = reported.seen.max(known.seen);
             }
         }
-        let profile = beat.profile.as_ref();
-        (profile.is_some_and(|new| self.profile.set(new)), self.report.set(&report))
+        let profile_changed = beat.profile.as_ref().is_some_and(|new| self.profile.set(new));
+        let report_changed = self.report.set(&report);
+        (profile_changed, report_changed)
     }
 
     /// Returns the keyspaces that this incarnation serves, or served until it drained.
     pub(super) fn keyspaces(&self) -> BTreeSet<&Keyspace> {
-        let served = self.profile.get().keyspaces.iter();
-        served.chain(self.report.get().keys()).collect()
+        self.profile.get().keyspaces.iter().chain(self.report.get().keys()).collect()
     }
 
     /// Returns whether a document might refer to this incarnation.

@@ -28,7 +28,8 @@ impl<T: PartialEq + Clone> Verbatim<T> {
     pub(super) fn set(&mut self, value: &T) -> bool {
         let differs = self.value != *value;
         if differs {
-            (self.value, self.stored) = (value.clone(), None);
+            self.value.clone_from(value);
+            self.stored = None;
         }
         differs
     }

@@ -30,20 +30,20 @@ impl Strategy for Rendezvous {
         let winner = |(shard, held): (u64, &Option<MemberIndex>)| {
             let holder = input.holder(*held);
             let mut best = None;
-            for (at, candidate) in input.candidates.iter().enumerate() {
-                let takes_part = candidate.receives || holder == Some(at);
+            for (member, candidate) in input.candidates.iter().enumerate() {
+                let takes_part = candidate.receives || holder == Some(member);
                 if !takes_part || candidate.weight == 0 {
                     continue;
                 }
-                let hash = mix(seeds[at] ^ mix(shard));
+                let hash = mix(seeds[member] ^ mix(shard));
                 // With equal weights, compare the hashes directly and skip the logarithm.
                 let score = if equal { (hash, 0.0) } else { (0, weighted(hash, candidate.weight)) };
                 // A tie goes to the earlier candidate, which has the lower id.
                 if best.is_none_or(|(highest, _)| score > highest) {
-                    best = Some((score, at));
+                    best = Some((score, member));
                 }
             }
-            best.and_then(|(_, at)| index(at))
+            best.and_then(|(_, member)| index(member))
         };
         (0..).zip(input.held).map(winner).collect()
     }

@@ -27,12 +27,11 @@ impl Sticky {
     /// Returns how many shards each candidate should own, in candidate order.
     pub fn quotas(input: &PlacementInput<'_>) -> Vec<usize> {
         let mut held = vec![0; input.candidates.len()];
-        for at in input.held.iter().filter_map(|held| input.holder(*held)) {
-            held[at] += 1;
+        for member in input.held.iter().filter_map(|held| input.holder(*held)) {
+            held[member] += 1;
         }
         let settled = vec![0; held.len()];
-        let quotas = Quotas { input, held, settled };
-        quotas.settle()
+        Quotas { input, held, settled }.settle()
     }
 }
 
@@ -47,22 +46,24 @@ impl Strategy for Sticky {
             .held
             .iter()
             .map(|held| {
-                let at = input.holder(*held)?;
-                left[at] = left[at].checked_sub(1)?;
-                index(at)
+                let member = input.holder(*held)?;
+                left[member] = left[member].checked_sub(1)?;
+                index(member)
             })
             .collect();
+
         // Distribute the remaining shards round-robin, so that adjacent shards go to different
         // members.
-        let mut receivers: VecDeque<usize> = (0..left.len()).filter(|at| left[*at] > 0).collect();
+        let mut receivers: VecDeque<usize> =
+            (0..left.len()).filter(|member| left[*member] > 0).collect();
         for open in target.iter_mut().filter(|owner| owner.is_none()) {
-            let Some(at) = receivers.pop_front() else {
+            let Some(member) = receivers.pop_front() else {
                 break;
             };
-            *open = index(at);
-            left[at] -= 1;
-            if left[at] > 0 {
-                receivers.push_back(at);
+            *open = index(member);
+            left[member] -= 1;
+            if left[member] > 0 {
+                receivers.push_back(member);
             }
         }
         target
@@ -74,7 +75,7 @@ fn target_with_pins(input: &PlacementInput<'_>) -> Vec<Option<MemberIndex>> {
     let candidates = without_overloaded(input);
     let pin = |shard: &usize| input.holder(input.pinned[*shard]);
     let mut order: Vec<_> = (0..input.held.len())
-        .filter(|shard| pin(shard).is_none_or(|at| candidates[at].weight > 0))
+        .filter(|shard| pin(shard).is_none_or(|member| candidates[member].weight > 0))
         .collect();
     // Members keep the shards that come first.
     order.sort_by_key(|shard| pin(shard).is_none());
@@ -91,23 +92,27 @@ fn target_with_pins(input: &PlacementInput<'_>) -> Vec<Option<MemberIndex>> {
 fn without_overloaded<'a>(input: &PlacementInput<'a>) -> Vec<Candidate<'a>> {
     let mut candidates = input.candidates.to_vec();
     let mut pins = vec![0_u128; candidates.len()];
-    for at in input.pinned.iter().filter_map(|pin| input.holder(*pin)) {
-        pins[at] += 1;
+    for member in input.pinned.iter().filter_map(|pin| input.holder(*pin)) {
+        pins[member] += 1;
     }
     let mut shards = input.held.len() as u128;
     // Removing a candidate lowers the others' shares, so repeat until nothing changes.
     loop {
-        let weights: u128 = candidates.iter().map(|it| u128::from(it.weight)).sum();
-        let receivers = candidates.iter().filter(|it| it.receives && it.weight > 0);
+        let receivers =
+            candidates.iter().filter(|candidate| candidate.receives && candidate.weight > 0);
+        if receivers.count() <= 1 {
+            return candidates;
+        }
+        let weights: u128 = candidates.iter().map(|candidate| u128::from(candidate.weight)).sum();
         let overloaded = candidates
             .iter()
             .zip(&pins)
-            .position(|(it, pins)| pins * weights > shards * u128::from(it.weight));
-        let Some(at) = overloaded.filter(|_| receivers.count() > 1) else {
+            .position(|(candidate, pins)| pins * weights > shards * u128::from(candidate.weight));
+        let Some(member) = overloaded else {
             return candidates;
         };
-        shards -= std::mem::take(&mut pins[at]);
-        candidates[at].weight = 0;
+        shards -= std::mem::take(&mut pins[member]);
+        candidates[member].weight = 0;
     }
 }
 
@@ -121,12 +126,12 @@ struct Quotas<'a> {
 impl<'a> Quotas<'a> {
     fn settle(mut self) -> Vec<usize> {
         let (receivers, keepers): (Vec<_>, Vec<_>) = (0..self.held.len())
-            .filter(|at| self.weight(*at) > 0)
-            .partition(|at| self.input.candidates[*at].receives);
+            .filter(|member| self.weight(*member) > 0)
+            .partition(|member| self.input.candidates[*member].receives);
         if receivers.is_empty() {
             // No member can take more shards, so leave the shards where they are.
-            for at in keepers {
-                self.settled[at] = self.held[at];
+            for member in keepers {
+                self.settled[member] = self.held[member];
             }
             return self.settled;
         }
@@ -140,17 +145,19 @@ impl<'a> Quotas<'a> {
     /// holds.
     fn settle_keepers(&mut self, receivers: &[usize], keepers: &[usize]) -> usize {
         let mut shards = self.input.held.len() as u128;
-        let mut weights: u128 = receivers.iter().chain(keepers).map(|at| self.weight(*at)).sum();
+        let mut weights: u128 =
+            receivers.iter().chain(keepers).map(|member| self.weight(*member)).sum();
         let mut open = keepers.to_vec();
         // A member at or below its share keeps all its shards. That increases the other members'
         // shares, so repeat until nothing changes.
         loop {
             let before = open.len();
-            open.retain(|at| {
-                let (weight, held) = (self.weight(*at), self.held[*at] as u128);
+            open.retain(|member| {
+                let weight = self.weight(*member);
+                let held = self.held[*member] as u128;
                 let keeps_all = held * weights <= shards * weight;
                 if keeps_all {
-                    self.settled[*at] = self.held[*at];
+                    self.settled[*member] = self.held[*member];
                     shards -= held;
                     weights -= weight;
                 }
@@ -160,33 +167,33 @@ impl<'a> Quotas<'a> {
                 break;
             }
         }
-        for at in open {
-            let share = (shards * self.weight(at)).div_ceil(weights);
-            self.settled[at] =
-                usize::try_from(share).map_or(self.held[at], |share| share.min(self.held[at]));
+        for member in open {
+            let share = (shards * self.weight(member)).div_ceil(weights);
+            self.settled[member] = usize::try_from(share)
+                .map_or(self.held[member], |share| share.min(self.held[member]));
         }
-        keepers.iter().map(|at| self.settled[*at]).sum()
+        keepers.iter().map(|member| self.settled[*member]).sum()
     }
 
     /// Distributes `shards` using the largest remainder method.
     fn share_out(&mut self, shards: usize, among: &[usize]) {
-        let total: u128 = among.iter().map(|at| self.weight(*at)).sum();
+        let total: u128 = among.iter().map(|member| self.weight(*member)).sum();
         let mut left = shards;
         let mut remainders = Vec::with_capacity(among.len());
-        for at in among {
-            let share = shards as u128 * self.weight(*at);
+        for member in among {
+            let share = shards as u128 * self.weight(*member);
             let whole = usize::try_from(share / total).unwrap_or(shards);
-            self.settled[*at] = whole;
+            self.settled[*member] = whole;
             left -= whole;
-            let above = self.held[*at].saturating_sub(whole);
-            remainders.push((Reverse(share % total), Reverse(above), *at));
+            let above = self.held[*member].saturating_sub(whole);
+            remainders.push((Reverse(share % total), Reverse(above), *member));
         }
         remainders.sort_unstable();
         for equals in remainders.chunk_by(|one, other| (one.0, one.1) == (other.0, other.1)) {
             if left == 0 {
                 return;
             }
-            left -= self.round_up(left, equals.iter().map(|(.., at)| *at));
+            left -= self.round_up(left, equals.iter().map(|(.., member)| *member));
         }
     }
 
@@ -195,28 +202,30 @@ impl<'a> Quotas<'a> {
     fn round_up(&mut self, left: usize, equals: impl Iterator<Item = usize>) -> usize {
         let equals: Vec<usize> = equals.collect();
         if equals.len() <= left {
-            for at in &equals {
-                self.settled[*at] += 1;
+            for member in &equals {
+                self.settled[*member] += 1;
             }
             return equals.len();
         }
+
         // Each zone's shard count and tied members.
         let mut zones: BTreeMap<Option<&str>, (usize, VecDeque<usize>)> = BTreeMap::new();
-        for at in equals {
-            zones.entry(self.zone(at)).or_default().1.push_back(at);
+        for member in equals {
+            zones.entry(self.zone(member)).or_default().1.push_back(member);
         }
-        for (at, quota) in self.settled.iter().enumerate() {
-            if let Some((shards, _)) = zones.get_mut(&self.zone(at)) {
+        for (member, quota) in self.settled.iter().enumerate() {
+            if let Some((shards, _)) = zones.get_mut(&self.zone(member)) {
                 *shards += quota;
             }
         }
+
         let mut poorest: BinaryHeap<_> = zones.into_values().map(Reverse).collect();
         let mut given = 0;
         while given < left
             && let Some(Reverse((shards, mut members))) = poorest.pop()
         {
-            if let Some(at) = members.pop_front() {
-                self.settled[at] += 1;
+            if let Some(member) = members.pop_front() {
+                self.settled[member] += 1;
                 given += 1;
                 poorest.push(Reverse((shards + 1, members)));
             }
@@ -224,12 +233,12 @@ impl<'a> Quotas<'a> {
         given
     }
 
-    fn weight(&self, at: usize) -> u128 {
-        u128::from(self.input.candidates[at].weight)
+    fn weight(&self, member: usize) -> u128 {
+        u128::from(self.input.candidates[member].weight)
     }
 
-    fn zone(&self, at: usize) -> Option<&'a str> {
-        self.input.candidates[at].zone
+    fn zone(&self, member: usize) -> Option<&'a str> {
+        self.input.candidates[member].zone
     }
 }
 

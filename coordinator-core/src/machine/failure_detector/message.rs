@@ -144,8 +144,10 @@ impl HeartbeatBody {
         if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
             return Err(WireError::Malformed { field: "ttl" });
         }
-        let (asks, fixed) = (input.flag("asks")?, input.flag("fixed")?);
-        let (weight, format) = (input.narrow("weight")?, input.narrow("format")?);
+        let asks = input.flag("asks")?;
+        let fixed = input.flag("fixed")?;
+        let weight = input.narrow("weight")?;
+        let format = input.narrow("format")?;
         let zone = if input.flag("zone")? {
             Some(input.text("zone", 0..=MAX_METADATA_BYTES)?.to_owned())
         } else {

@@ -106,7 +106,8 @@ impl PeerTable {
         let Some(known) = self.peers.get_mut(&message.id) else {
             return self.add_peer(now, message, beat);
         };
-        let (incumbent, joined) = (known.member.instance, known.joined);
+        let incumbent = known.member.instance;
+        let joined = known.joined;
         if incumbent == message.instance {
             return known.update(now, message, beat, self.min_timeout);
         }
@@ -149,8 +150,11 @@ impl PeerTable {
 
     /// Returns when the next peer times out.
     pub(super) fn deadline(&self) -> Option<Moment> {
-        let quiet = self.peers.values().filter(|peer| !peer.suspected);
-        quiet.map(|peer| peer.since + peer.timeout).min()
+        self.peers
+            .values()
+            .filter(|peer| !peer.suspected)
+            .map(|peer| peer.since + peer.timeout)
+            .min()
     }
 
     /// Extends every peer's timeout by the length of a local pause.
@@ -211,14 +215,14 @@ impl PeerTable {
         message: &HeartbeatMessage,
         beat: &HeartbeatBody,
     ) -> PeerChange {
-        let previous = self.previous.get(&message.instance);
-        if previous.is_some_and(|previous| previous.left) {
+        if self.previous.get(&message.instance).is_some_and(|previous| previous.left) {
             return PeerChange::Nothing;
         }
         // This member counts toward the limit too.
         if self.peers.len() + 1 >= MAX_MEMBERS {
             return PeerChange::Full;
         }
+
         self.previous.remove(&message.instance);
         self.last_incarnation += 1;
         let incarnation = Incarnation::new(self.last_incarnation);
@@ -244,9 +248,8 @@ impl PeerTable {
         let duration = self.min_timeout * 2;
         self.previous.retain(|_, previous| now.since(previous.received_at) <= duration);
         if self.previous.len() >= MAX_MEMBERS && !self.previous.contains_key(&instance) {
-            let all = self.previous.iter();
-            let oldest = all.min_by_key(|(_, previous)| previous.received_at);
-            if let Some(oldest) = oldest.map(|(instance, _)| *instance) {
+            let oldest = self.previous.iter().min_by_key(|(_, previous)| previous.received_at);
+            if let Some((&oldest, _)) = oldest {
                 self.previous.remove(&oldest);
             }
         }

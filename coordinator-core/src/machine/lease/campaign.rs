@@ -115,8 +115,7 @@ impl LeaseMachine {
         if delay.is_zero() {
             return self.send_acquire(now);
         }
-        let retry_at = now + delay;
-        self.phase = Phase::Waiting { retry_at };
+        self.phase = Phase::Waiting { retry_at: now + delay };
     }
 
     /// Records a hint and returns how long to delay it for rate limiting.
@@ -169,9 +168,10 @@ impl LeaseMachine {
     pub(super) fn granted(&mut self, now: Moment, request: u64, token: FencingToken) {
         // Ignore responses to abandoned requests. The retry uses the same claim, so it returns the
         // same grant.
-        let Some(sent_at) =
-            self.unresolved.oldest_sent_at().filter(|_| self.phase == Phase::Acquiring { request })
-        else {
+        if self.phase != (Phase::Acquiring { request }) {
+            return;
+        }
+        let Some(sent_at) = self.unresolved.oldest_sent_at() else {
             return;
         };
         let until = self.config.trust.until(sent_at);

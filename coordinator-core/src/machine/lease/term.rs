@@ -38,19 +38,20 @@ impl LeaseMachine {
         let Phase::Leading(term) = &self.phase else {
             return;
         };
-        let (token, until) = (term.token, term.until);
+        let token = term.token;
+        let until = term.until;
         let stalled = self.stalled(now, term);
         if now >= until {
             let cause = if stalled { LostCause::Stalled } else { LostCause::Expired };
             return self.lose(cause);
         }
-        let overran = |draining: &Draining| now >= draining.deadline;
-        if term.draining.as_ref().is_some_and(overran) {
+        if term.draining.as_ref().is_some_and(|draining| now >= draining.deadline) {
             return self.lose(LostCause::Overran);
         }
         if now < term.renew_at(self.config.trust) {
             return;
         }
+
         if let Phase::Leading(term) = &mut self.phase
             && let RenewalState::InFlight { request, sent_at } = term.renewal
         {
@@ -70,8 +71,7 @@ impl LeaseMachine {
     /// drain has its own deadline. Work that stalled before the drain stays stalled.
     fn stalled(&self, now: Moment, term: &Leading) -> bool {
         let now = term.draining.as_ref().map_or(now, |drain| drain.since);
-        let limit = self.config.stall_limit;
-        limit.is_some_and(|limit| now.since(term.progress) > limit)
+        self.config.stall_limit.is_some_and(|limit| now.since(term.progress) > limit)
     }
 
     pub(super) fn progressed(&mut self, at: Moment) {
@@ -127,7 +127,7 @@ impl LeaseMachine {
                 // expired.
                 let until = term.until.max(renewed_until);
                 term.until = until;
-                term.unanswered.retain(|it| it.request > request);
+                term.unanswered.retain(|renewal| renewal.request > request);
                 term.exclusive_time = self.config.trust.exclusive_time(now.since(sent_at));
                 if !term.has_repeated(request) {
                     let renewal = self.renewal_after(until, now);
@@ -165,7 +165,7 @@ impl LeaseMachine {
     /// once the term has ended, so a late response can't revive the term (T2).
     pub(super) fn renewal_sent_at(&self, request: u64) -> Option<Moment> {
         if let Phase::Leading(term) = &self.phase
-            && let Some(earlier) = term.unanswered.iter().find(|it| it.request == request)
+            && let Some(earlier) = term.unanswered.iter().find(|renewal| renewal.request == request)
         {
             return Some(earlier.sent_at);
         }
@@ -213,8 +213,7 @@ impl LeaseMachine {
         // End the term before releasing the lease (W1).
         self.lose(LostCause::Released);
         if let Phase::Ended { token, next } = &self.phase {
-            let (token, next) = (*token, next.clone());
-            self.release(now, token, next);
+            self.release(now, *token, next.clone());
         }
     }
 
@@ -247,8 +246,7 @@ impl Leading {
 
     pub(super) fn deadline(&self, timing: LeaseTiming) -> Moment {
         let renew_at = self.renew_at(timing);
-        let draining = self.draining.as_ref();
-        let drained = draining.map_or(self.until, |draining| draining.deadline);
+        let drained = self.draining.as_ref().map_or(self.until, |draining| draining.deadline);
         renew_at.min(self.until).min(drained)
     }
 }

@@ -15,13 +15,15 @@ pub(super) fn propose(
     planned: &mut PlannedMembers,
     next_deadline: &mut NextDeadline,
 ) -> Option<Proposal> {
-    let (now, config) = (view.input.now, view.input.config);
+    let now = view.input.now;
+    let config = view.input.config;
     let present = recipients(view, &view.participants, false);
     let Some(current) = view.input.document else {
         planned.accept(now, view.participants.clone());
         let first = Document::new(FencingToken::default(), Layout::Dense, config.routing);
         return (!present.is_empty()).then(|| new_split(&first, &present, Vec::new()));
     };
+
     if current.is_stable() {
         let participants = planned.update(view, next_deadline);
         // An absent member keeps its shard unless another member joins or leaves (S5).
@@ -39,6 +41,7 @@ pub(super) fn propose(
             return Some(new_split(current, &wanted, ended_owners(view, current)));
         }
     }
+
     if has_active_owners(view, current) {
         return Some(draining_plan(view, current));
     }
@@ -57,8 +60,10 @@ pub(super) fn wanted_split(
     if view.is_frozen() && !current.slots.is_empty() {
         let remaining = owners(current).map(|owner| {
             let id = owner?.id();
-            let at = participants.binary_search_by(|it| it.member_key.id().cmp(id));
-            Some(participants[at.ok()?].clone())
+            let index = participants
+                .binary_search_by(|participant| participant.member_key.id().cmp(id))
+                .ok()?;
+            Some(participants[index].clone())
         });
         if let Some(all) = remaining.collect() {
             return all;
@@ -102,16 +107,14 @@ fn is_split_for(document: &Document, wanted: &[Participant]) -> bool {
 
 /// Returns each shard's owner.
 fn owners(document: &Document) -> impl Iterator<Item = Option<&MemberLife>> {
-    let owner = |slot: &Slot| slot.owner().and_then(|index| document.member(index));
-    document.slots.iter().map(owner)
+    document.slots.iter().map(|slot| slot.owner().and_then(|index| document.member(index)))
 }
 
 /// Keeps the current split but tombstones its due members, which starts their grace period (S5).
 fn with_tombstones(view: &PlanningView<'_>, current: &Document) -> Option<Proposal> {
     let mut ended = ended_owners(view, current);
     ended.retain(|member_key| {
-        let record = view.record(member_key);
-        record.is_some_and(|record| record.state == MemberState::Due)
+        view.record(member_key).is_some_and(|record| record.state == MemberState::Due)
     });
     let freed = ended.len();
     (freed > 0).then(|| Proposal {
@@ -133,8 +136,8 @@ fn with_returned_members(
     current: &Document,
     wanted: &[Participant],
 ) -> Option<Proposal> {
-    let is_lost = |floor| floor > current.epoch;
-    if wanted.len() != current.slots.len() || view.input.floor.is_some_and(is_lost) {
+    let is_lost = view.input.floor.is_some_and(|floor| floor > current.epoch);
+    if wanted.len() != current.slots.len() || is_lost {
         return None;
     }
     let mut document = current.clone();
@@ -173,15 +176,18 @@ fn has_active_owners(view: &PlanningView<'_>, document: &Document) -> bool {
 
 /// Returns the owners that a swap may treat as ended.
 fn ended_owners(view: &PlanningView<'_>, document: &Document) -> Vec<MemberLife> {
-    let owners = document.slots.iter().filter_map(Slot::owner);
-    let gone = owners.filter(|member| view.status(*member) == OwnerStatus::Ended);
-    gone.filter_map(|member| document.member(member).cloned()).collect()
+    document
+        .slots
+        .iter()
+        .filter_map(Slot::owner)
+        .filter(|member| view.status(*member) == OwnerStatus::Ended)
+        .filter_map(|member| document.member(member).cloned())
+        .collect()
 }
 
 /// Proposes a new split that grants one shard to each of `members`.
 fn new_split(current: &Document, members: &[Participant], ended: Vec<MemberLife>) -> Proposal {
-    let slot = |member| Slot::Owned { member, token: Epoch::default() };
-    let (indexes, granted) = (0..=MemberIndex::MAX, members.len());
+    let granted = members.len();
     Proposal {
         summary: Summary {
             granted,
@@ -191,7 +197,10 @@ fn new_split(current: &Document, members: &[Participant], ended: Vec<MemberLife>
         },
         document: Document {
             members: members.iter().map(|member| member.member_key.clone()).collect(),
-            slots: indexes.map(slot).take(granted).collect(),
+            slots: (0..=MemberIndex::MAX)
+                .map(|member| Slot::Owned { member, token: Epoch::default() })
+                .take(granted)
+                .collect(),
             ..current.clone()
         },
         ended,

@@ -21,8 +21,11 @@ impl Directives {
     /// Selects a keyspace's controls and due restarts.
     pub fn new(record: &ControlRecord, keyspace: &Keyspace) -> Self {
         let mut fences = BTreeMap::new();
-        let restarts = record.restarts.iter();
-        for restart in restarts.filter(|it| it.is_due && it.keyspace == *keyspace) {
+        let due = record
+            .restarts
+            .iter()
+            .filter(|restart| restart.is_due && restart.keyspace == *keyspace);
+        for restart in due {
             for slot in &restart.slots {
                 let fence = fences.entry(*slot).or_default();
                 *fence = restart.fence.max(*fence);

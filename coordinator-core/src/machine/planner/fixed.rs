@@ -27,8 +27,8 @@ pub(super) fn propose(
         Some(document) => document,
         None if participants.is_empty() => return None,
         None => {
-            let (layout, routing) = (Layout::Fixed { shards }, view.input.config.routing);
-            fresh = Document::new(FencingToken::default(), layout, routing);
+            let layout = Layout::Fixed { shards };
+            fresh = Document::new(FencingToken::default(), layout, view.input.config.routing);
             &fresh
         }
     };
@@ -58,12 +58,16 @@ fn participants_by_name(
     document: &Document,
     participants: &[Participant],
 ) -> Vec<Option<MemberIndex>> {
-    let find = |member_key: &MemberLife| {
-        let at = participants
-            .binary_search_by(|participant| participant.member_key.id().cmp(member_key.id()));
-        MemberIndex::try_from(at.ok()?).ok()
-    };
-    document.members.iter().map(find).collect()
+    document
+        .members
+        .iter()
+        .map(|(id, _)| {
+            let index = participants
+                .binary_search_by(|participant| participant.member_key.id().cmp(id))
+                .ok()?;
+            MemberIndex::try_from(index).ok()
+        })
+        .collect()
 }
 
 /// Returns the participant that should own each shard. A freeze takes precedence over cordons, and
@@ -86,13 +90,14 @@ pub(super) fn target(
     };
     let held: Vec<_> = document.slots.iter().map(holder).collect();
     let pinned = pins::resolve(view, document, participants, &held);
-    let stays = |at: &MemberIndex| !participants[usize::from(*at)].cordoned;
-    let wanted = pinned.iter().zip(&held);
-    let wanted: Vec<_> = wanted.map(|(pin, held)| pin.or(held.filter(stays))).collect();
+    let stays = |index: &MemberIndex| !participants[usize::from(*index)].cordoned;
+    let wanted: Vec<_> =
+        pinned.iter().zip(&held).map(|(pin, held)| pin.or(held.filter(stays))).collect();
+
     let mut target = run_strategy(strategy, participants, &wanted, &pinned);
     let is_frozen = view.is_frozen();
     for ((target, held), pin) in target.iter_mut().zip(held).zip(pinned) {
-        let frozen = held.filter(|_| is_frozen);
+        let frozen = if is_frozen { held } else { None };
         *target = frozen.or(pin).or(*target);
     }
     target
@@ -111,7 +116,7 @@ fn run_strategy(
     // Strategies are user code, so ignore any invalid entries.
     target.resize(held.len(), None);
     for (target, held) in target.iter_mut().zip(held) {
-        let participant = target.and_then(|at| participants.get(usize::from(at)));
+        let participant = target.and_then(|index| participants.get(usize::from(index)));
         if !participant.is_some_and(|participant| participant.receives || target == held) {
             *target = None;
         }
@@ -256,8 +261,8 @@ impl<'a> AssignmentBuilder<'a> {
     /// live.
     fn hand_over(&mut self, from: &Slot, target: Option<MemberIndex>) -> Slot {
         let is_free = matches!(from, Slot::Free { .. });
-        let availability = |at: MemberIndex| self.participants[usize::from(at)].availability;
-        let reserved = match target.map(|at| (at, availability(at))) {
+        let availability = |index: MemberIndex| self.participants[usize::from(index)].availability;
+        let reserved = match target.map(|index| (index, availability(index))) {
             Some((participant, Availability::Live)) => {
                 self.summary.granted += 1;
                 self.urgent |= is_free;
@@ -294,13 +299,16 @@ impl<'a> AssignmentBuilder<'a> {
     }
 
     fn finish(self, current: &Document) -> Proposal {
-        let incarnations = current.members.iter().zip(self.ended);
+        let ended = current
+            .members
+            .iter()
+            .zip(self.ended)
+            .filter(|(_, ended)| *ended)
+            .map(|(member_key, _)| member_key.clone())
+            .collect();
         Proposal {
             document: Document { members: self.members, slots: self.slots, ..current.clone() },
-            ended: incarnations
-                .filter(|(_, ended)| *ended)
-                .map(|(member_key, _)| member_key.clone())
-                .collect(),
+            ended,
             awaits_more_acks: self.awaiting && !self.urgent,
             summary: self.summary,
         }

@@ -36,9 +36,11 @@ pub fn unowned_item_set(
     items: &ItemList,
     limit: usize,
 ) -> Result<Document, usize> {
-    let empty = Document::new(planner, Layout::Fixed { shards: 1 }, Routing::default());
-    let empty = empty.with_items([None]);
-    let (room, mut encoded, mut reserved) = (room(&empty, limit), 0, 0);
+    let empty =
+        Document::new(planner, Layout::Fixed { shards: 1 }, Routing::default()).with_items([None]);
+    let room = room(&empty, limit);
+    let mut encoded = 0;
+    let mut reserved = 0;
     let excess = items.iter().position(|name| {
         encoded += new_item_bytes(name);
         reserved += item_bytes(name);
@@ -53,8 +55,8 @@ pub fn unowned_item_set(
 
 /// Returns how many of the listed items aren't in the document.
 pub(super) fn skipped(document: &Document, list: &ItemList) -> usize {
-    let names = document.items.as_deref().unwrap_or_default().iter();
-    list.len() - names.flatten().filter(|name| list.contains(*name)).count()
+    let table = document.items.as_deref().unwrap_or_default();
+    list.len() - table.iter().flatten().filter(|name| list.contains(*name)).count()
 }
 
 /// Makes a proposal fit, so that the rest of it still takes effect. This first postpones new
@@ -63,8 +65,9 @@ pub(super) fn fit(proposal: &mut Proposal, limit: usize) {
     if limit >= MAX_DOCUMENT_BYTES {
         return;
     }
-    let (document, summary) = (&mut proposal.document, &mut proposal.summary);
-    let fits = |it: &Document| it.encoded_len() <= limit;
+    let document = &mut proposal.document;
+    let summary = &mut proposal.summary;
+    let fits = |trial: &Document| trial.encoded_len() <= limit;
     // Moves are postponed before removals, which make room.
     let new_revocations = [true, false].map(|is_move| {
         slots_where(document, |slot| {
@@ -75,13 +78,13 @@ pub(super) fn fit(proposal: &mut Proposal, limit: usize) {
     let postponed = undo_until(document, &new_revocations.concat(), keep_owners, fits);
     summary.revoked = summary.revoked.saturating_sub(postponed);
 
-    let leaves_room = |it: &Document| {
-        let mut settled = it.clone();
-        keep_owners(&mut settled, &slots_where(it, |_| true));
-        fits(it) && settled.encoded_len() <= limit - limit / REVOCATION_SHARE
+    let leaves_room = |trial: &Document| {
+        let mut settled = trial.clone();
+        keep_owners(&mut settled, &slots_where(trial, |_| true));
+        fits(trial) && settled.encoded_len() <= limit - limit / REVOCATION_SHARE
     };
-    let is_new_grant = |slot: &Slot| matches!(slot, Slot::Owned { token, .. } if is_new(*token));
-    let new_grants = slots_where(document, is_new_grant);
+    let new_grants =
+        slots_where(document, |slot| matches!(slot, Slot::Owned { token, .. } if is_new(*token)));
     let dropped = undo_until(document, &new_grants, drop_items, leaves_room);
     summary.granted = summary.granted.saturating_sub(dropped);
 }
@@ -93,8 +96,7 @@ fn is_new(epoch: Epoch) -> bool {
 
 /// Lists the matching slots, from last to first.
 fn slots_where(document: &Document, matches: impl Fn(&Slot) -> bool) -> Vec<usize> {
-    let slots = (0..document.slots.len()).rev();
-    slots.filter(|at| matches(&document.slots[*at])).collect()
+    (0..document.slots.len()).rev().filter(|index| matches(&document.slots[*index])).collect()
 }
 
 /// Undoes a short prefix of `changes` that is enough, or else all of them. Returns its length.
@@ -109,7 +111,8 @@ fn undo_until(
     }
     let (mut too_few, mut enough) = (0, changes.len());
     while too_few + 1 < enough {
-        let (count, mut trial) = (too_few.midpoint(enough), document.clone());
+        let count = too_few.midpoint(enough);
+        let mut trial = document.clone();
         undo(&mut trial, &changes[..count]);
         if is_enough(&trial) {
             enough = count;
@@ -122,17 +125,18 @@ fn undo_until(
 }
 
 fn keep_owners(document: &mut Document, slots: &[usize]) {
-    for &at in slots {
-        if let Slot::Revoking { member, token, .. } = document.slots[at] {
-            document.slots[at] = Slot::Owned { member, token };
+    for &index in slots {
+        if let Slot::Revoking { member, token, .. } = document.slots[index] {
+            document.slots[index] = Slot::Owned { member, token };
         }
     }
 }
 
 fn drop_items(document: &mut Document, slots: &[usize]) {
     let mut table = document.items.as_deref().unwrap_or_default().to_vec();
-    for &at in slots {
-        (table[at], document.slots[at]) = (None, Slot::Free { reserved: None });
+    for &index in slots {
+        table[index] = None;
+        document.slots[index] = Slot::Free { reserved: None };
     }
     // A fixed layout has at least one slot.
     table.truncate(table.iter().rposition(Option::is_some).unwrap_or(0) + 1);

@@ -27,11 +27,13 @@ pub(super) fn propose(
     list: Option<&ItemList>,
     last_document: Option<&Document>,
 ) -> Option<Proposal> {
-    let (stored, config) = (view.input.document, view.input.config);
+    let stored = view.input.document;
+    let config = view.input.config;
     let known = stored.or(last_document);
     if (stored.is_none() && participants.is_empty()) || (known.is_none() && list.is_none()) {
         return None;
     }
+
     let empty = Document::new(FencingToken::default(), config.layout, config.routing);
     let start = stalls::without_stalled(view, known.unwrap_or(&empty));
     let mut table = start.items.as_deref().unwrap_or(&[None]).to_vec();
@@ -50,7 +52,7 @@ pub(super) fn propose(
     proposal.document = proposal.document.with_items(table);
     item_space::fit(&mut proposal, config.max_document_bytes);
     let items = proposal.document.items.as_deref();
-    proposal.summary.items_changed = stored.and_then(|it| it.items.as_deref()) != items;
+    proposal.summary.items_changed = stored.and_then(|stored| stored.items.as_deref()) != items;
     Some(proposal)
 }
 
@@ -70,7 +72,8 @@ pub(super) fn target(
 fn add_items(table: &mut Vec<Name>, list: &ItemList, mut room: usize) {
     let present: BTreeSet<_> = table.iter().flatten().collect();
     let added: Vec<_> = list.iter().filter(|name| !present.contains(name)).collect();
-    let mut vacant: Vec<_> = (0..table.len()).rev().filter(|at| table[*at].is_none()).collect();
+    let mut vacant: Vec<_> =
+        (0..table.len()).rev().filter(|index| table[*index].is_none()).collect();
     let mut bytes: usize = table.iter().flatten().map(|name| item_bytes(name)).sum();
     for name in added {
         let still_vacant = vacant.len().saturating_sub(1);
@@ -82,7 +85,7 @@ fn add_items(table: &mut Vec<Name>, list: &ItemList, mut room: usize) {
         bytes += item_bytes(name);
         room -= item_space::new_item_bytes(name);
         match vacant.pop() {
-            Some(at) => table[at] = Some(name.clone()),
+            Some(index) => table[index] = Some(name.clone()),
             None => table.push(Some(name.clone())),
         }
     }
@@ -102,11 +105,14 @@ fn remove_items(table: &mut Vec<Name>, listed: &[Name], slots: &[Slot]) {
 
 /// Returns a document with only the listed items, so that other slots don't affect the balance.
 fn compacted(document: &Document, listed: &[Name]) -> Document {
-    let slots = document.slots.iter().zip(listed);
-    let slots = slots.filter_map(|(slot, name)| name.is_some().then_some(*slot));
+    let slots = document
+        .slots
+        .iter()
+        .zip(listed)
+        .filter_map(|(slot, name)| name.is_some().then_some(*slot))
+        .collect();
     let names: Vec<_> = listed.iter().filter(|name| name.is_some()).cloned().collect();
-    let compacted = Document { slots: slots.collect(), ..document.clone() };
-    compacted.with_items(names)
+    Document { slots, ..document.clone() }.with_items(names)
 }
 
 /// Maps the targets of a [`compacted`] document back to the original slots.

@@ -16,25 +16,31 @@ pub(super) fn resolve(
     participants: &[Participant],
     held: &[Option<MemberIndex>],
 ) -> Vec<Option<MemberIndex>> {
-    let (pins, mut pinned) = (&view.input.directives.pins, vec![None; held.len()]);
+    let pins = &view.input.directives.pins;
+    let mut pinned = vec![None; held.len()];
     if pins.is_empty() {
         return pinned;
     }
+
     let eligible: Vec<_> = (0..=MemberIndex::MAX)
         .zip(participants)
         .filter(|(_, participant)| !participant.cordoned)
-        .filter_map(|(at, participant)| Some((at, view.record(&participant.member_key)?)))
+        .filter_map(|(index, participant)| Some((index, view.record(&participant.member_key)?)))
         .collect();
     let mut matching = BTreeMap::<_, Vec<_>>::new();
     let mut load = vec![0_usize; participants.len()];
     let mut misplaced = Vec::new();
     for (slot, work) in work_in(document) {
-        let (slot, Some(target)) = (usize::from(slot.get()), pins.get(&work)) else {
+        let Some(target) = pins.get(&work) else {
             continue;
         };
+        let slot = usize::from(slot.get());
         let members = matching.entry(target).or_insert_with(|| {
-            let members = eligible.iter().filter(|(_, member)| target.matches(member));
-            members.map(|(at, _)| *at).collect()
+            eligible
+                .iter()
+                .filter(|(_, member)| target.matches(member))
+                .map(|(index, _)| *index)
+                .collect()
         });
         pinned[slot] = held[slot].filter(|holder| members.binary_search(holder).is_ok());
         match pinned[slot] {
@@ -42,10 +48,13 @@ pub(super) fn resolve(
             None => misplaced.push((slot, target)),
         }
     }
+
     for (slot, target) in misplaced {
-        let members = matching[target].iter().copied();
-        let receivers = members.filter(|at| participants[usize::from(*at)].receives);
-        pinned[slot] = receivers.min_by_key(|at| load[usize::from(*at)]);
+        pinned[slot] = matching[target]
+            .iter()
+            .copied()
+            .filter(|index| participants[usize::from(*index)].receives)
+            .min_by_key(|index| load[usize::from(*index)]);
         if let Some(receiver) = pinned[slot] {
             load[usize::from(receiver)] += 1;
         }

@@ -28,7 +28,8 @@ pub struct Preview<'a> {
 impl Preview<'_> {
     /// Returns the owner that a planner with no grace period would choose for each slot.
     pub fn owners(&self, directives: &Directives) -> Vec<Option<MemberId>> {
-        let (now, document) = (Moment::ZERO, self.document);
+        let now = Moment::ZERO;
+        let document = self.document;
         let config = PlannerConfig::new(self.keyspace.clone(), document.layout, document.routing);
         let reply =
             SnapshotReply { snapshot: self.snapshot.clone(), sent_at: now, received_at: now };
@@ -43,6 +44,7 @@ impl Preview<'_> {
             floor: None,
         };
         let view = PlanningView::new(input, &mut NextDeadline(None));
+
         let participants = &view.participants;
         let name = |participant: &Participant| Some(participant.member_key.id().clone());
         let target = match document.layout {
@@ -55,6 +57,6 @@ impl Preview<'_> {
             }
             Layout::Fixed { .. } => fixed::target(&view, document, participants, self.strategy),
         };
-        target.into_iter().map(|at| name(&participants[usize::from(at?)])).collect()
+        target.into_iter().map(|index| name(&participants[usize::from(index?)])).collect()
     }
 }

@@ -32,7 +32,8 @@ impl PlannedMembers {
         view: &PlanningView<'_>,
         next_deadline: &mut NextDeadline,
     ) -> Vec<Participant> {
-        let (now, wanted) = (view.input.now, &view.participants);
+        let now = view.input.now;
+        let wanted = &view.participants;
         let interval = view.input.config.reshard_interval;
         let accept_at = self.changed_at.map(|changed_at| changed_at + interval);
         match (&self.participants, accept_at) {
@@ -64,13 +65,14 @@ fn only_joins(view: &PlanningView<'_>, before: &[Participant]) -> bool {
         participants: &'a [Participant],
         member_key: &MemberLife,
     ) -> Option<&'a Participant> {
-        let at =
-            participants.binary_search_by(|participant| participant.member_key.cmp(member_key));
-        participants.get(at.ok()?)
+        let index = participants
+            .binary_search_by(|participant| participant.member_key.cmp(member_key))
+            .ok()?;
+        participants.get(index)
     }
+
     let stays = |participant: &Participant| {
-        let now = find(&view.participants, &participant.member_key);
-        now.is_some_and(|now| {
+        find(&view.participants, &participant.member_key).is_some_and(|now| {
             now.availability == participant.availability
                 && now.receives >= participant.receives
                 && now.cordoned == participant.cordoned

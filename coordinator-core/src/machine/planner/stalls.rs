@@ -28,7 +28,8 @@ impl StallPenalties {
         mut participants: Vec<Participant>,
         next_deadline: &mut NextDeadline,
     ) -> Vec<Participant> {
-        let (now, config) = (view.input.now, view.input.config);
+        let now = view.input.now;
+        let config = view.input.config;
         let period = config.stall_limit.unwrap_or_default().max(config.ttl);
         self.0.retain(|_, penalties| {
             penalties.retain(|(_, until)| now < *until);
@@ -40,16 +41,22 @@ impl StallPenalties {
             penalties.insert(0, (owner.clone(), now + period.saturating_mul(PENALTY_FACTOR)));
             penalties.truncate(MAX_PENALTIES_PER_SHARD);
         }
+
         let mut ends = BTreeMap::new();
         for (member, until) in self.0.values().flatten() {
             let end = ends.entry(member).or_insert(*until);
             *end = (*end).max(*until);
         }
         next_deadline.at_any(ends.values().min().copied());
+
         // If every eligible member is penalized, exempt the ones that stalled the longest ago.
         let until = |participant: &Participant| ends.get(&participant.member_key).copied();
-        let eligible = participants.iter().filter(|it| it.receives && it.weight > 0);
-        let exempt = eligible.map(until).min().flatten();
+        let exempt = participants
+            .iter()
+            .filter(|participant| participant.receives && participant.weight > 0)
+            .map(until)
+            .min()
+            .flatten();
         for participant in &mut participants {
             participant.receives &= until(participant) <= exempt;
         }

@@ -342,8 +342,9 @@ impl PlannerTerm {
     /// Returns whether the last snapshot had at most one member that serves the keyspace.
     pub(super) fn is_alone(&self, keyspace: &Keyspace) -> bool {
         self.members.cached.as_ref().is_some_and(|reply| {
-            let live = reply.snapshot.live();
-            live.filter(|it| it.profile.keyspaces.contains(keyspace)).count() <= 1
+            let serving =
+                reply.snapshot.live().filter(|member| member.profile.keyspaces.contains(keyspace));
+            serving.count() <= 1
         })
     }
 
@@ -370,14 +371,14 @@ impl PlannerTerm {
             && ready
         {
             let request = next();
-            self.document.in_flight = Some(if self.has_fenced {
+            let pending = if self.has_fenced {
                 out.push(PlannerAction::Load { request });
-                (request, PendingRequest::Load)
+                PendingRequest::Load
             } else {
-                let token = self.token;
-                out.push(PlannerAction::Lead { request, token });
-                (request, PendingRequest::Lead)
-            });
+                out.push(PlannerAction::Lead { request, token: self.token });
+                PendingRequest::Lead
+            };
+            self.document.in_flight = Some((request, pending));
         }
         if self.members.in_flight.is_none() && self.members.refresh_at.is_some_and(|at| now >= at) {
             let request = next();
@@ -400,10 +401,12 @@ impl PlannerTerm {
         next_deadline: &mut NextDeadline,
         out: &mut Vec<PlannerAction>,
     ) {
-        let (now, config) = (view.input.now, view.input.config);
+        let now = view.input.now;
+        let config = view.input.config;
         let ack_timeout = config.drain_timeout + config.ttl;
         let unacked = view.unacked();
         self.evictions.unacked_since.retain(|key, _| unacked.contains(key));
+
         let mut causes: BTreeMap<MemberLife, EvictCause> = BTreeMap::new();
         for key in unacked {
             let since = *self.evictions.unacked_since.entry(key.clone()).or_insert(now);
@@ -419,6 +422,7 @@ impl PlannerTerm {
         for member_key in view.owners(OwnerStatus::Missing) {
             causes.insert(member_key.clone(), EvictCause::Missing);
         }
+
         self.evictions.retry_at.retain(|member_key, _| causes.contains_key(member_key));
         for (member_key, cause) in causes {
             let again = self.evictions.retry_at.entry(member_key.clone()).or_insert(now);
@@ -448,7 +452,8 @@ impl Planner {
         else {
             return Ok(());
         };
-        let stored = self.last_document.as_ref().filter(|_| epoch.is_some());
+
+        let stored = if epoch.is_some() { self.last_document.as_ref() } else { None };
         let mut next_deadline = NextDeadline(None);
         let recovery_until = self.recovery_until(now);
         let input = PlanningInput {
@@ -464,11 +469,13 @@ impl Planner {
         let view = PlanningView::new(input, &mut next_deadline);
         next_deadline.at_any(recovery_until);
         term.evict(&view, &mut next_deadline, out);
+
         let proposal = match self.config.layout {
             Layout::Fixed { shards } => {
                 let members = term.plan.members.update(&view, &mut next_deadline);
                 let members = term.plan.stalls.apply(&view, members, &mut next_deadline);
-                let (strategy, last) = (&*self.strategy, self.last_document.as_ref());
+                let strategy = &*self.strategy;
+                let last = self.last_document.as_ref();
                 if self.config.items {
                     items::propose(&view, &members, strategy, term.plan.items.as_ref(), last)
                 } else {
@@ -477,10 +484,13 @@ impl Planner {
             }
             Layout::Dense => dense::propose(&view, &mut term.plan.members, &mut next_deadline),
         };
-        term.plan.skipped_items = (proposal.as_ref().zip(term.plan.items.as_ref()))
-            .map_or(0, |(it, list)| item_space::skipped(&it.document, list));
+        term.plan.skipped_items = match (&proposal, &term.plan.items) {
+            (Some(proposal), Some(list)) => item_space::skipped(&proposal.document, list),
+            _ => 0,
+        };
         term.refresh_by(view.refresh_at);
         term.plan.dirty = false;
+
         let Some(proposal) = proposal.filter(|proposal| !proposal.summary.is_empty()) else {
             term.plan.batch_until = None;
             term.plan.completed_at = now;
@@ -515,9 +525,15 @@ impl Planner {
         // A member of a dense split may use its incarnation as its token, so the next epoch must
         // exceed every incarnation.
         let former = self.last_document.iter().flat_map(|former| &former.members);
-        let incarnations = proposal.document.members.iter().chain(former);
-        let highest = incarnations.map(|(_, incarnation)| Epoch::new(incarnation.get())).max();
+        let highest = proposal
+            .document
+            .members
+            .iter()
+            .chain(former)
+            .map(|(_, incarnation)| Epoch::new(incarnation.get()))
+            .max();
         let floor = self.floor.max(highest);
+
         self.requests += 1;
         let request = self.requests;
         let proposed = PendingSwap {

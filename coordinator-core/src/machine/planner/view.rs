@@ -111,22 +111,31 @@ impl<'a> PlanningView<'a> {
         let mut records: Vec<&Member> = input.reply.snapshot.members.iter().collect();
         records.sort_by_key(|member| (&member.id, member.incarnation));
         let find = |(id, incarnation): &MemberLife| {
-            let at =
-                records.binary_search_by_key(&(id, *incarnation), |it| (&it.id, it.incarnation));
-            Some(records[at.ok()?])
+            let index = records
+                .binary_search_by_key(&(id, *incarnation), |member| {
+                    (&member.id, member.incarnation)
+                })
+                .ok()?;
+            Some(records[index])
         };
         let found: Vec<Option<&Member>> = input.members().iter().map(find).collect();
+
         let status = |record: Option<&Member>| {
             let has_rejoined = record.is_some_and(|record| {
-                let end = records.partition_point(|it| it.id <= record.id);
+                let end = records.partition_point(|member| member.id <= record.id);
                 records[end - 1].incarnation > record.incarnation
             });
             input.status(record, has_rejoined)
         };
         let keyspace = &input.config.keyspace;
         let report = |record: Option<&'a Member>| record?.report.get(keyspace);
-        let live = input.reply.snapshot.live().map(|member| &member.profile);
-        let readers = live.filter(|profile| profile.keyspaces.contains(keyspace));
+        let readers = input
+            .reply
+            .snapshot
+            .live()
+            .map(|member| &member.profile)
+            .filter(|profile| profile.keyspaces.contains(keyspace));
+
         let mut view = Self {
             input,
             statuses: found.iter().copied().map(status).collect(),
@@ -141,8 +150,7 @@ impl<'a> PlanningView<'a> {
     }
 
     pub(super) fn status(&self, member: MemberIndex) -> OwnerStatus {
-        let status = self.statuses.get(usize::from(member));
-        status.copied().unwrap_or(OwnerStatus::Unknown)
+        self.statuses.get(usize::from(member)).copied().unwrap_or(OwnerStatus::Unknown)
     }
 
     /// Returns the store's record for an incarnation.
@@ -154,37 +162,40 @@ impl<'a> PlanningView<'a> {
     pub(super) fn acked(&self, shard: ShardId, member: MemberIndex, since: Epoch) -> bool {
         let report = self.reports.get(usize::from(member)).copied().flatten();
         self.status(member) == OwnerStatus::Live
-            && report.is_some_and(|it| it.seen >= since && !it.draining.contains(&shard))
+            && report
+                .is_some_and(|report| report.seen >= since && !report.draining.contains(&shard))
     }
 
     /// Returns the shards whose work has stalled, and their owners. An owner reports a stall by
     /// listing a shard as draining before it is revoked (N4).
     pub(super) fn stalled(&self) -> impl Iterator<Item = (ShardId, &'a MemberLife)> {
-        let reports = self.reports.iter().zip(self.input.members());
-        let reports = reports.filter_map(|(report, member)| Some(((*report)?, member)));
-        reports.flat_map(move |(report, reporter)| {
-            report.draining.iter().filter_map(move |shard| {
-                let document = self.input.document?;
-                let Slot::Owned { member, token } =
-                    *document.slots.get(usize::from(shard.get()))?
-                else {
-                    return None;
-                };
-                let is_current = document.member(member) == Some(reporter)
-                    && report.seen >= token
-                    && self.status(member) == OwnerStatus::Live;
-                is_current.then_some((*shard, reporter))
+        self.reports
+            .iter()
+            .zip(self.input.members())
+            .filter_map(|(report, member)| Some(((*report)?, member)))
+            .flat_map(move |(report, reporter)| {
+                report.draining.iter().filter_map(move |shard| {
+                    let document = self.input.document?;
+                    let Slot::Owned { member, token } =
+                        *document.slots.get(usize::from(shard.get()))?
+                    else {
+                        return None;
+                    };
+                    let is_current = document.member(member) == Some(reporter)
+                        && report.seen >= token
+                        && self.status(member) == OwnerStatus::Live;
+                    is_current.then_some((*shard, reporter))
+                })
             })
-        })
     }
 
     /// Returns whether the member has seen a revocation, and decides for itself when to ack (W11).
     fn is_holding(&self, member: MemberIndex, since: Epoch) -> bool {
-        let at = usize::from(member);
-        let report = self.reports.get(at).copied().flatten();
-        let record = self.input.members().get(at).and_then(|it| self.record(it));
-        report.is_some_and(|it| it.seen >= since)
-            && record.is_some_and(|it| HOLDING_FORMATS.contains(&it.profile.format))
+        let index = usize::from(member);
+        let report = self.reports.get(index).copied().flatten();
+        let record = self.input.members().get(index).and_then(|member_key| self.record(member_key));
+        report.is_some_and(|report| report.seen >= since)
+            && record.is_some_and(|record| HOLDING_FORMATS.contains(&record.profile.format))
     }
 
     /// Returns the revocations that live owners must ack in time, as (owner, revocation epoch).
@@ -200,15 +211,19 @@ impl<'a> PlanningView<'a> {
             }
         }
         let members = self.input.members();
-        let member_key = |(member, since)| Some((members.get(usize::from(member))?.clone(), since));
-        unacked.into_iter().filter_map(member_key).collect()
+        unacked
+            .into_iter()
+            .filter_map(|(member, since)| Some((members.get(usize::from(member))?.clone(), since)))
+            .collect()
     }
 
     /// Returns the shard owners that have `status`, in document order.
     pub(super) fn owners(&self, status: OwnerStatus) -> Vec<&'a MemberLife> {
         let members = self.input.members();
-        let owners = self.named_by(Slot::owner).filter(|at| self.statuses[*at] == status);
-        owners.map(|at| &members[at]).collect()
+        self.named_by(Slot::owner)
+            .filter(|index| self.statuses[*index] == status)
+            .map(|index| &members[index])
+            .collect()
     }
 
     /// Returns the distinct member indexes that `name` extracts from the slots, in ascending order.
@@ -219,7 +234,7 @@ impl<'a> PlanningView<'a> {
                 *named = true;
             }
         }
-        (0..named.len()).filter(move |at| named[*at])
+        (0..named.len()).filter(move |index| named[*index])
     }
 
     fn numbered(&self) -> impl Iterator<Item = (ShardId, &Slot)> {
@@ -250,19 +265,19 @@ impl<'a> PlanningView<'a> {
                 }
                 // A member that has rejoined but isn't serving the keyspace yet still counts as
                 // away.
-                MemberState::Live { .. } | MemberState::Due | MemberState::Ended { .. } => {
-                    let holder = holders.get(&last.id);
-                    let awaited = holder
-                        .filter(|member| self.input.is_in_grace_period(member, next_deadline));
-                    awaited.map(|member| (*member, Availability::Away))
-                }
+                MemberState::Live { .. } | MemberState::Due | MemberState::Ended { .. } => holders
+                    .get(&last.id)
+                    .filter(|member| self.input.is_in_grace_period(member, next_deadline))
+                    .map(|member| (*member, Availability::Away)),
             };
             let Some((member, availability)) = participant else {
                 continue;
             };
-            let penalty_until =
-                incarnations.iter().filter_map(|member| self.input.flap_penalty(member)).max();
-            let penalty_until = penalty_until.filter(|_| availability == Availability::Live);
+            let penalty_until = if availability == Availability::Live {
+                incarnations.iter().filter_map(|member| self.input.flap_penalty(member)).max()
+            } else {
+                None
+            };
             next_deadline.at_any(penalty_until);
             self.participants.push(Participant {
                 member_key: (member.id.clone(), member.incarnation),
@@ -273,6 +288,7 @@ impl<'a> PlanningView<'a> {
                 availability,
             });
         }
+
         self.apply_cordons();
         // If only flapping members are left, give them shards anyway (S7).
         let receives = |participant: &Participant| participant.receives && participant.weight > 0;
@@ -289,22 +305,27 @@ impl<'a> PlanningView<'a> {
     /// not get shards that are running elsewhere or reserved for a restart (S5).
     pub(super) fn is_frozen(&self) -> bool {
         let directives = self.input.directives;
-        let ignores_cordon =
-            |it: &Participant| directives.is_cordoned(it.member_key.id()) && !it.cordoned;
+        let ignores_cordon = |participant: &Participant| {
+            directives.is_cordoned(participant.member_key.id()) && !participant.cordoned
+        };
         directives.frozen || self.participants.iter().any(ignores_cordon)
     }
 
     /// Marks the cordoned participants, unless no other member could take their shards (O1).
     fn apply_cordons(&mut self) {
         let cordons = &self.input.directives.cordons;
-        let is_listed = |it: &Participant| cordons.contains(it.member_key.id());
-        let can_take_over = |it: &Participant| {
-            !is_listed(it) && it.weight > 0 && it.availability != Availability::Away
+        let is_listed = |participant: &Participant| cordons.contains(participant.member_key.id());
+        let can_take_over = |participant: &Participant| {
+            !is_listed(participant)
+                && participant.weight > 0
+                && participant.availability != Availability::Away
         };
         if self.participants.iter().any(can_take_over) {
-            for participant in self.participants.iter_mut().filter(|it| is_listed(it)) {
-                participant.cordoned = true;
-                participant.receives = false;
+            for participant in &mut self.participants {
+                if is_listed(participant) {
+                    participant.cordoned = true;
+                    participant.receives = false;
+                }
             }
         }
     }
@@ -318,7 +339,7 @@ impl<'a> PlanningView<'a> {
             Slot::Revoking { .. } => None,
         });
         let mut holders: BTreeMap<&MemberId, &Member> = BTreeMap::new();
-        for member in holding.filter_map(|at| found[at]) {
+        for member in holding.filter_map(|index| found[index]) {
             let last = holders.entry(&member.id).or_insert(member);
             if last.incarnation < member.incarnation {
                 *last = member;
@@ -333,9 +354,9 @@ impl<'a> PlanningView<'a> {
     fn set_refresh_at(&mut self, records: &[&Member], found: &[Option<&Member>]) {
         let received_at = self.input.reply.received_at;
         let keyspace = &self.input.config.keyspace;
-        let serve = |member: &&&Member| member.profile.keyspaces.contains(keyspace);
+        let serving = records.iter().filter(|member| member.profile.keyspaces.contains(keyspace));
         let named = found.iter().flatten();
-        for member in records.iter().filter(serve).chain(named) {
+        for member in serving.chain(named) {
             if let MemberState::Live { expires_in, .. } = member.state {
                 let expiry = received_at + LeaseTiming::with_drift(expires_in);
                 self.refresh_at = self.refresh_at.min(expiry);

@@ -103,8 +103,7 @@ impl Publisher {
         stream.last += 1;
         stream.published = now;
         if stream.stage != Stage::FirstBeacon {
-            let wake = now + FIRST_BEACON;
-            Self::reschedule(&mut self.wakes, topic, stream, wake);
+            Self::reschedule(&mut self.wakes, topic, stream, now + FIRST_BEACON);
             stream.stage = Stage::FirstBeacon;
         }
         let stream = *stream;
@@ -125,8 +124,7 @@ impl Publisher {
         stream.last -= 1;
         // An empty stream has no sequence number for a beacon to repeat.
         if stream.last == 0 {
-            let wake = (stream.wake, frame.topic.clone());
-            self.wakes.remove(&wake);
+            self.wakes.remove(&(stream.wake, frame.topic.clone()));
             self.streams.remove(&frame.topic);
         }
     }
@@ -174,8 +172,7 @@ impl Publisher {
     pub fn retire(&mut self, now: Moment) -> Vec<Frame> {
         let streams = std::mem::take(&mut self.streams);
         self.wakes.clear();
-        let queued = self.final_beacons.drain(..);
-        let mut last: Vec<_> = queued.map(|(_, frame)| frame).collect();
+        let mut last: Vec<_> = self.final_beacons.drain(..).map(|(_, frame)| frame).collect();
         for (topic, stream) in streams {
             self.next_number = self.next_number.max(stream.number + 1);
             if stream.stage != Stage::Retire {

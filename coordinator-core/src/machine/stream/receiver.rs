@@ -161,8 +161,8 @@ impl Receiver {
     /// Evicts the least recently active 1/8 of the streams. Batching amortizes the scan, even if
     /// every frame starts a new stream.
     fn evict_oldest(&mut self) {
-        let streams = self.streams.iter();
-        let mut silent: Vec<_> = streams.map(|(id, known)| (known.received_at, *id)).collect();
+        let mut silent: Vec<_> =
+            self.streams.iter().map(|(id, known)| (known.received_at, *id)).collect();
         silent.sort_unstable();
         silent.truncate((self.max_streams / 8).max(1));
         for (_, stream) in silent {
@@ -172,9 +172,13 @@ impl Receiver {
 
     fn sweep(&mut self, now: Moment) {
         self.sweep_at = now + SWEEP_EVERY;
-        let streams = self.streams.iter();
-        let idle = streams.filter(|(_, known)| now.since(known.received_at) >= IDLE);
-        for stream in idle.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let idle: Vec<_> = self
+            .streams
+            .iter()
+            .filter(|(_, known)| now.since(known.received_at) >= IDLE)
+            .map(|(id, _)| *id)
+            .collect();
+        for stream in idle {
             self.forget(stream);
         }
     }

@@ -95,8 +95,8 @@ impl<R: Rng> Vote<R> {
         if let Role::Campaigning(ballot) = &self.role
             && self.is_quorum(&ballot.granted)
         {
-            let (term, requested_at) = (ballot.term, ballot.requested_at);
-            self.role = Role::Leading(LeaderState::new(term, requested_at));
+            let term = ballot.term;
+            self.role = Role::Leading(LeaderState::new(term, ballot.requested_at));
             self.won_term = Some(term);
             self.actions.push(Action::Won { term });
         }
@@ -119,8 +119,7 @@ impl<R: Rng> Vote<R> {
             Electorate::Fixed(_) => names.len(),
             // Count only ourselves and the members that are still visible.
             Electorate::Seen(seen) => {
-                let counts = |name: &&MemberId| seen.contains(*name) || **name == self.config.me;
-                names.iter().filter(counts).count()
+                names.iter().filter(|&name| seen.contains(name) || *name == self.config.me).count()
             }
         };
         counted >= self.quorum()
@@ -132,8 +131,7 @@ impl<R: Rng> Vote<R> {
         match &self.role {
             Role::PreVoting(_) | Role::Campaigning(_) => self.role = Role::Following,
             Role::Leading(state) if state.trusted_until.is_none() && self.confirming.is_empty() => {
-                let term = state.term;
-                self.resign(at, term, None);
+                self.resign(at, state.term, None);
             }
             Role::Following | Role::Leading(_) => {}
         }

@@ -102,8 +102,7 @@ impl<R: Rng> Vote<R> {
         };
         let from_seq = state.seq + 1;
         let until = at.now + self.config.trust.ttl();
-        let waiting = Confirmation { from_seq, until };
-        self.confirming.insert(request, waiting);
+        self.confirming.insert(request, Confirmation { from_seq, until });
         self.beat(at);
     }
 
@@ -120,8 +119,10 @@ impl<R: Rng> Vote<R> {
             return None;
         };
         let newest = state.rounds.values().next_back()?;
-        let waits = !self.confirming.is_empty();
-        waits.then(|| newest.sent + self.repeat_interval())
+        if self.confirming.is_empty() {
+            return None;
+        }
+        Some(newest.sent + self.repeat_interval())
     }
 
     /// Returns the heartbeat retry interval, which bounds traffic (V10).
@@ -134,17 +135,17 @@ impl<R: Rng> Vote<R> {
             return;
         };
         state.seq += 1;
-        let (term, seq) = (state.term, state.seq);
+        let term = state.term;
+        let seq = state.seq;
         let leads = state.trusted_until.is_some();
-        let acks = BTreeSet::new();
-        state.rounds.insert(seq, Round { sent: at.now, acks });
+        state.rounds.insert(seq, Round { sent: at.now, acks: BTreeSet::new() });
         self.actions.push(Action::Broadcast(Body::Heartbeat { term, seq, leads }));
+
         // The leader's own ack is subject to the same rule as any other voter's (V1).
         let own = self.own_id(term);
         if self.may_follow(at, own) {
             self.follow(at, own);
-            let me = self.config.me.clone();
-            self.acked(at, me, term, seq);
+            self.acked(at, self.config.me.clone(), term, seq);
         }
     }
 
@@ -161,7 +162,8 @@ impl<R: Rng> Vote<R> {
             return; // The heartbeat is too old to extend the trust window.
         };
         round.acks.insert(from);
-        let (sent, acks) = (round.sent, round.acks.clone());
+        let sent = round.sent;
+        let acks = round.acks.clone();
         if self.is_quorum(&acks) {
             self.confirmed(at, term, seq, sent);
         }

@@ -101,10 +101,11 @@ impl<R: Rng> Vote<R> {
     }
 
     pub(super) fn may_follow(&self, at: ClockReading, leader_id: LeaderId) -> bool {
-        let promised_to_another = (self.promise)
+        let promised_to_another = self
+            .promise
             .is_some_and(|promise| at.steady < promise.until && promise.to != leader_id);
         let other_leader = leader_id.term == self.term
-            && (self.leader_of_term).is_some_and(|leader| leader != leader_id);
+            && self.leader_of_term.is_some_and(|leader| leader != leader_id);
         !self.abstains(at) && leader_id.term >= self.term && !promised_to_another && !other_leader
     }
 
@@ -160,7 +161,7 @@ impl<R: Rng> Vote<R> {
         leader_id: LeaderId,
         next: Option<MemberId>,
     ) {
-        let followed = (self.promise).is_some_and(|promise| promise.to == leader_id);
+        let followed = self.promise.is_some_and(|promise| promise.to == leader_id);
         self.void_promises_to(leader_id);
         self.forget_leader_if(|leader| leader.reign == leader_id);
         self.highest = self.highest.max(leader_id.term);

@@ -122,11 +122,10 @@ impl ElectionFingerprint {
             return Err(BadMessage::OtherElection { from });
         }
         let to = reader.instance("addressee")?;
-        let to = Some(to).filter(|to| to.to_bytes() != [0; 16]);
+        let to = if to.to_bytes() == [0; 16] { None } else { Some(to) };
         let body = body(&mut reader)?;
         reader.close()?;
-        let message = Message { from, instance, body };
-        Ok((message, to))
+        Ok((Message { from, instance, body }, to))
     }
 }
 
@@ -154,7 +153,7 @@ fn body(reader: &mut Reader<'_>) -> Result<Body, WireError> {
         },
         3 => Body::VoteRequest {
             term,
-            release: reader.flag("release")?.then(|| leader_id(reader)).transpose()?,
+            release: if reader.flag("release")? { Some(leader_id(reader)?) } else { None },
         },
         4 => Body::VoteReply {
             term,
@@ -170,11 +169,11 @@ fn body(reader: &mut Reader<'_>) -> Result<Body, WireError> {
         },
         7 => Body::Resigned {
             term,
-            next: reader
-                .flag("successor")?
-                .then(|| reader.text("successor", 1..=MAX_NAME_BYTES))
-                .transpose()?
-                .map(MemberId::new),
+            next: if reader.flag("successor")? {
+                Some(MemberId::new(reader.text("successor", 1..=MAX_NAME_BYTES)?))
+            } else {
+                None
+            },
         },
         _ => return Err(WireError::Malformed { field: "kind" }),
     })

@@ -26,10 +26,15 @@ impl GroupRecord {
         self.last_sweep = now;
         let cutoff = now - TOMBSTONE_RETENTION;
         if context.quarantine.is_none() {
-            let due = self.members.iter().filter(|(_, it)| it.expires < cutoff);
-            let due: Vec<_> = due.map(|(member_key, _)| member_key.clone()).collect();
+            let due: Vec<_> = self
+                .members
+                .iter()
+                .filter(|(_, record)| record.expires < cutoff)
+                .map(|(member_key, _)| member_key.clone())
+                .collect();
             self.mark_due_as_ended(&due, now);
         }
+
         let recorded = |record: &MemberRecord| Some(record.tombstone.as_ref()?.recorded_at);
         let mut times: Vec<_> = self.members.values().filter_map(recorded).collect();
         times.sort_unstable();
@@ -44,6 +49,7 @@ impl GroupRecord {
             }
             !should_delete
         });
+
         let oldest = millis(now - NUMBER_RETENTION);
         self.retired.retain(|_, last| last.get() >= oldest);
     }
@@ -51,12 +57,15 @@ impl GroupRecord {
     /// Deletes the oldest tombstone, to fit the record into a store with a size limit. Returns
     /// `false` if there is none.
     pub fn discard_oldest_tombstone(&mut self) -> bool {
-        let members = self.members.iter();
-        let ended = members.filter_map(|(key, it)| Some((it.tombstone.as_ref()?.recorded_at, key)));
-        let Some(oldest) = ended.min().map(|(_, key)| key.clone()) else {
+        let oldest = self
+            .members
+            .iter()
+            .filter_map(|(key, record)| Some((record.tombstone.as_ref()?.recorded_at, key)))
+            .min();
+        let Some((_, member_key)) = oldest else {
             return false;
         };
-        self.retire(oldest);
+        self.retire(member_key.clone());
         true
     }
 
@@ -89,6 +98,7 @@ impl GroupRecord {
             };
             services.entry(record.keyspaces()).or_default().push((Reverse(departed_at), key));
         }
+
         let mut ranked = Vec::new();
         for mut entries in services.into_values() {
             entries.sort_unstable();

@@ -43,8 +43,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT", "LEGAL-STEP"],
         edits: &[expression(
             VIEW,
-            "it.seen >= since && !it.draining.contains(&shard)",
-            "!it.draining.contains(&shard)",
+            "report.seen >= since && !report.draining.contains(&shard)",
+            "!report.draining.contains(&shard)",
         )],
     },
     Mutant {

@@ -73,9 +73,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-LEADER"],
         edits: &[expression(
             LEADER,
-            "(round.sent, round.acks.clone())",
-            "(round.sent, state.rounds.values().flat_map(|it| it.acks.iter().cloned())\
-             .collect::<BTreeSet<_>>())",
+            "round.acks.clone()",
+            "state.rounds.values().flat_map(|round| round.acks.iter().cloned())\
+             .collect::<BTreeSet<_>>()",
         )],
     },
     Mutant {
