@@ -90,7 +90,8 @@ impl Blocked {
 
     /// Finds this error in a chain of sources.
     pub fn find<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Self> {
-        std::iter::successors(Some(error), |&it| it.source()).find_map(<dyn Error>::downcast_ref)
+        std::iter::successors(Some(error), |&error| error.source())
+            .find_map(<dyn Error>::downcast_ref)
     }
 }
 
@@ -132,8 +133,7 @@ struct Row {
 impl<K: Ord + Copy + Send + 'static> BlockedRows<K> {
     /// Creates an empty set. `hint` tells the user where to look for an unidentified session.
     pub fn new(hint: &'static str) -> Self {
-        let (rows, turn) = Default::default();
-        Self { rows, turn, hint }
+        Self { rows: Arc::default(), turn: Arc::default(), hint }
     }
 
     /// Records that a request is waiting for a row, and returns what is known about the cause.
@@ -146,7 +146,8 @@ impl<K: Ord + Copy + Send + 'static> BlockedRows<K> {
         delay: Duration,
         lookup: F,
     ) -> (Blocked, Option<impl Future<Output = ()> + Send + use<K, F>>) {
-        let (now, mut rows) = (Instant::now(), self.rows.lock());
+        let now = Instant::now();
+        let mut rows = self.rows.lock();
         let is_recent = |row: &Row| now - row.last_wait < RETENTION;
         if !rows.get(&key).is_some_and(is_recent) {
             rows.retain(|_, row| is_recent(row));
@@ -175,11 +176,12 @@ impl<K: Ord + Copy + Send + 'static> BlockedRows<K> {
         key: K,
         lookup: F,
     ) -> impl Future<Output = ()> + Send + use<K, F> {
-        let (rows, turn) = (self.rows.clone(), self.turn.clone());
+        let rows = self.rows.clone();
+        let turn = self.turn.clone();
         async move {
             let _turn = turn.lock().await;
-            let is_wanted = |row: &Row| row.last_wait.elapsed() < REFRESH_INTERVAL;
-            let is_wanted = rows.lock().get(&key).is_some_and(is_wanted);
+            let is_wanted =
+                rows.lock().get(&key).is_some_and(|row| row.last_wait.elapsed() < REFRESH_INTERVAL);
             let sessions = if is_wanted { lookup.await } else { Vec::new() };
             if let Some(row) = rows.lock().get_mut(&key) {
                 row.sessions = sessions;

@@ -25,8 +25,7 @@ pub fn check_batch(batch: &[Frame], max_bytes: usize) -> Result<(), BusError> {
     for frame in batch {
         let rejected = |error: String| BusError::rejected("publish to", &frame.topic, error);
         check_topic("publish to", &frame.topic)?;
-        let origin = frame.origin.check();
-        origin.map_err(|bad| rejected(bad.to_string()))?;
+        frame.origin.check().map_err(|bad| rejected(bad.to_string()))?;
         let given = frame.payload.len();
         if given > max_bytes {
             return Err(rejected(format!("payload is {given} bytes; the limit is {max_bytes}")));

@@ -49,7 +49,7 @@ impl Closer {
     /// Waits until the backend isn't closed. Returns `false` if it is dropped instead.
     pub fn reopened(&self) -> impl Future<Output = bool> + use<> {
         let mut state = self.state.subscribe();
-        async move { state.wait_for(|it| *it != State::Closed).await.is_ok() }
+        async move { state.wait_for(|state| *state != State::Closed).await.is_ok() }
     }
 
     /// Returns whether the backend is closed.
@@ -59,8 +59,7 @@ impl Closer {
 
     /// Registers something that closing has to wait for.
     pub fn track(&self) -> InUse {
-        let receiver = self.in_use.subscribe();
-        InUse { _receiver: receiver }
+        InUse { _receiver: self.in_use.subscribe() }
     }
 
     /// Runs a background task until the backend is closed or dropped.
@@ -68,11 +67,12 @@ impl Closer {
         &self,
         task: F,
     ) -> impl Future<Output = ()> + use<F> {
-        let (mut state, in_use) = (self.state.subscribe(), self.track());
+        let mut state = self.state.subscribe();
+        let in_use = self.track();
         async move {
             tokio::select! {
                 biased;
-                _ = state.wait_for(|it| *it == State::Closed) => {}
+                _ = state.wait_for(|state| *state == State::Closed) => {}
                 () = task => {}
             }
             drop(in_use);
@@ -85,18 +85,20 @@ impl Closer {
         &self,
         start: S,
     ) -> impl Future<Output = ()> + use<F, S> {
-        let (mut state, in_use) = (self.state.subscribe(), self.track());
+        let mut state = self.state.subscribe();
+        let in_use = self.track();
         async move {
             let mut in_use = Some(in_use);
             loop {
-                let was_closed = async { state.wait_for(|it| *it == State::Closed).await.is_ok() };
+                let closed =
+                    async { state.wait_for(|state| *state == State::Closed).await.is_ok() };
                 let was_closed = tokio::select! {
                     biased;
-                    was_closed = was_closed => was_closed,
+                    was_closed = closed => was_closed,
                     () = start() => false,
                 };
                 drop(in_use.take());
-                if !was_closed || state.wait_for(|it| *it != State::Closed).await.is_err() {
+                if !was_closed || state.wait_for(|state| *state != State::Closed).await.is_err() {
                     return;
                 }
             }
@@ -108,9 +110,10 @@ impl Closer {
         &self,
         cleanup: F,
     ) -> impl Future<Output = ()> + use<F> {
-        let (mut state, in_use) = (self.state.subscribe(), self.track());
+        let mut state = self.state.subscribe();
+        let in_use = self.track();
         async move {
-            if state.wait_for(|it| *it == State::Closed).await.is_ok() {
+            if state.wait_for(|state| *state == State::Closed).await.is_ok() {
                 cleanup.await;
             }
             drop(in_use);

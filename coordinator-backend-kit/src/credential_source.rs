@@ -37,10 +37,12 @@ impl CredentialSource {
     }
 
     fn call(&self, provider: CredentialProvider) -> Call {
-        let (timeout, latest) = (self.timeout, self.latest.clone());
+        let timeout = self.timeout;
+        let latest = self.latest.clone();
         tokio::spawn(async move {
-            let provided = lenient_timeout(timeout, provider.get()).await;
-            let credentials = provided.map_err(|_| format!("timed out after {timeout:?}"))??;
+            let credentials = lenient_timeout(timeout, provider.get())
+                .await
+                .map_err(|_| format!("timed out after {timeout:?}"))??;
             *latest.lock() = Some(credentials.clone());
             Ok(credentials)
         })
@@ -55,7 +57,9 @@ impl CredentialSource {
 
 impl Drop for CredentialSource {
     fn drop(&mut self) {
-        self.background.lock().iter().for_each(AbortHandle::abort);
+        for call in &*self.background.lock() {
+            call.abort();
+        }
     }
 }
 
@@ -99,7 +103,7 @@ impl Login<'_> {
             let Choice::Previous(refused) = &state.choice else {
                 return Err(refusal);
             };
-            self.source.latest.lock().take_if(|it| it == refused);
+            self.source.latest.lock().take_if(|latest| latest == refused);
             state.choice = Choice::PreviousRefused;
         }
     }

@@ -6,7 +6,8 @@ use std::time::Duration;
 ///
 /// Returns `None` if the text is malformed, a number has no unit, or the total overflows.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    let (mut rest, mut total) = (text, 0_u64);
+    let mut rest = text;
+    let mut total = 0_u64;
     loop {
         let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
         let unit_end = tail.find(|c: char| c.is_ascii_digit());

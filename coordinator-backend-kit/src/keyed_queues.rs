@@ -40,9 +40,10 @@ struct Caller<'a, K: Ord> {
 impl<K: Ord> Drop for Caller<'_, K> {
     fn drop(&mut self) {
         let mut queues = self.queues.0.lock();
-        match queues.get_mut(&self.name) {
-            Some((_, callers @ 2..)) => *callers -= 1,
-            _ => drop(queues.remove(&self.name)),
+        if let Some((_, callers @ 2..)) = queues.get_mut(&self.name) {
+            *callers -= 1;
+        } else {
+            queues.remove(&self.name);
         }
     }
 }

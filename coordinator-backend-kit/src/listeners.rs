@@ -35,22 +35,19 @@ impl<C: Ord + Clone, T> Listeners<C, T> {
         }
         self.entries += channels.len();
         for channel in channels {
-            let listeners = self.by_channel.entry(channel.clone()).or_default();
-            listeners.push(Arc::downgrade(listener));
+            self.by_channel.entry(channel.clone()).or_default().push(Arc::downgrade(listener));
         }
     }
 
     /// Iterates over a channel's listeners.
     pub fn of(&self, channel: &C) -> impl Iterator<Item = Arc<T>> {
-        let listeners = self.by_channel.get(channel).into_iter().flatten();
-        listeners.filter_map(Weak::upgrade)
+        self.by_channel.get(channel).into_iter().flatten().filter_map(Weak::upgrade)
     }
 
     /// Iterates over all channel and listener pairs.
     pub fn all(&self) -> impl Iterator<Item = (&C, Arc<T>)> {
         self.by_channel.iter().flat_map(|(channel, listeners)| {
-            let listeners = listeners.iter().filter_map(Weak::upgrade);
-            listeners.map(move |listener| (channel, listener))
+            listeners.iter().filter_map(Weak::upgrade).map(move |listener| (channel, listener))
         })
     }
 }

@@ -51,8 +51,10 @@ impl Outage {
     /// Returns whether to log this failure. A failure is logged immediately if its reason has
     /// changed, and at most once a minute otherwise.
     pub fn should_report(&mut self, reason: &str) -> bool {
-        let is_old = |(at, last): &(Instant, String)| last == reason && at.elapsed() < REPEAT_AFTER;
-        if self.last_report.as_ref().is_some_and(is_old) {
+        if let Some((reported_at, last)) = &self.last_report
+            && last == reason
+            && reported_at.elapsed() < REPEAT_AFTER
+        {
             return false;
         }
         self.last_report = Some((Instant::now(), reason.to_owned()));

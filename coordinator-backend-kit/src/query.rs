@@ -83,7 +83,7 @@ impl Query {
     /// Parses the text after `?`. A value with an invalid escape fails when it is taken.
     pub fn parse(text: &str) -> Self {
         let mut query = Self::default();
-        for source in text.split('&').filter(|it| !it.is_empty()) {
+        for source in text.split('&').filter(|source| !source.is_empty()) {
             let (name, value) = source.split_once('=').unwrap_or((source, ""));
             let added = query.push(&leniently_decoded(name), leniently_decoded(value), source);
             added.is_malformed = percent_decoded(value).is_none();
@@ -117,19 +117,19 @@ impl Query {
 
     /// Returns whether a parameter is present.
     pub fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|it| it.name == name)
+        self.0.iter().any(|parameter| parameter.name == name)
     }
 
     /// Returns the remaining parameters as they were written.
     pub fn join(&self, separator: &str) -> String {
-        let sources: Vec<_> = self.0.iter().map(|it| it.source.as_str()).collect();
+        let sources: Vec<_> = self.0.iter().map(|parameter| parameter.source.as_str()).collect();
         sources.join(separator)
     }
 
     /// Replaces the first name of each pair with the second.
     pub fn rename(&mut self, aliases: &[(&str, &str)]) {
         for parameter in &mut self.0 {
-            if let Some((_, ours)) = aliases.iter().find(|it| it.0 == parameter.name) {
+            if let Some((_, ours)) = aliases.iter().find(|(alias, _)| *alias == parameter.name) {
                 (*ours).clone_into(&mut parameter.name);
             }
         }
@@ -137,7 +137,7 @@ impl Query {
 
     /// Removes and returns the parameters whose names match.
     pub fn take_if(&mut self, matches: impl Fn(&str) -> bool) -> Vec<Parameter<String>> {
-        self.0.extract_if(.., |it| matches(&it.name)).collect()
+        self.0.extract_if(.., |parameter| matches(&parameter.name)).collect()
     }
 
     /// Removes and returns every parameter with one of these names, in order.
@@ -165,8 +165,11 @@ impl Query {
         names: &[&'static str],
         parse: impl Fn(&Parameter) -> UrlResult<T>,
     ) -> UrlResult<Option<T>> {
-        let all = self.take_all(names)?;
-        all.iter().try_fold(None, |_, it| parse(it).map(Some))
+        let mut last = None;
+        for parameter in self.take_all(names)? {
+            last = Some(parse(&parameter)?);
+        }
+        Ok(last)
     }
 
     /// Takes a parameter. If it is repeated, the last value applies.
@@ -191,7 +194,7 @@ impl Query {
     /// store's section in the manual's list of parameters.
     pub fn finish(&self, ignored: &[&[&str]], store: &str) -> UrlResult {
         let ignored = ignored.concat();
-        match self.0.iter().find(|it| !ignored.contains(&&*it.name)) {
+        match self.0.iter().find(|parameter| !ignored.contains(&parameter.name.as_str())) {
             None => Ok(()),
             Some(unknown) if unknown.follows_password => Err(UrlError::from(
                 "unknown parameter after the password; write `&` in a password as `%26`, or quote \
@@ -213,11 +216,11 @@ impl Parameter {
 
     /// Returns the meaning of the word that the value equals.
     pub fn one_of<T: Copy>(&self, words: &[(&str, T)]) -> UrlResult<T> {
-        let found = words.iter().find(|(word, _)| *word == self.value);
-        found.map(|(_, meaning)| *meaning).ok_or_else(|| {
-            let words: Vec<_> = words.iter().map(|(word, _)| *word).collect();
-            self.expected(&format!("one of `{}`", words.join("`, `")))
-        })
+        if let Some((_, meaning)) = words.iter().find(|(word, _)| *word == self.value) {
+            return Ok(*meaning);
+        }
+        let words: Vec<_> = words.iter().map(|(word, _)| *word).collect();
+        Err(self.expected(&format!("one of `{}`", words.join("`, `"))))
     }
 
     /// Returns the error for an invalid value.

@@ -32,8 +32,7 @@ impl RuntimeShutdown {
 
     /// Wraps `feed` so that it ends with the runtime.
     pub fn guard_feed(&self, feed: Box<dyn Feed>) -> Box<dyn Feed> {
-        let shutdown = self.clone();
-        Box::new(GuardedFeed { feed, shutdown })
+        Box::new(GuardedFeed { feed, shutdown: self.clone() })
     }
 }
 

@@ -46,7 +46,8 @@ impl Patience {
     /// Records how long a response took.
     pub fn record(&mut self, latency: Duration) {
         let next = Self::after(latency);
-        if next.earned >= self.earned || self.kept_until.is_none_or(|it| it <= Instant::now()) {
+        if next.earned >= self.earned || self.kept_until.is_none_or(|until| until <= Instant::now())
+        {
             *self = next;
         }
     }
@@ -105,8 +106,10 @@ impl Redial {
         may_repeat: impl Fn() -> bool,
         is_conclusive: impl Fn(&T) -> bool,
     ) -> T {
-        let pause = || sleep(self.interval(self.unresponsive_since.lock().map(|it| it.elapsed())));
-        let (mut open, mut timer) = (vec![Box::pin(attempt())], Box::pin(pause()));
+        let pause =
+            || sleep(self.interval(self.unresponsive_since.lock().map(|since| since.elapsed())));
+        let mut open = vec![Box::pin(attempt())];
+        let mut timer = Box::pin(pause());
         loop {
             tokio::select! {
                 biased;

@@ -61,8 +61,9 @@ async fn optional<T>(
     check: Result<(), impl Into<BoxError>>,
     request: impl Future<Output = Result<Option<T>, StoreError>>,
 ) -> Result<T, StoreError> {
-    let reason = "not supported by this backend";
-    checked(check, request).await?.ok_or_else(|| StoreError::rejected(reason))
+    checked(check, request)
+        .await?
+        .ok_or_else(|| StoreError::rejected("not supported by this backend"))
 }
 
 /// Checks that a position is short enough to be stored.
@@ -79,13 +80,15 @@ pub fn check_position(position: &str) -> Result<(), String> {
 #[async_trait]
 impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        let acquired = checked(self.check_claim(claim), self.requests.acquire(claim)).await;
-        acquired.map_err(|error| error.into_lock_error("acquire", &claim.key))
+        checked(self.check_claim(claim), self.requests.acquire(claim))
+            .await
+            .map_err(|error| error.into_lock_error("acquire", &claim.key))
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        let renewal = checked(self.check_claim(claim), self.requests.renew(claim, token)).await;
-        renewal.map_err(|error| error.into_lock_error("renew", &claim.key))
+        checked(self.check_claim(claim), self.requests.renew(claim, token))
+            .await
+            .map_err(|error| error.into_lock_error("renew", &claim.key))
     }
 
     async fn renew_with_identity(
@@ -94,8 +97,9 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
         token: FencingToken,
     ) -> Result<(Renewal, Option<MemoryId>), LockError> {
         let request = self.requests.renew_with_identity(claim, token);
-        let renewal = checked(self.check_claim(claim), request).await;
-        renewal.map_err(|error| error.into_lock_error("renew", &claim.key))
+        checked(self.check_claim(claim), request)
+            .await
+            .map_err(|error| error.into_lock_error("renew", &claim.key))
     }
 
     async fn release(
@@ -105,62 +109,72 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
         next: Option<&MemberId>,
     ) -> Result<Release, LockError> {
         let request = self.requests.release(claim, token, next);
-        let release = checked(check_key(&claim.key), request).await;
-        release.map_err(|error| error.into_lock_error("release", &claim.key))
+        checked(check_key(&claim.key), request)
+            .await
+            .map_err(|error| error.into_lock_error("release", &claim.key))
     }
 
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        let holder = checked(check_key(key), self.requests.holder(key)).await;
-        holder.map_err(|error| error.into_lock_error("read the holder of", key))
+        checked(check_key(key), self.requests.holder(key))
+            .await
+            .map_err(|error| error.into_lock_error("read the holder of", key))
     }
 
     async fn holders_of(&self, keys: &[Key]) -> Result<Option<Vec<Option<Holder>>>, LockError> {
         let Some(first) = keys.first() else {
             return Ok(Some(Vec::new()));
         };
-        let holders = checked(check_keys(keys), self.requests.holders_of(keys)).await;
-        holders.map_err(|error| error.into_lock_error("read the holder of", first))
+        checked(check_keys(keys), self.requests.holders_of(keys))
+            .await
+            .map_err(|error| error.into_lock_error("read the holder of", first))
     }
 
     async fn vacate(&self, keys: &[Key]) -> Result<Vec<bool>, LockError> {
         let Some(first) = keys.first() else {
             return Ok(Vec::new());
         };
-        let vacated = checked(check_keys(keys), self.requests.vacate(keys)).await;
-        vacated.map_err(|error| error.into_lock_error("acquire", first))
+        checked(check_keys(keys), self.requests.vacate(keys))
+            .await
+            .map_err(|error| error.into_lock_error("acquire", first))
     }
 
     async fn any_changed(&self, keys: &[Key]) -> Result<usize, LockError> {
         let Some(first) = keys.first() else {
             return std::future::pending().await;
         };
-        let changed = checked(check_keys(keys), self.requests.any_changed(keys)).await;
-        changed.map_err(|error| error.into_lock_error("watch", first))
+        checked(check_keys(keys), self.requests.any_changed(keys))
+            .await
+            .map_err(|error| error.into_lock_error("watch", first))
     }
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
-        let waited = checked(self.check_claim(claim), self.requests.wait_turn(claim)).await;
-        waited.map_err(|error| error.into_lock_error("wait for", &claim.key))
+        checked(self.check_claim(claim), self.requests.wait_turn(claim))
+            .await
+            .map_err(|error| error.into_lock_error("wait for", &claim.key))
     }
 
     async fn changed(&self, key: &Key) -> Result<(), LockError> {
-        let changed = checked(check_key(key), self.requests.changed(key)).await;
-        changed.map_err(|error| error.into_lock_error("watch", key))
+        checked(check_key(key), self.requests.changed(key))
+            .await
+            .map_err(|error| error.into_lock_error("watch", key))
     }
 
     async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), LockError> {
-        let alarm = checked(check_key(&claim.key), self.requests.alarm(claim, token)).await;
-        alarm.map_err(|error| error.into_lock_error("watch", &claim.key))
+        checked(check_key(&claim.key), self.requests.alarm(claim, token))
+            .await
+            .map_err(|error| error.into_lock_error("watch", &claim.key))
     }
 
     async fn store_status(&self) -> Result<StoreStatus, LockError> {
-        let status = optional(Ok::<_, BadRequest>(()), self.requests.store_status()).await;
-        status.map_err(|error| error.into_lock_error("read", &STORE_KEY.into()))
+        optional(Ok::<_, BadRequest>(()), self.requests.store_status())
+            .await
+            .map_err(|error| error.into_lock_error("read", &STORE_KEY.into()))
     }
 
     async fn change_store(&self, change: StoreChange) -> Result<(), LockError> {
-        let changed = optional(Ok::<_, BadRequest>(()), self.requests.change_store(change)).await;
-        changed.map_err(|error| error.into_lock_error("change", &STORE_KEY.into()))
+        optional(Ok::<_, BadRequest>(()), self.requests.change_store(change))
+            .await
+            .map_err(|error| error.into_lock_error("change", &STORE_KEY.into()))
     }
 
     fn capabilities(&self) -> LockCapabilities {
@@ -180,8 +194,9 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
     }
 
     async fn holders(&self, prefix: &Key) -> Result<BTreeMap<Key, Holder>, LockError> {
-        let holders = optional(check_key(prefix), self.requests.holders(prefix)).await;
-        holders.map_err(|error| error.into_lock_error("list", prefix))
+        optional(check_key(prefix), self.requests.holders(prefix))
+            .await
+            .map_err(|error| error.into_lock_error("list", prefix))
     }
 }
 
@@ -189,14 +204,16 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
 impl<R: MemberRequests, S: StoreInfo> MembershipStore for StoreAdapter<R, S> {
     async fn join(&self, join: &Join) -> Result<Joined, MembershipError> {
         let check = join.check(self.store.max_ttl());
-        let joined = checked(check, self.requests.join(join)).await;
-        joined.map_err(|error| error.into_membership_error("join", &join.group))
+        checked(check, self.requests.join(join))
+            .await
+            .map_err(|error| error.into_membership_error("join", &join.group))
     }
 
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
         let check = heartbeat.check(self.store.max_ttl());
-        let beat = checked(check, self.requests.heartbeat(heartbeat)).await;
-        beat.map_err(|error| error.into_membership_error("send a heartbeat to", &heartbeat.group))
+        checked(check, self.requests.heartbeat(heartbeat))
+            .await
+            .map_err(|error| error.into_membership_error("send a heartbeat to", &heartbeat.group))
     }
 
     async fn leave(
@@ -206,8 +223,9 @@ impl<R: MemberRequests, S: StoreInfo> MembershipStore for StoreAdapter<R, S> {
         incarnation: Incarnation,
     ) -> Result<Leave, MembershipError> {
         let request = self.requests.leave(group, id, incarnation);
-        let leave = checked(check_member(group, id), request).await;
-        leave.map_err(|error| error.into_membership_error("leave", group))
+        checked(check_member(group, id), request)
+            .await
+            .map_err(|error| error.into_membership_error("leave", group))
     }
 
     async fn evict(
@@ -217,18 +235,21 @@ impl<R: MemberRequests, S: StoreInfo> MembershipStore for StoreAdapter<R, S> {
         incarnation: Incarnation,
     ) -> Result<Eviction, MembershipError> {
         let request = self.requests.evict(group, id, incarnation);
-        let eviction = checked(check_member(group, id), request).await;
-        eviction.map_err(|error| error.into_membership_error("evict a member from", group))
+        checked(check_member(group, id), request)
+            .await
+            .map_err(|error| error.into_membership_error("evict a member from", group))
     }
 
     async fn snapshot(&self, group: &Group) -> Result<Snapshot, MembershipError> {
-        let snapshot = checked(group.check(), self.requests.snapshot(group)).await;
-        snapshot.map_err(|error| error.into_membership_error("read", group))
+        checked(group.check(), self.requests.snapshot(group))
+            .await
+            .map_err(|error| error.into_membership_error("read", group))
     }
 
     async fn changed(&self, group: &Group, known: Versions) -> Result<(), MembershipError> {
-        let changed = checked(group.check(), self.requests.changed(group, known)).await;
-        changed.map_err(|error| error.into_membership_error("watch", group))
+        checked(group.check(), self.requests.changed(group, known))
+            .await
+            .map_err(|error| error.into_membership_error("watch", group))
     }
 
     fn store(&self) -> StoreId {
@@ -252,8 +273,9 @@ impl<R: AssignmentRequests, S: StoreInfo> AssignmentStore for StoreAdapter<R, S>
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, AssignmentError> {
         let request = self.requests.load(group, keyspace);
-        let loaded = checked(check_keyspace(group, keyspace), request).await;
-        loaded.map_err(|error| error.into_assignment_error("load", keyspace))
+        checked(check_keyspace(group, keyspace), request)
+            .await
+            .map_err(|error| error.into_assignment_error("load", keyspace))
     }
 
     async fn lead(
@@ -263,13 +285,15 @@ impl<R: AssignmentRequests, S: StoreInfo> AssignmentStore for StoreAdapter<R, S>
         token: FencingToken,
     ) -> Result<PlannerFence, AssignmentError> {
         let request = self.requests.lead(group, keyspace, token);
-        let lead = checked(check_keyspace(group, keyspace), request).await;
-        lead.map_err(|error| error.into_assignment_error("take over", keyspace))
+        checked(check_keyspace(group, keyspace), request)
+            .await
+            .map_err(|error| error.into_assignment_error("take over", keyspace))
     }
 
     async fn swap(&self, swap: &Swap) -> Result<Swapped, AssignmentError> {
-        let swapped = checked(swap.check(), self.requests.swap(swap)).await;
-        swapped.map_err(|error| error.into_assignment_error("update", &swap.keyspace))
+        checked(swap.check(), self.requests.swap(swap))
+            .await
+            .map_err(|error| error.into_assignment_error("update", &swap.keyspace))
     }
 
     async fn changed(
@@ -279,8 +303,9 @@ impl<R: AssignmentRequests, S: StoreInfo> AssignmentStore for StoreAdapter<R, S>
         known: Option<Epoch>,
     ) -> Result<(), AssignmentError> {
         let request = self.requests.changed(group, keyspace, known);
-        let changed = checked(check_keyspace(group, keyspace), request).await;
-        changed.map_err(|error| error.into_assignment_error("watch", keyspace))
+        checked(check_keyspace(group, keyspace), request)
+            .await
+            .map_err(|error| error.into_assignment_error("watch", keyspace))
     }
 
     fn store(&self) -> StoreId {
@@ -292,8 +317,9 @@ impl<R: AssignmentRequests, S: StoreInfo> AssignmentStore for StoreAdapter<R, S>
     }
 
     async fn keyspaces(&self, group: &Group) -> Result<BTreeSet<Keyspace>, AssignmentError> {
-        let keyspaces = optional(group.check(), self.requests.keyspaces(group)).await;
-        keyspaces.map_err(|error| error.into_assignment_error("list", &"*".into()))
+        optional(group.check(), self.requests.keyspaces(group))
+            .await
+            .map_err(|error| error.into_assignment_error("list", &"*".into()))
     }
 
     fn max_document_bytes(&self) -> usize {
@@ -315,16 +341,19 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
         token: FencingToken,
     ) -> Result<Load, CheckpointError> {
         let request = self.requests.load(group, keyspace, shard, token);
-        let load = checked(check_keyspace(group, keyspace), request).await;
-        load.map_err(|error| error.into_checkpoint_error("load", keyspace))
+        checked(check_keyspace(group, keyspace), request)
+            .await
+            .map_err(|error| error.into_checkpoint_error("load", keyspace))
     }
 
     async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, CheckpointError> {
-        let (group, keyspace) = (&checkpoint.group, &checkpoint.keyspace);
-        let check = check_keyspace(group, keyspace).map_err(BoxError::from);
-        let check = check.and_then(|()| Ok(check_position(checkpoint.position.as_str())?));
-        let save = checked(check, self.requests.save(checkpoint)).await;
-        save.map_err(|error| error.into_checkpoint_error("save", keyspace))
+        let keyspace = &checkpoint.keyspace;
+        let check = check_keyspace(&checkpoint.group, keyspace)
+            .map_err(BoxError::from)
+            .and_then(|()| Ok(check_position(checkpoint.position.as_str())?));
+        checked(check, self.requests.save(checkpoint))
+            .await
+            .map_err(|error| error.into_checkpoint_error("save", keyspace))
     }
 
     fn store(&self) -> StoreId {
@@ -341,16 +370,18 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
         keyspace: &Keyspace,
     ) -> Result<BTreeMap<ShardId, StoredCheckpoint>, CheckpointError> {
         let request = self.requests.list(group, keyspace);
-        let list = optional(check_keyspace(group, keyspace), request).await;
-        list.map_err(|error| error.into_checkpoint_error("list", keyspace))
+        optional(check_keyspace(group, keyspace), request)
+            .await
+            .map_err(|error| error.into_checkpoint_error("list", keyspace))
     }
 
     async fn checkpoint_keyspaces(
         &self,
         group: &Group,
     ) -> Result<CheckpointKeyspaces, CheckpointError> {
-        let keyspaces = optional(group.check(), self.requests.checkpoint_keyspaces(group)).await;
-        keyspaces.map_err(|error| error.into_checkpoint_error("list", &"*".into()))
+        optional(group.check(), self.requests.checkpoint_keyspaces(group))
+            .await
+            .map_err(|error| error.into_checkpoint_error("list", &"*".into()))
     }
 
     async fn peek(
@@ -360,8 +391,9 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
         shard: ShardId,
     ) -> Result<Option<StoredCheckpoint>, CheckpointError> {
         let request = self.requests.list_shard(group, keyspace, shard);
-        let list = optional(check_keyspace(group, keyspace), request).await;
-        let mut list = list.map_err(|error| error.into_checkpoint_error("list", keyspace))?;
+        let mut list = optional(check_keyspace(group, keyspace), request)
+            .await
+            .map_err(|error| error.into_checkpoint_error("list", keyspace))?;
         Ok(list.remove(&shard))
     }
 
@@ -381,10 +413,12 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
         new: &StoredCheckpoint,
     ) -> Result<bool, CheckpointError> {
         let position = new.position.as_ref().map_or("", Position::as_str);
-        let check = check_keyspace(group, keyspace).map_err(BoxError::from);
-        let check = check.and_then(|()| Ok(check_position(position)?));
-        let replaced = optional(check, self.requests.replace(group, keyspace, shard, new)).await;
-        replaced.map_err(|error| error.into_checkpoint_error("replace", keyspace))
+        let check = check_keyspace(group, keyspace)
+            .map_err(BoxError::from)
+            .and_then(|()| Ok(check_position(position)?));
+        optional(check, self.requests.replace(group, keyspace, shard, new))
+            .await
+            .map_err(|error| error.into_checkpoint_error("replace", keyspace))
     }
 
     async fn delete(
@@ -395,12 +429,14 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
         up_to: FencingToken,
     ) -> Result<bool, CheckpointError> {
         let delete = self.requests.delete(group, keyspace, shard, up_to);
-        let deleted = optional(check_keyspace(group, keyspace), delete).await;
-        deleted.map_err(|error| error.into_checkpoint_error("delete", keyspace))
+        optional(check_keyspace(group, keyspace), delete)
+            .await
+            .map_err(|error| error.into_checkpoint_error("delete", keyspace))
     }
 
     async fn store_time(&self, group: &Group) -> Result<Option<StoreTime>, CheckpointError> {
-        let time = checked(group.check(), self.requests.store_time(group)).await;
-        time.map_err(|error| error.into_checkpoint_error("read the store's clock for", &"*".into()))
+        checked(group.check(), self.requests.store_time(group))
+            .await
+            .map_err(|error| error.into_checkpoint_error("read the store's clock for", &"*".into()))
     }
 }

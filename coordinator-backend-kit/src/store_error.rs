@@ -26,8 +26,7 @@ impl StoreError {
     /// Creates an error of the given kind. If `cause` is itself a `StoreError`, its kind is
     /// ignored.
     pub fn new(kind: ErrorKind, cause: impl Into<BoxError>) -> Self {
-        let cause = Arc::new(cause.into());
-        Self { kind, cause }
+        Self { kind, cause: Arc::new(cause.into()) }
     }
 
     /// Creates an error for a request that had no effect and can be retried.
@@ -76,12 +75,12 @@ impl StoreError {
 impl StoreError {
     /// Treats a read error as `Unavailable` unless the store already classified it.
     pub(crate) fn from_read(error: BoxError) -> Self {
-        error.downcast().map_or_else(Self::unavailable, |it| *it)
+        error.downcast().map_or_else(Self::unavailable, |classified| *classified)
     }
 
     /// Treats a write error as `Indeterminate` unless the store already classified it.
     pub(crate) fn from_write(error: BoxError) -> Self {
-        error.downcast().map_or_else(Self::indeterminate, |it| *it)
+        error.downcast().map_or_else(Self::indeterminate, |classified| *classified)
     }
 }
 
@@ -99,7 +98,8 @@ macro_rules! conversions {
         impl StoreError {$(
             #[doc = concat!("Converts into [`", stringify!($name), "`], adding the operation and its target.")]
             pub fn $method(self, operation: &'static str, subject: &$subject) -> $name {
-                let (kind, cause) = (self.kind, self.into_cause());
+                let kind = self.kind;
+                let cause = self.into_cause();
                 match kind {
                     ErrorKind::Unavailable => $name::unavailable(operation, subject, cause),
                     ErrorKind::Indeterminate => $name::indeterminate(operation, subject, cause),

@@ -49,9 +49,10 @@ impl<C: Ord + Clone> Subscribers<C> {
 
     /// Iterates over all subscribers, without duplicates.
     pub fn all(&self) -> impl Iterator<Item = Arc<SubscriberQueue<C>>> {
-        let queues = self.queues.all();
-        let once = queues.filter(|(channel, queue)| queue.channels.first() == Some(*channel));
-        once.map(|(_, queue)| queue)
+        self.queues
+            .all()
+            .filter(|(channel, queue)| queue.channels.first() == Some(*channel))
+            .map(|(_, queue)| queue)
     }
 
     /// Iterates over a channel's subscribers.
@@ -68,10 +69,15 @@ impl<C: Ord + Clone> Subscribers<C> {
     pub fn deliver(&self, channel: &C, frames: Vec<Frame>) {
         // A node has one feed per topic, so frames rarely need to be cloned.
         let mut queues = self.of(channel);
-        let Some(first) = queues.next().filter(|_| !frames.is_empty()) else {
+        let Some(first) = queues.next() else {
             return;
         };
-        queues.for_each(|queue| queue.push(frames.clone()));
+        if frames.is_empty() {
+            return;
+        }
+        for queue in queues {
+            queue.push(frames.clone());
+        }
         first.push(frames);
     }
 
@@ -113,14 +119,13 @@ impl<C: Ord + Clone> Subscribers<C> {
         reference: R,
     ) -> Option<PendingPayload<C, R>> {
         self.last_id += 1;
-        let (id, stream) = (PendingId(self.last_id), stream_of(&frame));
+        let id = PendingId(self.last_id);
+        let stream = stream_of(&frame);
         let pending = self.pending.entry(stream.clone()).or_default();
-        pending.wait(id, frame).then(|| PendingPayload {
-            channel: channel.clone(),
-            stream,
-            id,
-            reference,
-        })
+        if !pending.wait(id, frame) {
+            return None;
+        }
+        Some(PendingPayload { channel: channel.clone(), stream, id, reference })
     }
 
     /// Delivers a fetched message and the frames queued behind it. If `payload` is `None`, the

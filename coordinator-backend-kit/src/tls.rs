@@ -151,8 +151,8 @@ fn with_identity(
         return Ok(builder.with_no_client_auth());
     };
     let chain = certificates(TlsFile::Certificate, certificate)?;
-    let own = chain.first();
-    let own = own.ok_or_else(|| TlsFile::Certificate.error(certificate, NO_CERTIFICATES))?;
+    let own =
+        chain.first().ok_or_else(|| TlsFile::Certificate.error(certificate, NO_CERTIFICATES))?;
     let secret = match key {
         TlsData::File(path) => PrivateKeyDer::from_pem_file(path),
         TlsData::Pem(text) => PrivateKeyDer::from_pem_slice(text.as_bytes()),
@@ -160,13 +160,17 @@ fn with_identity(
     };
     let secret = secret.map_err(|error| TlsFile::Key.unreadable(key, &error))?;
     // rustls's own check rejects X.509 v1 certificates, which `openssl x509 -req` often issues.
-    let Some(Ok(certified)) = CertificateFields::parse(own).map(|it| it.public_key()) else {
-        let config = builder.with_client_auth_cert(chain, secret);
-        return config.map_err(|error| TlsFile::Certificate.error(certificate, error));
+    let Some(Ok(certified)) = CertificateFields::parse(own).map(|fields| fields.public_key())
+    else {
+        return builder
+            .with_client_auth_cert(chain, secret)
+            .map_err(|error| TlsFile::Certificate.error(certificate, error));
     };
-    let keys = builder.crypto_provider().key_provider;
-    let secret = keys.load_private_key(secret);
-    let secret = secret.map_err(|error| TlsFile::Key.error(key, error))?;
+    let secret = builder
+        .crypto_provider()
+        .key_provider
+        .load_private_key(secret)
+        .map_err(|error| TlsFile::Key.error(key, error))?;
     if secret.public_key().is_some_and(|key| *key != *certified) {
         return Err(TlsFile::Key.error(key, "the key does not match the certificate"));
     }
@@ -177,8 +181,9 @@ fn with_identity(
 /// Returns the certificates that it added. Fails if the store is still empty.
 fn add_roots(store: &mut RootCertStore, data: &TlsData) -> Result<Certificates, TlsFileError> {
     let found = certificates(TlsFile::Roots, data)?;
-    let added = found.iter().try_for_each(|it| store.add(it.clone()));
-    added.map_err(|error| TlsFile::Roots.error(data, error))?;
+    for certificate in &found {
+        store.add(certificate.clone()).map_err(|error| TlsFile::Roots.error(data, error))?;
+    }
     if store.is_empty() {
         return Err(TlsFile::Roots.error(data, NO_CERTIFICATES));
     }

@@ -106,7 +106,10 @@ impl TlsSettings {
     /// last two is set.
     pub fn from_files(mode: TlsMode, files: [Option<PathBuf>; 3], is_strict: bool) -> Option<Self> {
         let [roots, certificate, key] = files.map(|path| path.map(TlsData::File));
-        (certificate.is_some() == key.is_some()).then(|| Self {
+        if certificate.is_some() != key.is_some() {
+            return None;
+        }
+        Some(Self {
             mode,
             common_name: match roots {
                 Some(_) if !is_strict => CommonName::ShouldMatch,

@@ -55,22 +55,25 @@ impl Api {
         let Some((response, _permit)) = self.send(lane, method, path, body).await? else {
             return Ok(None);
         };
-        let parsed = serde_json::from_slice(&self.read(response).await?);
-        parsed.map(Some).map_err(|error| {
+        let bytes = self.read(response).await?;
+        serde_json::from_slice(&bytes).map(Some).map_err(|error| {
             format!("unexpected response from {}: {error}", self.connection.server).into()
         })
     }
 
     /// Reads a collection or another resource that always exists.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, BoxError> {
-        let found = self.call(&self.lanes.lists, Method::GET, path, Bytes::new()).await?;
-        found.ok_or_else(|| self.not_served(path))
+        self.call(&self.lanes.lists, Method::GET, path, Bytes::new())
+            .await?
+            .ok_or_else(|| self.not_served(path))
     }
 
     /// Opens a streaming response, which doesn't count as a request in flight.
     pub(crate) async fn stream(&self, path: &str) -> Result<Body, BoxError> {
-        let found = self.send(&self.lanes.lists, Method::GET, path, Bytes::new()).await?;
-        found.map(|it| it.0).ok_or_else(|| self.not_served(path))
+        self.send(&self.lanes.lists, Method::GET, path, Bytes::new())
+            .await?
+            .map(|(body, _permit)| body)
+            .ok_or_else(|| self.not_served(path))
     }
 
     /// Sends a request. A write is only repeated after a response that proves it had no effect.
@@ -81,9 +84,11 @@ impl Api {
         path: &str,
         body: Bytes,
     ) -> Result<Option<(Body, SemaphorePermit<'a>)>, BoxError> {
-        let (deadline, mut may_reauthenticate) = (Instant::now() + THROTTLE_TIMEOUT, true);
+        let deadline = Instant::now() + THROTTLE_TIMEOUT;
+        let mut may_reauthenticate = true;
         loop {
-            let (permit, copies) = (lane.enter(deadline).await?, Arc::new(AtomicU32::new(0)));
+            let permit = lane.enter(deadline).await?;
+            let copies = Arc::new(AtomicU32::new(0));
             let request = request(&method, path)
                 .extension(CopyCounter(copies.clone()))
                 .body(body.clone().into())?;
@@ -104,7 +109,9 @@ impl Api {
                 }
                 failed => failed?,
             };
-            let (code, pause) = (response.status(), retry_after(&response));
+
+            let code = response.status();
+            let pause = retry_after(&response);
             let text = self.read(response.into_body()).await?;
             let status: Status = serde_json::from_slice(&text).unwrap_or_default();
             match code {
@@ -126,9 +133,9 @@ impl Api {
         request: Request<Body>,
     ) -> Option<Result<Response<Body>, BoxError>> {
         let is_write = request.method() != Method::GET;
-        let (deadlines, sent_at) = (lane.deadlines(is_write), Instant::now());
-        let sent = self.connection.send_unless_lost(request, deadlines, || self.probe());
-        let response = sent.await;
+        let deadlines = lane.deadlines(is_write);
+        let sent_at = Instant::now();
+        let response = self.connection.send_unless_lost(request, deadlines, || self.probe()).await;
         // A request that was given up also raises the patience, in case it was only slow.
         lane.record(is_write, sent_at.elapsed().min(deadlines.fail_after));
         response
@@ -147,13 +154,13 @@ impl Api {
     }
 
     async fn read(&self, body: Body) -> Result<Bytes, BoxError> {
-        let bytes = body.collect_bytes().await;
-        bytes.map_err(|error| from_transport(&error, &self.connection.server))
+        body.collect_bytes().await.map_err(|error| from_transport(&error, &self.connection.server))
     }
 
     /// Classifies an unsuccessful response. Returns `None` for a missing Lease or a conflict.
     fn error(&self, method: &Method, code: StatusCode, status: &Status) -> Option<BoxError> {
-        let (server, namespace) = (&self.connection.server, self.namespace.clone());
+        let server = &self.connection.server;
+        let namespace = self.namespace.clone();
         let message = excerpt(&status.message);
         let summary = format!("{server} returned {code}: {message}");
         let summary = summary.trim_end_matches([':', ' ']);
@@ -202,7 +209,7 @@ impl Api {
 
 /// Returns the kind of object that an error is about.
 fn kind(status: &Status) -> &str {
-    status.details.as_ref().map_or("", |it| &it.kind)
+    status.details.as_ref().map_or("", |details| &details.kind)
 }
 
 fn request(method: &Method, path: &str) -> Builder {

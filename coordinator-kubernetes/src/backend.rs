@@ -87,7 +87,9 @@ impl KubernetesBackend {
         config: KubernetesConfig,
     ) -> Precompiled<'static, Result<Self, ConnectError>> {
         Precompiled::new(async move {
-            let namespace = (config.namespace.clone())
+            let namespace = config
+                .namespace
+                .clone()
                 .unwrap_or_else(|| connection.client().default_namespace().to_owned());
             check_label("namespace", &namespace)?;
             let api = Arc::new(Api::new(connection, namespace));
@@ -111,10 +113,12 @@ impl KubernetesBackend {
 
     async fn initialize(api: Arc<Api>, config: &KubernetesConfig) -> Result<Self, ConnectError> {
         let saves_per_second = config.saves_per_second()?;
-        let (namespace, prefix) = (api.namespace.clone(), config.prefix.clone());
+        let namespace = api.namespace.clone();
+        let prefix = config.prefix.clone();
         let names = Arc::new(Names::new(&prefix, &config.shared_leases));
-        let (store, identity) =
-            (LeaseStore::new(api.clone(), names.clone()), RecordName::identity());
+        let store = LeaseStore::new(api.clone(), names.clone());
+        let identity = RecordName::identity();
+
         let may_write = async {
             if config.is_read_only {
                 return Ok(());
@@ -131,6 +135,7 @@ impl KubernetesBackend {
         if !config.migrate && !is_initialized {
             return Err(ConnectError::NotInitialized { namespace, prefix });
         }
+
         // The ID omits the server's address, which differs inside and outside the cluster.
         let mut builder = ClocklessBackend::new(format!("kubernetes:{namespace}?prefix={prefix}"))
             .trust_empty_store(config.trust_empty_store)

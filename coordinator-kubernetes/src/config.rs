@@ -64,7 +64,7 @@ impl KubernetesConfig {
     /// Parses a URL such as `kubernetes:` or `kubernetes:billing?max_ttl=1m`, where `billing` is
     /// the namespace. The parameters have the same names as this type's methods.
     pub fn from_url(url: &str) -> Result<Self, ConnectError> {
-        let config = Self::parse(url).map_err(|it| ConnectError::BadUrl(it.to_string()))?;
+        let config = Self::parse(url).map_err(|error| ConnectError::BadUrl(error.to_string()))?;
         config.check()?;
         Ok(config)
     }
@@ -187,8 +187,8 @@ impl KubernetesConfig {
     }
 
     fn with_parameters(mut self, mut query: Query) -> UrlResult<Self> {
-        let nonempty = |it: &Parameter| match it.value.as_str() {
-            "" => Err(it.expected("a nonempty value")),
+        let nonempty = |parameter: &Parameter| match parameter.value.as_str() {
+            "" => Err(parameter.expected("a nonempty value")),
             value => Ok(value.to_owned()),
         };
         self.kubeconfig = query.take_with(&["kubeconfig"], nonempty)?.map(Into::into);
@@ -201,10 +201,9 @@ impl KubernetesConfig {
         query.set("migrate", &mut self.migrate)?;
         query.set("checkpoint_rate", &mut self.checkpoint_rate)?;
         query.set("tls_strict", &mut self.tls_strict)?;
-        for it in query.take_all(&["shared_lease"])? {
-            let parts = split_shared_lease(it.encoded());
-            let [group, election, lease] =
-                parts.ok_or_else(|| it.expected("`GROUP/ELECTION:LEASE`"))?;
+        for parameter in query.take_all(&["shared_lease"])? {
+            let [group, election, lease] = split_shared_lease(parameter.encoded())
+                .ok_or_else(|| parameter.expected("`GROUP/ELECTION:LEASE`"))?;
             self = self.shared_lease(group, &election, lease);
         }
         query.finish(&[], "kubernetes")?;
@@ -217,7 +216,7 @@ impl KubernetesConfig {
             check_label("namespace", namespace)?;
         }
         let allowed = MIN_TTL..=Duration::from_hours(24);
-        if self.max_ttl.is_some_and(|it| !allowed.contains(&it)) {
+        if self.max_ttl.is_some_and(|max_ttl| !allowed.contains(&max_ttl)) {
             return Err(ConnectError::BadSetting(format!(
                 "max_ttl must be between {MIN_TTL:?} and 24h"
             )));
@@ -246,11 +245,15 @@ impl KubernetesConfig {
 
     fn check_shared_leases(&self) -> Result<(), ConnectError> {
         for (index, (key, lease)) in self.shared_leases.iter().enumerate() {
+            let earlier = &self.shared_leases[..index];
             let problem = if lease.len() > 253 || !lease.split('.').all(is_dns_word) {
                 "has an invalid name; use up to 253 lowercase letters, digits, `-` and `.`"
             } else if lease.strip_prefix(&self.prefix) == Some("-identity") {
                 "holds the store identity; use another name or prefix"
-            } else if self.shared_leases[..index].iter().any(|it| it.0 == *key || it.1 == *lease) {
+            } else if earlier
+                .iter()
+                .any(|(other_key, other_lease)| other_key == key || other_lease == lease)
+            {
                 "conflicts with an earlier `shared_lease`; map each election and Lease only once"
             } else {
                 continue;
@@ -265,7 +268,7 @@ impl KubernetesConfig {
 fn split_shared_lease(encoded: &str) -> Option<[String; 3]> {
     let (group, rest) = encoded.split_once('/')?;
     let (election, lease) = rest.rsplit_once(':')?;
-    let decode = |text| percent_decoded(text).filter(|it| !it.is_empty());
+    let decode = |text| percent_decoded(text).filter(|decoded| !decoded.is_empty());
     Some([decode(group)?, decode(election)?, decode(lease)?])
 }
 
@@ -284,5 +287,5 @@ pub(crate) fn check_label(setting: &str, value: &str) -> Result<(), ConnectError
 fn is_dns_word(text: &str) -> bool {
     !text.is_empty()
         && text.trim_matches('-') == text
-        && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }

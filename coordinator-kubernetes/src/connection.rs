@@ -47,7 +47,8 @@ impl Connection {
     ) -> Precompiled<'static, Result<Self, ConnectError>> {
         Precompiled::new(async move {
             let open = move || {
-                let (cluster, not_before) = (Cluster::discover(&config)?, Instant::now());
+                let cluster = Cluster::discover(&config)?;
+                let not_before = Instant::now();
                 let mut connection = Self::new(Session::open(&cluster, None)?);
                 connection.server = format!("{SERVER} at {}", cluster.address());
                 let rebuilder =
@@ -117,11 +118,15 @@ impl Connection {
     }
 
     async fn usable_session(&self) -> Result<Arc<Session>, BoxError> {
-        if let Some(rebuilder) = self.rebuilder.clone().filter(|_| self.closer.is_closed()) {
+        if let Some(rebuilder) = self.rebuilder.clone()
+            && self.closer.is_closed()
+        {
             // This client's connection ends with the request.
             let rebuilder = rebuilder.lock_owned().await;
-            let session = spawn_blocking(move || Session::open(&rebuilder.cluster, None)).await;
-            return session.map_err(unavailable)?.map_err(unavailable);
+            return spawn_blocking(move || Session::open(&rebuilder.cluster, None))
+                .await
+                .map_err(unavailable)?
+                .map_err(unavailable);
         }
         if self.session().running.is_closed() {
             self.rebuild().await;
@@ -141,10 +146,11 @@ impl Connection {
             responses: session.responses.load(Ordering::Relaxed),
             sent_at: Instant::now(),
         };
-        let response = session.send(request, &self.runtime()).await;
-        let response =
-            response.ok_or_else(|| format!("a request to {} was interrupted", self.server))?;
-        let response = response.map_err(|error| from_transport(&error, &self.server))?;
+        let response = session
+            .send(request, &self.runtime())
+            .await
+            .ok_or_else(|| format!("a request to {} was interrupted", self.server))?
+            .map_err(|error| from_transport(&error, &self.server))?;
         session.responses.fetch_add(1, Ordering::Relaxed);
         if response.status() == StatusCode::UNAUTHORIZED {
             session.is_refused.store(true, Ordering::Relaxed);
@@ -157,7 +163,7 @@ impl Connection {
     }
 
     fn is_rebuilding(&self) -> bool {
-        self.rebuilder.as_ref().is_some_and(|it| it.try_lock().is_err())
+        self.rebuilder.as_ref().is_some_and(|rebuilder| rebuilder.try_lock().is_err())
     }
 
     /// Replaces the client if possible. This completes even if the caller is canceled, because a
@@ -167,7 +173,8 @@ impl Connection {
             return;
         };
         let mut rebuilder = rebuilder.lock_owned().await;
-        let (session, current) = (self.session(), self.current.clone());
+        let session = self.session();
+        let current = self.current.clone();
         let is_due = rebuilder.not_before <= Instant::now() || session.running.is_closed();
         if !(is_due && session.needs_rebuild()) || self.closer.is_closed() {
             return;
@@ -175,7 +182,7 @@ impl Connection {
         let rebuild = move || {
             rebuilder.cluster.reload();
             let is_refused = session.is_refused.load(Ordering::Relaxed);
-            let kept = session.credentials.clone().filter(|_| !is_refused);
+            let kept = if is_refused { None } else { session.credentials.clone() };
             match Session::open(&rebuilder.cluster, kept) {
                 Ok(next) => *current.lock() = next,
                 Err(error) => {
@@ -227,7 +234,8 @@ impl Session {
         let credentials = kept.map_or_else(|| cluster.credentials(), Ok)?;
         let certificate = credentials.certificate();
         let mut session = Self::start(cluster.client(credentials.clone())?);
-        (session.credentials, session.certificate) = (Some(credentials), certificate);
+        session.credentials = Some(credentials);
+        session.certificate = certificate;
         Ok(session.into())
     }
 

@@ -33,13 +33,15 @@ impl Credentials {
         let refused = |error| ConnectError::LoginRefused(login_refused(&error));
         let source = Source::of(config).map_err(refused)?;
         let issued = source.issue().map_err(refused)?;
-        let (expires_at, latest) = (issued.expires_at, Arc::new(Mutex::new(issued)));
+        let expires_at = issued.expires_at;
+        let latest = Arc::new(Mutex::new(issued));
         if let Some(expires_at) = expires_at {
             // A thread outlives the runtime, and a plugin that hangs on it can't block a shutdown.
-            let thread = thread::Builder::new().name("coordinator-credentials".to_owned());
             let latest = Arc::downgrade(&latest);
-            let spawned = thread.spawn(move || keep_fresh(&source, &latest, expires_at));
-            spawned.map_err(ConnectError::from_request)?;
+            thread::Builder::new()
+                .name("coordinator-credentials".to_owned())
+                .spawn(move || keep_fresh(&source, &latest, expires_at))
+                .map_err(ConnectError::from_request)?;
         }
         Ok(Self(latest))
     }
@@ -61,19 +63,22 @@ impl Credentials {
 /// Asks again halfway to the expiry. If a plugin fails or returns its cached token, it thus runs a
 /// few more times at shrinking intervals.
 fn keep_fresh(source: &Source, latest: &Weak<Mutex<Issued>>, mut expires_at: Timestamp) {
-    let (mut asked_at, mut has_warned) = (Timestamp::now(), false);
+    let mut asked_at = Timestamp::now();
+    let mut has_warned = false;
     loop {
         // One long sleep wouldn't count the time for which the machine is suspended.
         thread::sleep(RELOAD_INTERVAL);
-        let (Some(latest), now) = (latest.upgrade(), Timestamp::now()) else {
+        let Some(latest) = latest.upgrade() else {
             return;
         };
+        let now = Timestamp::now();
         if now.duration_since(asked_at) < expires_at.duration_since(now) {
             continue;
         }
         match source.issue() {
             Ok(issued) => {
-                (expires_at, has_warned) = (issued.expires_at.unwrap_or(Timestamp::MAX), false);
+                expires_at = issued.expires_at.unwrap_or(Timestamp::MAX);
+                has_warned = false;
                 *latest.lock() = issued;
             }
             Err(_) if has_warned => {}

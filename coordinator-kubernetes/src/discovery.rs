@@ -34,7 +34,7 @@ impl Cluster {
         let path = settings.kubeconfig.clone();
         let is_explicit = path.is_some()
             || settings.context.is_some()
-            || env::var_os("KUBECONFIG").is_some_and(|it| !it.is_empty());
+            || env::var_os("KUBECONFIG").is_some_and(|list| !list.is_empty());
         let (config, context) = match load(path.as_ref(), settings.context.clone()) {
             Ok(loaded) => loaded,
             Err(error) if is_missing(&error) && !is_explicit => (in_cluster()?, None),
@@ -47,7 +47,7 @@ impl Cluster {
     }
 
     pub(crate) fn address(&self) -> &str {
-        let authority = self.server.authority().map_or("", |it| it.as_str());
+        let authority = self.server.authority().map_or("", |authority| authority.as_str());
         authority.rsplit('@').next().unwrap_or_default()
     }
 
@@ -112,8 +112,8 @@ fn read_default() -> Result<Kubeconfig, KubeconfigError> {
 
 fn configured_proxy(file: &Kubeconfig) -> Option<&String> {
     let current = file.current_context.as_ref()?;
-    let context = file.contexts.iter().find(|it| it.name == *current)?.context.as_ref()?;
-    let cluster = file.clusters.iter().find(|it| it.name == context.cluster)?;
+    let context = file.contexts.iter().find(|named| named.name == *current)?.context.as_ref()?;
+    let cluster = file.clusters.iter().find(|named| named.name == context.cluster)?;
     cluster.cluster.as_ref()?.proxy_url.as_ref()
 }
 
@@ -121,7 +121,7 @@ fn configured_proxy(file: &Kubeconfig) -> Option<&String> {
 fn bypasses_proxy(server: &Uri) -> bool {
     let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost"
-        || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+        || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
         || Matcher::from_env().intercept(server).is_none()
 }
 

@@ -79,7 +79,8 @@ impl ConnectError {
 
     /// Recovers the specific cause of a request that failed while connecting.
     pub(crate) fn from_request(error: impl Into<BoxError>) -> Self {
-        let error = error.into().downcast().map_or_else(StoreError::unavailable, |it| *it);
+        let error =
+            error.into().downcast().map_or_else(StoreError::unavailable, |classified| *classified);
         if let Some(refused) = LoginRefused::find(&error) {
             return Self::LoginRefused(refused.clone());
         }
@@ -97,8 +98,7 @@ pub(crate) fn unavailable(cause: impl Into<BoxError>) -> BoxError {
 
 /// Returns whether a request failed because the namespace's quota of Leases is used up.
 pub(crate) fn is_full(error: &BoxError) -> bool {
-    let error = error.downcast_ref::<StoreError>();
-    error.is_some_and(|it| it.cause_as::<StoreFull>().is_some())
+    error.downcast_ref::<StoreError>().is_some_and(|error| error.cause_as::<StoreFull>().is_some())
 }
 
 /// Classifies a request that got no response. Unless it was certainly never sent, the kit treats a
@@ -114,8 +114,7 @@ pub(crate) fn from_transport(error: &kube::Error, server: &str) -> BoxError {
     if let Some(rustls::Error::InvalidCertificate(_)) = find(error) {
         return unavailable(ConnectError::BadCertificate(reason));
     }
-    let server = server.to_owned();
-    unavailable(ConnectError::Unreachable { server, reason })
+    unavailable(ConnectError::Unreachable { server: server.to_owned(), reason })
 }
 
 /// Describes a failure to obtain credentials. kube's messages quote a credential plugin's
@@ -140,13 +139,13 @@ pub(crate) fn login_refused(error: &AuthError) -> LoginRefused {
 }
 
 fn find<T: Error + 'static>(error: &kube::Error) -> Option<&T> {
-    causes(error).find_map(|it| it.downcast_ref())
+    causes(error).find_map(|cause| cause.downcast_ref())
 }
 
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     // `io::Error::source` skips the error that it wraps.
     iter::successors(Some(error), |&error| match error.downcast_ref::<io::Error>() {
-        Some(error) => error.get_ref().map(|it| it as &(dyn Error + 'static)),
+        Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
         None => error.source(),
     })
 }

@@ -26,8 +26,9 @@ pub(crate) fn label(metadata: &mut ObjectMeta, is_free: bool) {
 /// Returns a requirement for a label selector. It also matches Leases without the label.
 pub(crate) fn not_recently() -> String {
     let now = current_period();
-    let recent = (0..RECENT_PERIODS).map(|age| now.saturating_sub(age).to_string());
-    format!("{LABEL}%20notin%20({})", recent.collect::<Vec<_>>().join(","))
+    let recent: Vec<_> =
+        (0..RECENT_PERIODS).map(|age| now.saturating_sub(age).to_string()).collect();
+    format!("{LABEL}%20notin%20({})", recent.join(","))
 }
 
 fn current_period() -> u64 {

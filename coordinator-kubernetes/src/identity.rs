@@ -27,7 +27,7 @@ pub(crate) fn load(
     }
     let chain = user.client_certificate_data.as_deref();
     let chain = read("client-certificate", chain, user.client_certificate.as_deref())?;
-    let key = (user.client_key_data.as_ref()).map(ExposeSecret::expose_secret);
+    let key = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
     match (chain, read("client-key", key, user.client_key.as_deref())?) {
         (Some(chain), Some(key)) => parse(&chain, &key).map(Some),
         (None, None) => Ok(None),
@@ -39,20 +39,21 @@ pub(crate) fn load(
 
 /// The parser's errors can quote the key, so they are omitted.
 fn parse(chain: &[u8], key: &[u8]) -> Result<Identity, BoxError> {
-    let chain = CertificateDer::pem_slice_iter(chain).map(|it| Some(it.ok()?.to_vec()));
-    let chain = chain.collect::<Option<Vec<_>>>().filter(|it| !it.is_empty());
-    let chain = chain.ok_or("the client certificate is not in PEM format")?;
-    let key = PrivateKeyDer::from_pem_slice(key).map(|it| it.secret_der().to_vec());
-    let key = key.map_err(|_| "the client key is not an unencrypted key in PEM format")?;
+    let chain = CertificateDer::pem_slice_iter(chain)
+        .map(|certificate| Some(certificate.ok()?.to_vec()))
+        .collect::<Option<Vec<_>>>()
+        .filter(|chain| !chain.is_empty())
+        .ok_or("the client certificate is not in PEM format")?;
+    let key = PrivateKeyDer::from_pem_slice(key)
+        .map(|key| key.secret_der().to_vec())
+        .map_err(|_| "the client key is not an unencrypted key in PEM format")?;
     Ok((TlsData::Der(chain), TlsData::Der(vec![key])))
 }
 
 /// Reads a setting that is either inline or in a file.
 fn read(name: &str, data: Option<&str>, path: Option<&str>) -> Result<Option<Vec<u8>>, String> {
-    let decode = |data| {
-        let decoded = STANDARD.decode(data);
-        decoded.map_err(|_| format!("`{name}-data` is not valid base64"))
-    };
+    let decode =
+        |data| STANDARD.decode(data).map_err(|_| format!("`{name}-data` is not valid base64"));
     let open = |path| fs::read(path).map_err(|error| format!("cannot read `{name}`: {error}"));
     data.map(decode).or_else(|| path.map(open)).transpose()
 }

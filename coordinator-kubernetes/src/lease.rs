@@ -27,7 +27,8 @@ const BINARY: &str = "base64:";
 const DEFAULT_SECONDS: u32 = 15;
 
 pub(crate) fn to_entry(mut lease: Lease) -> serde_json::Result<Entry> {
-    let value = lease.metadata.annotations.as_mut().and_then(|it| it.remove(VALUE));
+    let value =
+        lease.metadata.annotations.as_mut().and_then(|annotations| annotations.remove(VALUE));
     lease.metadata.managed_fields = None;
     let revision = Revision(serde_json::to_vec(&lease)?.into());
     let is_foreign = value.is_none() || !is_stamped(&lease);
@@ -63,15 +64,16 @@ impl Writer {
         // A restarted holder's clock may repeat a `renewTime`, so that also counts as a transition.
         let is_ours = is_stamped(lease) && annotation(lease, WRITER) == Some(&self.id);
         let spec = lease.spec.get_or_insert_default();
-        let (name, ttl) = holder.map(|it| (it.name, it.ttl)).unzip();
+        let (name, ttl) = holder.map(|holder| (holder.name, holder.ttl)).unzip();
         if name.is_some() && !(is_ours && name == spec.holder_identity) {
-            let next = spec.lease_transitions.and_then(|it| it.checked_add(1));
+            let next = spec.lease_transitions.and_then(|count| count.checked_add(1));
             spec.lease_transitions = Some(next.unwrap_or(0));
             spec.acquire_time = Some(now.clone());
         }
         let seconds = ttl.unwrap_or_default().as_nanos().div_ceil(1_000_000_000) + 1;
         spec.lease_duration_seconds = Some(seconds.try_into().unwrap_or(i32::MAX));
-        (spec.holder_identity, spec.renew_time) = (name, Some(now));
+        spec.holder_identity = name;
+        spec.renew_time = Some(now);
         lease.metadata.annotations.get_or_insert_default().extend([
             (STAMP.to_owned(), stamp(spec)),
             (WRITER.to_owned(), self.id.clone()),
@@ -89,7 +91,7 @@ impl Writer {
 }
 
 fn encode(value: &[u8]) -> String {
-    let is_printable = value.iter().all(|&it| it >= b' ' || it == b'\n');
+    let is_printable = value.iter().all(|&byte| byte >= b' ' || byte == b'\n');
     match str::from_utf8(value) {
         Ok(text) if is_printable && !text.starts_with(BINARY) => text.to_owned(),
         Ok(_) | Err(_) => format!("{BINARY}{}", BASE64_STANDARD.encode(value)),
@@ -98,8 +100,9 @@ fn encode(value: &[u8]) -> String {
 
 /// Passes invalid base64 through, so that the kit reports only this record as corrupt.
 fn decode(text: String) -> Vec<u8> {
-    let binary = text.strip_prefix(BINARY).and_then(|it| BASE64_STANDARD.decode(it).ok());
-    binary.unwrap_or_else(|| text.into_bytes())
+    text.strip_prefix(BINARY)
+        .and_then(|encoded| BASE64_STANDARD.decode(encoded).ok())
+        .unwrap_or_else(|| text.into_bytes())
 }
 
 fn annotation<'a>(lease: &'a Lease, name: &str) -> Option<&'a String> {
@@ -107,14 +110,14 @@ fn annotation<'a>(lease: &'a Lease, name: &str) -> Option<&'a String> {
 }
 
 fn is_stamped(lease: &Lease) -> bool {
-    lease.spec.as_ref().is_some_and(|it| annotation(lease, STAMP) == Some(&stamp(it)))
+    lease.spec.as_ref().is_some_and(|spec| annotation(lease, STAMP) == Some(&stamp(spec)))
 }
 
 fn stamp(spec: &LeaseSpec) -> String {
     format!(
         "{} {} {}",
         spec.lease_transitions.unwrap_or(0),
-        spec.renew_time.as_ref().map_or(0, |it| it.0.as_microsecond()),
+        spec.renew_time.as_ref().map_or(0, |MicroTime(time)| time.as_microsecond()),
         spec.holder_identity.as_deref().unwrap_or_default(),
     )
 }

@@ -43,7 +43,7 @@ impl Names {
     /// Returns the record that a Lease holds. Ignores renamed copies.
     pub(crate) fn record(&self, metadata: &ObjectMeta) -> Option<RecordName> {
         let lease = metadata.name.as_ref()?;
-        if let Some((record, _)) = self.shared.iter().find(|it| it.1 == lease) {
+        if let Some((record, _)) = self.shared.iter().find(|(_, name)| *name == lease) {
             return Some(record.clone());
         }
         let record = metadata.annotations.as_ref()?.get(RECORD_ANNOTATION)?.clone().into();
@@ -68,7 +68,7 @@ impl Names {
 
     /// Returns the query strings that together select a folder's Leases.
     pub(crate) fn select_folder(&self, folder: &str) -> Vec<String> {
-        self.select(FOLDER_LABEL, &hash(folder), |it| it.folder() == folder)
+        self.select(FOLDER_LABEL, &hash(folder), |record| record.folder() == folder)
     }
 
     /// Returns the query strings that together select the watched Leases.
@@ -88,9 +88,12 @@ impl Names {
         includes: impl Fn(&RecordName) -> bool,
     ) -> Vec<String> {
         let labeled = format!("labelSelector={PREFIX_LABEL}%3D{},{label}%3D{value}", self.prefix);
-        let shared = self.shared.iter().filter(|it| includes(it.0));
-        let shared = shared.map(|it| format!("fieldSelector=metadata.name%3D{}", it.1));
-        shared.chain([labeled]).collect()
+        self.shared
+            .iter()
+            .filter(|(record, _)| includes(record))
+            .map(|(_, lease)| format!("fieldSelector=metadata.name%3D{lease}"))
+            .chain([labeled])
+            .collect()
     }
 }
 
@@ -98,13 +101,16 @@ impl Names {
 fn readable(record: &RecordName) -> String {
     let mut pieces = record.as_str().split('_');
     let mut text = pieces.next().unwrap_or_default().to_owned();
-    for (escape, rest) in pieces.filter_map(|it| it.split_at_checked(2)) {
+    for (escape, rest) in pieces.filter_map(|piece| piece.split_at_checked(2)) {
         let byte = u8::from_str_radix(escape, 16).ok().filter(u8::is_ascii);
         text.push(byte.map_or('-', char::from).to_ascii_lowercase());
         text.push_str(rest);
     }
-    let words = text.split(|it: char| !it.is_ascii_alphanumeric());
-    let mut text = words.filter(|it| !it.is_empty()).collect::<Vec<_>>().join("-");
+    let mut text = text
+        .split(|c: char| !c.is_ascii_alphanumeric())
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join("-");
     text.truncate(MAX_READABLE_BYTES);
     text
 }

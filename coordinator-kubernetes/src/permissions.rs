@@ -14,15 +14,16 @@ use crate::lease::Writer;
 use crate::names::Names;
 
 pub(crate) async fn check_writes(api: &Api, names: &Names) -> Result<(), BoxError> {
-    let (record, mut lease) = (RecordName::from("probe.permissions".to_owned()), Lease::default());
+    let record = RecordName::from("probe.permissions".to_owned());
+    let mut lease = Lease::default();
     names.apply(&record, &mut lease.metadata);
     Writer::new().write(&mut lease, &[], None);
     let new = serde_json::to_vec(&lease)?;
     // Without a UID, the API server would treat the update of a missing Lease as a creation.
     lease.metadata.uid = Some("permission-check".to_owned());
     lease.metadata.resource_version = Some("1".to_owned());
-    let (changed, options) =
-        (serde_json::to_vec(&lease)?, serde_json::to_vec(&json!({ "dryRun": ["All"] }))?);
+    let changed = serde_json::to_vec(&lease)?;
+    let options = serde_json::to_vec(&json!({ "dryRun": ["All"] }))?;
     let path = format!("{}/{}", api.leases(), names.lease(&record));
     let (delete, update, create) = join3(
         dry_run(api, Method::DELETE, &path, options),
@@ -36,6 +37,5 @@ pub(crate) async fn check_writes(api: &Api, names: &Names) -> Result<(), BoxErro
 
 async fn dry_run(api: &Api, method: Method, path: &str, body: Vec<u8>) -> Result<(), BoxError> {
     let path = format!("{path}?dryRun=All");
-    let request = api.call(&api.lanes.other, method, &path, body.into());
-    request.await.map(|_: Option<IgnoredAny>| ())
+    api.call(&api.lanes.other, method, &path, body.into()).await.map(|_: Option<IgnoredAny>| ())
 }

@@ -52,7 +52,7 @@ impl SharedLists {
 
     fn queue(&self, folder: &str) -> Arc<Mutex<Queue>> {
         let mut queues = self.0.lock();
-        queues.retain(|_, it| it.strong_count() > 0);
+        queues.retain(|_, queue| queue.strong_count() > 0);
         let queue = queues.get(folder).and_then(Weak::upgrade).unwrap_or_default();
         queues.insert(folder.to_owned(), Arc::downgrade(&queue));
         queue
@@ -105,12 +105,12 @@ struct Turn {
 
 impl Turn {
     async fn wait(queue: &Arc<Mutex<Queue>>) -> Self {
-        let (failure_limit, wait_limit) =
-            (queue.lock().failures + MAX_FAILURES, Instant::now() + MAX_WAIT);
+        let failure_limit = queue.lock().failures + MAX_FAILURES;
+        let wait_limit = Instant::now() + MAX_WAIT;
         loop {
             let (sent, until) = {
                 let mut state = queue.lock();
-                let Some(sent) = state.latest.as_ref().filter(|it| !it.is_over()) else {
+                let Some(sent) = state.latest.as_ref().filter(|sent| !sent.is_over()) else {
                     return Self::take(queue, &mut state);
                 };
                 let mut until = sent.overdue_at;
@@ -128,7 +128,7 @@ impl Turn {
 
     fn take(queue: &Arc<Mutex<Queue>>, state: &mut Queue) -> Self {
         let (running, receiver) = watch::channel(());
-        state.callers.retain(|it| !it.is_closed());
+        state.callers.retain(|caller| !caller.is_closed());
         let callers = Arc::<[Caller]>::from(state.callers.as_slice());
         state.latest = Some(SentRequest {
             overdue_at: Instant::now() + MAX_WAIT,

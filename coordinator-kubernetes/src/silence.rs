@@ -56,14 +56,14 @@ impl Silence {
         };
         tokio::select! {
             () = overdue => {}
-            () = self.until(|it| it.after_outage > Some(sent_at)) => {}
+            () = self.until(|answered| answered.after_outage > Some(sent_at)) => {}
         }
         sleep(GRACE).await;
     }
 
     /// Waits until a connection that was opened at `opened_at` is suspect, and new ones work.
     pub(crate) async fn until_suspect(&self, opened_at: Instant) {
-        self.until(|it| it.latest > Some(opened_at)).await;
+        self.until(|answered| answered.latest > Some(opened_at)).await;
     }
 
     async fn until(&self, condition: impl FnMut(&Answered) -> bool) {
@@ -72,9 +72,11 @@ impl Silence {
     }
 
     async fn probe_until_answered<F: Future<Output = bool>>(&self, probe: impl Fn() -> F) {
-        let (redial, mut first_at) = (Redial::default(), None);
+        let redial = Redial::default();
+        let mut first_at = None;
         let mut send = || {
-            let (sent_at, response) = (Instant::now(), probe());
+            let sent_at = Instant::now();
+            let response = probe();
             first_at.get_or_insert(sent_at);
             async move { response.await.then_some(sent_at) }
         };

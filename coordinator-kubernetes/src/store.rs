@@ -58,8 +58,10 @@ impl LeaseStore {
         &self,
         requirement: Option<&str>,
     ) -> Result<(Listing, Changes), BoxError> {
-        let selectors = self.names.select_watched().into_iter();
-        let watches = try_join_all(selectors.map(|it| self.select_and_watch(it, requirement)));
+        let selectors = self.names.select_watched();
+        let watches = try_join_all(
+            selectors.into_iter().map(|selector| self.select_and_watch(selector, requirement)),
+        );
         let (listings, streams): (Vec<_>, _) = watches.await?.into_iter().unzip();
         Ok((listings.concat(), merge(streams)))
     }
@@ -69,9 +71,11 @@ impl LeaseStore {
         selector: String,
         requirement: Option<&str>,
     ) -> Result<(Listing, Changes), BoxError> {
-        let listed = match requirement.filter(|_| selector.starts_with("labelSelector=")) {
-            Some(requirement) => format!("{selector},{requirement}"),
-            None => selector.clone(),
+        let listed = match requirement {
+            Some(requirement) if selector.starts_with("labelSelector=") => {
+                format!("{selector},{requirement}")
+            }
+            _ => selector.clone(),
         };
         let (listing, version) = select(&self.api, &self.names, &listed).await?;
         let watch = Watch::open(self.api.clone(), selector, version).await?;
@@ -87,19 +91,23 @@ impl LeaseStore {
 #[async_trait]
 impl ClocklessStore for LeaseStore {
     async fn load(&self, name: &RecordName) -> Result<Option<Entry>, BoxError> {
-        let (lane, path) = (self.lane(name, &Method::GET), self.path(name));
+        let lane = self.lane(name, &Method::GET);
+        let path = self.path(name);
         let lease = self.api.call(lane, Method::GET, &path, Bytes::new()).await?;
         Ok(lease.map(to_entry).transpose()?)
     }
 
     async fn list(&self, folder: &str) -> Result<Listing, BoxError> {
         let selectors = self.names.select_folder(folder);
-        let (api, names) = (self.api.clone(), self.names.clone());
-        let request = async move {
-            let lists = try_join_all(selectors.iter().map(|it| select(&api, &names, it))).await?;
-            Ok(lists.into_iter().flat_map(|it| it.0).collect())
-        };
-        let (connection, request) = (&self.api.connection, Box::pin(request));
+        let api = self.api.clone();
+        let names = self.names.clone();
+        let request = Box::pin(async move {
+            let lists =
+                try_join_all(selectors.iter().map(|selector| select(&api, &names, selector)))
+                    .await?;
+            Ok(lists.into_iter().flat_map(|(listing, _)| listing).collect())
+        });
+        let connection = &self.api.connection;
         if connection.closer.is_closed() {
             // These requests take turns to build their clients, so a task left behind on an idle
             // runtime would block the others.
@@ -110,12 +118,13 @@ impl ClocklessStore for LeaseStore {
 
     async fn names(&self, prefix: &str) -> Result<Option<Vec<RecordName>>, BoxError> {
         let first_page = format!("{}?{}&limit=500", self.api.leases(), self.names.select_all());
-        let (mut path, mut found) = (first_page.clone(), Vec::new());
+        let mut path = first_page.clone();
+        let mut found = Vec::new();
         loop {
             let page: ObjectList<Lease> = self.api.get(&path).await?;
-            let names = page.iter().filter_map(|it| self.names.record(&it.metadata));
-            found.extend(names.filter(|it| it.as_str().starts_with(prefix)));
-            match page.metadata.continue_.filter(|it| !it.is_empty()) {
+            let names = page.iter().filter_map(|lease| self.names.record(&lease.metadata));
+            found.extend(names.filter(|name| name.as_str().starts_with(prefix)));
+            match page.metadata.continue_.filter(|token| !token.is_empty()) {
                 // The token is URL-safe base64.
                 Some(token) => path = format!("{first_page}&continue={token}"),
                 None => return Ok(Some(found)),
@@ -142,9 +151,10 @@ impl ClocklessStore for LeaseStore {
             freed::label(&mut lease.metadata, write.holder.is_none());
         }
         self.writer.write(&mut lease, &write.value, write.holder);
-        let (lane, body) = (self.lane(name, &method), serde_json::to_vec(&lease)?);
+        let lane = self.lane(name, &method);
+        let body = serde_json::to_vec(&lease)?;
         let stored = self.api.call(lane, method, &path, body.into()).await?;
-        Ok(stored.map(to_entry).transpose()?.map(|it| it.revision))
+        Ok(stored.map(to_entry).transpose()?.map(|entry| entry.revision))
     }
 
     async fn delete(&self, name: &RecordName, expected: &Revision) -> Result<bool, BoxError> {
@@ -156,7 +166,8 @@ impl ClocklessStore for LeaseStore {
         let preconditions =
             json!({ "uid": expected.uid, "resourceVersion": expected.resource_version });
         let body = json!({ "preconditions": preconditions }).to_string();
-        let (lane, path) = (self.lane(name, &Method::DELETE), self.path(name));
+        let lane = self.lane(name, &Method::DELETE);
+        let path = self.path(name);
         let deleted: Option<IgnoredAny> =
             self.api.call(lane, Method::DELETE, &path, body.into()).await?;
         Ok(deleted.is_some())
@@ -219,6 +230,7 @@ async fn next_change(
 
 /// Interleaves the streams until any of them ends, after which changes would be missing.
 fn merge(streams: Vec<Changes>) -> Changes {
-    let terminated = streams.into_iter().map(|it| it.map(Some).chain(stream::iter([None])));
-    stream::select_all(terminated).scan((), |(), it| ready(it)).boxed()
+    let terminated =
+        streams.into_iter().map(|changes| changes.map(Some).chain(stream::iter([None])));
+    stream::select_all(terminated).scan((), |(), change| ready(change)).boxed()
 }

@@ -25,11 +25,12 @@ pub(crate) use crate::transport::tls::check_security;
 pub(crate) fn client(config: &Config, credentials: Credentials) -> Result<Client, BoxError> {
     let issued = credentials.certificate();
     let identity = identity::load(&config.auth_info, issued.as_deref())?;
-    let expires_at = issued.and_then(|it| it.expires_at);
+    let expires_at = issued.and_then(|certificate| certificate.expires_at);
     let tls = Tls::new(config, identity)?;
     let dialer = dialer(config.proxy_url.as_ref(), &tls)?;
     let mut connector = TimeoutConnector::new(service_fn(move |server| {
-        let (tls, dialer) = (tls.clone(), dialer.clone());
+        let tls = tls.clone();
+        let dialer = dialer.clone();
         let connect = |tls: Tls| tls.over(dialer).oneshot(server);
         tls.reloaded().then(connect).boxed()
     }));

@@ -120,6 +120,7 @@ impl Watch {
 }
 
 async fn in_time<F: Future>(opened_at: Instant, step: F) -> Result<F::Output, &'static str> {
-    let output = timeout_at(opened_at + CLIENT_TIMEOUT, step).await;
-    output.map_err(|_| "the watch's connection stopped responding")
+    timeout_at(opened_at + CLIENT_TIMEOUT, step)
+        .await
+        .map_err(|_| "the watch's connection stopped responding")
 }

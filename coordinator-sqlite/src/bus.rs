@@ -31,17 +31,19 @@ impl ClusterBus for Database {
             return Ok(());
         };
         let frames = batch.to_vec();
-        let published = self.run(move |it| {
-            it.next_revision(ANY_TOPIC);
-            let now = signed(it.message_clock.seconds())?;
+        self.run(move |transaction| {
+            transaction.next_revision(ANY_TOPIC);
+            let now = signed(transaction.message_clock.seconds())?;
             for frame in frames {
                 let topic = frame.topic.name();
-                let row = (signed(it.next_revision(topic))?, now, topic, &*frame.to_bytes());
-                it.prepare("INSERT INTO message VALUES (?, ?, ?, ?)")?.execute(row)?;
+                let row =
+                    (signed(transaction.next_revision(topic))?, now, topic, &*frame.to_bytes());
+                transaction.prepare("INSERT INTO message VALUES (?, ?, ?, ?)")?.execute(row)?;
             }
             Ok(())
-        });
-        published.await.map_err(|error| error.into_bus_error("publish to", &first.topic))
+        })
+        .await
+        .map_err(|error| error.into_bus_error("publish to", &first.topic))
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
@@ -51,19 +53,21 @@ impl ClusterBus for Database {
         }
         let waiter = self.waiter(if let [only] = topics { only.name() } else { ANY_TOPIC });
         let first = topics.first().cloned().unwrap_or(Topic::new("*"));
-        let after = self.run(|it| Ok(it.revision)).await;
-        let after = after.map_err(|error| error.into_bus_error("subscribe to", &first))?;
-        let topics = Arc::new(topics.iter().map(|it| it.name().to_owned()).collect());
+        let after = self
+            .run(|transaction| Ok(transaction.revision))
+            .await
+            .map_err(|error| error.into_bus_error("subscribe to", &first))?;
+        let topics = Arc::new(topics.iter().map(|topic| topic.name().to_owned()).collect());
         let (sender, batches) = mpsc::channel(1);
         let database = self.clone();
         // Read in a separate task, so the feed makes progress even if `next` is repeatedly
         // canceled.
-        drop(tokio::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
                 _ = follow(database, topics, after, waiter, &sender) => {}
             }
-        }));
+        });
         Ok(Box::new(SqliteFeed { batches, ready: VecDeque::new() }))
     }
 
@@ -83,8 +87,9 @@ async fn follow(
     let mut is_connected = true;
     loop {
         let topics = topics.clone();
-        let read = database.run(move |it| read(it, &topics, after)).await;
-        if std::mem::replace(&mut is_connected, read.is_ok()) != is_connected {
+        let read = database.run(move |transaction| read(transaction, &topics, after)).await;
+        if read.is_ok() != is_connected {
+            is_connected = read.is_ok();
             let event = if is_connected { FeedEvent::Connected } else { FeedEvent::Disconnected };
             feed.send(vec![event]).await.ok()?;
         }
@@ -109,7 +114,9 @@ fn read(
 ) -> rusqlite::Result<(Vec<FeedEvent>, u64, bool)> {
     let sql = "SELECT revision, topic, frame FROM message WHERE revision > ? ORDER BY revision";
     let mut select = transaction.prepare(sql)?;
-    let (mut rows, mut events, mut bytes) = (select.query([signed(after)?])?, Vec::new(), 0);
+    let mut rows = select.query([signed(after)?])?;
+    let mut events = Vec::new();
+    let mut bytes = 0;
     // Report the gap now. The node would otherwise only detect the gap on the publisher's next
     // message, which may never come.
     if after < transaction.generation {

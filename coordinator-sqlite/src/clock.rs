@@ -30,8 +30,7 @@ pub(crate) fn now() -> (SystemTime, Option<Uptime>) {
 /// Any change in the offset shifts every time in a record. With a stable offset, a heartbeat only
 /// changes its own member's bytes, and SQLite skips the other pages of the group's record.
 fn without_jitter(wall: SystemTime, elapsed: Duration) -> SystemTime {
-    let booted = wall.duration_since(UNIX_EPOCH + elapsed);
-    let nanos = booted.unwrap_or_default().subsec_nanos();
+    let nanos = wall.duration_since(UNIX_EPOCH + elapsed).unwrap_or_default().subsec_nanos();
     wall + Duration::from_nanos((nanos.next_multiple_of(1_000_000) - nanos).into())
 }
 
@@ -71,7 +70,7 @@ impl MessageClock {
         let stored = numbers.next().zip(numbers.next());
         let anchor = now().1.map(|Uptime { boot, elapsed }| {
             let booted = (wall_micros() / 1_000_000).saturating_sub(elapsed.as_secs());
-            stored.filter(|it| it.0 == boot).unwrap_or((boot, booted))
+            stored.filter(|(stored_boot, _)| *stored_boot == boot).unwrap_or((boot, booted))
         });
         Self { anchor }
     }
@@ -105,8 +104,10 @@ mod platform {
         let boot = xxh3_64(&fs::read("/proc/sys/kernel/random/boot_id").ok()?);
         let offset = namespace_offset()?;
         let read = move || {
-            let host = clock_gettime(ClockId::Boottime).checked_sub(offset);
-            host.and_then(|it| it.try_into().ok()).unwrap_or_default()
+            clock_gettime(ClockId::Boottime)
+                .checked_sub(offset)
+                .and_then(|uptime| uptime.try_into().ok())
+                .unwrap_or_default()
         };
         Some((boot, read))
     }
@@ -145,8 +146,8 @@ mod platform {
     /// The boot ID, read with the `sysctl` command because calling `sysctlbyname` directly would
     /// require `unsafe`.
     static BOOT: LazyLock<Option<u64>> = LazyLock::new(|| {
-        let mut sysctl = Command::new("/usr/sbin/sysctl");
-        let output = sysctl.args(["-n", "kern.bootsessionuuid"]).output().ok()?;
+        let output =
+            Command::new("/usr/sbin/sysctl").args(["-n", "kern.bootsessionuuid"]).output().ok()?;
         output.status.success().then(|| xxh3_64(&output.stdout))
     });
 

@@ -89,7 +89,7 @@ impl SqliteConfig {
         };
         let has_authority = rest.starts_with("//");
         let rest = rest.strip_prefix("//").unwrap_or(rest);
-        let has_inner_login = rest.split_once("://").is_some_and(|(_, it)| has_password(it));
+        let has_inner_login = rest.split_once("://").is_some_and(|(_, inner)| has_password(inner));
         if has_inner_login || has_authority && has_password(rest) {
             return Err(BadUrl(
                 "a SQLite URL has no user or password; use a file path, such as `sqlite:fleet.db`",
@@ -127,7 +127,7 @@ impl SqliteConfig {
         // The backend has no connection, can tell a new file from a lost one, and always does the rest.
         query.take::<bool>("tls_strict")?;
         query.take::<bool>("trust_empty_store")?;
-        query.take_with(&["mode"], |it| it.one_of(&[("rwc", ())]))?;
+        query.take_with(&["mode"], |mode| mode.one_of(&[("rwc", ())]))?;
         if [query.take("migrate")?, query.take("cleanup")?].contains(&Some(false)) {
             return Err("`migrate` and `cleanup` can't be turned off".into());
         }
@@ -182,11 +182,11 @@ impl SqliteConfig {
                 .fast_death(fast_death);
             let database = Database::open(path, max_ttl, fast_takeover, is_read_only)
                 .map_err(StoreError::unavailable)?;
-            let is_trusted = database.run(|it| Ok(it.is_new())).await?;
+            let is_trusted = database.run(|transaction| Ok(transaction.is_new())).await?;
             let records = inspect_records(records.trust_empty_store(is_trusted), is_inspector);
             let records = read_only_records(records, is_read_only);
-            let (backend, closer) =
-                (records.connect(database.clone()).await?, database.closer.clone());
+            let backend = records.connect(database.clone()).await?;
+            let closer = database.closer.clone();
             Ok((backend.with_bus(database), closer))
         })
     }
@@ -213,7 +213,8 @@ fn dotted_path<'a>(absolute: &'a str, relative: &'a str) -> Result<&'a str, Conn
     let store_at = |path: &str| {
         let path = Path::new(path).canonicalize().ok()?;
         // A restored backup has no run folder.
-        let has_data = path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
+        let has_data =
+            path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0);
         (has_data || sibling(&path, "-run").is_dir()).then_some(path)
     };
     match (store_at(absolute), store_at(relative)) {
@@ -239,7 +240,9 @@ fn dotted_path<'a>(absolute: &'a str, relative: &'a str) -> Result<&'a str, Conn
 fn real_path(path: &Path, is_read_only: bool) -> io::Result<PathBuf> {
     if !is_read_only {
         create_database(path)?;
-    } else if let (false, Some(name)) = (path.try_exists()?, path.file_name()) {
+    } else if !path.try_exists()?
+        && let Some(name) = path.file_name()
+    {
         return Ok(path.with_file_name(".").canonicalize()?.join(name));
     }
     if !path.is_file() {
@@ -252,8 +255,8 @@ fn real_path(path: &Path, is_read_only: bool) -> io::Result<PathBuf> {
 /// file or directory that already has such a name is still accepted.
 fn has_password(text: &str) -> bool {
     let first = text.split(['/', '?']).next().unwrap_or_default();
-    let user_info = first.rsplit_once('@').map(|it| it.0);
-    user_info.is_some_and(|it| it.contains(':')) && !Path::new(first).exists()
+    first.rsplit_once('@').is_some_and(|(user_info, _)| user_info.contains(':'))
+        && !Path::new(first).exists()
 }
 
 #[cfg(test)]

@@ -59,17 +59,24 @@ impl Database {
         is_read_only: bool,
     ) -> io::Result<Self> {
         let (requests, queue) = mpsc::sync_channel(16 * MAX_BATCH);
-        let (path, waiters) = (Arc::<Path>::from(path), SharedWaiters::default());
-        let (requests, closer) = (Arc::new(requests), Closer::default());
+        let path = Arc::<Path>::from(path);
+        let waiters = SharedWaiters::default();
+        let requests = Arc::new(requests);
+        let closer = Closer::default();
         let liveness = Arc::new(Liveness::new(path.clone(), max_ttl));
-        let handles = (Arc::downgrade(&requests), Arc::downgrade(&liveness));
+
+        let weak_requests = Arc::downgrade(&requests);
+        let weak_liveness = Arc::downgrade(&liveness);
         tokio::spawn(closer.on_close(async move {
-            if let (Some(requests), Some(liveness)) = (handles.0.upgrade(), handles.1.upgrade()) {
+            if let (Some(requests), Some(liveness)) =
+                (weak_requests.upgrade(), weak_liveness.upgrade())
+            {
                 liveness.withdraw();
                 // If the queue is full, the worker is already awake.
                 requests.try_send(None).ok();
             }
         }));
+
         let worker = Worker {
             handles: Arc::downgrade(&requests),
             path: path.clone(),
@@ -85,8 +92,9 @@ impl Database {
             closer: closer.clone(),
             in_use: Some(closer.track()),
         };
-        let thread = thread::Builder::new().name("coordinator-sqlite".into());
-        thread.spawn(move || worker.serve(&queue))?;
+        thread::Builder::new()
+            .name("coordinator-sqlite".into())
+            .spawn(move || worker.serve(&queue))?;
         Ok(Self { path, requests, waiters, liveness, fast_takeover, is_read_only, closer })
     }
 
@@ -100,15 +108,17 @@ impl Database {
         &self,
         statements: impl FnOnce(&mut Transaction<'_>) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let ((responder, response), (committed, commit)) = (oneshot::channel(), oneshot::channel());
-        let statements: Statements = Box::new(move |it| {
+        let (responder, response) = oneshot::channel();
+        let (committed, commit) = oneshot::channel();
+        let statements: Statements = Box::new(move |transaction| {
             if !responder.is_closed() {
-                drop(responder.send(statements(it)?));
+                responder.send(statements(transaction)?).ok();
             }
             Ok(())
         });
-        let queued = self.requests.try_send(Some((statements, committed)));
-        queued.map_err(|_| StoreError::unavailable("the SQLite request queue is full"))?;
+        self.requests
+            .try_send(Some((statements, committed)))
+            .map_err(|_| StoreError::unavailable("the SQLite request queue is full"))?;
         let Ok(Ok(commit)) = lenient_timeout(TIMEOUT, commit).await else {
             return Err(busy(&self.path));
         };
@@ -127,8 +137,8 @@ fn busy(path: &Path) -> StoreError {
     ))
 }
 
-fn copy_max_ttl(it: &Transaction<'_>, folder: &RunFolder) -> Result<(), BoxError> {
-    if let Some(stored) = it.stored_max_ttl()? {
+fn copy_max_ttl(transaction: &Transaction<'_>, folder: &RunFolder) -> Result<(), BoxError> {
+    if let Some(stored) = transaction.stored_max_ttl()? {
         folder.set_max_ttl(stored)?;
     }
     Ok(())
@@ -167,8 +177,8 @@ impl Worker {
             let folder = (!self.is_read_only).then(|| {
                 folder.map_or_else(|| RunFolder::open(&self.path, self.max_ttl, &self.waiters), Ok)
             });
-            let batch = iter::once(first).chain(queue.try_iter().take(MAX_BATCH).flatten());
-            let (statements, callers): (Vec<_>, Vec<_>) = batch.unzip();
+            let (statements, callers): (Vec<_>, Vec<_>) =
+                iter::once(first).chain(queue.try_iter().take(MAX_BATCH).flatten()).unzip();
             let outcome = match folder {
                 Some(Ok(mut folder)) => {
                     let outcome = self.transact(&mut folder, statements);
@@ -183,7 +193,7 @@ impl Worker {
                 self.release_files();
             }
             for caller in callers {
-                drop(caller.send(outcome.clone()));
+                caller.send(outcome.clone()).ok();
             }
         }
         self.release_files();
@@ -209,9 +219,12 @@ impl Worker {
         if self.is_dropped() {
             return Ok(());
         }
-        self.shared.clone().map_or(Ok(()), Err)?;
+        if let Some(shared) = &self.shared {
+            return Err(shared.clone().into());
+        }
         let mark = folder.mark()?;
         folder.set_mark(mark)?;
+
         // An error drops the connection, so the next request reopens the file.
         let (id, has_data) = self.identify_file();
         let mut connection = match self.connection.take() {
@@ -229,32 +242,36 @@ impl Worker {
             tracing::error!("cannot use `{}`: {shared}", self.path.display());
             return Err(self.shared.insert(shared).clone().into());
         }
+
         let is_cleaned = Instant::now() >= self.clean_at
             && !delete_old_messages(&connection, folder.message_clock);
         if is_cleaned {
             self.clean_at = Instant::now() + CLEANUP_INTERVAL;
         }
-        let mut it = Transaction::begin(&mut connection, folder.message_clock)?;
+
+        let mut transaction = Transaction::begin(&mut connection, folder.message_clock)?;
         if folder.is_max_ttl_provisional {
             // This comes first, because a replaced file is about to lose its identity. A tool that
             // opens a restored file must not store its own default `max_ttl` (I4).
-            copy_max_ttl(&it, folder)?;
+            copy_max_ttl(&transaction, folder)?;
             folder.is_max_ttl_provisional = false;
         }
-        self.detect_replacement(&mut it, folder, mark)?;
+        self.detect_replacement(&mut transaction, folder, mark)?;
         for statements in batch {
-            statements(&mut it)?;
+            statements(&mut transaction)?;
         }
-        if it.changed.contains(&channel(IDENTITY_RECORD)) {
-            copy_max_ttl(&it, folder)?;
+        if transaction.changed.contains(&channel(IDENTITY_RECORD)) {
+            copy_max_ttl(&transaction, folder)?;
         }
         // Notify before committing, so a crash can't lose the wakeup. Woken processes block on the
         // lock until we finish.
-        if !it.changed.is_empty() {
-            folder.notifier.notify(&it.changed)?;
+        if !transaction.changed.is_empty() {
+            folder.notifier.notify(&transaction.changed)?;
         }
-        let (mark, may_shrink) = ((it.generation, it.revision), is_cleaned || it.has_freed_space);
-        it.commit()?;
+        let mark = (transaction.generation, transaction.revision);
+        let may_shrink = is_cleaned || transaction.has_freed_space;
+        transaction.commit()?;
+
         folder.set_mark(mark)?;
         folder.has_displaced_users = false;
         publish_revision(&folder.users, mark.1);
@@ -283,13 +300,13 @@ impl Worker {
         let is_file = file.is_some();
         let mut connection = file.map_or_else(schema::empty, Ok)?;
         connection.execute_batch("PRAGMA shrink_memory")?;
-        let mut it = Transaction::begin(&mut connection, MessageClock::WALL)?;
-        folder.predict_generation(&self.path, &mut it)?;
+        let mut transaction = Transaction::begin(&mut connection, MessageClock::WALL)?;
+        folder.predict_generation(&self.path, &mut transaction)?;
         for statements in batch {
-            statements(&mut it)?;
+            statements(&mut transaction)?;
         }
-        self.last = Some((it.generation, it.revision));
-        drop(it);
+        self.last = Some((transaction.generation, transaction.revision));
+        drop(transaction);
         if is_file && schema::is_wal(&connection) == Ok(false) {
             self.connection = Some((connection, id));
         }
@@ -300,14 +317,14 @@ impl Worker {
     /// needs a new connection to create the tables.
     fn identify_file(&self) -> (Option<u64>, bool) {
         let metadata = self.path.metadata();
-        let has_data = metadata.as_ref().is_ok_and(|it| it.len() > 0);
+        let has_data = metadata.as_ref().is_ok_and(|metadata| metadata.len() > 0);
         (file_id(metadata), has_data)
     }
 
     /// Starts a new generation if the file may have lost writes (I1).
     fn detect_replacement(
         &self,
-        it: &mut Transaction<'_>,
+        transaction: &mut Transaction<'_>,
         folder: &RunFolder,
         (generation, revision): Mark,
     ) -> Result<(), BoxError> {
@@ -316,10 +333,10 @@ impl Worker {
         let revision = self.last.map_or(revision, |ours| revision.max(ours.1));
         let revision = highest_revision(&folder.users, revision);
         // The run folder was deleted too, and a new process wrongly assumed it was the only user.
-        let is_overlooked =
-            it.began_unused && self.last.is_some_and(|ours| ours.0 != it.generation);
-        if !(it.is_replaced((generation, revision)) || is_overlooked || folder.has_displaced_users)
-        {
+        let is_overlooked = transaction.began_unused
+            && self.last.is_some_and(|ours| ours.0 != transaction.generation);
+        let is_replaced = transaction.is_replaced((generation, revision));
+        if !(is_replaced || is_overlooked || folder.has_displaced_users) {
             return Ok(());
         }
         // A process that has committed under this name is using the right one.
@@ -328,7 +345,7 @@ impl Worker {
         }
         // Processes that share a run folder have already agreed on `max_ttl`.
         let is_max_ttl_agreed = self.last.is_some() || has_other_users(&folder.users)?;
-        if !is_max_ttl_agreed && let Some(stored) = it.stored_max_ttl()? {
+        if !is_max_ttl_agreed && let Some(stored) = transaction.stored_max_ttl()? {
             check_max_ttl(self.max_ttl, stored)?;
         }
         let is_used = is_max_ttl_agreed || folder.has_displaced_users;
@@ -340,7 +357,7 @@ impl Worker {
                  unaffected"
             );
         }
-        Ok(it.begin_generation(revision, !is_used)?)
+        Ok(transaction.begin_generation(revision, !is_used)?)
     }
 
     /// Caches the connection for the next transaction. This is skipped in WAL mode, where an open
@@ -358,10 +375,13 @@ impl Worker {
 
     fn classify(&self, error: &BoxError) -> StoreError {
         let code = error.downcast_ref().and_then(rusqlite::Error::sqlite_error_code);
-        let unwritable = matches!(code, Some(ErrorCode::CannotOpen | ErrorCode::ReadOnly))
-            .then(|| find_unwritable(&self.path));
-        let cause = unwritable.flatten().map(|it| it.to_string());
-        let cause = cause.unwrap_or_else(|| error.to_string());
+        let cause = if matches!(code, Some(ErrorCode::CannotOpen | ErrorCode::ReadOnly))
+            && let Some(unwritable) = find_unwritable(&self.path)
+        {
+            unwritable.to_string()
+        } else {
+            error.to_string()
+        };
         let text = format!("cannot use `{}`: {cause}", self.path.display());
         let is_full = error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::StorageFull);
         if is_full || code == Some(ErrorCode::DiskFull) {

@@ -27,7 +27,8 @@ pub(crate) fn create(connection: &Connection) -> rusqlite::Result<()> {
 
 fn create_and_fill(connection: &Connection) -> rusqlite::Result<()> {
     let is_held = |row: &str| format!("instr({row}.value, CAST('{TEXT}' AS BLOB)) > 0");
-    let (new, existing) = (is_held("new"), is_held("record"));
+    let new = is_held("new");
+    let existing = is_held("record");
     let refresh = format!(
         "WHEN ({new}) <> EXISTS (SELECT * FROM held_lease WHERE name = new.name) BEGIN
             DELETE FROM held_lease WHERE name = new.name;

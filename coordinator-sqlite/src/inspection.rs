@@ -42,14 +42,14 @@ impl FolderView {
     pub(crate) fn predict_generation(
         &self,
         database: &Path,
-        it: &mut Transaction<'_>,
+        transaction: &mut Transaction<'_>,
     ) -> io::Result<()> {
         let users = folder_of(database).join("users");
         let (is_replaced, has_users) = match self {
             Self::Locked { mark, .. } => {
                 let users = File::open(&users).ok();
                 let seen = users.as_ref().map(|users| highest_revision(users, mark.1));
-                let is_replaced = it.is_replaced((mark.0, seen.unwrap_or(mark.1)));
+                let is_replaced = transaction.is_replaced((mark.0, seen.unwrap_or(mark.1)));
                 if is_replaced {
                     reject_hard_links(database)?;
                 }
@@ -62,7 +62,7 @@ impl FolderView {
         };
         let is_displaced = !has_users && has_displaced_users(database, &users);
         if is_replaced || is_displaced {
-            it.assume_new_generation(!has_users && !is_displaced);
+            transaction.assume_new_generation(!has_users && !is_displaced);
         }
         Ok(())
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -65,11 +65,11 @@ impl Liveness {
             return None;
         }
         let mut own = self.own.lock();
-        if !own.as_ref().is_some_and(|it| self.is_in_place(&it.proof)) {
+        if !own.as_ref().is_some_and(|file| self.is_in_place(&file.proof)) {
             self.delete_old_files();
             *own = self.create();
         }
-        own.as_ref().map(|it| it.proof.clone())
+        own.as_ref().map(|file| file.proof.clone())
     }
 
     /// Deletes this process's file, which doesn't look like a death.
@@ -105,15 +105,14 @@ impl Liveness {
         if let Some(sender) = watched.get(&name) {
             return Some(sender.subscribe());
         }
-        let (file, key) = (self.open(proof)?, name.clone());
-        let thread = thread::Builder::new().name("coordinator-watch".into());
+        let file = self.open(proof)?;
+        let key = name.clone();
         let wait = move || {
-            while file.lock_shared().is_err_and(|it| it.kind() == std::io::ErrorKind::Interrupted) {
-            }
+            while file.lock_shared().is_err_and(|error| error.kind() == ErrorKind::Interrupted) {}
             let _no_forks = delay_forks();
             WATCHED.lock().remove(&key);
         };
-        thread.spawn(wait).ok()?;
+        thread::Builder::new().name("coordinator-watch".into()).spawn(wait).ok()?;
         let (sender, receiver) = watch::channel(());
         watched.insert(name, sender);
         Some(receiver)
@@ -142,7 +141,7 @@ impl Liveness {
                 return file.write_all(b"\n").ok();
             }
             let age = metadata.modified().ok()?.elapsed().ok()?;
-            (age > self.max_ttl).then(|| fs::remove_file(path).ok())?
+            if age > self.max_ttl { fs::remove_file(path).ok() } else { None }
         };
         for entry in self.folder.read_dir().into_iter().flatten().flatten() {
             if entry.file_name().to_string_lossy().starts_with(FILE_PREFIX) {
@@ -166,7 +165,8 @@ impl Liveness {
     /// Builds a file's proof. An inode number can't be reused while the file is open, so no copy
     /// has the same proof while the process is alive.
     fn describe(&self, id: u64, metadata: &Metadata) -> Option<String> {
-        let (boot, (device, inode)) = (self.boot?, device_and_inode(metadata)?);
+        let boot = self.boot?;
+        let (device, inode) = device_and_inode(metadata)?;
         Some(format!("{id:x}-{boot:x}-{device:x}-{inode:x}"))
     }
 

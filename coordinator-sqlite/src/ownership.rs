@@ -57,8 +57,7 @@ pub(crate) fn open_file(path: &Path, database: &Path) -> io::Result<File> {
             Ok(file)
         }
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            let opened = options.open(path);
-            opened.map_err(|error| explain("open", path, &error))
+            options.open(path).map_err(|error| explain("open", path, &error))
         }
         Err(error) => Err(explain("create", path, &error)),
     }
@@ -116,9 +115,9 @@ mod platform {
     }
 
     pub(super) fn give_to_directory_owner(file: &File, path: &Path) {
-        let directory = path.with_file_name(".").metadata();
-        if let Some(directory) = directory.ok().filter(|it| it.uid() != 0)
-            && file.metadata().is_ok_and(|it| it.uid() == 0)
+        if let Ok(directory) = path.with_file_name(".").metadata()
+            && directory.uid() != 0
+            && file.metadata().is_ok_and(|metadata| metadata.uid() == 0)
         {
             fchown(file, Some(directory.uid()), Some(directory.gid())).ok();
         }

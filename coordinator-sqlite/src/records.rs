@@ -20,32 +20,41 @@ use crate::{clock, held_leases};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 fn revision(transaction: &Transaction<'_>, name: &str) -> rusqlite::Result<Option<u64>> {
-    let mut select = transaction.prepare("SELECT revision FROM record WHERE name = ?")?;
-    select.query_row([name], |row| unsigned(row, 0)).optional()
+    transaction
+        .prepare("SELECT revision FROM record WHERE name = ?")?
+        .query_row([name], |row| unsigned(row, 0))
+        .optional()
 }
 
 fn named_record(row: &rusqlite::Row<'_>) -> rusqlite::Result<(String, Record)> {
-    let (revision, value) = (unsigned(row, 1)?, row.get::<_, Vec<u8>>(2)?.into());
+    let revision = unsigned(row, 1)?;
+    let value = row.get::<_, Vec<u8>>(2)?.into();
     Ok((row.get(0)?, Record { revision, value }))
 }
 
 #[async_trait]
 impl RecordStore for Database {
     async fn load(&self, name: &str) -> Result<Option<Record>, BoxError> {
-        let (name, is_read_only) = (name.to_owned(), self.is_read_only);
-        let row = self.run(move |it| {
-            // Show these two records as the next writer will leave them.
-            match name.as_str() {
-                IDENTITY_RECORD if it.is_identity_stale => return Ok(None),
-                USED_RECORD if is_read_only => return Ok((!it.is_new()).then(Default::default)),
-                _ => {}
-            }
-            let mut select = it.prepare("SELECT revision, value FROM record WHERE name = ?")?;
-            select
-                .query_row([name], |row| Ok((unsigned(row, 0)?, row.get::<_, Vec<u8>>(1)?)))
-                .optional()
-        });
-        Ok(row.await?.map(|(revision, value)| Record { revision, value: value.into() }))
+        let name = name.to_owned();
+        let is_read_only = self.is_read_only;
+        let row = self
+            .run(move |transaction| {
+                // Show these two records as the next writer will leave them.
+                match name.as_str() {
+                    IDENTITY_RECORD if transaction.is_identity_stale => return Ok(None),
+                    USED_RECORD if is_read_only => {
+                        return Ok((!transaction.is_new()).then(Default::default));
+                    }
+                    _ => {}
+                }
+                let mut select =
+                    transaction.prepare("SELECT revision, value FROM record WHERE name = ?")?;
+                select
+                    .query_row([name], |row| Ok((unsigned(row, 0)?, row.get::<_, Vec<u8>>(1)?)))
+                    .optional()
+            })
+            .await?;
+        Ok(row.map(|(revision, value)| Record { revision, value: value.into() }))
     }
 
     async fn swap(
@@ -55,16 +64,18 @@ impl RecordStore for Database {
         value: Bytes,
     ) -> Result<bool, BoxError> {
         let name = name.to_owned();
-        let swapped = self.run(move |it| {
-            if revision(it, &name)? != expected {
-                return Ok(false);
-            }
-            let row = (&name, signed(it.next_revision(&name))?, &*value);
-            let sql = "INSERT INTO record VALUES (?1, ?2, ?3) \
-                       ON CONFLICT DO UPDATE SET revision = ?2, value = ?3";
-            it.prepare(sql)?.execute(row).map(|_| true)
-        });
-        Ok(swapped.await?)
+        let swapped = self
+            .run(move |transaction| {
+                if revision(transaction, &name)? != expected {
+                    return Ok(false);
+                }
+                let row = (&name, signed(transaction.next_revision(&name))?, &*value);
+                let sql = "INSERT INTO record VALUES (?1, ?2, ?3) \
+                           ON CONFLICT DO UPDATE SET revision = ?2, value = ?3";
+                transaction.prepare(sql)?.execute(row).map(|_| true)
+            })
+            .await?;
+        Ok(swapped)
     }
 
     async fn now(&self) -> Result<SystemTime, BoxError> {
@@ -84,8 +95,9 @@ impl RecordStore for Database {
             tokio::time::sleep(POLL_INTERVAL).await;
             return Ok(());
         }
-        let (mut waiter, name) = (self.waiter(name), name.to_owned());
-        if self.run(move |it| revision(it, &name)).await? == known {
+        let mut waiter = self.waiter(name);
+        let name = name.to_owned();
+        if self.run(move |transaction| revision(transaction, &name)).await? == known {
             waiter.notified().await;
         }
         Ok(())
@@ -93,11 +105,14 @@ impl RecordStore for Database {
 
     async fn names(&self, prefix: &str) -> Result<Vec<String>, BoxError> {
         let pattern = format!("{prefix}*");
-        let names = self.run(move |it| {
-            let mut select = it.prepare("SELECT name FROM record WHERE name GLOB ?")?;
-            select.query_map([pattern], |row| row.get(0))?.collect()
-        });
-        Ok(names.await?)
+        let names = self
+            .run(move |transaction| {
+                let mut select =
+                    transaction.prepare("SELECT name FROM record WHERE name GLOB ?")?;
+                select.query_map([pattern], |row| row.get(0))?.collect()
+            })
+            .await?;
+        Ok(names)
     }
 
     async fn search(
@@ -107,28 +122,35 @@ impl RecordStore for Database {
     ) -> Result<Option<Vec<(String, Record)>>, BoxError> {
         let parameters = (format!("{prefix}*"), text.as_bytes().to_vec());
         let wants_held = text == HELD_LEASE_TEXT;
-        let found = self.run(move |it| {
-            let has_table = it.prepare(held_leases::EXISTS)?.query_row((), |row| row.get(0))?;
-            let sql = if wants_held && has_table {
-                held_leases::SEARCH
-            } else {
-                "SELECT name, revision, value FROM record WHERE name GLOB ? AND instr(value, ?)"
-            };
-            it.prepare(sql)?.query_map(parameters, named_record)?.collect()
-        });
-        Ok(Some(found.await?))
+        let found = self
+            .run(move |transaction| {
+                let has_table =
+                    transaction.prepare(held_leases::EXISTS)?.query_row((), |row| row.get(0))?;
+                let sql = if wants_held && has_table {
+                    held_leases::SEARCH
+                } else {
+                    "SELECT name, revision, value FROM record WHERE name GLOB ? AND instr(value, ?)"
+                };
+                transaction.prepare(sql)?.query_map(parameters, named_record)?.collect()
+            })
+            .await?;
+        Ok(Some(found))
     }
 
     async fn remembered_max_ttl(&self) -> Result<Option<Duration>, BoxError> {
-        let (path, is_read_only) = (self.path.clone(), self.is_read_only);
+        let path = self.path.clone();
+        let is_read_only = self.is_read_only;
         // The first process to use a new file overwrites the folder's copy.
-        let read =
-            self.run(move |it| Ok(read_max_ttl(&path).filter(|_| !(is_read_only && it.is_new()))));
-        Ok(read.await?)
+        let max_ttl = self
+            .run(move |transaction| {
+                Ok(read_max_ttl(&path).filter(|_| !(is_read_only && transaction.is_new())))
+            })
+            .await?;
+        Ok(max_ttl)
     }
 
     fn liveness_proof(&self) -> Option<String> {
-        (!self.is_read_only).then(|| self.liveness.proof())?
+        if self.is_read_only { None } else { self.liveness.proof() }
     }
 
     fn is_dead(&self, proof: &str) -> bool {
@@ -150,10 +172,8 @@ impl RecordStore for Database {
             .given(Guarantee::SurvivesCrash, "each write is flushed to disk")
             .given(Guarantee::NeverEvicts, "leases are never evicted")
             .missing(Guarantee::SurvivesFailover, "the database file is not replicated", remedy);
-        let (guarantee, waits) = (
-            Guarantee::SeesDeadHolders,
-            "crashed holders are only detected when their leases expire",
-        );
+        let guarantee = Guarantee::SeesDeadHolders;
+        let waits = "crashed holders are only detected when their leases expire";
         if !self.liveness.is_supported() {
             guarantees.missing(guarantee, waits, remedy)
         } else if self.fast_takeover {
@@ -173,32 +193,39 @@ impl RecordCleanup for Database {
         offset: usize,
         limit: usize,
     ) -> Result<Vec<(String, Record)>, BoxError> {
-        let (pattern, age) = (format!("{prefix}*"), u64::try_from(age.as_micros())?);
-        let (limit, offset) = (i64::try_from(limit)?, i64::try_from(offset)?);
+        let pattern = format!("{prefix}*");
+        let age = u64::try_from(age.as_micros())?;
+        let limit = i64::try_from(limit)?;
+        let offset = i64::try_from(offset)?;
         // A revision records the time of the write, unless an incorrect clock has pushed revisions
         // into the future. Insertion order puts old records first, and deleting in that order frees
         // whole pages.
         let sql = "SELECT name, revision, value FROM record NOT INDEXED \
                    WHERE revision NOT BETWEEN ? AND ? AND name GLOB ? \
                    ORDER BY rowid LIMIT ? OFFSET ?";
-        let page = self.run(move |it| {
-            let now = clock::wall_micros();
-            let (from, to) = (signed(now.saturating_sub(age))?, signed(now + age)?);
-            let parameters = (from, to, pattern, limit, offset);
-            it.prepare(sql)?.query_map(parameters, named_record)?.collect()
-        });
-        Ok(page.await?)
+        let page = self
+            .run(move |transaction| {
+                let now = clock::wall_micros();
+                let from = signed(now.saturating_sub(age))?;
+                let to = signed(now + age)?;
+                let parameters = (from, to, pattern, limit, offset);
+                transaction.prepare(sql)?.query_map(parameters, named_record)?.collect()
+            })
+            .await?;
+        Ok(page)
     }
 
     async fn remove(&self, records: Vec<(String, u64)>) -> Result<(), BoxError> {
-        let removed = self.run(move |it| {
-            it.has_freed_space = true;
-            let mut delete = it.prepare("DELETE FROM record WHERE name = ? AND revision = ?")?;
-            let mut records = records.into_iter();
-            records.try_for_each(|(name, revision)| {
-                delete.execute((name, signed(revision)?)).map(drop)
-            })
-        });
-        Ok(removed.await?)
+        self.run(move |transaction| {
+            transaction.has_freed_space = true;
+            let mut delete =
+                transaction.prepare("DELETE FROM record WHERE name = ? AND revision = ?")?;
+            for (name, revision) in records {
+                delete.execute((name, signed(revision)?))?;
+            }
+            Ok(())
+        })
+        .await?;
+        Ok(())
     }
 }

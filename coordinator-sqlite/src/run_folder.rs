@@ -58,12 +58,14 @@ impl RunFolder {
         }
         create_folder(&folder, database)?;
         let open = |name| open_file(&folder.join(name), database);
-        let (lock, users) = (open("lock")?, open("users")?);
+        let lock = open("lock")?;
+        let users = open("users")?;
         lock.lock()?;
         let is_shared = register_user(&users)?;
 
         let max_ttl = open("max_ttl")?;
-        let (theirs, ours) = (io::read_to_string(&max_ttl)?, max_ttl::format(configured));
+        let theirs = io::read_to_string(&max_ttl)?;
+        let ours = max_ttl::format(configured);
         match max_ttl::parse(&theirs).filter(|_| is_shared) {
             Some(agreed) if agreed > configured => {
                 return Err(io::Error::other(format!(

@@ -113,7 +113,7 @@ pub(crate) fn open_for_reading(
     path: &Path,
     was_ours: bool,
 ) -> Result<Option<Connection>, BoxError> {
-    let is_empty = path.metadata().map(|it| it.len() == 0);
+    let is_empty = path.metadata().map(|metadata| metadata.len() == 0);
     if is_empty.unwrap_or_else(|error| error.kind() == std::io::ErrorKind::NotFound) {
         return Ok(None);
     }
@@ -123,7 +123,8 @@ pub(crate) fn open_for_reading(
     let connection = connect_with(path, flags)?;
     connection.execute_batch(QUERY_ONLY)?;
     let has_records = is_complete(&connection, was_ours)?
-        || (connection.prepare("SELECT * FROM state, record"))
+        || connection
+            .prepare("SELECT * FROM state, record")
             .and_then(|mut select| select.exists(()))
             .unwrap_or(false);
     Ok(has_records.then_some(connection))

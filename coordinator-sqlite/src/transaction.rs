@@ -77,9 +77,11 @@ impl<'a> Transaction<'a> {
     pub(crate) fn stored_max_ttl(&self) -> rusqlite::Result<Option<Duration>> {
         let sql = "SELECT CAST(value AS TEXT) ->> 'max_ttl' FROM record \
                    WHERE name = ? AND json_valid(CAST(value AS TEXT))";
-        let read = |row: &rusqlite::Row<'_>| Ok(unsigned(row, 0).ok().map(Duration::from_micros));
-        let stored = self.sql.query_row(sql, [IDENTITY_RECORD], read);
-        Ok(stored.optional()?.flatten())
+        let micros = self
+            .sql
+            .query_row(sql, [IDENTITY_RECORD], |row| Ok(unsigned(row, 0).ok()))
+            .optional()?;
+        Ok(micros.flatten().map(Duration::from_micros))
     }
 
     /// Allocates a revision for a write to a record or topic.
@@ -92,22 +94,24 @@ impl<'a> Transaction<'a> {
     /// Records that writes up to revision `lost` may be missing (I1).
     pub(crate) fn begin_generation(&mut self, lost: u64, is_unused: bool) -> rusqlite::Result<()> {
         self.revision = self.revision.max(lost);
-        (self.generation, self.began_unused) = (self.next_revision(IDENTITY_RECORD), is_unused);
-        let sql = &self.sql;
-        let names = (IDENTITY_RECORD, USED_RECORD);
-        sql.execute("DELETE FROM record WHERE name IN (?, ?)", names)?;
+        self.generation = self.next_revision(IDENTITY_RECORD);
+        self.began_unused = is_unused;
+
+        self.sql
+            .execute("DELETE FROM record WHERE name IN (?, ?)", (IDENTITY_RECORD, USED_RECORD))?;
         if !is_unused {
             // A process that is still connecting may have seen the previous file as unused.
-            sql.execute("INSERT INTO record VALUES (?, 0, x'')", [USED_RECORD])?;
+            self.sql.execute("INSERT INTO record VALUES (?, 0, x'')", [USED_RECORD])?;
         }
         // A swap that was prepared before the loss must fail.
-        sql.execute("UPDATE record SET revision = ?", [signed(self.revision)?])?;
-        sql.execute_batch("DELETE FROM message")
+        self.sql.execute("UPDATE record SET revision = ?", [signed(self.revision)?])?;
+        self.sql.execute_batch("DELETE FROM message")
     }
 
     /// Like `begin_generation`, but writes nothing. Don't commit afterward.
     pub(crate) fn assume_new_generation(&mut self, is_unused: bool) {
-        (self.generation, self.began_unused) = (self.revision, is_unused);
+        self.generation = self.revision;
+        self.began_unused = is_unused;
         self.is_identity_stale = !is_unused;
     }
 

@@ -40,8 +40,7 @@ type State = (u64, Option<Revision>);
 
 impl Assignments {
     pub(super) fn new(handle: Arc<Handle>) -> Self {
-        let loaded = Mutex::default();
-        Self { handle, loaded }
+        Self { handle, loaded: Mutex::default() }
     }
 }
 
@@ -51,7 +50,8 @@ impl AssignmentRequests for Assignments {
         group: &Group,
         keyspace: &Keyspace,
     ) -> StoreResult<Option<StoredDocument>> {
-        let (records, name) = (self.handle.records(), name(group, keyspace));
+        let records = self.handle.records();
+        let name = name(group, keyspace);
         let mut view = records.cached(&name);
         let is_unchanged = self.loaded.lock().get(&name) == Some(&state(&view));
         if !(is_unchanged && records.is_followed(name.as_str())) {
@@ -70,8 +70,9 @@ impl AssignmentRequests for Assignments {
         keyspace: &Keyspace,
         token: FencingToken,
     ) -> StoreResult<PlannerFence> {
-        let (records, key) = (self.handle.records(), [group.as_str(), keyspace.as_str()]);
-        let decide = |it: &mut AssignmentRecord, _: &_| Ok(it.lead(token));
+        let records = self.handle.records();
+        let key = [group.as_str(), keyspace.as_str()];
+        let decide = |assignment: &mut AssignmentRecord, _: &_| Ok(assignment.lead(token));
         let fence = records.update(&key, Check::Intervention, decide).await?;
         // The planner would evict any owner that the mirror doesn't have yet (G7).
         let members = members::folder(group);
@@ -83,12 +84,13 @@ impl AssignmentRequests for Assignments {
         let records = self.handle.records();
         let mut unconditional = swap.clone();
         unconditional.ended.clear();
-        let decide = |it: &mut AssignmentRecord, view: &View| {
-            it.swap(&unconditional, &mut GroupRecord::default(), view.context())
+        let decide = |assignment: &mut AssignmentRecord, view: &View| {
+            assignment.swap(&unconditional, &mut GroupRecord::default(), view.context())
         };
         if !swap.ended.is_empty() {
             // Don't tombstone any member for a swap that is going to fail.
-            let (name, members) = (name(&swap.group, &swap.keyspace), members::folder(&swap.group));
+            let name = name(&swap.group, &swap.keyspace);
+            let members = members::folder(&swap.group);
             let (view, _) =
                 tokio::try_join!(records.read(&name), records.namespace.list(&members))?;
             let trial = decide(&mut view.decode(&name)?, &view)?;
@@ -110,13 +112,16 @@ impl AssignmentRequests for Assignments {
         keyspace: &Keyspace,
         known: Option<Epoch>,
     ) -> StoreResult<()> {
-        let (records, name) = (self.handle.records(), name(group, keyspace));
+        let records = self.handle.records();
+        let name = name(group, keyspace);
         let _following = records.follow(name.to_string());
         let timer = || {
             // Don't report a change that `load` can't return, or the caller would spin.
             let view = records.cached(&name);
             match (withheld_for(&view), view.decode::<AssignmentRecord>(&name)) {
-                (None, Ok(it)) if it.load().map(|it| it.epoch) != known => None,
+                (None, Ok(assignment)) if assignment.load().map(|stored| stored.epoch) != known => {
+                    None
+                }
                 (left, _) => Some(left.unwrap_or(Duration::MAX)),
             }
         };
@@ -127,9 +132,12 @@ impl AssignmentRequests for Assignments {
     async fn keyspaces(&self, group: &Group) -> StoreResult<Option<BTreeSet<Keyspace>>> {
         let folder = Kind::Assignment.folder(&[group.as_str()]);
         let all = self.handle.records().namespace.list(&folder).await?;
-        let names =
-            all.iter().map(|(name, it)| name.unescape().unwrap_or_else(|| it.header.key.clone()));
-        Ok(Some(names.map(Keyspace::from).collect()))
+        let keyspaces = all
+            .iter()
+            .map(|(name, record)| name.unescape().unwrap_or_else(|| record.header.key.clone()))
+            .map(Keyspace::from)
+            .collect();
+        Ok(Some(keyspaces))
     }
 
     fn max_document_bytes(&self) -> usize {
@@ -147,22 +155,22 @@ fn name(group: &Group, keyspace: &Keyspace) -> RecordName {
 }
 
 fn state(view: &View) -> State {
-    let revision = view.record.as_ref().map(|it| it.entry.revision.clone());
+    let revision = view.record.as_ref().map(|record| record.entry.revision.clone());
     (view.identity.id(), revision)
 }
 
 /// Withholds a document that a delayed swap may have written after the data loss (Y4).
 fn withheld_for(view: &View) -> Option<Duration> {
     let seen = view.record.as_ref().map(|record| record.revision_seen);
-    let is_new = view.identity.previous_read_at.is_some_and(|at| seen > Some(at));
-    let quarantine = view.context().quarantine;
-    quarantine.filter(|_| is_new && view.is_inherited())
+    let is_new = view.identity.previous_read_at.is_some_and(|read_at| seen > Some(read_at));
+    if is_new && view.is_inherited() { view.context().quarantine } else { None }
 }
 
 /// Tombstones the incarnations in `swap.ended` (Y6). Returns the ones that may still be live. The
 /// caller must have listed the members.
 async fn end_members(records: &Records, swap: &Swap) -> StoreResult<Vec<(MemberId, Incarnation)>> {
-    let (mut live, mut due) = (Vec::new(), Vec::new());
+    let mut live = Vec::new();
+    let mut due = Vec::new();
     for (id, incarnation) in &swap.ended {
         let name = Kind::Member.name(&[swap.group.as_str(), id.as_str()]);
         let view = records.cached(&name);
@@ -177,9 +185,11 @@ async fn end_members(records: &Records, swap: &Swap) -> StoreResult<Vec<(MemberI
     if !live.is_empty() {
         return Ok(live);
     }
+
     for (id, incarnation) in due {
-        let decide =
-            |it: &mut GroupRecord, view: &View| it.end_if_due(id, incarnation, view.context());
+        let decide = |member: &mut GroupRecord, view: &View| {
+            member.end_if_due(id, incarnation, view.context())
+        };
         let key = [swap.group.as_str(), id.as_str()];
         if !records.update(&key, Check::Intervention, decide).await? {
             return Ok(vec![(id.clone(), incarnation)]);

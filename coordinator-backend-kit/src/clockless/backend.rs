@@ -128,7 +128,9 @@ impl ClocklessBackend {
     /// higher `max_ttl`, or was written in a newer format.
     pub async fn connect(self, store: impl ClocklessStore) -> Result<Backend, StoreError> {
         let allowed = MIN_TTL..=Duration::from_hours(24);
-        if let Some(max_ttl) = self.max_ttl.filter(|it| !allowed.contains(it)) {
+        if let Some(max_ttl) = self.max_ttl
+            && !allowed.contains(&max_ttl)
+        {
             return Err(StoreError::rejected(format!(
                 "max_ttl is {max_ttl:?}; it must be between {MIN_TTL:?} and 24h"
             )));
@@ -151,6 +153,7 @@ impl ClocklessBackend {
             if !self.skips_probe {
                 probe::run(&namespace).await?;
             }
+
             let (listing, changes) = watcher::open(&namespace).await?;
             let is_empty = listing
                 .iter()
@@ -170,6 +173,7 @@ impl ClocklessBackend {
                     "the store is new or may have lost data; no new leases for up to {left:.0?}"
                 );
             }
+
             let records = Arc::new(Records::new(namespace, identity));
             let handle = Handle::start(
                 records.clone(),
@@ -178,8 +182,8 @@ impl ClocklessBackend {
                 self.cleanup,
                 self.closer,
             );
-            let (members, assignments) =
-                (Members::new(handle.clone()), Assignments::new(handle.clone()));
+            let members = Members::new(handle.clone());
+            let assignments = Assignments::new(handle.clone());
             let checkpoints = Checkpoints::new(handle.clone(), self.checkpoint_rate);
             Ok(Backend {
                 locks: Some(Arc::new(StoreAdapter::new(Leases(handle), records.clone()))),

@@ -62,11 +62,12 @@ impl Checkpoints {
         };
         let queue = {
             let mut queues = self.queues.lock();
-            queues.retain(|_, it| Arc::strong_count(it) > 1);
+            queues.retain(|_, queue| Arc::strong_count(queue) > 1);
             queues.entry(keyspace.clone()).or_default().clone()
         };
         let _turn = queue.lock().await;
-        let saves = position.map_or(0, |it| it.as_str().len()).div_ceil(BYTES_PER_SAVE).max(1);
+        let saves =
+            position.map_or(0, |position| position.as_str().len()).div_ceil(BYTES_PER_SAVE).max(1);
         let mut paid_until = self.paid_until.lock().await;
         let now = Instant::now();
         let next = now.max(*paid_until) + Duration::from_secs(saves as u64) / rate.get();
@@ -89,7 +90,7 @@ impl Checkpoints {
         decide: impl Fn(&mut CheckpointRecord) -> T + Send + Sync,
     ) -> StoreResult<T> {
         let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
-        let decide = |it: &mut _, _: &_| Ok(decide(it));
+        let decide = |checkpoint: &mut _, _: &_| Ok(decide(checkpoint));
         self.handle.records().update(&key, Check::RevisionOnly, decide).await
     }
 }
@@ -102,12 +103,12 @@ impl CheckpointRequests for Checkpoints {
         shard: ShardId,
         token: FencingToken,
     ) -> StoreResult<Load> {
-        self.update((group, keyspace, shard), |it| it.load(token)).await
+        self.update((group, keyspace, shard), |checkpoint| checkpoint.load(token)).await
     }
 
     async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
         self.throttle(&new.keyspace, Some(&new.position)).await;
-        self.update((&new.group, &new.keyspace, new.shard), |it| it.save(new)).await
+        self.update((&new.group, &new.keyspace, new.shard), |checkpoint| checkpoint.save(new)).await
     }
 
     async fn list(
@@ -115,7 +116,8 @@ impl CheckpointRequests for Checkpoints {
         group: &Group,
         keyspace: &Keyspace,
     ) -> StoreResult<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
-        let (records, mut stored) = (self.handle.records(), BTreeMap::new());
+        let records = self.handle.records();
+        let mut stored = BTreeMap::new();
         let folder = Kind::Checkpoint.folder(&[group.as_str(), keyspace.as_str()]);
         for (name, record) in records.namespace.list(&folder).await? {
             let shard: Option<ShardId> = record.header.key.parse().ok();
@@ -134,7 +136,7 @@ impl CheckpointRequests for Checkpoints {
         let name = record_name(group, keyspace, shard);
         let view = self.handle.records().peek(&name).await?;
         let stored = view.decode::<CheckpointRecord>(&name)?.stored();
-        Ok(Some(stored.map(|it| (shard, it)).into_iter().collect()))
+        Ok(Some(stored.map(|checkpoint| (shard, checkpoint)).into_iter().collect()))
     }
 
     fn list_version(&self, group: &Group, keyspace: &Keyspace) -> Option<u64> {
@@ -161,12 +163,13 @@ impl CheckpointRequests for Checkpoints {
         let records = self.handle.records();
         let name = record_name(group, keyspace, shard);
         let view = records.peek(&name).await?;
-        let is_claimed = view.decode::<CheckpointRecord>(&name)?.is_claimed_above(up_to);
-        let Some(record) = view.record.filter(|_| !is_claimed) else {
-            return Ok(Some(!is_claimed));
+        if view.decode::<CheckpointRecord>(&name)?.is_claimed_above(up_to) {
+            return Ok(Some(false));
+        }
+        let Some(record) = view.record else {
+            return Ok(Some(true));
         };
-        let deleted = records.namespace.delete(&name, &record.entry.revision);
-        deleted.await.map(Some)
+        records.namespace.delete(&name, &record.entry.revision).await.map(Some)
     }
 
     async fn checkpoint_keyspaces(
@@ -174,12 +177,12 @@ impl CheckpointRequests for Checkpoints {
         group: &Group,
     ) -> StoreResult<Option<CheckpointKeyspaces>> {
         let prefix = Kind::Checkpoint.folder(&[group.as_str()]);
-        let names = self.handle.records().namespace.store.names(&prefix).await;
-        let Some(names) = names.map_err(StoreError::from_read)? else {
+        let store = &self.handle.records().namespace.store;
+        let Some(names) = store.names(&prefix).await.map_err(StoreError::from_read)? else {
             return Ok(None);
         };
         let mut found = CheckpointKeyspaces::default();
-        for escaped in names.iter().filter_map(|it| it.as_str().split('.').nth(2)) {
+        for escaped in names.iter().filter_map(|name| name.as_str().split('.').nth(2)) {
             match original_text(escaped) {
                 Some(name) => found.names.insert(name.into()),
                 None => found.hashed.insert(escaped.to_owned()),
@@ -196,7 +199,7 @@ impl CheckpointRequests for Checkpoints {
         new: &StoredCheckpoint,
     ) -> StoreResult<Option<bool>> {
         self.throttle(keyspace, new.position.as_ref()).await;
-        self.update((group, keyspace, shard), |it| Some(it.replace(new))).await
+        self.update((group, keyspace, shard), |checkpoint| Some(checkpoint.replace(new))).await
     }
 }
 

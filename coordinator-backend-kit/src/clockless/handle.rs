@@ -47,7 +47,8 @@ impl Handle {
     }
 
     fn spawn(&self, changes: Option<Changes>) -> oneshot::Sender<()> {
-        let (records, cleans_store) = (self.records.clone(), self.cleans_store);
+        let records = self.records.clone();
+        let cleans_store = self.cleans_store;
         records.namespace.mirror.lock().set_watching(changes.is_some());
         let (stop, stopped) = oneshot::channel();
         let task: Task = Box::pin(self.closer.until_closed(async move {
@@ -58,9 +59,10 @@ impl Handle {
                 () = watcher::run(&records, changes) => {}
             }
         }));
-        match &self.executor {
-            Some(executor) => executor.spawn(task),
-            None => drop(tokio::spawn(task)),
+        if let Some(executor) = &self.executor {
+            executor.spawn(task);
+        } else {
+            tokio::spawn(task);
         }
         stop
     }

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::name::RecordName;
 use super::namespace::{Namespace, StoreResult, read};
-use super::record::{Header, Record, damaged, nanos};
+use super::record::{Header, Record, damaged, duration_nanos};
 use super::time::Now;
 use crate::max_ttl::{check_max_ttl, check_raise};
 use crate::mutex::Mutex;
@@ -24,18 +24,18 @@ const FORMAT: u64 = 1;
 const MAX_AGE: Duration = Duration::from_hours(24);
 
 /// The body of the identity record. In the header, `lineage` is the identity, `held_for` is the
-/// quarantine, and `number` is the high-water mark (K3).
+/// quarantine, and `highest_number` is the high-water mark (K3).
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Body {
     format: u64,
-    #[serde(with = "nanos")]
+    #[serde(with = "duration_nanos")]
     max_ttl: Duration,
     /// The fleet time at which the quarantine began, or zero if it was skipped.
-    #[serde(with = "nanos")]
+    #[serde(with = "duration_nanos")]
     quarantined: Duration,
     /// How long before this write the quarantine began, at least. It is summed from steady clocks,
     /// because fleet time can jump (Y7). Older versions don't update it.
-    #[serde(default, with = "nanos", skip_serializing_if = "Duration::is_zero")]
+    #[serde(default, with = "duration_nanos", skip_serializing_if = "Duration::is_zero")]
     age: Duration,
     /// The name of the quarantine's cause. Older versions don't record it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -67,7 +67,7 @@ impl Identity {
     }
 
     pub(super) fn high_water(&self) -> u64 {
-        self.record.header.number
+        self.record.header.highest_number
     }
 
     pub(super) fn max_ttl(&self) -> Duration {
@@ -116,8 +116,7 @@ impl Identity {
 
     /// Returns whether the quarantine can be over less than `length` after it began.
     fn is_quarantine_shorter_than(&self, length: Duration) -> bool {
-        let age = self.age_at_write();
-        age.is_some_and(|age| age + self.record.header.held_for < length)
+        self.age_at_write().is_some_and(|age| age + self.record.header.held_for < length)
     }
 
     /// Returns the next state of the record, in which the quarantine lasts at least `length` from
@@ -141,7 +140,7 @@ impl Identity {
                 || self.record.entry.value == earlier.record.entry.value;
         }
         let is_quarantined = self.record.held_until().is_some();
-        let is_newer = self.body.quarantined > earlier.record.header.written;
+        let is_newer = self.body.quarantined > earlier.record.header.written_at.as_duration();
         (is_quarantined || is_newer) && self.body.max_ttl >= earlier.body.max_ttl
     }
 }
@@ -169,7 +168,8 @@ impl IdentityTracker {
         is_inspector: bool,
         if_empty: IfEmpty,
     ) -> StoreResult<Self> {
-        let min_quarantine = max_ttl.filter(|_| !is_inspector).unwrap_or_default();
+        let min_quarantine =
+            if is_inspector { Duration::ZERO } else { max_ttl.unwrap_or_default() };
         let mut first = loop {
             if let Some(found) = load(&namespace).await? {
                 if !found.is_quarantine_shorter_than(min_quarantine) {
@@ -187,7 +187,7 @@ impl IdentityTracker {
         if let Some(configured) = max_ttl {
             check_max_ttl(configured, first.max_ttl())?;
         }
-        first.record.predates_us = true;
+        first.record.predates_process = true;
         namespace.mirror.lock().identity = first.id();
         Ok(Self {
             namespace,
@@ -307,7 +307,8 @@ impl IdentityTracker {
         max_ttl: Duration,
     ) -> StoreResult<bool> {
         let (mut header, mut body) = identity.next(self.namespace.clocks.now(), max_ttl);
-        (header.number, body.max_ttl) = (high_water, max_ttl);
+        header.highest_number = high_water;
+        body.max_ttl = max_ttl;
         write(&self.namespace, Some(identity), &(header, body)).await
     }
 
@@ -322,7 +323,7 @@ impl IdentityTracker {
         if last.record.entry != known.record.entry && last.record.entry != found.record.entry {
             return None;
         }
-        found.record.inherit_age(&last.record);
+        found.record.carry_over_from(&last.record);
         if found.id() == last.id() {
             found.previous_read_at = last.previous_read_at;
             found.read_at = found.read_at.max(last.read_at);
@@ -352,11 +353,10 @@ impl IdentityTracker {
         // An extended quarantine may have more than that left (I4).
         let now = self.namespace.clocks.now();
         let left = known.quarantine(now).max(other.quarantine(now));
-        let length = max_ttl.max(self.min_quarantine);
-        let quarantine = (length.max(left.unwrap_or_default()), cause);
-        let mut new = create(&self.namespace, max_ttl, Some(quarantine));
-        new.0.number = known.high_water().max(other.high_water());
-        write(&self.namespace, found, &new).await
+        let length = max_ttl.max(self.min_quarantine).max(left.unwrap_or_default());
+        let (mut header, body) = create(&self.namespace, max_ttl, Some((length, cause)));
+        header.highest_number = known.high_water().max(other.high_water());
+        write(&self.namespace, found, &(header, body)).await
     }
 }
 
@@ -365,7 +365,7 @@ fn create(
     max_ttl: Duration,
     quarantine: Option<(Duration, QuarantineCause)>,
 ) -> (Header, Body) {
-    let mut header = Header::new("", namespace.random_id()).next(namespace.clocks.now());
+    let mut header = Header::new(namespace.random_id()).next(namespace.clocks.now());
     let mut body = Body {
         format: FORMAT,
         max_ttl,
@@ -375,7 +375,8 @@ fn create(
         unknown: Map::new(),
     };
     if let Some((length, cause)) = quarantine {
-        (header.held_for, body.quarantined) = (length, header.written);
+        header.held_for = length;
+        body.quarantined = header.written_at.as_duration();
         cause.as_str().clone_into(&mut body.cause);
     }
     (header, body)
@@ -392,7 +393,8 @@ async fn extend_quarantine(
 }
 
 async fn load(namespace: &Namespace) -> StoreResult<Option<Identity>> {
-    let (name, read_at) = (RecordName::identity(), namespace.clocks.steady());
+    let name = RecordName::identity();
+    let read_at = namespace.clocks.steady();
     let Some(entry) = read(namespace.store.load(&name)).await? else {
         return Ok(None);
     };
@@ -413,6 +415,7 @@ async fn write(
     (header, body): &(Header, Body),
 ) -> StoreResult<bool> {
     let value = header.encode(&serde_json::to_vec(body).map_err(StoreError::rejected)?)?;
-    let (name, expected) = (RecordName::identity(), expected.map(|it| &it.record.entry.revision));
+    let name = RecordName::identity();
+    let expected = expected.map(|identity| &identity.record.entry.revision);
     Ok(namespace.write(&name, expected, value, None).await?.is_some())
 }

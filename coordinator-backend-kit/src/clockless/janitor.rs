@@ -31,7 +31,8 @@ type Kept = BTreeMap<RecordName, Revision>;
 /// Runs forever. The first sweep starts immediately, so that short-lived processes also clean up.
 pub(super) async fn run(records: &Records, cleans_store: bool) {
     let namespace = &records.namespace;
-    let (mut kept, mut is_full) = (Kept::new(), false);
+    let mut kept = Kept::new();
+    let mut is_full = false;
     loop {
         records.prune();
         if cleans_store
@@ -54,34 +55,35 @@ pub(super) async fn run(records: &Records, cleans_store: bool) {
 async fn sweep(records: &Records, kept: &mut Kept, is_full: bool) -> StoreResult<()> {
     let namespace = &records.namespace;
     let all = namespace.mirror.lock().records("");
-    let (identity, now) = (records.identity.last(), namespace.clocks.now());
+    let identity = records.identity.last();
+    let now = namespace.clocks.now();
     // During a quarantine, holders may still restore leases that appear to have expired (I6).
     if identity.quarantine(now).is_some() {
         return Ok(());
     }
     records.identity.end_quarantine(&identity).await?;
     records.identity.record_age(&identity).await?;
-    let unconfirmed =
-        all.iter().filter(|it| it.1.held_until().is_some() && it.1.is_unconfirmed(now));
-    let last_unconfirmed = unconfirmed.map(|it| it.1.header.written()).max();
+
+    let last_unconfirmed = all
+        .iter()
+        .filter(|(_, record)| record.held_until().is_some() && record.is_unconfirmed(now))
+        .map(|(_, record)| record.header.written_at)
+        .max();
     kept.retain(|name, revision| {
-        namespace.cached(name).is_some_and(|it| it.entry.revision == *revision)
+        namespace.cached(name).is_some_and(|cached| cached.entry.revision == *revision)
     });
     // A lease can be released right after its renewal, and peers expect it to last its whole TTL.
     let min_retention = records.identity.longest_ttl() + CLEANUP_DELAY + LAG_ALLOWANCE;
-    let (mut removable, mut outcome) = (Vec::new(), list_omitted(namespace).await);
+    let mut removable = Vec::new();
+    let mut outcome = list_omitted(namespace).await;
     for (name, record) in all {
         let is_shared = record.entry.foreign_holder.is_some() && name.kind() == Some(Kind::Lease);
         if is_shared || record.header.sequence == 0 || kept.contains_key(&name) {
             continue;
         }
-        let is_due = |it: Duration| {
-            is_removable(
-                &record,
-                it.max(min_retention),
-                now,
-                is_credible(&name, &record, last_unconfirmed),
-            )
+        let is_due = |retention: Duration| {
+            let is_credible = is_credible(&name, &record, last_unconfirmed);
+            is_removable(&record, retention.max(min_retention), now, is_credible)
         };
         match record.held_until() {
             Some(until) if until <= now.steady => {
@@ -97,7 +99,7 @@ async fn sweep(records: &Records, kept: &mut Kept, is_full: bool) -> StoreResult
 /// Finds the leases that the first listing left out and no other process has deleted since (Y9).
 async fn list_omitted(namespace: &Namespace) -> StoreResult<()> {
     let since = namespace.mirror.lock().partial_since;
-    if since.is_some_and(|it| it + LEASE_RETENTION <= namespace.clocks.steady()) {
+    if since.is_some_and(|since| since + LEASE_RETENTION <= namespace.clocks.steady()) {
         namespace.list(&Kind::Lease.folder(&[])).await?;
         namespace.mirror.lock().partial_since = None;
     }
@@ -110,8 +112,7 @@ async fn mark_free(records: &Records, name: &RecordName, record: &Record) -> Sto
     // Fleet time is past every expiry in the body, so the body can stay as it is.
     let header = Header { held_for: Duration::ZERO, ..record.header.next(now) };
     let value = header.encode(record.body.as_deref().unwrap_or_default())?;
-    let swap = records.namespace.swap(name, Some(record), (value, None), now.steady);
-    swap.await.map(drop)
+    records.namespace.swap(name, Some(record), (value, None), now.steady).await.map(drop)
 }
 
 fn retention(name: &RecordName, is_full: bool) -> Option<Duration> {
@@ -128,16 +129,18 @@ fn retention(name: &RecordName, is_full: bool) -> Option<Duration> {
 /// unconfirmed holder from the same period suggests that our clock is wrong.
 fn is_credible(name: &RecordName, record: &Record, last_unconfirmed: Option<Moment>) -> bool {
     let may_be_in_use = name.kind() == Some(Kind::Probe);
-    record.predates_us
+    record.predates_process
         && !may_be_in_use
-        && last_unconfirmed < Some(record.header.written() - LEASE_RETENTION)
+        && last_unconfirmed < Some(record.header.written_at - LEASE_RETENTION)
 }
 
 fn is_removable(record: &Record, retention: Duration, now: Now, is_credible: bool) -> bool {
     // Fleet time can jump, and peers that haven't seen the release mistake a deletion for data loss.
     let has_aged = now.steady.since(record.value_seen) >= retention;
-    let (header, cutoff) = (&record.header, now.fleet - retention);
-    (has_aged || is_credible) && header.written() < cutoff && header.number < millis(cutoff)
+    let cutoff = now.fleet - retention;
+    (has_aged || is_credible)
+        && record.header.written_at < cutoff
+        && record.header.highest_number < millis(cutoff)
 }
 
 async fn remove(
@@ -145,23 +148,28 @@ async fn remove(
     removable: Vec<(RecordName, Arc<Record>)>,
     kept: &mut Kept,
 ) -> StoreResult<()> {
-    let Some(highest) = removable.iter().map(|it| it.1.header.number).max() else {
+    let Some(highest) = removable.iter().map(|(_, record)| record.header.highest_number).max()
+    else {
         return Ok(());
     };
     // Requests fall back to the high-water mark if a record is missing, so raise it first.
-    let (namespace, identity) = (&records.namespace, records.identity.read().await?);
+    let namespace = &records.namespace;
+    let identity = records.identity.read().await?;
     if identity.quarantine(namespace.clocks.now()).is_some()
         || !records.identity.raise_high_water(&identity, highest).await?
     {
         return Ok(());
     }
+
     let mut outcome = Ok(());
     for (name, record) in removable {
         // Another process may have been faster.
-        if namespace.cached(&name).is_some_and(|it| it.entry == record.entry) {
+        if namespace.cached(&name).is_some_and(|cached| cached.entry == record.entry) {
             match namespace.delete(&name, &record.entry.revision).await {
                 Ok(true) => {}
-                Ok(false) => drop(kept.insert(name, record.entry.revision.clone())),
+                Ok(false) => {
+                    kept.insert(name, record.entry.revision.clone());
+                }
                 Err(error) => outcome = outcome.and(Err(error)),
             }
         }

@@ -35,9 +35,9 @@ impl Body for LeaseRecord {
     }
 
     fn describe(&self, header: &mut Header) -> Option<String> {
-        let holder = self.holder(header.written());
-        header.number = self.token().get();
-        header.held_for = holder.as_ref().and_then(|it| it.free_in).unwrap_or_default();
+        let holder = self.holder(header.written_at);
+        header.highest_number = self.token().get();
+        header.held_for = holder.as_ref().and_then(|holder| holder.free_in).unwrap_or_default();
         holder.map(|holder| holder.owner.to_string())
     }
 }
@@ -48,7 +48,7 @@ impl LeaseRequests for Leases {
     async fn acquire(&self, claim: &Claim) -> StoreResult<Acquisition> {
         let records = self.0.records();
         let blocked = || blocker(records, claim).map(Acquisition::HeldBy);
-        let known = || records.is_followed(&topic(claim)).then(blocked)?;
+        let known = || if records.is_followed(&topic(claim)) { blocked() } else { None };
         if let Some(held) = known() {
             return Ok(held);
         }
@@ -135,7 +135,8 @@ impl LeaseRequests for Leases {
     }
 
     async fn wait_turn(&self, claim: &Claim) -> StoreResult<()> {
-        let (records, name) = (self.0.records(), RecordName::of_lease(&claim.key));
+        let records = self.0.records();
+        let name = RecordName::of_lease(&claim.key);
         let _following = records.follow(topic(claim));
         let mut was_unconfirmed = false;
         let timer = || match blocker(records, claim) {
@@ -152,8 +153,9 @@ impl LeaseRequests for Leases {
     }
 
     async fn changed(&self, key: &Key) -> StoreResult<()> {
-        let (records, name) = (self.0.records(), RecordName::of_lease(key));
-        let identify = |it: Holder| (it.owner, it.token, it.unconfirmed);
+        let records = self.0.records();
+        let name = RecordName::of_lease(key);
+        let identify = |holder: Holder| (holder.owner, holder.token, holder.unconfirmed);
         let known = cached_holder(records, &name).map(identify);
         let timer = || {
             let holder = cached_holder(records, &name);
@@ -165,8 +167,9 @@ impl LeaseRequests for Leases {
     }
 
     async fn alarm(&self, claim: &Claim, token: FencingToken) -> StoreResult<()> {
-        let (records, name) = (self.0.records(), RecordName::of_lease(&claim.key));
-        let is_ours = |it: Holder| (it.instance, it.token) == (claim.instance, token);
+        let records = self.0.records();
+        let name = RecordName::of_lease(&claim.key);
+        let is_ours = |holder: Holder| (holder.instance, holder.token) == (claim.instance, token);
         // Only report a change. Otherwise, a holder that can't renew would be woken in a loop.
         let mut is_first = true;
         let timer = || {
@@ -215,7 +218,8 @@ impl LeaseRequests for Leases {
     }
 
     async fn holders(&self, prefix: &Key) -> StoreResult<Option<BTreeMap<Key, Holder>>> {
-        let (records, mut holders) = (self.0.records(), BTreeMap::new());
+        let records = self.0.records();
+        let mut holders = BTreeMap::new();
         for (name, record) in records.namespace.list(&Kind::Lease.folder(&[])).await? {
             // A record that another program created has no header.
             let key = name.unescape().unwrap_or_else(|| record.header.key.clone());
@@ -236,7 +240,8 @@ fn topic(claim: &Claim) -> String {
 /// Returns how long a holder may still rely on a lease that this process saw vanish (Y3).
 fn lost_lease_ends_in(records: &Records) -> Option<Duration> {
     let until = records.namespace.mirror.lock().lost_until;
-    Some(until.since(records.namespace.clocks.steady())).filter(|left| !left.is_zero())
+    let left = until.since(records.namespace.clocks.steady());
+    (!left.is_zero()).then_some(left)
 }
 
 fn acquire(
@@ -245,7 +250,8 @@ fn acquire(
     claim: &Claim,
     view: &View,
 ) -> Result<Acquisition, Refusal> {
-    let (context, high_water) = (view.context(), FencingToken::new(view.identity.high_water()));
+    let context = view.context();
+    let high_water = FencingToken::new(view.identity.high_water());
     if let Some(left) = context.quarantine.max(lost_lease_ends_in(records)) {
         if context.quarantine.is_some() && view.identity.is_unconfirmed(view.now) {
             // Make `try_` calls wait, or short-lived processes would never end the quarantine (Y8).
@@ -255,12 +261,13 @@ fn acquire(
         }
         return Err(Refusal::Quarantined(left));
     }
+
     let holder = holder(lease, view);
     // Don't return an existing grant that may have been superseded (Y2, Y4).
     let is_doubtful =
         foreign_holder(view).is_some() || lease.is_inherited() || lease.token() <= high_water;
-    if let Some(holder) = holder.clone().filter(|_| is_doubtful) {
-        return Ok(Acquisition::HeldBy(holder));
+    if is_doubtful && let Some(holder) = &holder {
+        return Ok(Acquisition::HeldBy(holder.clone()));
     }
     Ok(match lease.acquire_above(high_water, claim, context)? {
         Acquisition::HeldBy(reservation) => Acquisition::HeldBy(holder.unwrap_or(reservation)),
@@ -289,7 +296,7 @@ fn foreign_holder(view: &View) -> Option<&LeaseHolder> {
 
 fn holder(lease: &LeaseRecord, view: &View) -> Option<Holder> {
     let free_in = view.record.as_ref()?.held_until()?.since(view.now.steady);
-    let mut holder = match foreign_holder(view).filter(|it| !it.ttl.is_zero()) {
+    let mut holder = match foreign_holder(view).filter(|foreign| !foreign.ttl.is_zero()) {
         Some(_) if free_in.is_zero() => return None,
         Some(foreign) => Holder::new(foreign.name.as_str().into(), NO_INSTANCE, lease.token()),
         None => lease.holder(view.now.fleet)?,

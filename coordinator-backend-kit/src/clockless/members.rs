@@ -27,12 +27,12 @@ impl Body for GroupRecord {
     }
 
     fn describe(&self, header: &mut Header) -> Option<String> {
-        let Snapshot { versions, members } = self.snapshot(header.written());
+        let Snapshot { versions, members } = self.snapshot(header.written_at);
         let held_for = members.iter().filter_map(expires_in).max();
         header.held_for = held_for.unwrap_or_default();
-        header.versions = (versions.members.get(), versions.reports.get());
+        header.versions = versions;
         let last = self.last_incarnation(&header.key.as_str().into());
-        header.number = last.unwrap_or_default().get();
+        header.highest_number = last.unwrap_or_default().get();
         held_for.map(|_| header.key.clone())
     }
 
@@ -51,14 +51,13 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) fn new(handle: Arc<Handle>) -> Self {
-        let admission = tokio::sync::Mutex::default();
-        Self { handle, admission, next_listing: Mutex::default() }
+        Self { handle, admission: tokio::sync::Mutex::default(), next_listing: Mutex::default() }
     }
 
     /// Allows one listing per TTL. A watch often lags because the store is already overloaded.
     fn may_list(&self, beat: &Heartbeat, now: Moment) -> bool {
         let mut next = self.next_listing.lock();
-        next.retain(|_, at| *at > now);
+        next.retain(|_, allowed_at| *allowed_at > now);
         let is_due = !next.contains_key(&beat.group);
         next.entry(beat.group.clone()).or_insert(now + beat.ttl);
         is_due
@@ -67,26 +66,31 @@ impl Members {
 
 impl MemberRequests for Members {
     async fn join(&self, request: &Join) -> StoreResult<Joined> {
-        let (records, folder) = (self.handle.records(), folder(&request.group));
-        let mut admission = None;
-        if count_live(records, &folder) > MAX_MEMBERS / 2 {
-            admission = Some(self.admission.lock().await);
-        }
+        let records = self.handle.records();
+        let folder = folder(&request.group);
+        let admission = if count_live(records, &folder) > MAX_MEMBERS / 2 {
+            Some(self.admission.lock().await)
+        } else {
+            None
+        };
         let is_full = count_live(records, &folder) >= MAX_MEMBERS;
         let key = [request.group.as_str(), request.id.as_str()];
         let decide = |member: &mut _, view: &_| join(member, request, view, is_full);
         let mut joined = records.update(&key, Check::Grant, decide).await?;
         drop(admission);
+
         if let Joined::Member { incarnation, snapshot, .. } = &mut joined {
             let granted = snapshot.get(&request.id, *incarnation).and_then(expires_in);
             records.namespace.list(&folder).await.map_err(StoreError::indeterminate)?;
             *snapshot = cached_snapshot(records, &folder);
-            let mut members = snapshot.members.iter_mut();
-            let own = members.find(|it| it.id == request.id && it.incarnation == *incarnation);
+            let own = snapshot
+                .members
+                .iter_mut()
+                .find(|member| member.id == request.id && member.incarnation == *incarnation)
+                .ok_or_else(lost_in_flight)?;
             // The caller counts this from when it sent the join, so don't subtract the time that
             // has passed since then as well (T1).
-            if let MemberState::Live { expires_in, .. } = &mut own.ok_or_else(lost_in_flight)?.state
-            {
+            if let MemberState::Live { expires_in, .. } = &mut own.state {
                 *expires_in = granted.unwrap_or(*expires_in);
             }
         }
@@ -94,7 +98,8 @@ impl MemberRequests for Members {
     }
 
     async fn heartbeat(&self, beat: &Heartbeat) -> StoreResult<HeartbeatOutcome> {
-        let (records, folder) = (self.handle.records(), folder(&beat.group));
+        let records = self.handle.records();
+        let folder = folder(&beat.group);
         if !records.identity.covers(beat.ttl) {
             records.identity.read().await?;
         }
@@ -108,7 +113,7 @@ impl MemberRequests for Members {
         let key = [beat.group.as_str(), beat.id.as_str()];
         // After an outage, the member can't wait for a listing, which a restarted store throttles (T6).
         let previous = records.namespace.cached(&Kind::Member.name(&key));
-        let is_late = previous.and_then(|it| it.held_until())
+        let is_late = previous.and_then(|record| record.held_until())
             < Some(records.namespace.clocks.steady() + beat.ttl / 2);
         let mut outcome = records.update(&key, Check::Renewal, decide).await?;
         if let HeartbeatOutcome::Alive { news, .. } = &mut outcome {
@@ -152,7 +157,8 @@ impl MemberRequests for Members {
     }
 
     async fn snapshot(&self, group: &Group) -> StoreResult<Snapshot> {
-        let (records, folder) = (self.handle.records(), folder(group));
+        let records = self.handle.records();
+        let folder = folder(group);
         if !records.is_followed(&folder) {
             records.namespace.list(&folder).await?;
         }
@@ -160,7 +166,8 @@ impl MemberRequests for Members {
     }
 
     async fn changed(&self, group: &Group, known: Versions) -> StoreResult<()> {
-        let (records, folder) = (self.handle.records(), folder(group));
+        let records = self.handle.records();
+        let folder = folder(group);
         let _following = records.follow(folder.clone());
         let versions = || records.namespace.mirror.lock().versions(&folder);
         records.wait(&folder, || (versions() == known).then_some(Duration::MAX)).await;
@@ -202,7 +209,7 @@ fn expires_in(member: &Member) -> Option<Duration> {
 fn count_live(records: &Records, folder: &str) -> usize {
     let all = records.namespace.mirror.lock().records(folder);
     let now = records.namespace.clocks.steady();
-    all.iter().filter(|it| it.1.held_until() > Some(now)).count()
+    all.iter().filter(|(_, record)| record.held_until() > Some(now)).count()
 }
 
 fn cached_snapshot(records: &Records, folder: &str) -> Snapshot {

@@ -67,7 +67,7 @@ impl Mirror {
     }
 
     pub(super) fn has_changed(&self, name: &RecordName, since: Ticket) -> bool {
-        self.slots.get(name).is_some_and(|it| it.updated > since)
+        self.slots.get(name).is_some_and(|slot| slot.updated > since)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -79,8 +79,8 @@ impl Mirror {
     }
 
     pub(super) fn records(&self, prefix: &str) -> Vec<(RecordName, Arc<Record>)> {
-        let slots = self.slots.range(RecordName::from(prefix.to_owned())..);
-        slots
+        self.slots
+            .range(RecordName::from(prefix.to_owned())..)
             .take_while(|(name, _)| name.as_str().starts_with(prefix))
             .filter_map(|(name, slot)| Some((name.clone(), slot.record.clone()?)))
             .collect()
@@ -96,12 +96,17 @@ impl Mirror {
     }
 
     pub(super) fn wake_all(&self) {
-        self.signals.values().for_each(|it| it.notify_waiters());
+        for signal in self.signals.values() {
+            signal.notify_waiters();
+        }
     }
 
     pub(super) fn set_watching(&mut self, is_watching: bool) {
-        (self.is_watching, self.undelivered) = (is_watching, None);
-        self.slots.values_mut().for_each(|it| it.is_delivered = true);
+        self.is_watching = is_watching;
+        self.undelivered = None;
+        for slot in self.slots.values_mut() {
+            slot.is_delivered = true;
+        }
     }
 
     /// Returns how far the watch is known to be behind.
@@ -115,9 +120,11 @@ impl Mirror {
 
     /// Returns whether a record's absence would reveal a loss that hasn't been noticed yet.
     pub(super) fn would_miss(&self, name: &RecordName, now: Moment) -> bool {
-        let slot = self.slots.get(name).filter(|it| !self.losses.contains_key(&it.identity));
-        let known = slot.and_then(|it| it.record.as_deref());
-        known.is_some_and(|it| was_lost(name, it, None, now))
+        self.slots
+            .get(name)
+            .filter(|slot| !self.losses.contains_key(&slot.identity))
+            .and_then(|slot| slot.record.as_deref())
+            .is_some_and(|known| was_lost(name, known, None, now))
     }
 
     /// Records the response to a request that began at `ticket`. Returns `false` if it raced with
@@ -169,12 +176,13 @@ impl Mirror {
     /// Records an event from the watch. Returns `false` if the event suggests data loss. It may
     /// just be late, so the caller must load the record to find out.
     pub(super) fn on_event(&mut self, name: &RecordName, new: Option<Record>, now: Moment) -> bool {
-        let is_before =
-            |other: &Record| new.as_ref().and_then(|it| it.compare(other)) == Some(Ordering::Less);
-        self.undelivered.take_if(|it| it.0 == *name && !is_before(&it.1));
+        let is_before = |other: &Record| {
+            new.as_ref().and_then(|new| new.compare(other)) == Some(Ordering::Less)
+        };
+        self.undelivered.take_if(|(awaited, record)| *awaited == *name && !is_before(record));
         match self.get(name) {
             Some(known) if is_before(&known) => {
-                self.slots.get(name).is_some_and(|it| !it.is_delivered)
+                self.slots.get(name).is_some_and(|slot| !slot.is_delivered)
             }
             Some(known) if was_lost(name, &known, new.as_ref(), now) => false,
             Some(_) | None => {
@@ -189,7 +197,7 @@ impl Mirror {
 
     /// Drops state that is no longer needed.
     pub(super) fn prune(&mut self, now: Moment) {
-        self.signals.retain(|_, it| Arc::strong_count(it) > 1);
+        self.signals.retain(|_, signal| Arc::strong_count(signal) > 1);
         self.slots.retain(|name, slot| {
             (slot.record.is_some() && name.is_watched())
                 || now.since(slot.updated_at) < SLOT_RETENTION
@@ -204,15 +212,19 @@ impl Mirror {
         let slot = self.slots.entry(name.clone()).or_default();
         let old = slot.record.take();
         if let (Some(new), Some(old)) = (&mut new, &old) {
-            new.inherit_age(old);
+            new.carry_over_from(old);
         }
         let new = new.map(Arc::new);
-        (slot.record, slot.updated_at, slot.identity) = (new.clone(), now, self.identity);
-        if new.as_ref().map(|it| &it.entry) == old.as_ref().map(|it| &it.entry) {
+        slot.record.clone_from(&new);
+        slot.updated_at = now;
+        slot.identity = self.identity;
+        if new.as_ref().map(|record| &record.entry) == old.as_ref().map(|record| &record.entry) {
             return false;
         }
+
         self.ticket.0 += 1;
-        (slot.updated, slot.is_delivered) = (self.ticket, false);
+        slot.updated = self.ticket;
+        slot.is_delivered = false;
         self.wake(name.as_str());
         if name.kind() == Some(Kind::Member) {
             self.update_versions(name.folder(), old.as_deref(), new.as_deref());
@@ -224,7 +236,7 @@ impl Mirror {
         let (members, reports) = match (old, new) {
             (Some(old), Some(new)) if new.compare(old) == Some(Ordering::Greater) => {
                 let (old, new) = (old.header.versions, new.header.versions);
-                (old.0 != new.0, old.1 != new.1)
+                (old.members != new.members, old.reports != new.reports)
             }
             _ => (true, false),
         };
@@ -246,9 +258,11 @@ impl Mirror {
 /// Returns whether only data loss can explain that the store had `known` and later had `found`.
 fn was_lost(name: &RecordName, known: &Record, found: Option<&Record>, now: Moment) -> bool {
     // All records that other programs create share one lineage, and start without a value.
-    let is_recreated = |it: &Record| it.entry.value.is_empty() && !known.entry.value.is_empty();
-    if let Some(found) =
-        found.filter(|it| it.header.lineage == known.header.lineage && !is_recreated(it))
+    let is_recreated =
+        |found: &Record| found.entry.value.is_empty() && !known.entry.value.is_empty();
+    if let Some(found) = found
+        && found.header.lineage == known.header.lineage
+        && !is_recreated(found)
     {
         return found.header.sequence <= known.header.sequence
             && found.entry.value != known.entry.value;

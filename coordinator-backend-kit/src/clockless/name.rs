@@ -79,7 +79,7 @@ impl RecordName {
 
     /// Returns the name up to and including its last dot.
     pub fn folder(&self) -> &str {
-        self.0.trim_end_matches(|it| it != '.')
+        self.0.trim_end_matches(|c| c != '.')
     }
 
     /// Returns whether a watch must include the record. Checkpoints are left out because only
@@ -108,7 +108,7 @@ impl RecordName {
 
     pub(super) fn kind(&self) -> Option<Kind> {
         let first = self.0.split('.').next();
-        Kind::ALL.into_iter().find(|it| Some(it.as_str()) == first)
+        Kind::ALL.into_iter().find(|kind| Some(kind.as_str()) == first)
     }
 
     /// Recovers the last segment of the key, unless it was too long and had to be hashed.

@@ -40,7 +40,7 @@ impl Namespace {
     /// Wraps an entry that has just arrived.
     pub(super) fn receive(&self, entry: Entry) -> Record {
         let record = Record::new(entry, self.clocks.steady());
-        self.clocks.advance_to(record.header.written());
+        self.clocks.advance_to(record.header.written_at);
         record
     }
 
@@ -66,8 +66,7 @@ impl Namespace {
     pub(super) async fn load(&self, name: &RecordName) -> StoreResult<Option<Arc<Record>>> {
         loop {
             let ticket = self.mirror.lock().ticket();
-            let found = read(self.store.load(name)).await?;
-            let found = found.map(|entry| self.receive(entry));
+            let found = read(self.store.load(name)).await?.map(|entry| self.receive(entry));
             let mut mirror = self.mirror.lock();
             if mirror.on_response(name, found, ticket, self.clocks.now()) {
                 return Ok(mirror.get(name));
@@ -116,20 +115,25 @@ impl Namespace {
         ticket: Ticket,
         scope: Scope<'_>,
     ) -> (Vec<RecordName>, Vec<RecordName>) {
-        let (mut mirror, now) = (self.mirror.lock(), self.clocks.now());
-        let known = mirror.records(scope.prefix()).into_iter().map(|it| it.0);
-        let mut unlisted: BTreeSet<_> = known.filter(|it| scope.includes(it)).collect();
+        let mut mirror = self.mirror.lock();
+        let now = self.clocks.now();
+        let mut unlisted: BTreeSet<_> = mirror
+            .records(scope.prefix())
+            .into_iter()
+            .map(|(name, _)| name)
+            .filter(|name| scope.includes(name))
+            .collect();
         let mut ambiguous = Vec::new();
-        for (name, entry) in listing.into_iter().filter(|it| scope.includes(&it.0)) {
+        for (name, entry) in listing.into_iter().filter(|(name, _)| scope.includes(name)) {
             let mut record = self.receive(entry);
-            record.predates_us = matches!(scope, Scope::FirstWatch);
+            record.predates_process = matches!(scope, Scope::FirstWatch);
             unlisted.remove(&name);
             if !mirror.on_response(&name, Some(record), ticket, now) {
                 ambiguous.push(name);
             }
         }
         let (raced, unlisted): (Vec<_>, _) =
-            unlisted.into_iter().partition(|it| mirror.has_changed(it, ticket));
+            unlisted.into_iter().partition(|name| mirror.has_changed(name, ticket));
         ([ambiguous, raced].concat(), unlisted)
     }
 
@@ -163,8 +167,7 @@ impl Namespace {
     ) -> StoreResult<Option<Revision>> {
         self.check_writable()?;
         let swap = self.store.swap(name, expected, Write { value, holder });
-        let written = in_time(swap).await.map_err(StoreError::from_write);
-        written.inspect_err(|error| {
+        in_time(swap).await.map_err(StoreError::from_write).inspect_err(|error| {
             if error.cause_as::<StoreFull>().is_some() {
                 self.full.notify_one();
             }
@@ -173,8 +176,7 @@ impl Namespace {
 
     pub(super) async fn delete(&self, name: &RecordName, expected: &Revision) -> StoreResult<bool> {
         self.check_writable()?;
-        let deleted = in_time(self.store.delete(name, expected)).await;
-        deleted.map_err(StoreError::from_write)
+        in_time(self.store.delete(name, expected)).await.map_err(StoreError::from_write)
     }
 
     fn check_writable(&self) -> StoreResult<()> {
@@ -225,6 +227,7 @@ pub(super) async fn read<T>(call: impl Future<Output = Result<T, BoxError>>) -> 
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
-    let response = lenient_timeout(REQUEST_TIMEOUT, call).await;
-    response.map_err(|_| format!("the store did not respond within {REQUEST_TIMEOUT:?}"))?
+    lenient_timeout(REQUEST_TIMEOUT, call)
+        .await
+        .map_err(|_| format!("the store did not respond within {REQUEST_TIMEOUT:?}"))?
 }

@@ -21,7 +21,7 @@ async fn attempt(namespace: &Namespace) -> StoreResult<()> {
     let mut probe = Probe {
         namespace,
         name: Kind::Probe.name(&[&format!("{id:x}")]),
-        header: Header::new("", id),
+        header: Header::new(id),
         current: None,
     };
     let outcome = probe.check().await;

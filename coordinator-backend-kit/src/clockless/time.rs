@@ -64,7 +64,7 @@ impl Clocks {
         let elapsed = steady.since(last.steady);
         let fleet = (last.fleet + elapsed).max(wall).max(seen);
         let has_jumped = wall.since(last.wall) > elapsed + MIN_SUSPEND;
-        let resumed = has_jumped.then_some(steady).or(last.resumed);
+        let resumed = if has_jumped { Some(steady) } else { last.resumed };
         *last = Now { steady, fleet, wall, resumed };
         *last
     }
@@ -96,7 +96,8 @@ fn virtual_wall() -> Duration {
     // All backends share the origin, so their wall clocks agree.
     static ORIGIN: LazyLock<(Instant, Duration)> =
         LazyLock::new(|| (std::time::Instant::now().into(), system_wall()));
-    let ((origin, wall), now) = (*ORIGIN, Instant::now());
+    let (origin, wall) = *ORIGIN;
+    let now = Instant::now();
     // The clock may have been paused before the origin.
     (wall + now.duration_since(origin)).saturating_sub(origin.duration_since(now))
 }

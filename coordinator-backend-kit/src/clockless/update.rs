@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::rules::{Codec, Refusal, RequestContext, TimedRecord};
+use coordinator_core::rules::{Refusal, RequestContext, TimedRecord};
 use coordinator_core::{Bytes, Guarantees, Key, StoreId};
 use futures_util::future::try_join_all;
 use tokio::sync::OwnedMutexGuard;
@@ -14,7 +14,7 @@ use super::followers::{Followers, Following};
 use super::identity::{Identity, IdentityTracker};
 use super::name::{Kind, RecordName};
 use super::namespace::{Namespace, StoreResult};
-use super::record::{Header, Record, damaged};
+use super::record::{CachedBody, Header, Record, damaged};
 use super::store::LeaseHolder;
 use super::time::Now;
 use crate::mutex::Mutex;
@@ -26,7 +26,9 @@ const TURN_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_ATTEMPTS: u32 = 32;
 
 /// The decoded body of a record.
-pub(super) trait Body: Codec + Default + Clone + PartialEq + Send + Sync + 'static {
+pub(super) trait Body:
+    CachedBody + Default + Clone + PartialEq + Send + Sync + 'static
+{
     const KIND: Kind;
 
     fn times(&mut self) -> Option<&mut dyn TimedRecord> {
@@ -75,22 +77,25 @@ impl View {
 
     /// Returns whether the record was written under another identity, and so may be a restored copy.
     pub(super) fn is_inherited(&self) -> bool {
-        self.record.as_ref().is_some_and(|it| it.header.identity != self.identity.id())
+        self.record.as_ref().is_some_and(|record| record.header.identity != self.identity.id())
     }
 
     pub(super) fn is_unconfirmed(&self) -> bool {
-        self.record.as_ref().is_some_and(|it| it.is_unconfirmed(self.now))
+        self.record.as_ref().is_some_and(|record| record.is_unconfirmed(self.now))
     }
 
     /// Decodes the body as if it had been written when this process first saw it (Y1).
     pub(super) fn decode<B: Body>(&self, name: &RecordName) -> StoreResult<B> {
-        let Some(record) = self.record.as_ref().filter(|it| !it.entry.value.is_empty()) else {
+        let Some(record) = self.record.as_ref().filter(|record| !record.entry.value.is_empty())
+        else {
             return Ok(B::default());
         };
-        let mut body = record.decode::<B>().ok_or_else(|| damaged(name))?.clone();
-        if let Some(times) = body.times().filter(|_| !record.header.held_for.is_zero()) {
+        let mut body = record.decode_body::<B>().ok_or_else(|| damaged(name))?.clone();
+        if let Some(times) = body.times()
+            && !record.header.held_for.is_zero()
+        {
             let age = self.now.steady.since(record.value_seen);
-            times.rebase(record.header.written(), self.now.fleet - age);
+            times.rebase(record.header.written_at, self.now.fleet - age);
         }
         if self.is_inherited() {
             body.inherit();
@@ -156,10 +161,11 @@ impl Records {
     /// afterward. A held record can answer a repeated claim without a write, so the process must
     /// have seen it before reading the identity.
     async fn read_concurrently(&self, name: &RecordName) -> StoreResult<View> {
-        let (known, cached) = (self.identity.last().id(), self.namespace.cached(name));
+        let known = self.identity.last().id();
+        let cached = self.namespace.cached(name);
         let (record, _) = tokio::try_join!(self.namespace.load(name), self.identity.read())?;
         let is_doubtful = record.as_ref().is_some_and(|found| {
-            let is_new = cached.is_none_or(|it| it.entry != found.entry);
+            let is_new = cached.is_none_or(|cached| cached.entry != found.entry);
             found.header.identity != known || (is_new && found.held_until().is_some())
         });
         if self.identity.last().id() == known && (is_doubtful || self.identity.is_suspect()) {
@@ -204,6 +210,7 @@ impl Records {
                 None if check == Check::RevisionOnly => self.peek(&name).await?,
                 None => Box::pin(self.read_concurrently(&name)).await?,
             };
+
             let before: B = view.decode(&name)?;
             let mut after = before.clone();
             let response = decide(&mut after, &view);
@@ -214,6 +221,7 @@ impl Records {
                 }
                 return Ok(response?);
             }
+
             let mut header = self.next_header(key, &view, check);
             let write = self.encode(&mut header, after)?;
             let expected = view.record.as_deref();
@@ -223,6 +231,7 @@ impl Records {
                 }
                 return Ok(response?);
             }
+
             if is_shortcut && attempt == 0 && check == Check::Renewal {
                 // After an outage, the mirror lacks an earlier renewal whose response was lost. Time
                 // is short then, so only load what the watch would have delivered (T6).
@@ -280,8 +289,8 @@ impl Records {
         }
         let mut header = self.next_header(&key, &view, Check::Grant);
         let write = self.encode(&mut header, body)?;
-        let (namespace, expected) = (&self.namespace, view.record.as_deref());
-        let is_written = (namespace.swap(&name, expected, write, view.now.steady)).await?;
+        let expected = view.record.as_deref();
+        let is_written = self.namespace.swap(&name, expected, write, view.now.steady).await?;
         Ok(is_written.then_some(Written { name, view, header }))
     }
 
@@ -312,7 +321,7 @@ impl Records {
     pub(super) fn prune(&self) {
         self.namespace.mirror.lock().prune(self.namespace.clocks.steady());
         self.followers.lock().prune();
-        self.turns.lock().retain(|_, it| Arc::strong_count(it) > 1);
+        self.turns.lock().retain(|_, queue| Arc::strong_count(queue) > 1);
     }
 
     /// Waits for earlier requests, to avoid conflicts. Safety doesn't depend on this, so a hung
@@ -325,7 +334,7 @@ impl Records {
     fn shortcut(&self, name: &RecordName, check: Check) -> Option<View> {
         let view = self.cached(name);
         let is_allowed = matches!(check, Check::Renewal | Check::RevisionOnly);
-        let is_intact = view.record.as_ref().is_some_and(|it| it.body.is_some())
+        let is_intact = view.record.as_ref().is_some_and(|record| record.body.is_some())
             && !view.is_inherited()
             && !self.identity.is_suspect();
         (is_allowed && is_intact).then_some(view)
@@ -334,7 +343,7 @@ impl Records {
     fn next_header(&self, key: &[&str], view: &View, check: Check) -> Header {
         let mut header = match &view.record {
             Some(record) => record.header.next(view.now),
-            None => Header::new("", self.namespace.random_id()).next(view.now),
+            None => Header::new(self.namespace.random_id()).next(view.now),
         };
         key.last().copied().unwrap_or_default().clone_into(&mut header.key);
         if check != Check::Intervention {
@@ -349,14 +358,16 @@ impl Records {
         mut body: B,
     ) -> StoreResult<(Bytes, Option<LeaseHolder>)> {
         let name = body.describe(header);
-        let (ttl, limit) = (header.held_for, self.namespace.store.max_value_bytes());
+        let ttl = header.held_for;
+        let limit = self.namespace.store.max_value_bytes();
         loop {
             let value = header.encode(&body.to_bytes())?;
             if value.len() <= limit {
                 return Ok((value, name.map(|name| LeaseHolder { name, ttl })));
             }
             if !body.shrink() {
-                let (kind, bytes) = (B::KIND.as_str(), value.len());
+                let kind = B::KIND.as_str();
+                let bytes = value.len();
                 return Err(StoreError::rejected(format!(
                     "the {kind} record is {bytes} bytes; this store's limit is {limit}"
                 )));
@@ -369,11 +380,10 @@ impl Records {
     async fn confirm(&self, swaps: &[Written]) -> StoreResult<()> {
         // The swaps succeeded, so report `Indeterminate`, not `Unavailable`.
         for Written { name, header, .. } in swaps {
-            if self.namespace.cached(name).is_none_or(|it| it.header != *header) {
+            if self.namespace.cached(name).is_none_or(|cached| cached.header != *header) {
                 // Another state arrived during the swap. A load reveals whether it is newer or was
                 // lost.
-                let reload = self.namespace.load(name).await;
-                reload.map_err(StoreError::indeterminate)?;
+                self.namespace.load(name).await.map_err(StoreError::indeterminate)?;
             }
         }
         let identity = self.identity.read().await.map_err(StoreError::indeterminate)?;
@@ -382,7 +392,7 @@ impl Records {
                 return Err(lost_in_flight());
             }
             let overtaken = view.identity.high_water() + 1..=identity.high_water();
-            if view.record.is_none() && overtaken.contains(&header.number) {
+            if view.record.is_none() && overtaken.contains(&header.highest_number) {
                 return Err(StoreError::indeterminate("the request was delayed past a cleanup"));
             }
         }

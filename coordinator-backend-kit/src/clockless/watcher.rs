@@ -21,10 +21,11 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Opens the first watch. Its listing is complete unless the store has an identity (Y9).
 pub(super) async fn open(namespace: &Namespace) -> StoreResult<(Listing, Changes)> {
-    let has_identity = |it: &(Listing, _)| it.0.iter().any(|it| it.0 == RecordName::identity());
-    if let Some(opened) = read(namespace.store.first_watch()).await?.filter(has_identity) {
+    if let Some((listing, changes)) = read(namespace.store.first_watch()).await?
+        && listing.iter().any(|(name, _)| *name == RecordName::identity())
+    {
         namespace.mirror.lock().partial_since = Some(namespace.clocks.steady());
-        return Ok(opened);
+        return Ok((listing, changes));
     }
     read(namespace.store.watch()).await
 }
@@ -32,7 +33,8 @@ pub(super) async fn open(namespace: &Namespace) -> StoreResult<(Listing, Changes
 /// Runs forever, starting with the watch that was opened while connecting.
 pub(super) async fn run(records: &Records, mut first: Option<Changes>) {
     let namespace = &records.namespace;
-    let (mut backoff, mut failures) = (Backoff::new(FIRST_BACKOFF, MAX_BACKOFF), 0_u32);
+    let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
+    let mut failures = 0_u32;
     loop {
         let began = Instant::now();
         let outcome = watch(records, first.take()).await;
@@ -105,11 +107,11 @@ async fn check_silence(namespace: &Namespace, since: Moment) -> StoreResult<Mome
     }
     let all = namespace.mirror.lock().records("");
     let period = Some(since)..Some(now);
-    if let Some((name, _)) = all
+    let last_expired = all
         .iter()
-        .filter(|it| period.contains(&it.1.held_until()))
-        .max_by_key(|it| it.1.revision_seen)
-    {
+        .filter(|(_, record)| period.contains(&record.held_until()))
+        .max_by_key(|(_, record)| record.revision_seen);
+    if let Some((name, _)) = last_expired {
         namespace.load(name).await?;
     }
     Ok(now)
@@ -117,7 +119,8 @@ async fn check_silence(namespace: &Namespace, since: Moment) -> StoreResult<Mome
 
 /// Returns a new watch, and the store identity from before its listing.
 async fn reopen(records: &Records) -> StoreResult<(u64, Changes)> {
-    let (namespace, identity) = (&records.namespace, records.identity.last().id());
+    let namespace = &records.namespace;
+    let identity = records.identity.last().id();
     let ticket = namespace.mirror.lock().ticket();
     let (listing, changes) = read(namespace.store.watch()).await?;
     namespace.refresh(listing, ticket, Scope::Watch).await?;

@@ -63,8 +63,7 @@ impl Identity {
         }
         let max_ttl = Duration::from_micros(number("max_ttl")?);
         let is_trusted = value["trusted"] == true;
-        let length = value["quarantine_length"].as_u64();
-        let length = length.map_or(max_ttl, Duration::from_micros);
+        let length = value["quarantine_length"].as_u64().map_or(max_ttl, Duration::from_micros);
         let began = number("began")?;
         // A successor needs a higher number.
         if began == u64::MAX {

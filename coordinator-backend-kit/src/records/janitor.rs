@@ -29,16 +29,18 @@ impl Janitor {
     /// Starts the cleanup task. The first sweep runs immediately, so that short-lived processes
     /// also clean up.
     pub(super) fn start(namespace: &Arc<Namespace>) -> Self {
-        let cleanup = namespace.store.record_cleanup();
-        let task = cleanup.map(|_| Mutex::new(tokio::spawn(run(Arc::downgrade(namespace)))));
-        let namespace = namespace.clone();
-        Self { namespace, task }
+        let task = namespace
+            .store
+            .record_cleanup()
+            .map(|_| Mutex::new(tokio::spawn(run(Arc::downgrade(namespace)))));
+        Self { namespace: namespace.clone(), task }
     }
 
     /// Restarts the task if its runtime has shut down. A backend may outlive that runtime.
     pub(super) fn keep_running(&self) {
-        let task = self.task.as_ref().map(Mutex::lock);
-        if let Some(mut task) = task.filter(|task| task.is_finished()) {
+        if let Some(mut task) = self.task.as_ref().map(Mutex::lock)
+            && task.is_finished()
+        {
             *task = tokio::spawn(run(Arc::downgrade(&self.namespace)));
         }
     }
@@ -86,8 +88,10 @@ async fn sweep_page(
     let Some(cleanup) = namespace.store.record_cleanup() else {
         return Ok(None);
     };
-    let page = cleanup.idle(LEASE_PREFIX, LEASE_RETENTION, offset, page_size);
-    let page = page.await.map_err(StoreError::from_read)?;
+    let page = cleanup
+        .idle(LEASE_PREFIX, LEASE_RETENTION, offset, page_size)
+        .await
+        .map_err(StoreError::from_read)?;
     if page.is_empty() {
         return Ok(None);
     }
@@ -97,7 +101,10 @@ async fn sweep_page(
     if identity.quarantine(now).is_some() {
         return Ok(None);
     }
-    let (found, mut removable, mut highest) = (page.len(), Vec::new(), FencingToken::default());
+
+    let found = page.len();
+    let mut removable = Vec::new();
+    let mut highest = FencingToken::default();
     for (name, stored) in page {
         if let Some((_, lease)) = decode::<LeaseRecord>(&stored.value, identity, now)
             && lease.is_removable(now.wall, LEASE_RETENTION)

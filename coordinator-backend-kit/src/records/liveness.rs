@@ -18,30 +18,25 @@ pub(super) struct Liveness {
 impl Liveness {
     /// Returns the proof to store with a new grant.
     pub(super) fn lease_proof(&self) -> Option<String> {
-        let store = self.fast_takeover.then_some(&self.namespace.store);
-        store?.liveness_proof()
+        if self.fast_takeover { self.namespace.store.liveness_proof() } else { None }
     }
 
     /// Returns the proof to store with a new incarnation.
     pub(super) fn member_proof(&self) -> Option<String> {
-        let store = self.fast_death.then_some(&self.namespace.store);
-        store?.liveness_proof()
+        if self.fast_death { self.namespace.store.liveness_proof() } else { None }
     }
 
     /// Returns the holder's proof, unless this process waits for leases to expire.
     pub(super) fn holder_proof(&self, lease: &LeaseRecord, now: Moment) -> Option<String> {
-        let proof = lease.proof(now).filter(|_| self.fast_takeover);
-        proof.map(str::to_owned)
+        if self.fast_takeover { lease.proof(now).map(str::to_owned) } else { None }
     }
 
     pub(super) fn is_holder_dead(&self, lease: &LeaseRecord, now: Moment) -> bool {
-        let proof = self.holder_proof(lease, now);
-        proof.is_some_and(|proof| self.namespace.store.is_dead(&proof))
+        self.holder_proof(lease, now).is_some_and(|proof| self.namespace.store.is_dead(&proof))
     }
 
     pub(super) fn live_holder(&self, lease: &LeaseRecord, now: Moment) -> Option<Holder> {
-        let holder = lease.holder(now);
-        holder.filter(|_| !self.is_holder_dead(lease, now))
+        lease.holder(now).filter(|_| !self.is_holder_dead(lease, now))
     }
 
     /// Removes another process's proof from a lease that this process now relies on too.
@@ -81,9 +76,12 @@ impl Liveness {
         }
         let own = self.member_proof();
         let own = own.as_deref();
-        let next = proofs.iter().find(|proof| Some(**proof) > own);
-        let next = next.or(proofs.first()).filter(|proof| Some(**proof) != own);
-        next.map(|proof| (*proof).to_owned())
+        proofs
+            .iter()
+            .find(|proof| Some(**proof) > own)
+            .or(proofs.first())
+            .filter(|proof| Some(**proof) != own)
+            .map(|proof| (*proof).to_owned())
     }
 
     /// Runs `watch`, but returns early if the process that issued `proof` may have died.

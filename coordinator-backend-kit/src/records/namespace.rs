@@ -114,7 +114,10 @@ impl Namespace {
             let mut value = serde_json::from_slice(&record.value).unwrap_or_default();
             let identity = Identity::decode(&value)?;
             check_max_ttl(self.configured_max_ttl, identity.max_ttl)?;
-            if let Some(max_ttl) = seen_max_ttl.filter(|seen| *seen > identity.max_ttl) {
+
+            if let Some(max_ttl) = seen_max_ttl
+                && max_ttl > identity.max_ttl
+            {
                 // The store lost the higher value, and leases that long may be in use (I4).
                 if identity.began != known && identity.quarantine_length >= max_ttl {
                     identity.set_max_ttl(&mut value, max_ttl);
@@ -129,6 +132,7 @@ impl Namespace {
                 self.swap_identity(Some(record.revision), &value).await?;
                 continue;
             }
+
             let is_new = *self.known.lock() != identity.began;
             if is_new && self.load(USED_RECORD).await?.is_none() {
                 self.swap(USED_RECORD, None, "true".into()).await?;
@@ -171,8 +175,7 @@ impl Namespace {
         };
         let mut max_ttl = *self.seen_max_ttl.lock();
         if max_ttl.is_none() {
-            let remembered = self.store.remembered_max_ttl().await;
-            max_ttl = remembered.map_err(StoreError::from_read)?;
+            max_ttl = self.store.remembered_max_ttl().await.map_err(StoreError::from_read)?;
         }
         let max_ttl = max_ttl.unwrap_or(self.configured_max_ttl);
         self.create(max_ttl, cause, None).await
@@ -201,9 +204,10 @@ impl Namespace {
         if let Some(cause) = quarantine {
             // The lost value may have been as high as ours, or as that of a process which extended
             // the previous quarantine (I4).
-            let left = previous.and_then(|it| Some(it.quarantine(now)?.min(it.quarantine_length)));
-            let length = max_ttl.max(self.min_quarantine);
-            let length = length.max(left.unwrap_or_default());
+            let left = previous.and_then(|previous| {
+                Some(previous.quarantine(now)?.min(previous.quarantine_length))
+            });
+            let length = max_ttl.max(self.min_quarantine).max(left.unwrap_or_default());
             Identity::start_quarantine(&mut value, now, length, cause);
         }
         if let Some(now) = self.calendar_millis().await? {
@@ -291,8 +295,7 @@ impl Namespace {
         if self.is_read_only {
             return Err(StoreError::rejected("the store was opened read-only"));
         }
-        let swapped = self.store.swap(name, expected, value).await;
-        swapped.map_err(StoreError::from_write)
+        self.store.swap(name, expected, value).await.map_err(StoreError::from_write)
     }
 
     pub(super) async fn now(&self) -> Result<Timestamp, StoreError> {
@@ -302,9 +305,10 @@ impl Namespace {
     }
 
     async fn calendar_millis(&self) -> Result<Option<u64>, StoreError> {
-        let time = self.store.calendar_time().await.map_err(StoreError::from_read)?;
-        let time = time.map(since_epoch).transpose()?;
-        Ok(time.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)))
+        let Some(time) = self.store.calendar_time().await.map_err(StoreError::from_read)? else {
+            return Ok(None);
+        };
+        Ok(Some(u64::try_from(since_epoch(time)?.as_millis()).unwrap_or(u64::MAX)))
     }
 }
 
@@ -331,8 +335,7 @@ impl StoreInfo for Namespace {
 pub(super) async fn with_timeout<T>(
     request: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
-    let late = |_| {
+    lenient_timeout(REQUEST_TIMEOUT, request).await.map_err(|_| {
         StoreError::indeterminate(format!("the store did not respond within {REQUEST_TIMEOUT:?}"))
-    };
-    lenient_timeout(REQUEST_TIMEOUT, request).await.map_err(late)?
+    })?
 }

@@ -21,7 +21,7 @@ pub(crate) fn envelope(input: &[u8]) -> Option<()> {
     let (key, record) = decode::<LeaseRecord>(input, identity, NOW)?;
     let encoded = encode(&key, &record, identity, NOW);
     let (_, again) = decode::<LeaseRecord>(&encoded, identity, NOW).unwrap();
-    let owner = |record: &LeaseRecord| record.holder(NOW.wall).map(|it| it.owner);
+    let owner = |record: &LeaseRecord| record.holder(NOW.wall).map(|holder| holder.owner);
     assert_eq!(again.token(), record.token());
     assert_eq!(owner(&again), owner(&record));
     Some(())

@@ -106,9 +106,12 @@ impl Tables {
         decide: impl Fn(&mut LeaseRecord, &Claim, Attempt, &Liveness) -> T + Send + 'static,
     ) -> StoreResult<T> {
         self.janitor.keep_running();
-        let (key, claim) = ([claim.key.as_str()], claim.clone());
+        let key = [claim.key.as_str()];
+        let claim = claim.clone();
         let liveness = self.liveness.clone();
-        self.leases.apply(&key, move |lease, at| decide(lease, &claim, at, &liveness)).await
+        self.leases
+            .apply(&key, move |lease, attempt| decide(lease, &claim, attempt, &liveness))
+            .await
     }
 
     /// Runs a request that may start a lease. Only a few run at once, so that a flood of them never
@@ -122,10 +125,10 @@ impl Tables {
     /// Waits until `claim` could acquire its lease.
     async fn until_available(&self, claim: &Claim) -> StoreResult<()> {
         loop {
-            let tried = self.on_lease(claim, |lease, claim, at, liveness| {
+            let tried = self.on_lease(claim, |lease, claim, attempt, liveness| {
                 let mut lease = lease.clone();
-                let response = acquire(&mut lease, claim, at, liveness);
-                (response, liveness.holder_proof(&lease, at.context.now), at.revision)
+                let response = acquire(&mut lease, claim, attempt, liveness);
+                (response, liveness.holder_proof(&lease, attempt.context.now), attempt.revision)
             });
             let (response, proof, revision) = self.admitted(tried).await?;
             let (free_in, proof) = match response {
@@ -147,15 +150,17 @@ impl Tables {
         read: impl Fn(&GroupRecord, Attempt) -> T + Send + 'static,
     ) -> StoreResult<T> {
         if !self.namespace.is_read_only {
-            return self.on_group(group, move |it, at| read(it, at)).await;
+            return self.on_group(group, move |members, attempt| read(members, attempt)).await;
         }
-        let (key, liveness) = ([group.as_str()], self.liveness.clone());
-        let response = self.groups.apply(&key, move |members, at| {
-            let mut members = members.clone();
-            liveness.end_dead_members(&mut members, at.context);
-            read(&members, at)
-        });
-        response.await
+        let key = [group.as_str()];
+        let liveness = self.liveness.clone();
+        self.groups
+            .apply(&key, move |members, attempt| {
+                let mut members = members.clone();
+                liveness.end_dead_members(&mut members, attempt.context);
+                read(&members, attempt)
+            })
+            .await
     }
 
     async fn on_group<T: Send + 'static>(
@@ -165,26 +170,28 @@ impl Tables {
     ) -> StoreResult<T> {
         let key = [group.as_str()];
         let liveness = self.liveness.clone();
-        let decided = self.groups.apply(&key, move |members, at| {
-            let before = members.versions();
-            liveness.end_dead_members(members, at.context);
-            (decide(members, at), members.versions() != before)
-        });
-        let (response, has_changed) = decided.await?;
+        let (response, has_changed) = self
+            .groups
+            .apply(&key, move |members, attempt| {
+                let before = members.versions();
+                liveness.end_dead_members(members, attempt.context);
+                (decide(members, attempt), members.versions() != before)
+            })
+            .await?;
         if has_changed {
             // Don't increment again after a conflict, since the winning write already woke the
             // watchers.
             let step = Cell::new(1);
             // If this fails, members see the change on their next heartbeat.
-            drop(self.changes.apply(&key, move |change, _| change.0 += step.take()).await);
+            self.changes.apply(&key, move |change, _| change.0 += step.take()).await.ok();
         }
         Ok(response)
     }
 }
 
 async fn pace(number: impl Into<u64>, context: RequestContext) {
-    let (clock, pacing) = (context.now.as_duration(), Pacing::MaySkipQuarantine);
-    pacing.pace_number(number.into(), clock, context.max_ttl).await;
+    let clock = context.now.as_duration();
+    Pacing::MaySkipQuarantine.pace_number(number.into(), clock, context.max_ttl).await;
 }
 
 /// Acquires the lease if it is free or its holder is dead. A dead holder's grant stays in place
@@ -192,14 +199,15 @@ async fn pace(number: impl Into<u64>, context: RequestContext) {
 fn acquire(
     lease: &mut LeaseRecord,
     claim: &Claim,
-    at: Attempt,
+    attempt: Attempt,
     liveness: &Liveness,
 ) -> Result<Acquisition, Refusal> {
-    let (now, mut next) = (at.context.now, lease.clone());
+    let now = attempt.context.now;
+    let mut next = lease.clone();
     if liveness.is_holder_dead(lease, now) {
         next.expire(now);
     }
-    let response = grant(&mut next, claim, at)?;
+    let response = grant(&mut next, claim, attempt)?;
     if next.token() != lease.token() {
         next.set_proof(liveness.lease_proof());
         *lease = next;
@@ -209,26 +217,27 @@ fn acquire(
     Ok(response)
 }
 
-fn grant(lease: &mut LeaseRecord, claim: &Claim, at: Attempt) -> Result<Acquisition, Refusal> {
+fn grant(lease: &mut LeaseRecord, claim: &Claim, attempt: Attempt) -> Result<Acquisition, Refusal> {
     // An inherited grant may come from an unconfirmed swap that landed after the data loss.
-    if let Some(left) = at.context.quarantine.filter(|_| lease.is_inherited()) {
+    if let Some(left) = attempt.context.quarantine
+        && lease.is_inherited()
+    {
         return Err(Refusal::Quarantined(left));
     }
-    let high_water = at.identity.high_water;
-    let response = lease.acquire_above(high_water, claim, at.context_for(lease))?;
+    let high_water = attempt.identity.high_water;
+    let response = lease.acquire_above(high_water, claim, attempt.context_for(lease))?;
     // A token at or below the high-water mark may come from a swap that was delayed until after a
     // newer record for this key was deleted. Let that grant expire unused (K3).
-    let outranked = lease.holder(at.context.now);
-    let outranked = outranked.filter(|holder| holder.token <= high_water);
+    let outranked = lease.holder(attempt.context.now).filter(|holder| holder.token <= high_water);
     Ok(outranked.map_or(response, Acquisition::HeldBy))
 }
 
 impl LeaseRequests for Tables {
     async fn acquire(&self, claim: &Claim) -> StoreResult<Acquisition> {
-        let acquired = self.admitted(self.on_lease(claim, |lease, claim, at, liveness| {
-            (acquire(lease, claim, at, liveness), at.context)
-        }));
-        let (response, context) = acquired.await?;
+        let request = self.on_lease(claim, |lease, claim, attempt, liveness| {
+            (acquire(lease, claim, attempt, liveness), attempt.context)
+        });
+        let (response, context) = self.admitted(request).await?;
         if let Ok(Acquisition::Granted(token)) = response {
             pace(token, context).await;
         }
@@ -245,16 +254,18 @@ impl LeaseRequests for Tables {
         claim: &Claim,
         token: FencingToken,
     ) -> StoreResult<(Renewal, Option<MemoryId>)> {
-        let renewal = self.on_lease(claim, move |lease, claim, at, liveness| {
-            let renewal = lease.renew(claim, token, at.context_for(lease))?;
-            let mut identity = None;
-            if renewal == Renewal::Renewed {
-                liveness.share_lease(lease, at.context.now);
-                identity = at.context.quarantine.map(|_| at.identity.id());
-            }
-            Ok::<_, Refusal>((renewal, identity))
-        });
-        Ok(renewal.await??)
+        let renewal = self
+            .on_lease(claim, move |lease, claim, attempt, liveness| {
+                let renewal = lease.renew(claim, token, attempt.context_for(lease))?;
+                let mut identity = None;
+                if renewal == Renewal::Renewed {
+                    liveness.share_lease(lease, attempt.context.now);
+                    identity = attempt.context.quarantine.map(|_| attempt.identity.id());
+                }
+                Ok::<_, Refusal>((renewal, identity))
+            })
+            .await?;
+        Ok(renewal?)
     }
 
     async fn release(
@@ -264,8 +275,9 @@ impl LeaseRequests for Tables {
         next: Option<&MemberId>,
     ) -> StoreResult<Release> {
         let next = next.cloned();
-        self.on_lease(claim, move |lease, claim, at, _| {
-            lease.release_under(&at.identity.id(), claim, token, next.as_ref(), at.context.now)
+        self.on_lease(claim, move |lease, claim, attempt, _| {
+            let identity = attempt.identity.id();
+            lease.release_under(&identity, claim, token, next.as_ref(), attempt.context.now)
         })
         .await
     }
@@ -273,7 +285,9 @@ impl LeaseRequests for Tables {
     async fn holder(&self, key: &Key) -> StoreResult<Option<Holder>> {
         let liveness = self.liveness.clone();
         self.leases
-            .apply(&[key.as_str()], move |lease, at| liveness.live_holder(lease, at.context.now))
+            .apply(&[key.as_str()], move |lease, attempt| {
+                liveness.live_holder(lease, attempt.context.now)
+            })
             .await
     }
 
@@ -284,13 +298,15 @@ impl LeaseRequests for Tables {
     async fn changed(&self, key: &Key) -> StoreResult<()> {
         let key = [key.as_str()];
         let liveness = self.liveness.clone();
-        let read = self.leases.apply(&key, move |lease, at| {
-            let now = at.context.now;
-            let holder = liveness.live_holder(lease, now);
-            let proof = holder.as_ref().and(liveness.holder_proof(lease, now));
-            (holder, proof, at.revision)
-        });
-        let (holder, proof, revision) = read.await?;
+        let (holder, proof, revision) = self
+            .leases
+            .apply(&key, move |lease, attempt| {
+                let now = attempt.context.now;
+                let holder = liveness.live_holder(lease, now);
+                let proof = holder.as_ref().and(liveness.holder_proof(lease, now));
+                (holder, proof, attempt.revision)
+            })
+            .await?;
         let free_in = holder.and_then(|holder| holder.free_in);
         let changed = self.leases.watch(&key, revision, free_in);
         self.liveness.until_death(proof, changed).await
@@ -298,8 +314,9 @@ impl LeaseRequests for Tables {
 
     async fn vacate(&self, keys: &[Key]) -> StoreResult<Vec<bool>> {
         self.janitor.keep_running();
-        let vacate =
-            |lease: &mut LeaseRecord, at: Attempt| lease.vacate(at.identity.high_water, at.context);
+        let vacate = |lease: &mut LeaseRecord, attempt: Attempt| {
+            lease.vacate(attempt.identity.high_water, attempt.context)
+        };
         let mut requests = Vec::new();
         for key in keys {
             requests.push(
@@ -322,32 +339,36 @@ impl LeaseRequests for Tables {
     }
 
     async fn holders(&self, prefix: &Key) -> StoreResult<Option<BTreeMap<Key, Holder>>> {
-        let held = self.leases.list(&[], prefix.as_str(), |key, lease, now| {
-            Some((key.into(), self.liveness.live_holder(&lease, now)?))
-        });
-        held.await.map(Some)
+        self.leases
+            .list(&[], prefix.as_str(), |key, lease, now| {
+                Some((key.into(), self.liveness.live_holder(&lease, now)?))
+            })
+            .await
+            .map(Some)
     }
 }
 
 impl MemberRequests for Tables {
     async fn join(&self, join: &Join) -> StoreResult<Joined> {
-        let (request, liveness) = (join.clone(), self.liveness.clone());
-        let joined = self.on_group(&join.group, move |members, at| {
-            // Versions must not repeat even if the entire group record was lost.
-            members.inherit(at.identity);
-            members.limit_departed(MAX_DEPARTED, at.context.now);
-            let last = members.last_incarnation(&request.id);
-            let joined = members.join(&request, &at.identity.id(), at.context);
-            if let Ok(Joined::Member { incarnation, .. }) = joined {
-                if Some(incarnation) > last {
-                    members.set_proof(&request.id, incarnation, liveness.member_proof());
-                } else {
-                    liveness.share_membership(members, &request.id, incarnation);
+        let request = join.clone();
+        let liveness = self.liveness.clone();
+        let (joined, context) = self
+            .on_group(&join.group, move |members, attempt| {
+                // Versions must not repeat even if the entire group record was lost.
+                members.inherit(attempt.identity);
+                members.limit_departed(MAX_DEPARTED, attempt.context.now);
+                let last = members.last_incarnation(&request.id);
+                let joined = members.join(&request, &attempt.identity.id(), attempt.context);
+                if let Ok(Joined::Member { incarnation, .. }) = joined {
+                    if Some(incarnation) > last {
+                        members.set_proof(&request.id, incarnation, liveness.member_proof());
+                    } else {
+                        liveness.share_membership(members, &request.id, incarnation);
+                    }
                 }
-            }
-            (joined, at.context)
-        });
-        let (joined, context) = joined.await?;
+                (joined, attempt.context)
+            })
+            .await?;
         if let Ok(Joined::Member { incarnation, .. }) = joined {
             pace(incarnation, context).await;
         }
@@ -355,13 +376,14 @@ impl MemberRequests for Tables {
     }
 
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> StoreResult<HeartbeatOutcome> {
-        let (request, liveness) = (heartbeat.clone(), self.liveness.clone());
-        self.on_group(&heartbeat.group, move |members, at| {
+        let request = heartbeat.clone();
+        let liveness = self.liveness.clone();
+        self.on_group(&heartbeat.group, move |members, attempt| {
             // Every heartbeat rewrites the tombstones too, so prune them without waiting for a
             // join.
-            members.sweep(at.context);
+            members.sweep(attempt.context);
             liveness.share_membership(members, &request.id, request.incarnation);
-            members.heartbeat(&request, &at.identity.id(), at.context.now)
+            members.heartbeat(&request, &attempt.identity.id(), attempt.context.now)
         })
         .await
     }
@@ -373,8 +395,10 @@ impl MemberRequests for Tables {
         incarnation: Incarnation,
     ) -> StoreResult<Leave> {
         let id = id.clone();
-        self.on_group(group, move |members, at| members.leave(&id, incarnation, at.context.now))
-            .await
+        self.on_group(group, move |members, attempt| {
+            members.leave(&id, incarnation, attempt.context.now)
+        })
+        .await
     }
 
     async fn evict(
@@ -384,22 +408,28 @@ impl MemberRequests for Tables {
         incarnation: Incarnation,
     ) -> StoreResult<Eviction> {
         let id = id.clone();
-        self.on_group(group, move |members, at| members.evict(&id, incarnation, at.context)).await
+        self.on_group(group, move |members, attempt| {
+            members.evict(&id, incarnation, attempt.context)
+        })
+        .await
     }
 
     async fn snapshot(&self, group: &Group) -> StoreResult<Snapshot> {
-        self.read_group(group, |members, at| members.snapshot(at.context.now)).await
+        self.read_group(group, |members, attempt| members.snapshot(attempt.context.now)).await
     }
 
     async fn changed(&self, group: &Group, known: Versions) -> StoreResult<()> {
         let key = [group.as_str()];
         loop {
-            let revision = self.changes.apply(&key, |_, at| at.revision).await?;
+            let revision = self.changes.apply(&key, |_, attempt| attempt.revision).await?;
             let liveness = self.liveness.clone();
-            let read = self.read_group(group, move |members, at| {
-                (members.snapshot(at.context.now), liveness.next_in_ring(members, at.context))
-            });
-            let (snapshot, proof) = read.await?;
+            let (snapshot, proof) = self
+                .read_group(group, move |members, attempt| {
+                    let snapshot = members.snapshot(attempt.context.now);
+                    let proof = liveness.next_in_ring(members, attempt.context);
+                    (snapshot, proof)
+                })
+                .await?;
             if snapshot.versions != known {
                 // Stagger the notifications. Every member responds with a heartbeat, and n
                 // concurrent swaps take O(n²) attempts.
@@ -422,7 +452,7 @@ impl AssignmentRequests for Tables {
         keyspace: &Keyspace,
     ) -> StoreResult<Option<StoredDocument>> {
         let key = [group.as_str(), keyspace.as_str()];
-        self.assignments.apply(&key, |it, _| it.load()).await
+        self.assignments.apply(&key, |assignment, _| assignment.load()).await
     }
 
     async fn lead(
@@ -432,7 +462,7 @@ impl AssignmentRequests for Tables {
         token: FencingToken,
     ) -> StoreResult<PlannerFence> {
         let key = [group.as_str(), keyspace.as_str()];
-        self.assignments.apply(&key, move |it, _| it.lead(token)).await
+        self.assignments.apply(&key, move |assignment, _| assignment.lead(token)).await
     }
 
     /// Updates the group record and then the assignment record. Tombstones are permanent, so
@@ -442,23 +472,28 @@ impl AssignmentRequests for Tables {
         let key = [swap.group.as_str(), swap.keyspace.as_str()];
         let mut members = GroupRecord::default();
         if !swap.ended.is_empty() {
-            let assignment = self.assignments.apply(&key, |it, _| it.clone()).await?;
+            let assignment =
+                self.assignments.apply(&key, |assignment, _| assignment.clone()).await?;
             let request = swap.clone();
-            let tried = self.on_group(&swap.group, move |members, at| {
-                let swapped = assignment.clone().swap(&request, members, at.context);
-                (swapped, members.clone())
-            });
-            members = match tried.await? {
+            let tried = self
+                .on_group(&swap.group, move |members, attempt| {
+                    let swapped = assignment.clone().swap(&request, members, attempt.context);
+                    (swapped, members.clone())
+                })
+                .await?;
+            members = match tried {
                 (Ok(Swapped::Stored(_)), members) => members,
                 (refused, _) => return Ok(refused?),
             };
         }
         let request = swap.clone();
-        let swapped = self.assignments.apply(&key, move |assignment, at| {
-            let swapped = assignment.swap(&request, &mut members.clone(), at.context);
-            (swapped, at.context)
-        });
-        let (swapped, context) = swapped.await?;
+        let (swapped, context) = self
+            .assignments
+            .apply(&key, move |assignment, attempt| {
+                let swapped = assignment.swap(&request, &mut members.clone(), attempt.context);
+                (swapped, attempt.context)
+            })
+            .await?;
         if let Ok(Swapped::Stored(epoch)) = swapped {
             pace(epoch, context).await;
         }
@@ -473,8 +508,10 @@ impl AssignmentRequests for Tables {
     ) -> StoreResult<()> {
         let key = [group.as_str(), keyspace.as_str()];
         loop {
-            let read = self.assignments.apply(&key, |it, at| (it.load(), at.revision));
-            let (stored, revision) = read.await?;
+            let (stored, revision) = self
+                .assignments
+                .apply(&key, |assignment, attempt| (assignment.load(), attempt.revision))
+                .await?;
             if stored.map(|stored| stored.epoch) != known {
                 return Ok(());
             }
@@ -484,8 +521,7 @@ impl AssignmentRequests for Tables {
 
     async fn keyspaces(&self, group: &Group) -> StoreResult<Option<BTreeSet<Keyspace>>> {
         let parent = [group.as_str()];
-        let names = self.assignments.list(&parent, "", |name, _, _| Some(name.into()));
-        names.await.map(Some)
+        self.assignments.list(&parent, "", |name, _, _| Some(name.into())).await.map(Some)
     }
 }
 
@@ -498,13 +534,14 @@ impl CheckpointRequests for Tables {
         token: FencingToken,
     ) -> StoreResult<Load> {
         let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
-        self.checkpoints.apply(&key, move |it, _| it.load(token)).await
+        self.checkpoints.apply(&key, move |checkpoint, _| checkpoint.load(token)).await
     }
 
     async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
-        let (shard, request) = (new.shard.to_string(), new.clone());
+        let shard = new.shard.to_string();
+        let request = new.clone();
         let key = [new.group.as_str(), new.keyspace.as_str(), &shard];
-        self.checkpoints.apply(&key, move |it, _| it.save(&request)).await
+        self.checkpoints.apply(&key, move |checkpoint, _| checkpoint.save(&request)).await
     }
 
     async fn list(
@@ -513,9 +550,10 @@ impl CheckpointRequests for Tables {
         keyspace: &Keyspace,
     ) -> StoreResult<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
         let parent = [group.as_str(), keyspace.as_str()];
-        let stored =
-            self.checkpoints.list(&parent, "", |shard, it, _| shard.parse().ok().zip(it.stored()));
-        stored.await.map(Some)
+        self.checkpoints
+            .list(&parent, "", |shard, checkpoint, _| shard.parse().ok().zip(checkpoint.stored()))
+            .await
+            .map(Some)
     }
 
     async fn checkpoint_keyspaces(
@@ -535,7 +573,7 @@ impl CheckpointRequests for Tables {
     ) -> StoreResult<Option<bool>> {
         let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
         let new = new.clone();
-        self.checkpoints.apply(&key, move |it, _| Some(it.replace(&new))).await
+        self.checkpoints.apply(&key, move |checkpoint, _| Some(checkpoint.replace(&new))).await
     }
 
     async fn delete(
@@ -546,7 +584,7 @@ impl CheckpointRequests for Tables {
         up_to: FencingToken,
     ) -> StoreResult<Option<bool>> {
         let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
-        let is_obsolete = move |it: &CheckpointRecord| !it.is_claimed_above(up_to);
+        let is_obsolete = move |checkpoint: &CheckpointRecord| !checkpoint.is_claimed_above(up_to);
         self.checkpoints.remove_if(&key, is_obsolete).await
     }
 

@@ -9,9 +9,9 @@ use crate::store_error::{StoreError, needs_no_promise};
 
 pub(super) async fn status(namespace: &Namespace) -> Result<StoreStatus, StoreError> {
     let (identity, value, _) = namespace.load_identity(false).await?;
-    let left = identity.quarantine(namespace.now().await?);
+    let now = namespace.now().await?;
     // If the clock was set back, the next request shortens the quarantine (R3).
-    let left = left.map(|left| left.min(identity.quarantine_length));
+    let left = identity.quarantine(now).map(|left| left.min(identity.quarantine_length));
     let mut status = StoreStatus::new(identity.max_ttl);
     status.quarantine = left.map(|left| QuarantineStatus::new(Identity::cause(&value), left));
     Ok(status)
@@ -30,8 +30,7 @@ pub(super) async fn change(
                 identity.set_max_ttl(&mut value, wanted);
             }
             StoreChange::Restored => {
-                let successor = namespace.successor(identity, QuarantineCause::Restored);
-                value = successor.await?;
+                value = namespace.successor(identity, QuarantineCause::Restored).await?;
             }
             StoreChange::Lossless(true) => return Err(needs_no_promise()),
             StoreChange::Lossless(false) => return Ok(Some(())),

@@ -80,8 +80,10 @@ impl<R: Kind> Table<R> {
         decide: impl Fn(&mut R, Attempt) -> T + Send + 'static,
     ) -> Result<T, StoreError> {
         let response = Arc::new(Mutex::new(None));
-        let (slot, (done, outcome)) = (response.clone(), oneshot::channel());
-        let decide: Decide<R> = Box::new(move |record, at| *slot.lock() = Some(decide(record, at)));
+        let slot = response.clone();
+        let (done, outcome) = oneshot::channel();
+        let decide: Decide<R> =
+            Box::new(move |record, attempt| *slot.lock() = Some(decide(record, attempt)));
         self.enqueue(key, Request { decide, done });
         let dropped = || StoreError::indeterminate("the async runtime has shut down");
         outcome.await.map_err(|_| dropped())??;
@@ -98,9 +100,11 @@ impl<R: Kind> Table<R> {
         let Some(cleanup) = self.namespace.store.record_cleanup() else {
             return Ok(None);
         };
-        let found = self.apply(key, move |it, at| at.revision.filter(|_| matches(it)));
         let name = Self::name(key);
-        if let Some(revision) = found.await? {
+        let found = self
+            .apply(key, move |record, attempt| attempt.revision.filter(|_| matches(record)))
+            .await?;
+        if let Some(revision) = found {
             let removed = cleanup.remove(vec![(name.clone(), revision)]);
             with_timeout(async { removed.await.map_err(StoreError::from_write) }).await?;
         }
@@ -139,10 +143,11 @@ impl<R: Kind> Table<R> {
 
     /// Returns the second segment of every key whose first is `parent`.
     pub(super) async fn children(&self, parent: &str) -> Result<BTreeSet<String>, StoreError> {
-        let (namespace, start) = (&self.namespace, Self::name(&[parent, ""]));
-        let names = namespace.store.names(&start).await;
+        let namespace = &self.namespace;
+        let start = Self::name(&[parent, ""]);
+        let names = namespace.store.names(&start).await.map_err(StoreError::from_read)?;
         let mut children = BTreeSet::new();
-        for name in names.map_err(StoreError::from_read)? {
+        for name in names {
             let Some(rest) = name.strip_prefix(&start) else {
                 continue;
             };
@@ -161,7 +166,7 @@ impl<R: Kind> Table<R> {
         if let Some(text) = R::LISTED_TEXT
             && let Some(found) = store.search(prefix, text).await.map_err(StoreError::from_read)?
         {
-            return Ok(found.into_iter().map(|it| (it.0, Some(it.1))).collect());
+            return Ok(found.into_iter().map(|(name, record)| (name, Some(record))).collect());
         }
         let names = store.names(prefix).await.map_err(StoreError::from_read)?;
         Ok(names.into_iter().map(|name| (name, None)).collect())
@@ -178,8 +183,7 @@ impl<R: Kind> Table<R> {
         let changed = self.namespace.store.watch(&name, known);
         // Always time out because a watch can fail silently when its connection drops.
         let limit = limit.unwrap_or(self.namespace.configured_max_ttl).min(MAX_TTL);
-        let changed = tokio::time::timeout(limit, changed).await;
-        changed.unwrap_or(Ok(())).map_err(StoreError::from_read)
+        tokio::time::timeout(limit, changed).await.unwrap_or(Ok(())).map_err(StoreError::from_read)
     }
 
     fn enqueue(self: &Arc<Self>, key: &[&str], request: Request<R>) {
@@ -187,7 +191,8 @@ impl<R: Kind> Table<R> {
         let own_queues = self.queues.current();
         let mut queues = own_queues.lock();
         if let Some(queue) = queues.get_mut(&name) {
-            return queue.push(request);
+            queue.push(request);
+            return;
         }
         queues.insert(name.clone(), vec![request]);
         drop(queues);
@@ -199,7 +204,7 @@ impl<R: Kind> Table<R> {
             is_listed: true,
         };
         // Spawn a task so that canceling one caller doesn't fail the rest of the batch.
-        drop(tokio::spawn(writer.run()));
+        tokio::spawn(writer.run());
     }
 }
 
@@ -222,7 +227,7 @@ impl<R: Kind> Writer<R> {
     async fn run(mut self) {
         while let Some(batch) = self.next_batch() {
             let (mut decisions, mut callers): (Vec<_>, Vec<_>) =
-                batch.into_iter().map(|it| (it.decide, it.done)).unzip();
+                batch.into_iter().map(|request| (request.decide, request.done)).unzip();
             // Once all callers are canceled, don't make their retries wait behind a hung call (T6).
             let abandoned = async {
                 for caller in &mut callers {
@@ -235,7 +240,7 @@ impl<R: Kind> Writer<R> {
                 () = abandoned => continue,
             };
             for caller in callers {
-                drop(caller.send(outcome.clone()));
+                caller.send(outcome.clone()).ok();
             }
         }
     }
@@ -270,7 +275,7 @@ impl<R: Kind> Writer<R> {
                 let high_water = self.confirm(attempt.identity).await?.high_water;
                 // If the swap was delayed for minutes, the record may have been created and deleted
                 // in the meantime. Retry with the new high-water mark (K3).
-                let is_outranked = record.last_token().is_some_and(|it| it <= high_water);
+                let is_outranked = record.last_token().is_some_and(|token| token <= high_water);
                 if attempt.revision.is_none() && is_outranked {
                     continue;
                 }
@@ -289,11 +294,13 @@ impl<R: Kind> Writer<R> {
     /// Shortens expiry times after the store's clock is set back (R3). Returns whether the record
     /// must be written even if the request changes nothing.
     fn shorten(&self, record: &mut R, context: RequestContext) -> bool {
-        let times = record.times();
-        let excess = times.map(|it| it.clamp_to(context.now, context.max_ttl));
-        let Some(excess) = excess.filter(|excess| *excess > STEP_TOLERANCE) else {
+        let Some(times) = record.times() else {
             return false;
         };
+        let excess = times.clamp_to(context.now, context.max_ttl);
+        if excess <= STEP_TOLERANCE {
+            return false;
+        }
         tracing::warn!(
             store = %self.table.namespace.id,
             record = self.name,
@@ -313,8 +320,10 @@ impl<R: Kind> Writer<R> {
             let (identity, now) = namespace.identity_and_time().await?;
             if identity.began == known {
                 let revision = stored.as_ref().map(|stored| stored.revision);
-                let record =
-                    stored.map_or(Some(R::default()), |it| self.decode(&it.value, identity, now));
+                let record = match stored {
+                    Some(stored) => self.decode(&stored.value, identity, now),
+                    None => Some(R::default()),
+                };
                 let attempt =
                     Attempt { context: identity.context(now), identity, revision, timestamp: now };
                 return Ok((record.ok_or_else(|| damaged(&self.name))?, attempt));

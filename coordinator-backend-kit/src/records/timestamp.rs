@@ -45,7 +45,8 @@ impl Timestamp {
     pub(super) fn read_from(object: &Value) -> Self {
         let part = |index: usize| object["clock"][index].as_u64();
         let read = || {
-            let (boot, elapsed) = (part(1)?, Duration::from_nanos(part(2)?));
+            let boot = part(1)?;
+            let elapsed = Duration::from_nanos(part(2)?);
             Some(Self {
                 wall: Moment::since_origin(Duration::from_nanos(part(0)?)),
                 uptime: Some(Uptime { boot, elapsed }),

@@ -23,7 +23,9 @@ impl TlsSettings {
         &self,
         provider: &CryptoProvider,
     ) -> Result<Arc<dyn ServerCertVerifier>, TlsFileError> {
-        let (mut roots, mut pinned, mut sources) = (RootCertStore::empty(), vec![], vec![]);
+        let mut roots = RootCertStore::empty();
+        let mut pinned = vec![];
+        let mut sources = vec![];
         if self.mode >= TlsMode::VerifyCa {
             if self.roots.is_none() || self.keeps_system_roots {
                 roots = root_certificates(None)?;
@@ -87,17 +89,25 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let mut verified = self.mode.max(TlsMode::Require);
-        let pinned = self.pinned.iter().find(|it| *it == certificate);
-        let pinned = pinned.and_then(|it| CertificateFields::parse(it));
+        let pinned = self
+            .pinned
+            .iter()
+            .find(|pinned| *pinned == certificate)
+            .and_then(|pinned| CertificateFields::parse(pinned));
         if let Some(pinned) = &pinned {
             pinned.check_validity(now)?;
         } else if self.mode >= TlsMode::VerifyCa {
             let parsed = ParsedCertificate::try_from(certificate)?;
-            let (roots, all) = (&self.roots, self.algorithms.all);
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
         }
         if self.mode == TlsMode::VerifyFull {
-            match pinned.filter(|it| !it.has_alternative_names()) {
+            match pinned.filter(|pinned| !pinned.has_alternative_names()) {
                 Some(pinned) => verified = self.check_common_name(&pinned, &name.to_str())?,
                 None => verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?,
             }
@@ -119,16 +129,21 @@ impl ServerCertVerifier for Verifier {
             fields.public_key_parts().ok_or(CertificateError::BadEncoding)?;
         // In TLS 1.2, a signature scheme doesn't specify the curve, so it maps to several
         // algorithms.
-        let schemes =
-            self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
-        let is_valid = schemes
+        let is_valid = self
+            .algorithms
+            .mapping
+            .iter()
+            .filter(|(scheme, _)| *scheme == signature.scheme)
             .flat_map(|(_, algorithms)| algorithms.iter())
             .filter(|algorithm| *algorithm.public_key_alg_id() == *key_algorithm)
             .any(|algorithm| {
                 algorithm.verify_signature(key, message, signature.signature()).is_ok()
             });
-        let valid = is_valid.then(HandshakeSignatureValid::assertion);
-        valid.ok_or(CertificateError::BadSignature.into())
+        if is_valid {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
     }
 
     fn verify_tls13_signature(

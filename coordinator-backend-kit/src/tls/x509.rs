@@ -21,24 +21,23 @@ impl CertificateFields {
     }
 
     pub(super) fn has_alternative_names(&self) -> bool {
-        let mut extensions = self.0.extensions.iter().flatten();
-        extensions.any(|extension| extension.extn_id == SubjectAltName::OID)
+        self.0.extensions.iter().flatten().any(|extension| extension.extn_id == SubjectAltName::OID)
     }
 
     /// Compares the first common name as libpq does. A leading `*` stands for one label.
     pub(super) fn has_common_name(&self, host: &str) -> bool {
-        let mut attributes = self.0.subject.0.iter().flat_map(|it| it.0.iter());
-        let name = attributes.find(|it| it.oid == COMMON_NAME);
-        let is = |text: &str| {
-            name.is_some_and(|it| it.value.value().eq_ignore_ascii_case(text.as_bytes()))
+        let mut attributes = self.0.subject.0.iter().flat_map(|rdn| rdn.0.iter());
+        let name = attributes.find(|attribute| attribute.oid == COMMON_NAME);
+        let is_named = |text: &str| {
+            name.is_some_and(|name| name.value.value().eq_ignore_ascii_case(text.as_bytes()))
         };
-        is(host) || (host.split_once('.')).is_some_and(|(_, domain)| is(&format!("*.{domain}")))
+        is_named(host)
+            || host.split_once('.').is_some_and(|(_, domain)| is_named(&format!("*.{domain}")))
     }
 
     /// Returns the encoded `SubjectPublicKeyInfo`.
     pub(super) fn public_key(&self) -> Result<Vec<u8>, CertificateError> {
-        let encoded = self.0.subject_public_key_info.to_der();
-        encoded.map_err(|_| CertificateError::BadEncoding)
+        self.0.subject_public_key_info.to_der().map_err(|_| CertificateError::BadEncoding)
     }
 
     /// Returns the algorithm identifier, in rustls's encoding, and the public key.

@@ -12,7 +12,7 @@ pub(super) fn run(plugin: &ExecConfig) -> Result<Value, AuthError> {
     let mut command = Command::new(program);
     command.args(plugin.args.iter().flatten());
     let variables = plugin.env.iter().flatten();
-    command.envs(variables.filter_map(|it| it.get("name").zip(it.get("value"))));
+    command.envs(variables.filter_map(|variable| variable.get("name").zip(variable.get("value"))));
     let interactive = plugin.interactive_mode != Some(ExecInteractiveMode::Never);
     if interactive {
         command.stdin(Stdio::inherit()).stderr(Stdio::inherit());
@@ -27,13 +27,14 @@ pub(super) fn run(plugin: &ExecConfig) -> Result<Value, AuthError> {
     for name in plugin.drop_env.iter().flatten() {
         command.env_remove(name);
     }
+
     let out = command.output().map_err(AuthError::AuthExecStart)?;
     if !out.status.success() {
-        let (cmd, status) = (program.clone(), out.status);
-        return Err(AuthError::AuthExecRun { cmd, status, out });
+        return Err(AuthError::AuthExecRun { cmd: program.clone(), status: out.status, out });
     }
     // Plugins print JSON or YAML. The kubeconfig parser reads both, and keeps unknown fields.
-    let printed = Kubeconfig::from_yaml(&String::from_utf8_lossy(&out.stdout));
-    let status = printed.ok().and_then(|mut it| it.other.remove("status"));
-    status.ok_or(AuthError::ExecPluginFailed)
+    Kubeconfig::from_yaml(&String::from_utf8_lossy(&out.stdout))
+        .ok()
+        .and_then(|mut printed| printed.other.remove("status"))
+        .ok_or(AuthError::ExecPluginFailed)
 }

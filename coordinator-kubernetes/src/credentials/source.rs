@@ -89,17 +89,19 @@ fn from_file(path: &Path) -> Result<HeaderValue, AuthError> {
 
 fn from_plugin(plugin: &ExecConfig) -> Result<Issued, AuthError> {
     let status = plugin::run(plugin)?;
-    let field = |name: &str| status[name].as_str().filter(|it| !it.is_empty());
-    let expires_at = field("expirationTimestamp").map(str::parse).transpose();
-    let expires_at = expires_at.map_err(AuthError::MalformedTokenExpirationDate)?;
-    let pair = field("clientCertificateData").zip(field("clientKeyData"));
-    let certificate = pair.map(|(chain, key)| Certificate {
-        chain: chain.to_owned(),
-        key: key.to_owned(),
-        expires_at,
-    });
+    let field = |name: &str| status[name].as_str().filter(|value| !value.is_empty());
+    let expires_at = field("expirationTimestamp")
+        .map(str::parse)
+        .transpose()
+        .map_err(AuthError::MalformedTokenExpirationDate)?;
+    let certificate = match (field("clientCertificateData"), field("clientKeyData")) {
+        (Some(chain), Some(key)) => {
+            Some(Certificate { chain: chain.to_owned(), key: key.to_owned(), expires_at })
+        }
+        _ => None,
+    };
     Ok(Issued {
-        authorization: field("token").map(|it| header("Bearer", it)).transpose()?,
+        authorization: field("token").map(|token| header("Bearer", token)).transpose()?,
         certificate: certificate.map(Arc::new),
         expires_at,
     })
@@ -110,15 +112,15 @@ fn from_provider(layer: &AuthLayer) -> Result<Option<HeaderValue>, AuthError> {
     let echo = layer.layer(service_fn(|mut request: Request<Body>| async move {
         Ok::<_, BoxError>(Response::new(request.headers_mut().remove(AUTHORIZATION)))
     }));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(auth_error)?;
     let response = echo.oneshot(Request::new(Body::empty()));
-    let response = runtime.map_err(auth_error)?.block_on(response);
-    response.map(Response::into_body).map_err(auth_error)
+    runtime.block_on(response).map(Response::into_body).map_err(auth_error)
 }
 
 fn header(scheme: &str, secret: &str) -> Result<HeaderValue, AuthError> {
-    let header = HeaderValue::try_from(format!("{scheme} {secret}"));
-    let mut header = header.map_err(AuthError::InvalidBearerToken)?;
+    let mut header = HeaderValue::try_from(format!("{scheme} {secret}"))
+        .map_err(AuthError::InvalidBearerToken)?;
     header.set_sensitive(true);
     Ok(header)
 }

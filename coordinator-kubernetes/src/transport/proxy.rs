@@ -30,7 +30,7 @@ pub(super) fn dialer(proxy: Option<&Uri>, tls: &Tls) -> Result<Dialer, BoxError>
     match proxy.scheme_str() {
         Some("http" | "https") => {
             let mut tunnel = Tunnel::new(proxy.clone(), tls.over(tcp));
-            if let Some(login) = login(proxy).map(|it| it.join(":")) {
+            if let Some(login) = login(proxy).map(|parts| parts.join(":")) {
                 tunnel = tunnel.with_auth(format!("Basic {}", STANDARD.encode(login)).try_into()?);
             }
             Ok(Dialer::new(tunnel.map_err(BoxError::from)))

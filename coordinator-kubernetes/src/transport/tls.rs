@@ -30,8 +30,7 @@ impl Tls {
         #[cfg(feature = "tls")]
         #[allow(deprecated, reason = "in rustls 0.23.48 and later")]
         drop(rustls::crypto::ring::default_provider().install_default());
-        let installed = CryptoProvider::get_default().cloned();
-        let provider = installed.map_or_else(crypto_provider, Ok)?;
+        let provider = CryptoProvider::get_default().cloned().map_or_else(crypto_provider, Ok)?;
         let uses_tls = is_https(&config.cluster_url) || config.proxy_url.iter().any(is_https);
         let verifies = uses_tls && !config.accept_invalid_certs;
         let settings = TlsSettings {
@@ -41,15 +40,22 @@ impl Tls {
             common_name: CommonName::Unsupported,
             identity,
         };
-        let verifier = settings.verifier(&provider);
-        let verifier = verifier.map_err(|it| format!("`certificate-authority`: {}", it.reason))?;
-        let client = settings.client_config_with(verifier, provider);
-        let client = client.map_err(|it| format!("the client certificate is invalid: {it}"))?;
-        let name = config.tls_server_name.clone().map(ServerName::try_from);
+        let verifier = settings
+            .verifier(&provider)
+            .map_err(|error| format!("`certificate-authority`: {}", error.reason))?;
+        let client = settings
+            .client_config_with(verifier, provider)
+            .map_err(|error| format!("the client certificate is invalid: {error}"))?;
+        let server_name = config
+            .tls_server_name
+            .clone()
+            .map(ServerName::try_from)
+            .transpose()
+            .or(Err("`tls-server-name` is invalid"))?;
         let roots = config.root_cert_file.clone().map(TlsData::File);
         Ok(Self {
             config: Arc::new(client),
-            server_name: name.transpose().or(Err("`tls-server-name` is invalid"))?,
+            server_name,
             reloadable: (verifies && roots.is_some()).then_some(TlsSettings { roots, ..settings }),
         })
     }
@@ -74,8 +80,7 @@ impl Tls {
 
     pub(super) fn over<C>(&self, connector: C) -> HttpsConnector<C> {
         let config = ClientConfig::clone(&self.config);
-        let builder = HttpsConnectorBuilder::new().with_tls_config(config);
-        let mut builder = builder.https_or_http();
+        let mut builder = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http();
         if let Some(name) = self.server_name.clone() {
             builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name));
         }
@@ -85,7 +90,8 @@ impl Tls {
 
 /// Reports the settings with which `kubectl` would be more careful. Fails if `is_strict`.
 pub(crate) fn check_security(config: &Config, server: &Uri, is_strict: bool) -> Result<(), String> {
-    let (user, has_ca) = (&config.auth_info, config.root_cert.is_some());
+    let user = &config.auth_info;
+    let has_ca = config.root_cert.is_some();
     if is_https(server) {
         if has_ca && config.accept_invalid_certs {
             let problem = "`insecure-skip-tls-verify` overrides `certificate-authority`";

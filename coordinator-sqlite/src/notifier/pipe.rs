@@ -51,14 +51,14 @@ impl Notifier {
 
     pub(crate) fn notify(&self, channels: &BTreeSet<u64>) -> io::Result<()> {
         use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
-        let channels = channels.iter().take(MAX_CHANNELS);
-        let bytes: Vec<_> = channels.flat_map(|it| it.to_le_bytes()).collect();
+        let bytes: Vec<_> =
+            channels.iter().take(MAX_CHANNELS).flat_map(|channel| channel.to_le_bytes()).collect();
         let mut options = std::fs::File::options();
         options.write(true).custom_flags(nix::libc::O_NONBLOCK);
         let entries = self.folder.read_dir()?.flatten();
-        for pipe in entries.filter(|it| it.file_type().is_ok_and(|it| it.is_fifo())) {
-            let opened = options.open(pipe.path());
-            let written = opened.and_then(|mut pipe| io::Write::write(&mut pipe, &bytes));
+        for pipe in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_fifo())) {
+            let written =
+                options.open(pipe.path()).and_then(|mut pipe| io::Write::write(&mut pipe, &bytes));
             // The pipe has no reader, so its process has exited.
             if written.is_err_and(|error| error.raw_os_error() == Some(nix::libc::ENXIO)) {
                 std::fs::remove_file(pipe.path()).ok();

@@ -32,7 +32,9 @@ impl Notifier {
     pub(crate) fn start(folder: &Path, waiters: SharedWaiters) -> io::Result<Self> {
         let counter = Arc::new(open_file(&folder.join("changes"), folder)?);
         let (stop, stopped) = mpsc::channel();
-        let (file, woken, mut seen) = (counter.clone(), waiters.clone(), read(&counter).ok());
+        let file = counter.clone();
+        let woken = waiters.clone();
+        let mut seen = read(&counter).ok();
         let thread = thread::Builder::new().spawn(move || {
             while stopped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let current = read(&file).ok();

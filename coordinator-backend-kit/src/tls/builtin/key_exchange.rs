@@ -15,14 +15,13 @@ static GROUPS: [Group; 3] = [
 ];
 
 pub(super) fn groups() -> Vec<&'static dyn SupportedKxGroup> {
-    let groups = GROUPS.iter();
-    groups.map(|group| group as &dyn SupportedKxGroup).collect()
+    GROUPS.iter().map(|group| group as &dyn SupportedKxGroup).collect()
 }
 
 impl SupportedKxGroup for Group {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
-        let private = EphemeralPrivateKey::generate(self.1, &SystemRandom::new());
-        let private = private.or(Err(GetRandomFailed))?;
+        let private =
+            EphemeralPrivateKey::generate(self.1, &SystemRandom::new()).or(Err(GetRandomFailed))?;
         Ok(Box::new(Exchange {
             group: self.0,
             public: private.compute_public_key().or(Err(GetRandomFailed))?,
@@ -45,8 +44,8 @@ impl ActiveKeyExchange for Exchange {
     /// ring validates the peer's key, and rejects compressed points and an all-zero secret.
     fn complete(self: Box<Self>, peer: &[u8]) -> Result<SharedSecret, Error> {
         let peer = UnparsedPublicKey::new(self.private.algorithm(), peer);
-        let secret = agreement::agree_ephemeral(self.private, &peer, |it| SharedSecret::from(it));
-        secret.map_err(|_| PeerMisbehaved::InvalidKeyShare.into())
+        agreement::agree_ephemeral(self.private, &peer, |secret| SharedSecret::from(secret))
+            .map_err(|_| PeerMisbehaved::InvalidKeyShare.into())
     }
 
     fn pub_key(&self) -> &[u8] {

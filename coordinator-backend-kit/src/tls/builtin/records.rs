@@ -35,8 +35,9 @@ impl Aead {
 
     #[expect(clippy::expect_used, reason = "rustls derives the length we ask for")]
     fn key(&self, key: &AeadKey) -> LessSafeKey {
-        let key = UnboundKey::new(self.algorithm, key.as_ref());
-        LessSafeKey::new(key.expect("the key has the algorithm's length"))
+        let key = UnboundKey::new(self.algorithm, key.as_ref())
+            .expect("the key has the algorithm's length");
+        LessSafeKey::new(key)
     }
 
     fn tls12(&self, key: &AeadKey, fixed: &[u8], explicit: &[u8]) -> Box<Tls12> {
@@ -54,13 +55,11 @@ impl Aead {
 
 impl Tls13AeadAlgorithm for Aead {
     fn encrypter(&self, key: AeadKey, iv: Iv) -> Box<dyn MessageEncrypter> {
-        let key = self.key(&key);
-        Box::new(Tls13 { key, iv })
+        Box::new(Tls13 { key: self.key(&key), iv })
     }
 
     fn decrypter(&self, key: AeadKey, iv: Iv) -> Box<dyn MessageDecrypter> {
-        let key = self.key(&key);
-        Box::new(Tls13 { key, iv })
+        Box::new(Tls13 { key: self.key(&key), iv })
     }
 
     fn key_len(&self) -> usize {
@@ -122,8 +121,11 @@ impl MessageEncrypter for Tls13 {
         let nonce = Nonce::new(&self.iv, sequence).0;
         seal(&self.key, nonce, &make_tls13_aad(length), &mut record, 0)?;
         // Every TLS 1.3 record looks like TLS 1.2 application data from the outside.
-        let (kind, version) = (ContentType::ApplicationData, ProtocolVersion::TLSv1_2);
-        Ok(OutboundOpaqueMessage::new(kind, version, record))
+        Ok(OutboundOpaqueMessage::new(
+            ContentType::ApplicationData,
+            ProtocolVersion::TLSv1_2,
+            record,
+        ))
     }
 
     fn encrypted_payload_len(&self, plaintext: usize) -> usize {
@@ -157,7 +159,9 @@ impl MessageEncrypter for Tls12 {
         message: OutboundPlainMessage<'_>,
         sequence: u64,
     ) -> Result<OutboundOpaqueMessage, Error> {
-        let (kind, version, length) = (message.typ, message.version, message.payload.len());
+        let kind = message.typ;
+        let version = message.version;
+        let length = message.payload.len();
         let explicit = self.explicit_nonce_bytes;
         let nonce = Nonce::new(&self.iv, sequence).0;
         let mut record = PrefixedPayload::with_capacity(self.encrypted_payload_len(length));
@@ -180,8 +184,8 @@ impl MessageDecrypter for Tls12 {
         sequence: u64,
     ) -> Result<InboundPlainMessage<'a>, Error> {
         let explicit = self.explicit_nonce_bytes;
-        let length = message.payload.len().checked_sub(explicit + TAG_BYTES);
-        let length = length.ok_or(Error::DecryptError)?;
+        let length =
+            message.payload.len().checked_sub(explicit + TAG_BYTES).ok_or(Error::DecryptError)?;
         // The sequence number affects only the last 8 bytes, which a GCM record replaces.
         let mut nonce = Nonce::new(&self.iv, sequence).0;
         nonce[NONCE_LEN - explicit..].copy_from_slice(&message.payload[..explicit]);
@@ -204,8 +208,10 @@ fn seal(
 ) -> Result<(), Error> {
     let nonce = aead::Nonce::assume_unique_for_key(nonce);
     let plaintext = &mut record.as_mut()[start..];
-    let tag = key.seal_in_place_separate_tag(nonce, Aad::from(header), plaintext);
-    record.extend_from_slice(tag.or(Err(Error::EncryptError))?.as_ref());
+    let tag = key
+        .seal_in_place_separate_tag(nonce, Aad::from(header), plaintext)
+        .or(Err(Error::EncryptError))?;
+    record.extend_from_slice(tag.as_ref());
     Ok(())
 }
 
@@ -218,8 +224,10 @@ fn open(
     start: usize,
 ) -> Result<(), Error> {
     let nonce = aead::Nonce::assume_unique_for_key(nonce);
-    let plaintext = key.open_within(nonce, Aad::from(header), &mut message.payload, start..);
-    let length = plaintext.or(Err(Error::DecryptError))?.len();
+    let length = key
+        .open_within(nonce, Aad::from(header), &mut message.payload, start..)
+        .or(Err(Error::DecryptError))?
+        .len();
     message.payload.truncate(length);
     Ok(())
 }

@@ -46,8 +46,8 @@ struct Curve {
 
 impl Curve {
     fn parse_pkcs8(&'static self, der: &[u8]) -> Option<Pair> {
-        let pair = EcdsaKeyPair::from_pkcs8(self.algorithm, der, &SystemRandom::new());
-        Some(Pair::Ecdsa(pair.ok()?, self))
+        let pair = EcdsaKeyPair::from_pkcs8(self.algorithm, der, &SystemRandom::new()).ok()?;
+        Some(Pair::Ecdsa(pair, self))
     }
 
     /// ring only parses PKCS #8, which wraps a SEC 1 key in a version and an algorithm.
@@ -102,7 +102,7 @@ impl Pair {
         let random = SystemRandom::new();
         match self {
             Self::Rsa(pair) => {
-                let (_, padding) = RSA_SCHEMES.iter().find(|(it, _)| *it == scheme)?;
+                let (_, padding) = RSA_SCHEMES.iter().find(|(known, _)| *known == scheme)?;
                 let mut signature = vec![0; pair.public().modulus_len()];
                 pair.sign(*padding, &random, message, &mut signature).ok()?;
                 Some(signature)
@@ -123,7 +123,7 @@ impl SigningKey for Key {
             Pair::Ecdsa(_, curve) => vec![curve.scheme],
             Pair::Ed25519(_) => vec![Scheme::ED25519],
         };
-        let scheme = supported.into_iter().find(|it| offered.contains(it))?;
+        let scheme = supported.into_iter().find(|scheme| offered.contains(scheme))?;
         Some(Box::new(KeyWithScheme(self.0.clone(), scheme)))
     }
 
@@ -153,8 +153,9 @@ struct KeyWithScheme(Arc<Pair>, Scheme);
 
 impl Signer for KeyWithScheme {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        let signature = self.0.sign(self.1, message);
-        signature.ok_or_else(|| Error::General("cannot sign with the private key".to_owned()))
+        self.0
+            .sign(self.1, message)
+            .ok_or_else(|| Error::General("cannot sign with the private key".to_owned()))
     }
 
     fn scheme(&self) -> Scheme {
