@@ -40,9 +40,8 @@ impl Requests {
     ) -> Result<Value, StoreError> {
         let tag = self.tag(group);
         let keys = [assignment_key(&tag, keyspace.as_str()), tag.key("named", "")];
-        let connections = &self.connections;
-        connections.uses_assignments.store(true, Ordering::Relaxed);
-        connections.run(script, &tag, &keys, args).await
+        self.connections.uses_assignments.store(true, Ordering::Relaxed);
+        self.connections.run(script, &tag, &keys, args).await
     }
 }
 
@@ -125,16 +124,14 @@ impl AssignmentRequests for Requests {
         let tag = self.tag(group);
         let keys = [tag.key("named", "")];
         let reply = self.connections.run(&LIST, &tag, &keys, Vec::new()).await?;
-        let names = reply.texts()?.into_iter();
-        Ok(Some(names.map(Keyspace::from).collect()))
+        Ok(Some(reply.texts()?.into_iter().map(Keyspace::from).collect()))
     }
 }
 
 /// Returns the incarnations a document references, whose tombstones must be kept (G7). Returns an
 /// empty list if the document format is unknown.
 fn named(document: &Bytes) -> Vec<MemberLife> {
-    let read = Document::decode(Epoch::new(0), document);
-    read.map(|read| read.members).unwrap_or_default()
+    Document::decode(Epoch::new(0), document).map(|decoded| decoded.members).unwrap_or_default()
 }
 
 /// Parses an `{epoch, document}` reply.

@@ -79,11 +79,12 @@ impl RedisBackend {
         let login = client.get_connection_info().redis_settings();
         let user = login.username().unwrap_or_default().to_owned();
         let database = login.db();
-        let (theirs, limits) = (client, config.clone());
+
+        let client_config = config.clone();
         let context = client::DialContext::new(None, &config);
         let closer = context.closer.clone();
         let open_client = Box::new(move || {
-            let client = client::from_application(theirs.clone(), &limits, context.clone());
+            let client = client::from_application(client.clone(), &client_config, context.clone());
             Box::pin(async move { Ok(client) }) as BoxFuture<'static, _>
         });
         let connections =
@@ -118,7 +119,8 @@ impl RedisBackend {
 
     /// Spawns the background tasks, which exit after `connections` is dropped.
     fn start(connections: Arc<Connections>) -> Self {
-        let (weak, clean_every) = (Arc::downgrade(&connections), connections.config.clean_every);
+        let weak = Arc::downgrade(&connections);
+        let clean_every = connections.config.clean_every;
         let reconnects = connections.notifier.reconnects();
         let events = connections.identity_check.events.clone();
         tokio::spawn(connections.closer.while_open(move || {
@@ -157,8 +159,7 @@ fn warn_of_url_parameters(config: RedisConfig) -> RedisConfig {
 #[doc(hidden)]
 impl Closable for RedisBackend {
     fn closer(&self) -> Option<Closer> {
-        let closer = &self.connections.closer;
-        self.sharing.is_exclusive().then(|| closer.clone())
+        self.sharing.is_exclusive().then(|| self.connections.closer.clone())
     }
 }
 

@@ -94,8 +94,7 @@ impl Batcher {
         let id = state.next_id;
         state.next_id += 1;
         state.queued.insert(id, entry);
-        let state = &self.state;
-        QueueGuard { state, id }
+        QueueGuard { state: &self.state, id }
     }
 
     /// Sends all queued requests, unless request `id` has already been sent.
@@ -111,18 +110,18 @@ impl Batcher {
         if queued.len() == 1 {
             return;
         }
+
         // In a cluster, all keys of a script must be in one slot.
         let is_cluster = self.connections.has_identity_per_tag();
         let mut by_slot = BTreeMap::<Option<Tag>, Vec<Entry>>::new();
-        for entry in queued.into_values() {
-            let slot = is_cluster.then(|| entry.0.tag.clone());
-            by_slot.entry(slot).or_default().push(entry);
+        for (request, sender) in queued.into_values() {
+            let slot = is_cluster.then(|| request.tag.clone());
+            by_slot.entry(slot).or_default().push((request, sender));
         }
         for mut entries in by_slot.into_values() {
             while !entries.is_empty() {
                 let batch = entries.split_off(entries.len().saturating_sub(MAX_BATCH));
-                let sent = send(self.connections.clone(), self.script, batch);
-                self.connections.runtime.spawn(sent);
+                self.connections.runtime.spawn(send(self.connections.clone(), self.script, batch));
             }
         }
     }
@@ -135,11 +134,13 @@ async fn send(connections: Arc<Connections>, script: &'static Script, batch: Vec
     let Some(tag) = requests.first().map(|request| request.tag.clone()) else {
         return;
     };
-    let (mut keys, mut args) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut args = Vec::new();
     for request in requests {
         keys.extend(request.keys);
         args.extend(request.args);
     }
+
     let abandoned = async {
         for sender in &mut senders {
             sender.closed().await;
@@ -150,6 +151,7 @@ async fn send(connections: Arc<Connections>, script: &'static Script, batch: Vec
         () = abandoned => return,
         result = connections.run(script, &tag, &keys, args) => result,
     };
+
     match result {
         Ok(Value::Array(replies)) => {
             for (sender, reply) in senders.into_iter().zip(replies) {

@@ -97,9 +97,12 @@ impl RedisBus {
 
     async fn pubsub(&self) -> Result<&PubSubConnection, StoreError> {
         let open = || {
-            let (client, names) = (&self.connections.client, &self.connections.names);
-            let mode = self.connections.pubsub_mode.subscribe();
-            PubSubConnection::open(client.clone(), names.clone(), mode, self.routers.clone())
+            PubSubConnection::open(
+                self.connections.client.clone(),
+                self.connections.names.clone(),
+                self.connections.pubsub_mode.subscribe(),
+                self.routers.clone(),
+            )
         };
         self.pubsub.get(open).await
     }
@@ -109,9 +112,8 @@ impl RedisBus {
 impl ClusterBus for RedisBus {
     async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
         if batch.iter().any(|frame| frame.topic.is_channel()) {
-            let all = batch.iter().cloned();
             let (to_channels, others): (Vec<_>, Vec<_>) =
-                all.partition(|frame| frame.topic.is_channel());
+                batch.iter().cloned().partition(|frame| frame.topic.is_channel());
             // Send sequenced frames first. If the caller retries the batch, those frames can be
             // deduplicated, but raw channel messages can't.
             self.publish(&others).await?;
@@ -128,19 +130,18 @@ impl ClusterBus for RedisBus {
         let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
         if topics.iter().any(Topic::is_channel) {
             start.must_be_now()?;
-            let feed = self.channels.subscribe(&self.connections, topics);
-            return feed.await.map_err(failed);
+            return self.channels.subscribe(&self.connections, topics).await.map_err(failed);
         }
+
         let durable = self.connections.config.durable;
         if !durable {
             start.must_be_now()?;
         }
         let pubsub = self.pubsub().await.map_err(failed)?;
-        let names = &self.connections.names;
-        let channels = topics.iter().map(|topic| channel(names, topic)).collect();
+        let channels = topics.iter().map(|topic| channel(&self.connections.names, topic)).collect();
         let subscribers = self.routers.live.subscribers.clone();
         let live = LiveFeed::open(&self.connections, pubsub, subscribers, channels);
-        let start = Some(&start).filter(|_| durable);
+        let start = durable.then_some(&start);
         let log = LogFeed::open(pubsub, &self.routers.log, &self.log, topics, start);
         let (live, log) = tokio::try_join!(live, log).map_err(failed)?;
         let feed = Box::new(CombinedFeed { live, log });
@@ -149,10 +150,10 @@ impl ClusterBus for RedisBus {
 
     async fn __stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError> {
         let pattern = self.connections.names.log_pattern(prefix.name());
-        let keys = scan_keys(&self.connections, &pattern).await;
-        let keys = keys.map_err(|error| error.into_bus_error("list", prefix))?;
-        let topics = keys.iter().filter_map(|key| Names::topic_of_log(key));
-        Ok(Some(topics.map(Topic::named).collect()))
+        let keys = scan_keys(&self.connections, &pattern)
+            .await
+            .map_err(|error| error.into_bus_error("list", prefix))?;
+        Ok(Some(keys.iter().filter_map(|key| Names::topic_of_log(key)).map(Topic::named).collect()))
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -71,8 +71,8 @@ impl CheckpointRequests for Requests {
             checkpoint.number.to_string().into(),
             checkpoint.position.as_str().to_owned().into(),
         ];
-        let (group, keyspace) = (&checkpoint.group, &checkpoint.keyspace);
-        let reply = self.run_on_checkpoints(&SAVE, group, keyspace, args).await?;
+        let reply =
+            self.run_on_checkpoints(&SAVE, &checkpoint.group, &checkpoint.keyspace, args).await?;
         match Verdict::parse(&reply)? {
             (Verdict::Saved, _) => Ok(Save::Saved),
             (Verdict::Superseded, _) => Ok(Save::Superseded),
@@ -95,8 +95,7 @@ impl CheckpointRequests for Requests {
             let (shard, parts) = split_head(&row)?;
             let shard = shard.parse().map_err(|_| StoreError::unreadable(shard))?;
             let fence = part(parts, 0)?.token()?;
-            let position = parts.get(1).map(Value::text).transpose()?;
-            let position = position.map(Position::new);
+            let position = parts.get(1).map(Value::text).transpose()?.map(Position::new);
             list.insert(shard, StoredCheckpoint { fence, position });
         }
         Ok(Some(list))
@@ -110,8 +109,9 @@ impl CheckpointRequests for Requests {
         let prefix = checkpoints_key(&tag, "");
         let args = [prefix_pattern(&String::from_utf8_lossy(&prefix)).into()];
         let rows = scan(&self.connections, &KEYSPACES, (&tag, prefix), &args).await?;
-        let names = rows.iter().map(|row| row.text().map(Keyspace::from));
-        Ok(Some(names.collect::<Result<_, _>>()?))
+        let keyspaces =
+            rows.iter().map(|row| row.text().map(Keyspace::from)).collect::<Result<_, _>>()?;
+        Ok(Some(keyspaces))
     }
 
     async fn replace(
@@ -122,7 +122,9 @@ impl CheckpointRequests for Requests {
         new: &StoredCheckpoint,
     ) -> Result<Option<bool>, StoreError> {
         let mut args = vec![shard.to_string().into(), new.fence.to_string().into()];
-        args.extend(new.position.iter().map(|it| Bytes::from(it.to_string())));
+        if let Some(position) = &new.position {
+            args.push(Bytes::from(position.to_string()));
+        }
         let reply = self.run_on_checkpoints(&REPLACE, group, keyspace, args).await?;
         Ok(Some(reply.number()? == 1))
     }
@@ -144,7 +146,8 @@ impl CheckpointRequests for Requests {
     }
 
     async fn store_time(&self, group: &Group) -> Result<Option<StoreTime>, StoreError> {
-        let (connections, tag) = (&self.connections, self.tag(group));
+        let connections = &self.connections;
+        let tag = self.tag(group);
         let marks_tag = connections.has_identity_per_tag() && !connections.config.is_read_only;
         let args = vec![if marks_tag { "1" } else { "0" }.into()];
         let reply = connections.run(&STORE_TIME, &tag, &[], args).await?;

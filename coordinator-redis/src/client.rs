@@ -91,7 +91,7 @@ pub(crate) use redis::from_application;
 pub(crate) trait ClientFactory: Send + Sync {
     /// Creates a client for the server at this address. It connects lazily and reconnects as
     /// needed.
-    fn client(&self, at: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError>;
+    fn client(&self, host: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError>;
 
     /// Returns the closer that all of these clients share.
     fn closer(&self) -> Closer;
@@ -188,8 +188,7 @@ pub(crate) trait Client: Send + Sync {
         commands: Vec<Vec<Bytes>>,
     ) -> Result<Vec<ServerReply>, StoreError> {
         let results = self.pipeline(commands).await?;
-        let host = self.address();
-        Ok(vec![ServerReply { host, results }])
+        Ok(vec![ServerReply { host: self.address(), results }])
     }
 
     /// Tells the client about a lease's or member's TTL, which limits how long it may take to
@@ -210,8 +209,8 @@ pub(crate) trait Client: Send + Sync {
 impl dyn Client + '_ {
     /// Runs one command, routed by its first argument.
     pub(crate) async fn command(&self, words: Vec<Bytes>) -> Result<Value, StoreError> {
-        let reply = self.pipeline(vec![words]).await?.pop();
-        reply.unwrap_or_else(|| Err(StoreError::unreadable("empty reply")))
+        let mut replies = self.pipeline(vec![words]).await?;
+        replies.pop().unwrap_or_else(|| Err(StoreError::unreadable("empty reply")))
     }
 
     /// Runs commands as one pipeline. Fails if any of them does.

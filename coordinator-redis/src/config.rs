@@ -229,8 +229,7 @@ impl RedisConfig {
         let url = std::mem::take(&mut self.url);
         let (base, query) = url.split_once('?').unwrap_or((&url, ""));
         let mut query = Query::parse(query);
-        let taken = self.take_parameters(&mut query);
-        taken.map_err(|error| ConnectError::in_url(&url, error))?;
+        self.take_parameters(&mut query).map_err(|error| ConnectError::in_url(&url, error))?;
         self.url = match query.join("&").as_str() {
             "" => base.to_owned(),
             rest => format!("{base}?{rest}"),
@@ -239,22 +238,27 @@ impl RedisConfig {
     }
 
     fn take_parameters(&mut self, query: &mut Query) -> UrlResult {
-        for it in query.take_all(&["client"])? {
-            self.client = (it.value.parse()).map_err(|()| it.expected("`redis` or `fred`"))?;
+        for parameter in query.take_all(&["client"])? {
+            self.client =
+                parameter.value.parse().map_err(|()| parameter.expected("`redis` or `fred`"))?;
         }
         if let Some(max_ttl) = query.take_max_ttl()? {
-            (self.max_ttl, self.max_ttl_is_set) = (max_ttl, true);
+            self.max_ttl = max_ttl;
+            self.max_ttl_is_set = true;
         }
-        for it in query.take_all(&["retention", "retention_seconds"])? {
-            self.retention = Duration::parse(&it)?;
+        for parameter in query.take_all(&["retention", "retention_seconds"])? {
+            self.retention = Duration::parse(&parameter)?;
         }
-        for it in query.take_all(&["connect_timeout"])? {
-            self.connect_timeout = Duration::parse(&it)?;
+        for parameter in query.take_all(&["connect_timeout"])? {
+            self.connect_timeout = Duration::parse(&parameter)?;
             if self.connect_timeout.is_zero() || self.connect_timeout > Duration::from_hours(24) {
-                return Err(it.expected("a duration between `1ms` and `24h`"));
+                return Err(parameter.expected("a duration between `1ms` and `24h`"));
             }
         }
-        self.accept_eviction = (query.take("accept_eviction")?).or(self.accept_eviction.take());
+        if let Some(policy) = query.take("accept_eviction")? {
+            self.accept_eviction = Some(policy);
+        }
+
         query.set("namespace", &mut self.namespace)?;
         query.set("trust_empty_store", &mut self.trust_empty_store)?;
         query.set("durable", &mut self.durable)?;

@@ -103,10 +103,13 @@ impl Connections {
         config: RedisConfig,
     ) -> Result<Arc<Self>, ConnectError> {
         let user = endpoint.login.user.clone().unwrap_or_default();
-        let (database, settings) = (endpoint.database, Arc::new(config.clone()));
+        let database = endpoint.database;
+        let shared_config = Arc::new(config.clone());
         let closer = factory.closer();
         let open_client: ClientOpener = Box::new(move || {
-            let (endpoint, factory, config) = (endpoint.clone(), factory.clone(), settings.clone());
+            let endpoint = endpoint.clone();
+            let factory = factory.clone();
+            let config = shared_config.clone();
             Box::pin(async move { client::connect(&endpoint, factory, &config).await })
         });
         Self::connect_with((open_client, closer), &user, database, config).await
@@ -127,6 +130,7 @@ impl Connections {
             client.ensure_connected().await?;
             let client = StoreClient::new(client, names.acl_command(user).into());
             let settings = guarantees::probe(&client, &config).await?;
+
             let own_channel = names.own_channel(rand::random());
             let identity_check = IdentityCheck::new(&config, settings.lag());
             let mode = pubsub_mode::preferred(&client, &config, &settings);
@@ -136,12 +140,14 @@ impl Connections {
                 read_only::handshake(&client, namespace, &identity_check, mode).await?
             } else {
                 let channels = [names.own_tag().channel(), own_channel.clone()];
-                let info = server_info::query(&client, namespace, &identity_check, mode, &channels);
-                let info = server_info::check(info.await, &client, &config)?;
+                let reply =
+                    server_info::query(&client, namespace, &identity_check, mode, &channels).await;
+                let info = server_info::check(reply, &client, &config)?;
                 (client, info)
             };
             identity_check.set_store(&info.store);
             pubsub_mode::check(info.pubsub_mode, &settings, &config)?;
+
             let listener = if config.is_read_only {
                 // A read-only user may have no access to channels.
                 open_listener(&client).await?
@@ -150,6 +156,7 @@ impl Connections {
             };
             let notifier = Notifier::start(listener, own_channel);
             log_quarantine(&config.namespace, &info);
+
             let store = StoreId::new(format!("redis:{}#{}", config.namespace, info.store));
             let is_settled = pubsub_mode::is_settled(info.pubsub_mode_age);
             Ok(Arc::new(Self {
@@ -204,16 +211,18 @@ impl Connections {
 
     /// Reloads the server settings and store identity, and logs any changes.
     pub(crate) async fn refresh_server_state(&self) -> Result<(), ConnectError> {
-        let (client, host) = (&self.client, self.client.address());
-        let settings = guarantees::read(client).await?;
-        let refusal = guarantees::refusal(&settings, &host, &self.config);
-        let refusal: Option<Arc<str>> = refusal.map(|error| error.to_string().into());
-        let now = *self.pubsub_mode.borrow();
-        let wanted = client.is_cluster().then_some(now);
-        let (namespace, identity) = ((&self.names, &self.config), &self.identity_check);
-        let info = server_info::query(client, namespace, identity, wanted, &[]).await;
-        let info = info.map_err(|error| unusable(&host, error))?;
-        identity.set_lag(settings.lag());
+        let host = self.client.address();
+        let settings = guarantees::read(&self.client).await?;
+        let refusal: Option<Arc<str>> = guarantees::refusal(&settings, &host, &self.config)
+            .map(|error| error.to_string().into());
+
+        let current_mode = *self.pubsub_mode.borrow();
+        let wanted = self.client.is_cluster().then_some(current_mode);
+        let namespace = (&self.names, &self.config);
+        let info = server_info::query(&self.client, namespace, &self.identity_check, wanted, &[])
+            .await
+            .map_err(|error| unusable(&host, error))?;
+        self.identity_check.set_lag(settings.lag());
         if let Err(error) = pubsub_mode::check(info.pubsub_mode, &settings, &self.config) {
             tracing::error!(
                 %error,
@@ -221,6 +230,7 @@ impl Connections {
             );
         }
         pubsub_mode::adopt(&self.pubsub_mode, info.pubsub_mode);
+
         let before = self.guarantees();
         let old = std::mem::replace(
             &mut *self.server_state.lock(),
@@ -234,6 +244,7 @@ impl Connections {
         if pubsub_mode::is_settled(info.pubsub_mode_age) && !old.is_settled {
             pubsub_mode::announce_settled(&self.pubsub_mode);
         }
+
         guarantees::log_changes(&before, &self.guarantees());
         self.risk_log.lock().check(&self.settings());
         match (&old.refusal, &refusal) {
@@ -272,11 +283,11 @@ impl Connections {
             return Ok(&self.client);
         }
         let open = || {
-            let (client, main) = ((self.open_client)(), self.client.clone());
+            let client = (self.open_client)();
+            let main = self.client.clone();
             async move { Ok(main.wrap(client.await?)) }
         };
-        let opened = self.bulk_client.get(open).await;
-        opened.map_err(StoreError::unavailable)
+        self.bulk_client.get(open).await.map_err(StoreError::unavailable)
     }
 
     /// Runs a script on keys with one hash tag. Prepends the identity key, and appends the identity
@@ -325,8 +336,9 @@ impl Connections {
             }
             indexed_tags.insert(tag.clone());
         }
-        let (index, tag) = (self.names.tags_key(), tag.to_string().into());
-        let words = vec!["ZADD".into(), index, "NX".into(), "0".into(), tag];
+
+        let index = self.names.tags_key();
+        let words = vec!["ZADD".into(), index, "NX".into(), "0".into(), tag.to_string().into()];
         let client = self.client.clone();
         self.runtime.spawn(async move {
             if let Err(error) = client.command(words).await {
@@ -384,8 +396,10 @@ pub(crate) async fn listen(
 }
 
 async fn open_listener(client: &StoreClient) -> Result<Listener, ConnectError> {
-    let listener = client.listen(PubSubMode::Plain.fixed()).await;
-    listener.map_err(|error| unusable(&client.address(), error))
+    client
+        .listen(PubSubMode::Plain.fixed())
+        .await
+        .map_err(|error| unusable(&client.address(), error))
 }
 
 fn log_quarantine(namespace: &str, info: &ServerInfo) {
@@ -400,19 +414,20 @@ fn log_quarantine(namespace: &str, info: &ServerInfo) {
 }
 
 pub(crate) fn check(config: &RedisConfig) -> Result<(), ConnectError> {
-    let bad = |setting, given, wanted| Err(ConnectError::bad_setting(setting, given, wanted));
     if !(MIN_MAX_TTL..=MAX_MAX_TTL).contains(&config.max_ttl) {
         let wanted = format!("must be between {MIN_MAX_TTL:?} and {MAX_MAX_TTL:?}");
-        return bad("max_ttl", format!("{:?}", config.max_ttl), wanted);
+        return Err(ConnectError::bad_setting("max_ttl", format!("{:?}", config.max_ttl), wanted));
     }
     // The remaining settings matter only in durable mode.
     if config.durable && config.retention < MIN_RETENTION {
-        let wanted = format!("must be at least {MIN_RETENTION:?}");
-        return bad("retention", format!("{:?}", config.retention), wanted);
+        return Err(ConnectError::bad_setting(
+            "retention",
+            format!("{:?}", config.retention),
+            format!("must be at least {MIN_RETENTION:?}"),
+        ));
     }
     if config.durable && config.log_entries == 0 {
-        let wanted = "must be at least 1".to_owned();
-        return bad("log_entries", "0".to_owned(), wanted);
+        return Err(ConnectError::bad_setting("log_entries", "0", "must be at least 1"));
     }
     Ok(())
 }

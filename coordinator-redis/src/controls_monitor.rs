@@ -19,8 +19,10 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs until the backend is dropped.
 pub(crate) async fn run(weak: Weak<Connections>) {
-    let is_needed = |it: &Connections| it.has_identity_per_tag() && !it.config.is_inspector;
-    while weak.upgrade().is_some_and(|it| is_needed(&it)) {
+    let is_needed = |connections: &Connections| {
+        connections.has_identity_per_tag() && !connections.config.is_inspector
+    };
+    while weak.upgrade().is_some_and(|connections| is_needed(&connections)) {
         sleep(INTERVAL).await;
         if let Some(connections) = weak.upgrade()
             && connections.uses_assignments.load(Ordering::Relaxed)

@@ -131,6 +131,7 @@ impl Endpoint {
         let login = Login::parse(login, query)?;
         let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
         let path = decoded(path)?;
+
         // Valkey uses the same protocol but has its own URL schemes.
         let like_redis = scheme.replacen("valkey", "redis", 1);
         let is_rediss = like_redis.starts_with("rediss");
@@ -151,8 +152,7 @@ impl Endpoint {
                 }
                 let user = first(query, "sentinel_user")?;
                 let login = Login::of(user, first(query, "sentinel_password")?);
-                let name = name.to_owned();
-                (Topology::Sentinel { name, login }, database)
+                (Topology::Sentinel { name: name.to_owned(), login }, database)
             }
             "-cluster" | "+cluster" => (Topology::Cluster, path.as_str()),
             _ => {
@@ -162,6 +162,7 @@ impl Endpoint {
                 )));
             }
         };
+
         if first::<String>(query, "protocol")?.is_some_and(|name| !name.ends_with('3')) {
             tracing::warn!("ignoring the `protocol` URL parameter; RESP3 is always used");
         }
@@ -177,6 +178,7 @@ impl Endpoint {
                  environments",
             ));
         }
+
         Ok(Self {
             topology,
             tls: take_tls(query, is_rediss || kind == "+tls", is_socket)?,
@@ -205,8 +207,8 @@ impl Login {
     /// Defaults the password to an empty string if there is a username. Otherwise the client would
     /// skip authentication and run as the default user.
     fn of(user: Option<String>, password: Option<String>) -> Self {
-        let none = user.as_ref().map(|_| String::new());
-        Self { user, password: password.or(none) }
+        let default_password = user.as_ref().map(|_| String::new());
+        Self { user, password: password.or(default_password) }
     }
 }
 
@@ -234,54 +236,61 @@ fn take_tls(
     for switch in query.take_all(SWITCHES)? {
         uses_tls |= bool::parse(&switch)?;
     }
+
     let mut modes = Vec::new();
-    for it in query.take_all(VERIFICATION)? {
-        modes.extend(dialects::verification(&it)?);
+    for parameter in query.take_all(VERIFICATION)? {
+        modes.extend(dialects::verification(&parameter)?);
     }
     let has_foreign_mode = !modes.is_empty();
-    for it in query.take_all(&["tls_verify"])? {
-        modes.push(it.one_of(&[("full", VerifyFull), ("ca", VerifyCa), ("none", Require)])?);
+    for parameter in query.take_all(&["tls_verify"])? {
+        let mode =
+            parameter.one_of(&[("full", VerifyFull), ("ca", VerifyCa), ("none", Require)])?;
+        modes.push(mode);
     }
     let mode = modes.first().copied().unwrap_or(VerifyFull);
-    if has_foreign_mode && modes.iter().any(|it| *it != mode) {
+    if has_foreign_mode && modes.iter().any(|other| *other != mode) {
         return Err("the TLS parameters contradict each other; keep only `tls_verify`".into());
-    } else if modes.iter().any(|it| *it > mode) {
+    } else if modes.iter().any(|other| *other > mode) {
         ignore("a second `tls_verify` is ignored", "keep only one")?;
     }
+
     let files = [first(query, "ca")?, first(query, "cert")?, first(query, "key")?];
-    let settings = TlsSettings::from_files(mode, files, is_strict);
-    let settings = settings.ok_or("`cert` and `key` must be set together")?;
-    Err(UrlError::from(match uses_tls {
-        true if is_socket => "TLS is not available on a Unix socket; remove `ssl` and `tls`",
-        // Without a hostname check, the system roots would accept anyone's publicly issued certificate.
-        true if mode == VerifyCa && settings.roots.is_none() => {
-            "`tls_verify=ca` requires `ca=` with the path to your CA certificate"
-        }
-        false if has_foreign_mode || settings != TlsSettings::default() => {
+    let settings = TlsSettings::from_files(mode, files, is_strict)
+        .ok_or("`cert` and `key` must be set together")?;
+    if uses_tls && is_socket {
+        return Err("TLS is not available on a Unix socket; remove `ssl` and `tls`".into());
+    }
+    // Without a hostname check, the system roots would accept anyone's publicly issued certificate.
+    if uses_tls && mode == VerifyCa && settings.roots.is_none() {
+        return Err("`tls_verify=ca` requires `ca=` with the path to your CA certificate".into());
+    }
+    if !uses_tls && (has_foreign_mode || settings != TlsSettings::default()) {
+        return Err(UrlError::from(
             "`ca`, `cert`, `key` and `tls_verify` require TLS; use `rediss` instead of `redis`, or \
-             remove them"
-        }
-        _ => return Ok(uses_tls.then_some(settings)),
-    }))
+             remove them",
+        ));
+    }
+    Ok(uses_tls.then_some(settings))
 }
 
 /// Rejects URLs in which part of the password would be parsed as a host or parameter, since that
 /// part could then leak through error messages or DNS queries.
 pub(crate) fn check_delimiters(url: &str) -> Result<(), ConnectError> {
-    let bad = ConnectError::bad_url;
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let (place, _) = rest.split_once('?').unwrap_or((rest, ""));
     let is_connection_string = has_password_option(place);
     if has_stray_question_mark(url) && !is_connection_string {
-        return Err(bad("in a password, encode `?` as `%3F` and `%` as `%25`"));
+        return Err(ConnectError::bad_url("in a password, encode `?` as `%3F` and `%` as `%25`"));
     }
     let (_, hosts) = place.rsplit_once('@').unwrap_or(("", place));
     let (hosts, _) = hosts.split_once('/').unwrap_or((hosts, ""));
     // Text that cannot be decoded is rejected later.
     let hosts = percent_decoded(hosts).unwrap_or_default();
     if is_connection_string || !hosts.chars().all(is_allowed_in_hosts) {
-        return Err(bad("invalid character in hostname; rewrite an Azure-style \
-             `HOST:6380,password=PASSWORD,ssl=True` as `rediss://:PASSWORD@HOST:6380`"));
+        return Err(ConnectError::bad_url(
+            "invalid character in hostname; rewrite an Azure-style \
+             `HOST:6380,password=PASSWORD,ssl=True` as `rediss://:PASSWORD@HOST:6380`",
+        ));
     }
     Ok(())
 }
@@ -302,8 +311,9 @@ fn number(text: &str) -> UrlResult<i64> {
     if text.is_empty() {
         return Ok(0);
     }
-    let number = text.parse::<u32>().map(i64::from);
-    number.map_err(|_| "the database must be a number, as in `redis://host:6379/0`".into())
+    text.parse::<u32>()
+        .map(i64::from)
+        .map_err(|_| "the database must be a number, as in `redis://host:6379/0`".into())
 }
 
 /// Parses `host`, `host:port`, `[v6]` or `[v6]:port`.

@@ -222,8 +222,7 @@ pub enum ConnectError {
 
 impl ConnectError {
     pub(crate) fn bad_url(reason: &str) -> Self {
-        let reason = excerpt(reason).into_owned();
-        Self::BadUrl { reason }
+        Self::BadUrl { reason: excerpt(reason).into_owned() }
     }
 
     /// Converts a mistake in `url`, without quoting anything that could be part of its password.

@@ -223,9 +223,10 @@ impl FencedWrites<'_> {
                 here: self.connections.store.clone(),
             });
         }
-        let reply = self.run(&lease).await;
-        let outcome = reply.and_then(|reply| read(&lease, &reply));
-        outcome.map_err(|error| error.into_lock_error("apply writes fenced by", &lease.key))?
+        self.run(&lease)
+            .await
+            .and_then(|reply| read(&lease, &reply))
+            .map_err(|error| error.into_lock_error("apply writes fenced by", &lease.key))?
     }
 
     fn run<'f>(&'f self, lease: &'f Lease) -> Precompiled<'f, Result<Value, StoreError>> {
@@ -242,6 +243,7 @@ impl FencedWrites<'_> {
             if let Some(position) = &self.position {
                 check_position(position).map_err(StoreError::rejected)?;
             }
+
             let tag = self.connections.names.tag(&group_of(&lease.key));
             let shard = shard_of(&lease.key);
             // The script expects the key that stores the fence, followed by the assignment key. For
@@ -257,8 +259,8 @@ impl FencedWrites<'_> {
                 None => vec![lease_key(&tag, &lease.key); 2],
             };
             keys.extend_from_slice(&self.keys);
-            let position = self.position.as_ref();
-            let position = position.map(|position| format!("+{position}"));
+
+            let position = self.position.as_ref().map(|position| format!("+{position}"));
             let mut args: Vec<Bytes> = vec![
                 lease.token.to_string().into(),
                 shard.map_or("", |(_, shard)| shard).to_owned().into(),
@@ -300,9 +302,8 @@ fn read(lease: &Lease, reply: &Value) -> Result<Result<Vec<String>, FenceError>,
 
 /// Extracts the new stream entry IDs. Commands other than `XADD` yield empty strings.
 fn ids(parts: &[Value]) -> Result<Vec<String>, StoreError> {
-    let results = part(parts, 0)?.texts()?.into_iter();
-    let ids = results.filter(|id| !id.is_empty());
-    Ok(ids.map(str::to_owned).collect())
+    let results = part(parts, 0)?.texts()?;
+    Ok(results.into_iter().filter(|id| !id.is_empty()).map(str::to_owned).collect())
 }
 
 #[cfg(test)]

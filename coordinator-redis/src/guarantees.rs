@@ -36,6 +36,10 @@ pub(crate) const UNLIMITED: Duration = Duration::from_millis(u64::MAX);
 /// Separates the values of a setting that differs between servers.
 const SEPARATOR: &str = ", ";
 
+/// The guarantees that are reported together with the server's settings.
+const REPORTED: [Guarantee; 3] =
+    [Guarantee::NeverEvicts, Guarantee::SurvivesCrash, Guarantee::SurvivesFailover];
+
 /// The oldest supported version.
 const MIN_VERSION: (u32, u32, u32) = (6, 2, 0);
 /// The first version that applies `min-replicas-to-write` to scripts. For older versions, the
@@ -58,8 +62,7 @@ impl Settings {
 
     /// Returns a numeric setting, taking the maximum across servers.
     fn number(&self, name: &str) -> Option<u64> {
-        let values = self.get(name)?.split(SEPARATOR);
-        values.filter_map(|text| text.parse().ok()).max()
+        self.get(name)?.split(SEPARATOR).filter_map(|text| text.parse().ok()).max()
     }
 
     /// Merges the settings of several servers. Where they differ, all values are kept.
@@ -86,7 +89,9 @@ impl Settings {
     }
 
     fn own_write_window(&self) -> Option<Duration> {
-        self.number("connected_slaves").filter(|count| *count > 0)?;
+        if self.number("connected_slaves")? == 0 {
+            return None;
+        }
         // Redis ignores `min-replicas-to-write` if the maximum lag is 0.
         let is_limited = !self.replica_lag().is_zero() && self.number("min-replicas-max-lag")? > 0;
         let limits = [
@@ -102,8 +107,7 @@ impl Settings {
         if !self.is_cluster() {
             return Duration::ZERO;
         }
-        let timeout = self.number("cluster-node-timeout");
-        timeout.map_or(NODE_TIMEOUT, Duration::from_millis)
+        self.number("cluster-node-timeout").map_or(NODE_TIMEOUT, Duration::from_millis)
     }
 
     fn version(&self) -> (u32, u32, u32) {
@@ -132,9 +136,11 @@ impl Settings {
     }
 
     fn has_mode(&self, wanted: &str) -> bool {
-        let modes = MODES.iter().filter_map(|name| self.get(name));
-        let mut modes = modes.flat_map(|modes| modes.split(SEPARATOR));
-        modes.any(|mode| mode == wanted)
+        MODES
+            .iter()
+            .filter_map(|name| self.get(name))
+            .flat_map(|modes| modes.split(SEPARATOR))
+            .any(|mode| mode == wanted)
     }
 
     /// Returns the servers that don't support `SPUBLISH`, if any.
@@ -146,8 +152,7 @@ impl Settings {
     /// only stored messages have a Redis TTL, and readers see their eviction as a gap.
     fn evicting_policies(&self) -> impl Iterator<Item = &str> {
         let policies = self.get("maxmemory_policy").unwrap_or_default();
-        let policies = policies.split(SEPARATOR);
-        policies.filter(|policy| policy.starts_with("allkeys-"))
+        policies.split(SEPARATOR).filter(|policy| policy.starts_with("allkeys-"))
     }
 }
 
@@ -172,8 +177,8 @@ pub(crate) fn probe<'f>(
 /// Reads the merged settings of all primaries.
 pub(crate) fn read(client: &StoreClient) -> Precompiled<'_, Result<Settings, ConnectError>> {
     Precompiled::new(async move {
-        let each = read_each(client).await?.into_iter();
-        Ok(each.fold(Settings::default(), |all, (_, settings)| all.merge(settings)))
+        let each = read_each(client).await?;
+        Ok(each.into_iter().fold(Settings::default(), |all, (_, settings)| all.merge(settings)))
     })
 }
 
@@ -189,8 +194,11 @@ async fn read_each(client: &StoreClient) -> Result<Vec<(String, Settings)>, Conn
         SPUBLISH_QUERY,
     ];
     let commands = words.map(client::words);
-    let replies = client.run_on_primaries(commands.into()).await;
-    let replies = replies.map_err(|error| unusable(&client.address(), error))?;
+    let replies = client
+        .run_on_primaries(commands.into())
+        .await
+        .map_err(|error| unusable(&client.address(), error))?;
+
     let mut each = Vec::with_capacity(replies.len());
     for ServerReply { host, results } in replies {
         let mut settings = Settings::default();
@@ -230,8 +238,7 @@ impl Settings {
     fn drop_ignored_min_replicas(&mut self) {
         let is_set = self.replica_lag() > Duration::ZERO;
         if is_set && self.version() < MIN_REPLICAS_VERSION {
-            let name = "min-replicas-to-write".to_owned();
-            self.0.insert(name, IGNORED_MIN_REPLICAS.to_owned());
+            self.0.insert("min-replicas-to-write".to_owned(), IGNORED_MIN_REPLICAS.to_owned());
         }
     }
 
@@ -244,8 +251,10 @@ impl Settings {
 
     fn add(&mut self, reply: &Value) {
         if let Ok(text) = reply.text() {
-            let lines = text.lines().filter_map(|line| line.split_once(':'));
-            let lines = lines.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let lines = text
+                .lines()
+                .filter_map(|line| line.split_once(':'))
+                .map(|(name, value)| (name.to_owned(), value.to_owned()));
             self.0.extend(lines);
         }
         for [name, value] in reply.pairs().unwrap_or_default() {
@@ -260,16 +269,14 @@ fn check(settings: &Settings, host: &str, config: &RedisConfig) -> Result<(), Co
     if settings.has_mode("sentinel") {
         return Err(ConnectError::sentinel(host));
     }
-    let found = settings.get("redis_version").unwrap_or_default();
     if settings.version() < MIN_VERSION {
-        let found = found.to_owned();
+        let found = settings.get("redis_version").unwrap_or_default().to_owned();
         return Err(ConnectError::TooOld { found });
     }
-    let host = host.to_owned();
     if settings.get("role") == Some("slave") && !config.accepts_replica {
-        return Err(ConnectError::Replica { host });
+        return Err(ConnectError::Replica { host: host.to_owned() });
     }
-    refusal(settings, &host, config).map_or(Ok(()), Err)
+    refusal(settings, host, config).map_or(Ok(()), Err)
 }
 
 /// Returns an error if the eviction policy makes it unsafe to grant leases.
@@ -278,16 +285,17 @@ pub(crate) fn refusal(
     host: &str,
     config: &RedisConfig,
 ) -> Option<ConnectError> {
-    let is_refused = |policy: &&str| config.accept_eviction.as_deref() != Some(policy);
-    let policy = settings.evicting_policies().find(is_refused)?;
+    let accepted = config.accept_eviction.as_deref();
+    let policy = settings.evicting_policies().find(|&policy| Some(policy) != accepted)?;
     Some(ConnectError::Evicts { host: host.to_owned(), policy: policy.to_owned() })
 }
 
 /// Returns the guarantees provided by a server with these settings.
 pub(crate) fn of(settings: &Settings) -> Guarantees {
-    let found = report(Guarantees::unknown(), Guarantee::NeverEvicts, settings);
-    let found = report(found, Guarantee::SurvivesCrash, settings);
-    let found = report(found, Guarantee::SurvivesFailover, settings);
+    let mut found = Guarantees::unknown();
+    for guarantee in REPORTED {
+        found = report(found, guarantee, settings);
+    }
     found.missing(
         Guarantee::SeesDeadHolders,
         "leases expire by TTL only",
@@ -297,8 +305,7 @@ pub(crate) fn of(settings: &Settings) -> Guarantees {
 
 /// Logs the guarantees that were gained or lost.
 pub(crate) fn log_changes(before: &Guarantees, now: &Guarantees) {
-    let all = [Guarantee::NeverEvicts, Guarantee::SurvivesCrash, Guarantee::SurvivesFailover];
-    for guarantee in all {
+    for guarantee in REPORTED {
         let Some(finding) = now.report(guarantee) else {
             continue;
         };
@@ -340,8 +347,7 @@ fn report(guarantees: Guarantees, wanted: Guarantee, settings: &Settings) -> Gua
              failover",
         ),
     };
-    let shown: Vec<String> = names.iter().map(|name| settings.describe(name)).collect();
-    let shown = shown.join(", ");
+    let shown = names.iter().map(|name| settings.describe(name)).collect::<Vec<_>>().join(", ");
     if given { guarantees.given(wanted, shown) } else { guarantees.missing(wanted, shown, remedy) }
 }
 

@@ -191,15 +191,20 @@ impl IdentityCheck {
     /// Returns the identities that this process has written under within the last `max_ttl`.
     pub(crate) fn in_use(&self) -> Vec<IdentityInUse> {
         let state = self.state.lock();
-        let in_use = state.seen.iter().filter_map(|(key, seen)| {
-            seen.wrote_at.filter(|at| at.elapsed() < state.max_ttl)?;
-            Some(IdentityInUse {
-                key: key.clone(),
-                is_lossless: seen.is_lossless,
-                checked_at: seen.checked_at?,
+        state
+            .seen
+            .iter()
+            .filter_map(|(key, seen)| {
+                if seen.wrote_at?.elapsed() >= state.max_ttl {
+                    return None;
+                }
+                Some(IdentityInUse {
+                    key: key.clone(),
+                    is_lossless: seen.is_lossless,
+                    checked_at: seen.checked_at?,
+                })
             })
-        });
-        in_use.collect()
+            .collect()
     }
 
     /// Runs a script that checks the identity. `keys` must start with the identity key.
@@ -218,6 +223,7 @@ impl IdentityCheck {
         }
         args.extend(self.args(&key, status));
         let reply = client.eval(script, keys, args).await;
+
         let mut state = self.state.lock();
         match &reply {
             Ok(reply) => {
@@ -244,12 +250,14 @@ impl IdentityCheck {
         if all.len() >= MAX_TRACKED && !all.contains_key(&key) {
             all.pop_first();
         }
-        let (seen, now) = (all.entry(key).or_default(), Instant::now());
+        let seen = all.entry(key).or_default();
+        let now = Instant::now();
         if seen.checked_at.replace(now).is_some() && reply.version.birth > seen.version.birth {
             self.events.replaced.notify_one();
         }
         if reply.version >= seen.version {
-            (seen.version, seen.is_lossless) = (reply.version, reply.is_lossless);
+            seen.version = reply.version;
+            seen.is_lossless = reply.is_lossless;
         }
         if reply.has_written {
             seen.wrote_at = Some(now);
@@ -263,8 +271,7 @@ impl IdentityCheck {
     pub(crate) fn args(&self, key: &Bytes, status: MaxTtlStatus) -> [Bytes; 9] {
         let flag = |is_set| Bytes::from_static(if is_set { b"1" } else { b"0" });
         let state = self.state.lock();
-        let seen = state.seen.get(key).map(|seen| seen.version);
-        let seen = seen.unwrap_or_default();
+        let seen = state.seen.get(key).map(|seen| seen.version).unwrap_or_default();
         [
             state.max_ttl.as_millis().to_string().into(),
             state.lag.as_millis().to_string().into(),
@@ -283,7 +290,10 @@ impl State {
     /// Follows the `max_ttl` in the reply to a request that was sent with `status`.
     fn adopt_max_ttl(&mut self, stored: Duration, status: MaxTtlStatus) {
         match self.max_ttl_status {
-            MaxTtlStatus::Provisional => (self.max_ttl, self.configured_max_ttl) = (stored, stored),
+            MaxTtlStatus::Provisional => {
+                self.max_ttl = stored;
+                self.configured_max_ttl = stored;
+            }
             MaxTtlStatus::Starting | MaxTtlStatus::Required => self.max_ttl = stored,
             // Replies can be processed out of order.
             MaxTtlStatus::Confirmed => {

@@ -66,7 +66,8 @@ struct Monitor {
 impl Monitor {
     /// Returns the identity keys to check now, and whether more checks may become due.
     fn due(&mut self, connections: &Connections) -> (Vec<Bytes>, bool) {
-        let (identity, mut due) = (&connections.identity_check, Vec::new());
+        let identity = &connections.identity_check;
+        let mut due = Vec::new();
         let mut is_polling = identity.max_ttl() < identity.configured_max_ttl();
         if is_polling && self.polled_for_raise_at.elapsed() >= RAISE_INTERVAL {
             self.polled_for_raise_at = Instant::now();

@@ -57,7 +57,7 @@ pub(crate) async fn sweep_leases(connections: Weak<Connections>, interval: Durat
 
 /// Runs periodic cleanup until the backend is dropped.
 pub(crate) async fn run(connections: Weak<Connections>, interval: Duration) {
-    if connections.upgrade().is_none_or(|it| it.config.is_read_only) {
+    if connections.upgrade().is_none_or(|connections| connections.config.is_read_only) {
         return;
     }
     let interval = interval.clamp(MIN_INTERVAL, MAX_INTERVAL);
@@ -77,12 +77,12 @@ pub(crate) async fn run(connections: Weak<Connections>, interval: Duration) {
 
 /// Cleans all tags that were not cleaned within the interval.
 async fn clean_due_tags(connections: &Connections, interval: Duration) -> Result<(), StoreError> {
-    let (own, index) = (connections.names.own_tag(), connections.names.tags_key());
+    let own = connections.names.own_tag();
+    let keys = [connections.names.tags_key()];
     loop {
         let args = vec![interval.as_millis().to_string().into()];
-        let due =
-            connections.run(&CLAIM_DUE_TAGS, &own, std::slice::from_ref(&index), args).await?;
-        let due = due.list()?;
+        let reply = connections.run(&CLAIM_DUE_TAGS, &own, &keys, args).await?;
+        let due = reply.list()?;
         if due.is_empty() {
             return Ok(());
         }
@@ -106,6 +106,7 @@ async fn clean(connections: &Connections, tag: &Tag) -> Result<bool, StoreError>
         }
     }
     leases::sweep(connections, tag).await?;
+
     let must_be_gone: Vec<Bytes> = keys.into_iter().chain([leases::index_key(tag)]).collect();
     // Never delete the namespace's identity, which holds the store name.
     let is_own = connections.has_identity_per_tag() && *tag != connections.names.own_tag();

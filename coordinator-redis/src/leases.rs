@@ -136,7 +136,8 @@ impl Requests {
         let Some(mut queued) = self.queued_claims.get(claim) else {
             return Ok(None);
         };
-        let (refresh, deadline) = (queued.borrow().clone(), self.refreshes.deadline(claim.ttl));
+        let refresh = queued.borrow().clone();
+        let deadline = self.refreshes.deadline(claim.ttl);
         tokio::select! {
             biased;
             _ = queued.changed() => Ok(None),
@@ -169,6 +170,7 @@ impl LeaseRequests for Requests {
         if let Some(holder) = self.holder_ahead_of(claim).await? {
             return Ok(Acquisition::HeldBy(holder));
         }
+
         let lease_keys = LeaseKeys::of(&self.connections, &claim.key);
         self.connections.active_tags.touch(&lease_keys.tag);
         let mut args = grant_args(claim, &lease_keys.tag);

@@ -68,10 +68,8 @@ impl Requests {
         {
             return Ok(snapshot);
         }
-        let args = known_args(None).into();
-        let all = self.run_on_members(&SNAPSHOT, group, args).await?;
-        let all = known.learn(group, None, encoding::parse_update(&all)?);
-        Ok(all.unwrap_or_default())
+        let reply = self.run_on_members(&SNAPSHOT, group, known_args(None).into()).await?;
+        Ok(known.learn(group, None, encoding::parse_update(&reply)?).unwrap_or_default())
     }
 
     fn incarnation_args(
@@ -117,9 +115,9 @@ impl MemberRequests for Requests {
             (Verdict::IdTaken, parts) => {
                 // Bypass the cache because the caller needs the current heartbeat count to tell
                 // whether the incumbent is still running.
-                let incumbent = encoding::parse_update(part(parts, 0)?)?.newest(&join.id);
-                let incumbent =
-                    incumbent.ok_or_else(|| StoreError::unreadable("missing incumbent"))?;
+                let incumbent = encoding::parse_update(part(parts, 0)?)?
+                    .newest(&join.id)
+                    .ok_or_else(|| StoreError::unreadable("missing incumbent"))?;
                 Ok(Joined::Taken(Box::new(incumbent)))
             }
             (Verdict::GroupFull, _) => Err(StoreError::rejected(Refusal::GroupFull)),
@@ -147,6 +145,7 @@ impl MemberRequests for Requests {
             encoding::encode_report(&beat.report),
         ];
         args.extend(known_args(since.as_ref()));
+
         // Avoid `run_on_members`, which passes keys that may not exist. See `live_keys`.
         let keys = live_keys(&tag);
         let reply = self.connections.run(&HEARTBEAT, &tag, &keys, args).await?;

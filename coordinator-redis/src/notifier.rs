@@ -161,7 +161,8 @@ impl Notifier {
         topic: NotificationTopic,
         lease_channel: Option<Bytes>,
     ) -> Result<NotificationWaiter, StoreError> {
-        let (main, others) = (topic.channel.clone(), [topic.watching_channel(), lease_channel]);
+        let main = topic.channel.clone();
+        let others = [topic.watching_channel(), lease_channel];
         let (waiter, main, others) = {
             let mut state = self.state.lock();
             let waiter = state.waiters.add(topic);
@@ -202,13 +203,19 @@ impl NotifierState {
         if self.channels.len() < MANY_CHANNELS {
             return Vec::new();
         }
-        let channels = self.waiters.topics().flat_map(|topic| {
-            [Some(topic.channel.clone()), topic.watching_channel(), topic.lease_channel()]
-        });
-        let used: BTreeSet<Bytes> = channels.flatten().chain([own_channel.clone()]).collect();
-        let is_unused = |channel: &Bytes, _: &mut Confirmation| !used.contains(channel);
-        let unused = self.channels.extract_if(.., is_unused);
-        unused.map(|(channel, _)| channel).collect()
+        let used: BTreeSet<Bytes> = self
+            .waiters
+            .topics()
+            .flat_map(|topic| {
+                [Some(topic.channel.clone()), topic.watching_channel(), topic.lease_channel()]
+            })
+            .flatten()
+            .chain([own_channel.clone()])
+            .collect();
+        self.channels
+            .extract_if(.., |channel, _| !used.contains(channel))
+            .map(|(channel, _)| channel)
+            .collect()
     }
 }
 

@@ -72,7 +72,9 @@ impl RiskLog {
     pub(crate) fn check(&mut self, settings: &Settings) {
         let Some(ttl) = self.shortest_ttl else { return };
         let risk = PartitionRisk::of(settings, ttl);
-        if let Some(risk) = risk.as_ref().filter(|_| risk != self.logged) {
+        if risk != self.logged
+            && let Some(risk) = &risk
+        {
             tracing::warn!(
                 ?ttl,
                 "if a network partition causes a Redis failover, {}; {}",

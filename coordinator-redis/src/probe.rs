@@ -77,11 +77,13 @@ impl Probe {
 
     /// Performs a dry run of backend startup and returns the group's remaining quarantine.
     pub async fn handshake(&self, group: &Group) -> Result<Duration, ConnectError> {
-        let (tag, own_channel) = (self.names.own_tag(), self.names.own_channel(rand::random()));
-        let mode = pubsub_mode::preferred(&self.client, &self.config, &self.settings);
-        let mode = mode.map(PubSubMode::name).unwrap_or_default().into();
-        let mut info =
-            self.open(&tag, vec![mode, "1".into(), tag.channel(), own_channel.clone()]).await?;
+        let tag = self.names.own_tag();
+        let own_channel = self.names.own_channel(rand::random());
+        let mode = pubsub_mode::preferred(&self.client, &self.config, &self.settings)
+            .map(PubSubMode::name)
+            .unwrap_or_default();
+        let args = vec![mode.into(), "1".into(), tag.channel(), own_channel.clone()];
+        let mut info = self.open(&tag, args).await?;
         pubsub_mode::check(info.pubsub_mode, &self.settings, &self.config)?;
         connections::listen(&self.client, &self.names, &own_channel).await?;
         if self.settings.is_cluster() {
@@ -98,8 +100,10 @@ impl Probe {
             self.names.own_tag()
         };
         let identity = IdentityCheck::new(&self.config, self.settings.lag());
-        let preview = store_status::preview(&self.client, &identity, &tag, MaxTtlStatus::Starting);
-        let (status, _) = preview.await.map_err(|error| self.unusable(error))?;
+        let (status, _) =
+            store_status::preview(&self.client, &identity, &tag, MaxTtlStatus::Starting)
+                .await
+                .map_err(|error| self.unusable(error))?;
         Ok(status)
     }
 
@@ -108,26 +112,31 @@ impl Probe {
     pub async fn check_writes(&self, group: &Group) -> Result<(), ConnectError> {
         let key = self.names.tag(group.as_str()).key("probe", "");
         let words = vec!["SET".into(), key, "1".into(), "XX".into()];
-        let result = self.client.command(words).await;
-        result.map(drop).map_err(|error| self.unusable(error))
+        self.client.command(words).await.map(drop).map_err(|error| self.unusable(error))
     }
 
     /// Returns a group's members.
     pub async fn members(&self, group: &Group) -> Result<Snapshot, ConnectError> {
         let tag = self.names.tag(group.as_str());
         let keys = [vec![tag.identity()], member_keys(&tag)].concat();
-        let result = self.client.eval(&SNAPSHOT, keys, known_args(None).into()).await;
-        let update = result.and_then(|result| encoding::parse_update(&result.value));
-        let update = update.map_err(|error| self.unusable(error))?;
+        let update = self
+            .client
+            .eval(&SNAPSHOT, keys, known_args(None).into())
+            .await
+            .and_then(|reply| encoding::parse_update(&reply.value))
+            .map_err(|error| self.unusable(error))?;
         Ok(KnownMembers::default().learn(group, None, update).unwrap_or_default())
     }
 
     /// Runs a command on every primary, and returns each one's address and reply strings.
     pub async fn query(&self, words: &[&str]) -> Result<Vec<(String, Vec<String>)>, ConnectError> {
-        let words = client::words(words);
-        let replies = self.client.run_on_primaries(vec![words]).await;
+        let replies = self
+            .client
+            .run_on_primaries(vec![client::words(words)])
+            .await
+            .map_err(|error| self.unusable(error))?;
         let mut all = Vec::new();
-        for reply in replies.map_err(|error| self.unusable(error))? {
+        for reply in replies {
             for result in reply.results {
                 let result = result.map_err(|error| unusable(&reply.host, error))?;
                 let parts = result.list().unwrap_or(std::slice::from_ref(&result));
@@ -147,8 +156,11 @@ impl Probe {
             let identity = IdentityCheck::new(&self.config, self.settings.lag());
             args.extend(identity.args(&tag.identity(), MaxTtlStatus::Starting));
             let keys = vec![tag.identity(), tag.key("rights", "")];
-            let result = self.client.eval(&SERVER_INFO, keys, args).await;
-            let info = result.and_then(|result| server_info::parse(&result.value));
+            let info = self
+                .client
+                .eval(&SERVER_INFO, keys, args)
+                .await
+                .and_then(|reply| server_info::parse(&reply.value));
             server_info::check(info, &self.client, &self.config)
         })
     }

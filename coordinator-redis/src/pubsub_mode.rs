@@ -28,13 +28,14 @@ pub(crate) fn preferred(
     config: &RedisConfig,
     settings: &Settings,
 ) -> Option<PubSubMode> {
-    client.is_cluster().then(|| {
-        if config.sharded && settings.without_spublish().is_none() {
-            PubSubMode::Sharded
-        } else {
-            PubSubMode::Plain
-        }
-    })
+    if !client.is_cluster() {
+        return None;
+    }
+    if config.sharded && settings.without_spublish().is_none() {
+        Some(PubSubMode::Sharded)
+    } else {
+        Some(PubSubMode::Plain)
+    }
 }
 
 /// Parses the mode from a script reply. The text is empty outside a cluster.
@@ -69,23 +70,22 @@ pub(crate) fn is_settled(age: Duration) -> bool {
 }
 
 /// Switches to the namespace's mode, overriding this process's preference.
-pub(crate) fn adopt(now: &watch::Sender<PubSubMode>, decided: PubSubMode) {
-    now.send_if_modified(|now| {
-        let is_other = *now != decided;
+pub(crate) fn adopt(mode: &watch::Sender<PubSubMode>, decided: PubSubMode) {
+    mode.send_if_modified(|current| {
+        let is_other = *current != decided;
         if is_other {
-            let (before, now) = (now.name(), decided.name());
             tracing::warn!(
-                before,
-                now,
+                before = current.name(),
+                now = decided.name(),
                 "the namespace's pub/sub mode changed; messages may have been missed"
             );
         }
-        *now = decided;
+        *current = decided;
         is_other
     });
 }
 
 /// Reports another disconnect, to cover messages from processes that switched late.
-pub(crate) fn announce_settled(now: &watch::Sender<PubSubMode>) {
-    now.send_modify(|_| {});
+pub(crate) fn announce_settled(mode: &watch::Sender<PubSubMode>) {
+    mode.send_modify(|_| {});
 }

@@ -25,8 +25,7 @@ impl QueuedClaims {
 
     /// Returns a waiting claim's refresh request, in a channel that closes when the wait ends.
     pub(crate) fn get(&self, claim: &Claim) -> Option<watch::Receiver<Request>> {
-        let claims = self.0.lock();
-        claims.get(&id_of(claim)).map(watch::Sender::subscribe)
+        self.0.lock().get(&id_of(claim)).map(watch::Sender::subscribe)
     }
 }
 

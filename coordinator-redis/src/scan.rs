@@ -19,7 +19,9 @@ pub(crate) async fn scan(
     (tag, key): (&Tag, Bytes),
     args: &[Bytes],
 ) -> Result<Vec<Value>, StoreError> {
-    let (keys, mut cursor, mut rows) = ([key], Bytes::from("0"), Vec::new());
+    let keys = [key];
+    let mut cursor = Bytes::from("0");
+    let mut rows = Vec::new();
     loop {
         let reply = connections.run(script, tag, &keys, [&[cursor], args].concat()).await?;
         let (next, page) = split_head(&reply)?;
@@ -36,10 +38,12 @@ pub(crate) async fn scan_keys(
     connections: &Connections,
     pattern: &str,
 ) -> Result<BTreeSet<String>, StoreError> {
-    let (mut nodes, mut keys) = (connections.client.cluster_primaries(), BTreeSet::new());
+    let mut nodes = connections.client.cluster_primaries();
     if nodes.is_empty() {
         nodes.push(connections.client.clone());
     }
+
+    let mut keys = BTreeSet::new();
     for node in nodes {
         let mut cursor = "0".to_owned();
         loop {

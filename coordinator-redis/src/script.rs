@@ -138,10 +138,13 @@ impl Script {
 
     /// Returns this script without its writes, or `None` if writing is its purpose.
     pub(crate) fn dry_run(&'static self, command: EvalCommand) -> Option<&'static Self> {
-        let dry_run =
-            || Box::new(Self { command, ..Self::new(self.name, self.body, Kind::DryRun) });
-        (self.is_read || self.kind == Kind::DryRun)
-            .then(|| &**self.dry_runs[command as usize].get_or_init(dry_run))
+        if !self.is_read && self.kind != Kind::DryRun {
+            return None;
+        }
+        let dry_run = self.dry_runs[command as usize].get_or_init(|| {
+            Box::new(Self { command, ..Self::new(self.name, self.body, Kind::DryRun) })
+        });
+        Some(dry_run.as_ref())
     }
 
     pub(crate) fn name(&self) -> &'static str {
@@ -160,8 +163,8 @@ impl Script {
 
     /// Builds an `EVALSHA` command.
     pub(crate) fn by_hash(&'static self, keys: &[Bytes], args: &[Bytes]) -> Vec<Bytes> {
-        let hash = || sha1_smol::Sha1::from(self.source()).digest().to_string();
-        let sha = self.sha.get_or_init(hash);
+        let sha =
+            self.sha.get_or_init(|| sha1_smol::Sha1::from(self.source()).digest().to_string());
         let name = match self.command {
             EvalCommand::Eval => "EVALSHA",
             EvalCommand::EvalReadOnly => "EVALSHA_RO",

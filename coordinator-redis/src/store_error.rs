@@ -93,10 +93,10 @@ pub(crate) fn unusable(host: &str, error: StoreError) -> ConnectError {
         return ConnectError::cluster_node(host);
     }
     if LoginRefused::find(&error).is_some() {
-        let source = error.into_cause();
-        return ConnectError::Refused { host, source };
+        return ConnectError::Refused { host, source: error.into_cause() };
     }
-    let (is_denied, kind) = (is_denied(&error), error.kind());
+    let is_denied = is_denied(&error);
+    let kind = error.kind();
     let source = error.into_cause();
     match kind {
         ErrorKind::Rejected if is_denied => ConnectError::Refused { host, source },

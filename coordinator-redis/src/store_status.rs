@@ -31,8 +31,9 @@ pub(crate) async fn check(
     connections: &Connections,
     key: Bytes,
 ) -> Result<StoreStatus, StoreError> {
-    let (client, identity) = (&connections.client, &connections.identity_check);
-    parse(&identity.eval(client, &CHECK, vec![key], Vec::new()).await?)
+    let reply =
+        connections.identity_check.eval(&connections.client, &CHECK, vec![key], Vec::new()).await?;
+    parse(&reply)
 }
 
 /// Returns what [`check`] would return, without writing anything. Also returns whether the
@@ -65,14 +66,18 @@ pub(crate) async fn read(connections: &Connections) -> Result<StoreStatus, Store
     if !connections.has_identity_per_tag() {
         return Ok(status);
     }
-    let (client, identity) = (&connections.client, &connections.identity_check);
+
+    let client = &connections.client;
+    let identity = &connections.identity_check;
     let mut list = words(&["ZRANGE", "0", LAST_GROUP]);
     list.insert(1, connections.names.tags_key());
     let listed = client.command(list).await?;
     let tags: Vec<_> = listed.texts()?.into_iter().map(Tag::parse).collect();
     let previews = tags.iter().map(|tag| preview(client, identity, tag, identity.max_ttl_status()));
     for (group, is_pending) in try_join_all(previews).await? {
-        let left = |status: &StoreStatus| status.quarantine.as_ref().map(|it| it.ends_within);
+        let left = |status: &StoreStatus| {
+            status.quarantine.as_ref().map(|quarantine| quarantine.ends_within)
+        };
         status.lossless |= group.lossless;
         if !is_pending && left(&group) > left(&status) {
             status.quarantine = group.quarantine;
@@ -92,9 +97,8 @@ pub(crate) async fn change(
     groups.remove(&own);
     apply(connections, &own, args.clone()).await?;
     for tag in groups {
-        let applied = apply(connections, &tag, args.clone()).await;
-        // Part of the change has already taken effect.
-        applied.map_err(StoreError::indeterminate)?;
+        // If this fails, part of the change has already taken effect.
+        apply(connections, &tag, args.clone()).await.map_err(StoreError::indeterminate)?;
     }
     Ok(())
 }
@@ -121,9 +125,11 @@ fn arguments(change: StoreChange, configured: Duration) -> Result<Vec<Bytes>, St
 }
 
 async fn apply(connections: &Connections, tag: &Tag, args: Vec<Bytes>) -> Result<(), StoreError> {
-    let (client, identity) = (&connections.client, &connections.identity_check);
-    let reply = identity.eval(client, &CHANGE, vec![tag.identity()], args);
-    match Verdict::parse(&reply.await?.value)? {
+    let reply = connections
+        .identity_check
+        .eval(&connections.client, &CHANGE, vec![tag.identity()], args)
+        .await?;
+    match Verdict::parse(&reply.value)? {
         (Verdict::Stored, _) => Ok(()),
         (Verdict::Conflict, parts) => Err(StoreError::rejected(format!(
             "`max_ttl` is already {:?}, and can't be lowered on a live store",

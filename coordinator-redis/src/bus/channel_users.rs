@@ -51,12 +51,13 @@ impl ChannelUsers {
             // Retry a denied channel, so that the caller gets an up-to-date result.
             let is_denied = self.denied.lock().contains(channel);
             usage.confirmation.take_if(|known| is_denied || has_failed(known));
-            let request = || self.control.subscribe(channel.clone());
-            confirmations.push(usage.confirmation.get_or_insert_with(request).clone());
+            let confirmation =
+                usage.confirmation.get_or_insert_with(|| self.control.subscribe(channel.clone()));
+            confirmations.push(confirmation.clone());
         }
+
         // Create the guard before waiting, so that an error or cancellation releases the channels.
-        let owner = self.clone();
-        let subscription = ChannelSubscription { channels, owner };
+        let subscription = ChannelSubscription { channels, owner: self.clone() };
         try_join_all(confirmations).await?;
         Ok(subscription)
     }

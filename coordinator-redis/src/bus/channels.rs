@@ -51,21 +51,26 @@ impl Channels {
         topics: &[Topic],
     ) -> Result<Box<dyn Feed>, StoreError> {
         let open = || {
-            let (client, mode) = (connections.client.clone(), PubSubMode::Plain.fixed());
-            PubSubConnection::open(client, connections.names.clone(), mode, self.queues.clone())
+            PubSubConnection::open(
+                connections.client.clone(),
+                connections.names.clone(),
+                PubSubMode::Plain.fixed(),
+                self.queues.clone(),
+            )
         };
         let pubsub = self.pubsub.get(open).await?;
         let channels = topics.iter().map(name_of).collect();
-        let feed = LiveFeed::open(connections, pubsub, self.queues.0.clone(), channels);
-        Ok(pubsub.shutdown.guard_feed(Box::new(feed.await?)))
+        let feed = LiveFeed::open(connections, pubsub, self.queues.0.clone(), channels).await?;
+        Ok(pubsub.shutdown.guard_feed(Box::new(feed)))
     }
 }
 
 /// Publishes to raw channels. Beacon frames are skipped, since other applications can't interpret
 /// them.
 pub(super) async fn publish(connections: &Connections, frames: &[Frame]) -> Result<(), BusError> {
-    let messages = frames.iter().filter(|frame| frame.kind == FrameKind::Message);
-    let (topics, batch): (Vec<&Topic>, Vec<(Bytes, Bytes)>) = messages
+    let (topics, batch): (Vec<&Topic>, Vec<(Bytes, Bytes)>) = frames
+        .iter()
+        .filter(|frame| frame.kind == FrameKind::Message)
         .map(|frame| (&frame.topic, (name_of(&frame.topic), frame.payload.clone())))
         .unzip();
     let bytes = batch.iter().map(|(_, payload)| payload.len()).sum();
@@ -73,11 +78,11 @@ pub(super) async fn publish(connections: &Connections, frames: &[Frame]) -> Resu
     let Some(first) = topics.first() else {
         return Ok(());
     };
-    let client = connections.client_for(bytes).await;
-    let client = client.map_err(|error| failed(error, first))?;
-    let sent = client.publish(PubSubMode::Plain, batch).await;
-    for (sent, topic) in sent.into_iter().zip(topics) {
-        sent.map_err(|error| failed(error, topic))?;
+
+    let client = connections.client_for(bytes).await.map_err(|error| failed(error, first))?;
+    let results = client.publish(PubSubMode::Plain, batch).await;
+    for (result, topic) in results.into_iter().zip(topics) {
+        result.map_err(|error| failed(error, topic))?;
     }
     Ok(())
 }

@@ -38,8 +38,7 @@ pub(super) async fn store(
 pub(super) fn fetcher(connections: Arc<Connections>) -> Fetch {
     let queue = Arc::new(FetchQueue::new(MAX_CONCURRENT_FETCHES));
     Box::new(move |subscribers, pending| {
-        let (connections, queue) = (connections.clone(), queue.clone());
-        tokio::spawn(fetch_and_deliver(subscribers, pending, connections, queue));
+        tokio::spawn(fetch_and_deliver(subscribers, pending, connections.clone(), queue.clone()));
     })
 }
 
@@ -52,8 +51,7 @@ async fn fetch_and_deliver(
     // Allow time to connect, because the bulk connection is opened lazily.
     let transfer = payload_timeout(pending.reference.bytes, MAX_PAYLOAD_BYTES);
     let limit = connections.config.connect_timeout.saturating_add(transfer);
-    let fetched = queue.run(limit, fetch(&connections, &pending.reference));
-    let payload = match fetched.await {
+    let payload = match queue.run(limit, fetch(&connections, &pending.reference)).await {
         Ok(Ok(Some(payload))) => Some(payload),
         Ok(Ok(None)) => log_lost(&pending, "payload expired or was deleted"),
         Ok(Err(error)) => log_lost(&pending, &format!("{error:?}")),

@@ -115,25 +115,25 @@ impl Log {
         let Ok([retention, entries]) = last.list() else {
             return;
         };
-        if let (ours, Ok(theirs)) = (self.retention, retention.number())
-            && ours.as_millis() != theirs.into()
+        if let Ok(theirs) = retention.number()
+            && self.retention.as_millis() != theirs.into()
         {
             let theirs = Duration::from_millis(theirs);
             self.other_retention.call_once(|| {
                 tracing::warn!(
-                    ?ours,
+                    ours = ?self.retention,
                     ?theirs,
                     "processes disagree on how long to keep durable messages; the shorter \
                      `retention` applies to all of them"
                 );
             });
         }
-        if let (ours, Ok(theirs)) = (self.entries, entries.number())
-            && ours != theirs
+        if let Ok(theirs) = entries.number()
+            && self.entries != theirs
         {
             self.other_entries.call_once(|| {
                 tracing::warn!(
-                    ours,
+                    ours = self.entries,
                     theirs,
                     "processes disagree on how many durable log entries to keep; the lower \
                      `log_entries` applies to all of them"

@@ -55,8 +55,7 @@ impl Publisher {
         let failed = |error: StoreError| error.into_bus_error("publish to", &first.topic);
         let bytes: usize = batch.iter().map(|frame| frame.payload.len()).sum();
         let bytes = u32::try_from(bytes.min(MAX_WAITING_BYTES)).unwrap_or(u32::MAX);
-        let room = self.capacity.acquire_many(bytes).await;
-        let _reserved = room.map_err(|_| failed(closed()))?;
+        let _reserved = self.capacity.acquire_many(bytes).await.map_err(|_| failed(closed()))?;
         let by_topic = self.pack(batch).await?;
         match &self.log {
             None => self.send(by_topic).await.map_err(failed),
@@ -68,15 +67,15 @@ impl Publisher {
     async fn pack(&self, batch: &[Frame]) -> Result<PacketsByTopic, BusError> {
         let mut by_topic = PacketsByTopic::new();
         for frame in batch {
-            let packets = by_topic.entry(frame.topic.clone());
-            let packets = packets.or_insert_with(|| Vec::with_capacity(1));
+            let packets =
+                by_topic.entry(frame.topic.clone()).or_insert_with(|| Vec::with_capacity(1));
             let packer = packer(packets, frame.payload.len());
             let is_large = frame.payload.len() > MAX_INLINE_BYTES;
             if is_large && frame.kind == FrameKind::Message && self.log.is_none() {
-                let stored = large_payloads::store(&self.connections, &frame.payload).await;
-                let to =
-                    stored.map_err(|error| error.into_bus_error("publish to", &frame.topic))?;
-                packer.reference(frame, &to);
+                let reference = large_payloads::store(&self.connections, &frame.payload)
+                    .await
+                    .map_err(|error| error.into_bus_error("publish to", &frame.topic))?;
+                packer.reference(frame, &reference);
             } else {
                 packer.whole(frame);
             }
@@ -88,9 +87,9 @@ impl Publisher {
         let mut batch = Vec::with_capacity(by_topic.len());
         for (topic, packets) in by_topic {
             let channel = super::channel(&self.connections.names, &topic);
-            let packets = packets.into_iter().map(Packer::finish);
-            let packets = packets.map(|packet| self.database.prepend_to(&packet));
-            batch.extend(packets.map(|packet| (channel.clone(), packet)));
+            for packer in packets {
+                batch.push((channel.clone(), self.database.prepend_to(&packer.finish())));
+            }
         }
         let bytes = batch.iter().map(|(_, packet)| packet.len()).sum();
         let client = self.connections.client_for(bytes).await?;
@@ -102,8 +101,8 @@ impl Publisher {
 /// Appends to all topics concurrently. Each needs its own call because topics may be on different
 /// cluster nodes.
 async fn store(log: &Log, by_topic: PacketsByTopic) -> Result<(), StoreError> {
-    let calls = by_topic.into_iter();
-    let calls = calls.map(async |(topic, packets)| log.append(&topic, packets).await);
+    let calls =
+        by_topic.into_iter().map(async |(topic, packets)| log.append(&topic, packets).await);
     join_all(calls).await.into_iter().collect()
 }
 

@@ -15,7 +15,7 @@ use coordinator_backend_kit::{StoreError, lenient_timeout};
 use tokio::sync::watch;
 
 use super::channel_users::{ChannelSubscription, ChannelUsers, DeniedChannels};
-use super::subscribe_barrier::{OnReady, SubscribeBarrier, marker};
+use super::subscribe_barrier::{OnReady, RoundId, SubscribeBarrier};
 use crate::client::{EventReceiver, ListenEvent, PubSubModeReceiver, StoreClient};
 use crate::names::Names;
 use crate::store_error::closed;
@@ -60,22 +60,16 @@ impl PubSubConnection {
     ) -> Result<Self, StoreError> {
         let listener = client.listen(mode.clone()).await?;
         let barrier = Arc::new(SubscribeBarrier::new(&names, client.is_cluster()));
-        if let Some(own) = barrier.shared_channel() {
-            listener.control.subscribe(own.clone()).await?;
+        if let Some(channel) = barrier.shared_channel() {
+            listener.control.subscribe(channel.clone()).await?;
         }
-        let (state, states) = watch::channel(State::Up);
+
+        let (state_sender, state) = watch::channel(State::Up);
         let denied = DeniedChannels::default();
         let users = ChannelUsers::new(listener.control, denied.clone());
-        let task = EventTask { handler, barrier: barrier.clone(), denied, state };
+        let task = EventTask { handler, barrier: barrier.clone(), denied, state: state_sender };
         tokio::spawn(task.run(listener.events));
-        Ok(Self {
-            client,
-            mode,
-            users,
-            barrier,
-            state: states,
-            shutdown: RuntimeShutdown::of_current(),
-        })
+        Ok(Self { client, mode, users, barrier, state, shutdown: RuntimeShutdown::of_current() })
     }
 
     /// Subscribes to `channels` and calls `on_ready` at the subscription's starting point, before
@@ -84,76 +78,78 @@ impl PubSubConnection {
     /// Cancellation releases the channels, but `on_ready` may already have run.
     pub(super) async fn listen(
         &self,
-        channels: BTreeSet<Bytes>,
+        mut channels: BTreeSet<Bytes>,
         on_ready: OnReady,
     ) -> Result<ChannelSubscription, StoreError> {
         if self.shutdown.has_begun() {
             return Err(StoreError::rejected(RuntimeShutdown::MESSAGE));
         }
-        let mut state = self.state.clone();
-        self.with_timeout(async {
-            let up = state.wait_for(|state| *state == State::Up).await;
-            up.map(drop).map_err(|_| closed())
-        })
-        .await?;
+        self.with_timeout(self.wait_until_up()).await?;
+
         let marker_channels = self.barrier.marker_channels(&channels);
-        let marked = match self.barrier.shared_channel() {
-            Some(own) => [own.clone()].into(),
-            None => marker_channels.clone(),
-        };
-        let channels = channels.into_iter().chain(marker_channels).collect();
+        // `open` has already subscribed to the shared marker channel. A cluster has none, so each
+        // subscription includes its own marker channels.
+        if self.barrier.shared_channel().is_none() {
+            channels.extend(marker_channels.iter().cloned());
+        }
         let subscription = self.with_timeout(self.users.subscribe(channels)).await?;
-        self.wait_for_markers(marked, on_ready).await?;
+
+        self.exchange_markers(&marker_channels, on_ready).await?;
         Ok(subscription)
     }
 
-    async fn wait_for_markers(
+    async fn wait_until_up(&self) -> Result<(), StoreError> {
+        let mut state = self.state.clone();
+        state.wait_for(|state| *state == State::Up).await.map(drop).map_err(|_| closed())
+    }
+
+    /// Publishes a marker on each marker channel and waits for all of them to come back. `on_ready`
+    /// runs when the last one arrives.
+    async fn exchange_markers(
         &self,
-        channels: BTreeSet<Bytes>,
+        marker_channels: &BTreeSet<Bytes>,
         on_ready: OnReady,
     ) -> Result<(), StoreError> {
-        if channels.is_empty() {
+        if marker_channels.is_empty() {
             on_ready();
             return Ok(());
         }
-        let (number, received) = self.barrier.add(&channels, on_ready);
-        let marked = self.with_timeout(async {
+
+        let (round_id, completed) = self.barrier.add(marker_channels, on_ready);
+        let exchange = async {
             // Retry once because the first call after a disconnect may hit the stale connection.
             // Duplicate markers are harmless.
-            if self.publish_markers(&channels, number).await.is_err() {
-                self.publish_markers(&channels, number).await?;
+            if self.publish_markers(marker_channels, round_id).await.is_err() {
+                self.publish_markers(marker_channels, round_id).await?;
             }
-            let cut = |_| StoreError::unavailable("subscriber connection lost");
-            received.await.map_err(cut)
-        });
-        let marked = marked.await;
-        self.barrier.forget(number);
-        marked
+            completed.await.map_err(|_| StoreError::unavailable("subscriber connection lost"))
+        };
+        let result = self.with_timeout(exchange).await;
+        self.barrier.forget(round_id);
+        result
     }
 
     async fn publish_markers(
         &self,
-        channels: &BTreeSet<Bytes>,
-        number: u64,
+        marker_channels: &BTreeSet<Bytes>,
+        round_id: RoundId,
     ) -> Result<(), StoreError> {
-        let messages = channels.iter();
-        let messages = messages.map(|channel| (channel.clone(), marker(number)));
+        let batch =
+            marker_channels.iter().map(|channel| (channel.clone(), round_id.marker())).collect();
         let mode = *self.mode.borrow();
-        let sent = self.client.publish(mode, messages.collect()).await;
-        sent.into_iter().try_for_each(|sent| sent)
+        self.client.publish(mode, batch).await.into_iter().collect()
     }
 
     async fn with_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        let timed_out = |_| match &*self.state.borrow() {
+        lenient_timeout(RESPONSE_TIMEOUT, work).await.map_err(|_| match &*self.state.borrow() {
             State::Up => StoreError::unavailable("subscriber connection timed out"),
             State::Down(why) => {
                 StoreError::unavailable(format!("subscriber connection is down: {why}"))
             }
-        };
-        lenient_timeout(RESPONSE_TIMEOUT, work).await.map_err(timed_out)?
+        })?
     }
 }
 
@@ -185,9 +181,8 @@ impl EventTask {
             ListenEvent::Disconnected(why) => self.set_state(State::Down(why)),
             ListenEvent::Connected => self.set_state(State::Up),
             ListenEvent::Denied { channel, why } => {
-                let shown = String::from_utf8_lossy(&channel);
                 tracing::warn!(
-                    channel = %shown,
+                    channel = %String::from_utf8_lossy(&channel),
                     why = &*why,
                     "Redis denied a subscription; check the user's channel permissions"
                 );

@@ -15,9 +15,25 @@ use crate::names::Names;
 /// Runs when the last expected marker arrives.
 pub(super) type OnReady = Box<dyn FnOnce() + Send>;
 
+/// Identifies one subscription's round of markers. Each marker carries this ID as its payload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RoundId(u64);
+
+impl RoundId {
+    /// Encodes the payload of this round's markers.
+    pub(super) fn marker(self) -> Bytes {
+        Bytes::copy_from_slice(&self.0.to_be_bytes())
+    }
+
+    fn from_marker(payload: &[u8]) -> Option<Self> {
+        let bytes = payload.try_into().ok()?;
+        Some(Self(u64::from_be_bytes(bytes)))
+    }
+}
+
 /// This process's marker channels, and the subscriptions waiting for markers.
 pub(super) struct SubscribeBarrier {
-    markers: MarkerChannels,
+    marker_channels: MarkerChannels,
     pending: Mutex<PendingRounds>,
 }
 
@@ -31,8 +47,8 @@ enum MarkerChannels {
 
 #[derive(Default)]
 struct PendingRounds {
-    last: u64,
-    rounds: BTreeMap<u64, Round>,
+    last_id: u64,
+    rounds: BTreeMap<RoundId, Round>,
 }
 
 /// The markers one subscription is waiting for.
@@ -47,26 +63,26 @@ impl SubscribeBarrier {
     /// Picks random channel names, unique to this process.
     pub(super) fn new(names: &Names, is_cluster: bool) -> Self {
         let random = rand::random();
-        let markers = if is_cluster {
+        let marker_channels = if is_cluster {
             MarkerChannels::PerTopic(Names::marker_suffix(random))
         } else {
             MarkerChannels::Shared(names.own_channel(random))
         };
-        Self { markers, pending: Mutex::default() }
+        Self { marker_channels, pending: Mutex::default() }
     }
 
     /// Returns the permanently subscribed marker channel, or `None` in a cluster.
     pub(super) fn shared_channel(&self) -> Option<&Bytes> {
-        match &self.markers {
+        match &self.marker_channels {
             MarkerChannels::Shared(channel) => Some(channel),
             MarkerChannels::PerTopic(_) => None,
         }
     }
 
-    /// Returns the marker channels to subscribe to along with `channels`.
+    /// Returns the channels that carry the markers for a subscription to `channels`.
     pub(super) fn marker_channels(&self, channels: &BTreeSet<Bytes>) -> BTreeSet<Bytes> {
-        match &self.markers {
-            MarkerChannels::Shared(_) => BTreeSet::new(),
+        match &self.marker_channels {
+            MarkerChannels::Shared(shared) => BTreeSet::from([shared.clone()]),
             MarkerChannels::PerTopic(suffix) => {
                 channels.iter().map(|channel| Names::marker_channel(channel, suffix)).collect()
             }
@@ -74,44 +90,47 @@ impl SubscribeBarrier {
     }
 
     pub(super) fn is_marker_channel(&self, channel: &Bytes) -> bool {
-        match &self.markers {
-            MarkerChannels::Shared(own) => own == channel,
+        match &self.marker_channels {
+            MarkerChannels::Shared(shared) => shared == channel,
             MarkerChannels::PerTopic(suffix) => channel.ends_with(suffix.as_bytes()),
         }
     }
 
-    /// Starts a round, which completes when a marker with the returned number has arrived on every
-    /// channel.
+    /// Starts a round, which completes when its marker has arrived on every marker channel.
     pub(super) fn add(
         &self,
-        channels: &BTreeSet<Bytes>,
+        marker_channels: &BTreeSet<Bytes>,
         on_ready: OnReady,
-    ) -> (u64, oneshot::Receiver<()>) {
-        let (done, received) = oneshot::channel();
+    ) -> (RoundId, oneshot::Receiver<()>) {
+        let (done, completed) = oneshot::channel();
         let mut pending = self.pending.lock();
-        pending.last += 1;
-        let number = pending.last;
-        let round = Round { missing: channels.clone(), on_ready, done };
-        pending.rounds.insert(number, round);
-        (number, received)
+        pending.last_id += 1;
+        let id = RoundId(pending.last_id);
+        pending.rounds.insert(id, Round { missing: marker_channels.clone(), on_ready, done });
+        (id, completed)
     }
 
     /// Records a marker, ignoring duplicates. If it completes a round, calls the round's `on_ready`
-    /// and then `last`.
-    pub(super) fn marker_received(&self, channel: &Bytes, payload: &[u8], last: impl FnOnce()) {
-        let Ok(number) = payload.try_into().map(u64::from_be_bytes) else {
+    /// and then `after_ready`.
+    pub(super) fn marker_received(
+        &self,
+        channel: &Bytes,
+        payload: &[u8],
+        after_ready: impl FnOnce(),
+    ) {
+        let Some(id) = RoundId::from_marker(payload) else {
             return;
         };
-        let round = self.pending.lock().finish(number, channel);
+        let round = self.pending.lock().finish(id, channel);
         if let Some(Round { on_ready, done, .. }) = round {
             on_ready();
-            last();
+            after_ready();
             done.send(()).ok();
         }
     }
 
-    pub(super) fn forget(&self, number: u64) {
-        self.pending.lock().rounds.remove(&number);
+    pub(super) fn forget(&self, id: RoundId) {
+        self.pending.lock().rounds.remove(&id);
     }
 
     /// Fails all pending rounds, because their markers may have been lost.
@@ -122,16 +141,11 @@ impl SubscribeBarrier {
 
 impl PendingRounds {
     /// Removes and returns the round if this was its last marker.
-    fn finish(&mut self, number: u64, channel: &Bytes) -> Option<Round> {
-        let missing = &mut self.rounds.get_mut(&number)?.missing;
+    fn finish(&mut self, id: RoundId, channel: &Bytes) -> Option<Round> {
+        let missing = &mut self.rounds.get_mut(&id)?.missing;
         missing.remove(channel);
-        if missing.is_empty() { self.rounds.remove(&number) } else { None }
+        if missing.is_empty() { self.rounds.remove(&id) } else { None }
     }
-}
-
-/// Encodes a marker's payload.
-pub(super) fn marker(number: u64) -> Bytes {
-    Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
 #[cfg(test)]
@@ -177,8 +191,10 @@ mod tests {
     fn a_single_server_uses_one_marker_channel() {
         let names = Names::new("ns").unwrap();
         let barrier = SubscribeBarrier::new(&names, false);
-        assert!(barrier.marker_channels(&channels(&names, &["a"])).is_empty());
-        assert!(barrier.shared_channel().is_some_and(|own| barrier.is_marker_channel(own)));
+        let shared = barrier.shared_channel().unwrap();
+        let marker_channels = barrier.marker_channels(&channels(&names, &["a", "b"]));
+        assert_eq!(marker_channels, BTreeSet::from([shared.clone()]));
+        assert!(barrier.is_marker_channel(shared));
     }
 
     /// A duplicate marker must not count toward another channel.
@@ -188,28 +204,28 @@ mod tests {
         let barrier = SubscribeBarrier::new(&names, true);
         let marker_channels = barrier.marker_channels(&channels(&names, &["a", "b"]));
         let (count, on_ready) = counted();
-        let (number, mut received) = barrier.add(&marker_channels, on_ready);
+        let (id, mut completed) = barrier.add(&marker_channels, on_ready);
         let (first, last) = (marker_channels.first().unwrap(), marker_channels.last().unwrap());
-        barrier.marker_received(first, &marker(number), || {});
-        barrier.marker_received(first, &marker(number), || {});
+        barrier.marker_received(first, &id.marker(), || {});
+        barrier.marker_received(first, &id.marker(), || {});
         assert_eq!(count.load(Ordering::Relaxed), 0);
         for _ in 0..2 {
-            barrier.marker_received(last, &marker(number), || {});
+            barrier.marker_received(last, &id.marker(), || {});
             assert_eq!(count.load(Ordering::Relaxed), 1);
         }
-        assert_eq!(received.try_recv(), Ok(()));
+        assert_eq!(completed.try_recv(), Ok(()));
     }
 
     #[test]
     fn a_cleared_round_never_runs_its_callback() {
         let names = Names::new("ns").unwrap();
         let barrier = SubscribeBarrier::new(&names, false);
-        let own = BTreeSet::from([barrier.shared_channel().unwrap().clone()]);
+        let marker_channels = barrier.marker_channels(&channels(&names, &["a"]));
         let (count, on_ready) = counted();
-        let (number, mut received) = barrier.add(&own, on_ready);
+        let (id, mut completed) = barrier.add(&marker_channels, on_ready);
         barrier.clear();
-        barrier.marker_received(own.first().unwrap(), &marker(number), || {});
+        barrier.marker_received(marker_channels.first().unwrap(), &id.marker(), || {});
         assert_eq!(count.load(Ordering::Relaxed), 0);
-        assert_eq!(received.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        assert_eq!(completed.try_recv(), Err(oneshot::error::TryRecvError::Closed));
     }
 }

@@ -101,14 +101,14 @@ impl Cluster {
     /// Returns the client for a redirect's target, and updates the slot map on `MOVED`.
     fn redirect_target(&self, to: &Redirect) -> Result<Arc<dyn Client>, StoreError> {
         self.refresher.request();
-        let unknown = || StoreError::unavailable("cluster redirect has no target address");
-        let host = to.host.as_ref().ok_or_else(unknown)?;
+        let Some(host) = &to.host else {
+            return Err(StoreError::unavailable("cluster redirect has no target address"));
+        };
         let mut map = self.map.lock();
         if !to.once {
             map.slot_moved(to.slot, host);
         }
-        let client = map.client(host);
-        client.map_err(StoreError::unavailable)
+        map.client(host).map_err(StoreError::unavailable)
     }
 
     /// Resends a command until it is no longer redirected. This is safe because a redirected
@@ -123,11 +123,16 @@ impl Cluster {
             to = to.with_default_host(queried.as_ref());
             let node = self.redirect_target(&to)?;
             queried.clone_from(&to.host);
+
             // `ASKING` applies only to the next command, so send both in one pipeline.
-            let asking = to.once.then(|| vec![Bytes::from_static(b"ASKING")]);
-            let commands = asking.into_iter().chain([command.to_vec()]).collect();
-            let reply = self.refresher.observe(node.pipeline(commands).await)?.pop();
-            let reply = reply.ok_or_else(|| StoreError::unreadable("empty reply"))?;
+            let mut commands = Vec::new();
+            if to.once {
+                commands.push(vec![Bytes::from_static(b"ASKING")]);
+            }
+            commands.push(command.to_vec());
+
+            let mut replies = self.refresher.observe(node.pipeline(commands).await)?;
+            let reply = replies.pop().ok_or_else(|| StoreError::unreadable("empty reply"))?;
             match Redirect::of(&reply) {
                 Some(next) => to = next,
                 None => return self.refresher.observe(reply),
@@ -146,18 +151,21 @@ impl Cluster {
             let key = command.get(1).map(Bytes::as_ref).unwrap_or_default();
             match self.node(slot(key)) {
                 Ok((number, node)) => {
-                    let group = groups.entry(number).or_insert((node, Vec::new()));
-                    group.1.push(index);
+                    let (_, indexes) = groups.entry(number).or_insert((node, Vec::new()));
+                    indexes.push(index);
                     results.push(Err(StoreError::unreadable("empty reply")));
                 }
                 Err(error) => results.push(Err(error)),
             }
         }
+
         let commands = &commands;
         let requests = groups.into_values().map(async |(node, indexes)| {
-            let group = indexes.iter().map(|index| commands[*index].clone());
-            let replies = self.refresher.observe(node.pipeline(group.collect()).await);
-            let replies = replies.unwrap_or_else(|error| vec![Err(error); indexes.len()]);
+            let group = indexes.iter().map(|index| commands[*index].clone()).collect();
+            let replies = self
+                .refresher
+                .observe(node.pipeline(group).await)
+                .unwrap_or_else(|error| vec![Err(error); indexes.len()]);
             indexes.into_iter().zip(replies).collect::<Vec<_>>()
         });
         for (index, reply) in join_all(requests).await.into_iter().flatten() {
@@ -187,17 +195,23 @@ impl Cluster {
         });
         let known_epoch = self.map.lock().epoch;
         let grace = |views: &[Option<Result<ClusterView, ConnectError>>]| {
-            let mut views = views.iter().flatten().flatten();
-            let is_current = views.any(|view| view.is_healthy && view.epoch >= known_epoch);
-            is_current.then_some(GRACE)
+            let has_current_view = views
+                .iter()
+                .flatten()
+                .flatten()
+                .any(|view| view.is_healthy && view.epoch >= known_epoch);
+            has_current_view.then_some(GRACE)
         };
-        let (mut views, mut errors) = (Vec::new(), Vec::new());
+
+        let mut views = Vec::new();
+        let mut errors = Vec::new();
         for view in gather(requests.collect(), grace).await.into_iter().flatten() {
             match view {
                 Ok(view) => views.push(view),
                 Err(error) => errors.push(error),
             }
         }
+
         let best = views.iter().filter(|view| view.is_healthy).max_by_key(|view| view.epoch);
         let has_changed = self.map.lock().set(best);
         if has_changed {
@@ -260,7 +274,8 @@ impl Client for Cluster {
     }
 
     async fn listen(self: Arc<Self>, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {
-        let (changed, bytes) = (self.changed.subscribe(), self.listen_bytes);
+        let changed = self.changed.subscribe();
+        let bytes = self.listen_bytes;
         Ok(subscription_router::open(self, changed, mode, bytes))
     }
 
@@ -291,7 +306,10 @@ impl ChannelRoutes for Cluster {
     fn route(&self, channel: &[u8]) -> Option<(u64, Arc<dyn Client>)> {
         let mut map = self.map.lock();
         // If the majority is unreachable, we can't tell whether the slot has moved.
-        map.is_healthy.then(|| map.node(slot(channel)))?
+        if !map.is_healthy {
+            return None;
+        }
+        map.node(slot(channel))
     }
 
     fn request_recheck(&self) {
@@ -301,7 +319,9 @@ impl ChannelRoutes for Cluster {
     fn slot_moved(&self, to: &Redirect) {
         let mut map = self.map.lock();
         let to = to.clone().with_default_host(map.owner(to.slot).as_ref());
-        if let (Some(host), false) = (&to.host, to.once) {
+        if !to.once
+            && let Some(host) = &to.host
+        {
             map.slot_moved(to.slot, host);
         }
     }

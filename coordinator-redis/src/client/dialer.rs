@@ -103,8 +103,7 @@ impl<C: Connector> Dialer<C> {
         mode: PubSubMode,
     ) -> Result<(C::Sink, C::Stream), StoreError> {
         let open = |connector: C| async move { connector.listen(mode).await };
-        let opened = self.attempt(PATIENCE, open).await;
-        opened.map_err(StoreError::unavailable)
+        self.attempt(PATIENCE, open).await.map_err(StoreError::unavailable)
     }
 
     async fn attempt<T, F>(
@@ -115,19 +114,22 @@ impl<C: Connector> Dialer<C> {
     where
         F: Future<Output = Result<T, ConnectError>>,
     {
-        let (host, context) = (self.address(), &self.context);
+        let host = self.address();
+        let context = &self.context;
         context.backoff.admit(&host)?;
         let login = context.secrets.login(self.kind);
         let attempt = || async {
             let secrets = context.secrets.load(&host, &login).await?;
             let connector = self.connector.with_secrets(secrets)?;
+
             let usual = *context.usual_duration.lock();
             let open = || timed(open(connector.clone()));
-            let needed = usual.map(|it| (it * 2).min(Patience::after(it).limit()));
+            let needed = usual.map(|usual| (usual * 2).min(Patience::after(usual).limit()));
             let redial = Redial::default().at_least(needed.unwrap_or_default().max(min_interval));
             let is_conclusive =
-                |it: &Result<_, _>| !it.as_ref().is_err_and(ConnectError::is_transient);
+                |result: &Result<_, _>| !result.as_ref().is_err_and(ConnectError::is_transient);
             let (connection, took) = redial.run(open, || usual.is_some(), is_conclusive).await?;
+
             // An attempt that waited out an outage says little about the next one.
             let usual = usual.map_or(took, |usual| took.min(usual * 2));
             *context.usual_duration.lock() = Some(usual);

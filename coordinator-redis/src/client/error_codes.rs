@@ -70,6 +70,7 @@ pub(super) fn classify(
     if is_denial(code, detail) {
         return Some((denied(full_error.to_string()), false));
     }
+
     let is_match = |known: &str| known == code || detail.starts_with(known);
     let (_, advice) = TRANSIENT_ERRORS.iter().find(|(known, _)| is_match(known))?;
     // The server was demoted in a failover. A new connection may reach the new primary.
@@ -98,14 +99,13 @@ fn redirect(code: &str, detail: &str) -> Option<Redirect> {
         "ASK" => true,
         _ => return None,
     };
-    let (slot, at) = detail.split_once(' ')?;
-    let host = at.rsplit_once(':').and_then(|(name, port)| {
+    let (slot, address) = detail.split_once(' ')?;
+    let host = address.rsplit_once(':').and_then(|(name, port)| {
         let port = port.parse().ok()?;
         // `?` means that the hostname is unknown.
         (name != "?").then(|| Host::Tcp(name.to_owned(), port))
     });
-    let slot = slot.parse().ok()?;
-    Some(Redirect { slot, host, once })
+    Some(Redirect { slot: slot.parse().ok()?, host, once })
 }
 
 /// Returns whether this is an authentication or ACL error. Inside scripts, Redis before 7.4 reports
@@ -134,8 +134,7 @@ pub(super) fn connect_error(
     if let Some((error, _)) = classify(code, detail, &source)
         && error.kind() == ErrorKind::Unavailable
     {
-        let source = error.into_cause();
-        return ConnectError::Unusable { host, source };
+        return ConnectError::Unusable { host, source: error.into_cause() };
     }
     if !code.is_empty() {
         return declined(host, code, detail);

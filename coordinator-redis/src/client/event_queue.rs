@@ -132,8 +132,7 @@ impl Buffer {
             self.has_overflowed = false;
             self.messages += 1;
             self.bytes += weight;
-            let message = ListenEvent::Message { channel, payload };
-            self.events.push_back(message);
+            self.events.push_back(ListenEvent::Message { channel, payload });
         } else {
             self.overflow();
         }
@@ -148,8 +147,7 @@ impl Buffer {
             bytes = self.bytes,
             "subscriber queue is full; dropping messages, which subscribers will see as a gap"
         );
-        let why = Arc::from("subscriber queue overflowed");
-        self.event(ListenEvent::Disconnected(why));
+        self.event(ListenEvent::Disconnected(Arc::from("subscriber queue overflowed")));
         self.event(ListenEvent::Connected);
     }
 

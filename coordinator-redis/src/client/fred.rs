@@ -59,7 +59,8 @@ impl FredClientFactory {
             limits: config.into(),
         };
         // Without a TLS feature, `fred` ignores the scheme, and we can't tell what it was.
-        let supports_tls = Config::from_url("rediss://localhost").is_ok_and(|it| it.uses_tls());
+        let supports_tls =
+            Config::from_url("rediss://localhost").is_ok_and(|parsed| parsed.uses_tls());
         if !supports_tls && factory.template.password.is_some() {
             tracing::warn!(
                 "`fred` was built without TLS, so this client sends its password unencrypted even \
@@ -71,12 +72,12 @@ impl FredClientFactory {
 }
 
 impl ClientFactory for FredClientFactory {
-    fn client(&self, at: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError> {
+    fn client(&self, host: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError> {
         let config = match &self.endpoint {
-            Some(endpoint) => connect_options::from_endpoint(&self.template, endpoint, at, kind)?,
-            None => connect_options::from_application(&self.template, at, kind)?,
+            Some(endpoint) => connect_options::from_endpoint(&self.template, endpoint, host, kind)?,
+            None => connect_options::from_application(&self.template, host, kind)?,
         };
-        let options = ConnectOptions { config, host: at.clone(), limits: self.limits };
+        let options = ConnectOptions { config, host: host.clone(), limits: self.limits };
         let dialer = Dialer::new(options, kind, self.context.clone());
         Ok(Arc::new(ServerClient::new(dialer)))
     }
@@ -115,14 +116,13 @@ impl Connector for ConnectOptions {
     }
 
     async fn connect(&self, kind: ServerKind) -> Result<Connection, ConnectError> {
-        let failed = |error| connect_options::connect_error(&self.host, error);
-        let opened = Connection::connect(self, self.limits.response, NO_MESSAGES);
-        let connection = opened.await.map_err(failed)?;
+        let connection = Connection::connect(self, self.limits.response, NO_MESSAGES)
+            .await
+            .map_err(|error| connect_options::connect_error(&self.host, error))?;
         // Query the role even when it doesn't matter, to verify the connection. Some servers close
         // it after the first command, and `fred` treats that as a successful handshake.
         if connection.is_replica(self.address()).await? && kind == ServerKind::Primary {
-            let host = self.address();
-            return Err(ConnectError::Replica { host });
+            return Err(ConnectError::Replica { host: self.address() });
         }
         Ok(connection)
     }

@@ -58,7 +58,8 @@ impl Freshness {
         let Some(ttl) = *self.shortest_ttl.lock() else {
             return;
         };
-        let (now, mut confirmed_at) = (Instant::now(), self.confirmed_at.subscribe());
+        let now = Instant::now();
+        let mut confirmed_at = self.confirmed_at.subscribe();
         let is_stale = |at: Instant| now.saturating_duration_since(at) >= ttl / 2;
         while confirmed_at.borrow_and_update().is_some_and(is_stale) {
             request_query();

@@ -14,11 +14,13 @@ pub(super) async fn gather<F: Future>(
     requests: Vec<F>,
     grace: impl Fn(&[Option<F::Output>]) -> Option<Duration>,
 ) -> Vec<Option<F::Output>> {
-    let (mut replies, mut pending) = (Vec::new(), FuturesUnordered::new());
+    let mut replies = Vec::new();
+    let mut pending = FuturesUnordered::new();
     for (index, request) in requests.into_iter().enumerate() {
         replies.push(None);
         pending.push(async move { (index, request.await) });
     }
+
     let mut deadline = None;
     loop {
         let next = match deadline {

@@ -58,8 +58,10 @@ impl<T: CallConnection> Link<T> {
     /// Records that the request sent at `sent_at` has completed.
     pub(super) fn record_response(&self, sent_at: Instant) {
         if !self.is_broken() {
-            let (mut state, now) = (self.state.lock(), Instant::now());
-            (state.silent_since, state.responded_at) = (None, now);
+            let mut state = self.state.lock();
+            let now = Instant::now();
+            state.silent_since = None;
+            state.responded_at = now;
             state.patience.record(now.saturating_duration_since(sent_at));
         }
     }

@@ -44,8 +44,7 @@ pub(super) struct ListenerCommand {
 /// Creates the queue. The receiver goes to the listener task.
 pub(super) fn command_queue() -> (SubscriptionControl, mpsc::UnboundedReceiver<ListenerCommand>) {
     let (sender, receiver) = mpsc::unbounded_channel();
-    let acl_hint = None;
-    (SubscriptionControl { sender, acl_hint }, receiver)
+    (SubscriptionControl { sender, acl_hint: None }, receiver)
 }
 
 /// A handle for changing a listener's subscriptions.
@@ -69,18 +68,19 @@ impl SubscriptionControl {
     }
 
     fn send(&self, channel: Bytes, subscribe: bool) -> Confirmation {
-        let (reply, result) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let command = ListenerCommand { channel: channel.clone(), subscribe, reply };
         // If the listener has exited, `reply` is dropped and the confirmation fails.
         self.sender.send(command).ok();
+
         let acl_hint = self.acl_hint.clone();
-        let result = async move {
-            let result = result.await.map_err(|_| closed())?;
+        let confirmation = async move {
+            let result = response.await.map_err(|_| closed())?;
             result.map_err(|error| match &acl_hint {
                 Some(hint) => with_acl_hint(error, Some(&channel), hint),
                 None => error,
             })
         };
-        result.boxed().shared()
+        confirmation.boxed().shared()
     }
 }

@@ -80,6 +80,7 @@ impl<C: Connector> ListenerTask<C> {
         if was_dropped {
             return;
         }
+
         self.events.send(ListenEvent::Disconnected(CLOSED.into()));
         let dropped = async {
             // Only an unsubscribe can succeed without a connection.
@@ -94,6 +95,7 @@ impl<C: Connector> ListenerTask<C> {
             _ = closer.reopened() => {}
             () = dropped => return,
         }
+
         let connection = match self.connect().await {
             Ok(connection) => {
                 self.events.send(ListenEvent::Connected);
@@ -144,7 +146,8 @@ impl<C: Connector> ListenerTask<C> {
     /// the listener was dropped.
     async fn reconnect(&mut self, mut error: StoreError) -> Option<Connection<C>> {
         let host = self.dialer.address();
-        let (mut outage, mut attempts) = (Outage::begin(BACKOFF), 0_u64);
+        let mut outage = Outage::begin(BACKOFF);
+        let mut attempts = 0_u64;
         loop {
             attempts += 1;
             let why = with_causes(&error);
@@ -161,6 +164,7 @@ impl<C: Connector> ListenerTask<C> {
             if self.commands.is_closed() || self.events.is_closed() {
                 return None;
             }
+
             outage.pause().await;
             match self.connect().await {
                 Ok(connection) => {
@@ -218,8 +222,8 @@ impl<C: Connector> ListenerTask<C> {
         connection: &mut Connection<C>,
         command: ListenerCommand,
     ) -> Result<(), StoreError> {
-        let changed = self.set_subscribed(connection, command.channel, command.subscribe);
-        let (outcome, result) = match changed.await {
+        let changed = self.set_subscribed(connection, command.channel, command.subscribe).await;
+        let (outcome, result) = match changed {
             Ok(()) => (Ok(()), Ok(())),
             Err(SubscribeError::Refused(error)) => (Ok(()), Err(error)),
             Err(SubscribeError::Broken(error)) => (Err(error.clone()), Err(error)),
@@ -238,8 +242,9 @@ impl<C: Connector> ListenerTask<C> {
         // The reply arrives after any messages that the server is still sending.
         let received = || self.events.received();
         let probed = timeout_without_progress(limit, received, sink.probe(self.channels.len()));
-        let timed_out = || StoreError::unavailable("liveness probe timed out");
-        self.while_forwarding(stream, probed).await?.ok_or_else(timed_out)?
+        self.while_forwarding(stream, probed)
+            .await?
+            .ok_or_else(|| StoreError::unavailable("liveness probe timed out"))?
     }
 
     /// Retries denied channels. Returns an error only if the connection broke.
@@ -268,8 +273,7 @@ impl<C: Connector> ListenerTask<C> {
             }
         }
         let request = self.with_timeout(sink.set_subscribed(&channel, subscribe));
-        let result = self.while_forwarding(stream, request).await;
-        result.map_err(SubscribeError::Broken)??;
+        self.while_forwarding(stream, request).await.map_err(SubscribeError::Broken)??;
         if subscribe {
             self.end_denial(&channel);
             self.channels.insert(channel);
@@ -315,8 +319,8 @@ impl<C: Connector> ListenerTask<C> {
         &self,
         request: impl Future<Output = Result<(), SubscribeError>>,
     ) -> Result<(), SubscribeError> {
-        let result = lenient_timeout(self.dialer.limits().connect, request).await;
-        let timed_out = || StoreError::unavailable("subscription request timed out");
-        result.map_err(|_| SubscribeError::Broken(timed_out()))?
+        lenient_timeout(self.dialer.limits().connect, request).await.map_err(|_| {
+            SubscribeError::Broken(StoreError::unavailable("subscription request timed out"))
+        })?
     }
 }

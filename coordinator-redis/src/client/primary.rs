@@ -116,8 +116,7 @@ impl PrimaryClient {
     }
 
     fn primary(&self) -> Result<Arc<dyn Client>, StoreError> {
-        let known = self.current_primary().map(|primary| primary.client);
-        known.ok_or_else(|| self.unavailable())
+        self.current_primary().map(|primary| primary.client).ok_or_else(|| self.unavailable())
     }
 
     /// Returns the error for a request made while the primary is unknown.
@@ -181,8 +180,7 @@ impl PrimaryClient {
     async fn connect_to(&self, host: &Host) -> Result<Primary, ConnectError> {
         let client = self.factory.client(host, ServerKind::Primary)?;
         client.ensure_connected().await?;
-        let host = host.clone();
-        Ok(Primary { host, client })
+        Ok(Primary { host: host.clone(), client })
     }
 
     fn no_primary(&self, source: impl Into<coordinator_core::BoxError>) -> ConnectError {
@@ -281,6 +279,7 @@ impl Client for PrimaryClient {
             (self.changed.subscribe(), current.clone())
         };
         let primary = primary.ok_or_else(|| self.unavailable())?.client;
+
         let confirmed = async {
             let reply = primary.eval(script, keys, args).await?;
             if self.freshness.is_query_due() {
@@ -300,6 +299,7 @@ impl Client for PrimaryClient {
             reply = confirmed => Some(reply),
             _ = changed.changed() => None,
         };
+
         // I8: the Sentinels may have confirmed the next primary, and not the one that replied.
         let is_void = script.is_takeover() && changed.has_changed().unwrap_or(true);
         self.refresher.observe(match reply {
@@ -329,7 +329,8 @@ impl Client for PrimaryClient {
     }
 
     async fn listen(self: Arc<Self>, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {
-        let (changed, bytes) = (self.changed.subscribe(), self.listen_bytes);
+        let changed = self.changed.subscribe();
+        let bytes = self.listen_bytes;
         Ok(subscription_router::open(self, changed, mode, bytes))
     }
 }

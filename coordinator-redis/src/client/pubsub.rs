@@ -38,8 +38,10 @@ impl PubSubMode {
 
     /// Builds a publish command for each `(channel, payload)` pair.
     pub(super) fn publish_commands(self, batch: Vec<(Bytes, Bytes)>) -> Vec<Vec<Bytes>> {
-        let command = |(channel, payload)| vec![self.publish_command().into(), channel, payload];
-        batch.into_iter().map(command).collect()
+        batch
+            .into_iter()
+            .map(|(channel, payload)| vec![self.publish_command().into(), channel, payload])
+            .collect()
     }
 
     /// Returns a receiver that always holds this mode.

@@ -61,7 +61,7 @@ pub(crate) fn from_application(
 }
 
 impl ClientFactory for RedisClientFactory {
-    fn client(&self, at: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError> {
+    fn client(&self, host: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError> {
         let bad = |error: redis::RedisError| ConnectError::bad_url(&error.to_string());
         let (login, database) = kind.login(&self.endpoint);
         let mut settings =
@@ -72,7 +72,8 @@ impl ClientFactory for RedisClientFactory {
         if let Some(password) = &login.password {
             settings = settings.set_password(password);
         }
-        let address = match at {
+
+        let address = match host {
             Host::Tcp(name, port) => ConnectionAddr::Tcp(name.clone(), *port),
             Host::Unix(path) => ConnectionAddr::Unix(path.clone()),
         };
@@ -81,6 +82,7 @@ impl ClientFactory for RedisClientFactory {
         #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
         let tcp = tcp.set_user_timeout(USER_TIMEOUT);
         let info = info.set_tcp_settings(tcp).set_redis_settings(settings);
+
         let connector = RedisConnector {
             client: redis::Client::open(info).map_err(bad)?,
             limits: self.limits,

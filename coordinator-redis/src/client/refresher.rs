@@ -31,10 +31,12 @@ impl Refresher {
         C: Send + Sync + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let (client, requested) = (Arc::downgrade(client), self.requested.clone());
+        let client = Arc::downgrade(client);
+        let requested = self.requested.clone();
         let running = self.running.clone();
         tokio::spawn(closer.while_open(move || {
-            let (client, requested) = (client.clone(), requested.clone());
+            let client = client.clone();
+            let requested = requested.clone();
             let running = running.subscribe();
             async move {
                 let _running = running;
@@ -61,8 +63,9 @@ impl Refresher {
 
     /// Requests a refresh if `result` is an error that could indicate a failover.
     pub(super) fn observe<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
-        let kind = result.as_ref().map_err(StoreError::kind);
-        if let Err(ErrorKind::Unavailable | ErrorKind::Indeterminate) = kind {
+        if let Err(error) = &result
+            && matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate)
+        {
             self.request();
         }
         result

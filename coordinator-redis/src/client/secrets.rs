@@ -43,10 +43,9 @@ pub(super) struct SecretSources {
 impl SecretSources {
     /// `endpoint` is `None` for a user-supplied client, which has its own TLS settings.
     pub(super) fn new(endpoint: Option<&Endpoint>, config: &RedisConfig) -> Self {
-        let files = endpoint.map(|endpoint| endpoint.password_files.clone());
-        let files = files.unwrap_or_default();
-        let server = files.server.map(|it| password_file("password_file", it));
-        let sentinel = files.sentinel.map(|it| password_file("sentinel_password_file", it));
+        let files = endpoint.map(|endpoint| endpoint.password_files.clone()).unwrap_or_default();
+        let server = files.server.map(|path| password_file("password_file", path));
+        let sentinel = files.sentinel.map(|path| password_file("sentinel_password_file", path));
         let source = |provider| CredentialSource::new(provider, config.connect_timeout);
         Self {
             server: source(config.credentials.clone().or(server)),
@@ -82,8 +81,9 @@ impl SecretSources {
                 },
             })
         };
-        let timed_out = |_| unavailable(host, format!("timed out after {:?}", self.timeout));
-        lenient_timeout(self.timeout, load).await.map_err(timed_out)?
+        lenient_timeout(self.timeout, load)
+            .await
+            .map_err(|_| unavailable(host, format!("timed out after {:?}", self.timeout)))?
     }
 
     pub(super) fn login(&self, kind: ServerKind) -> Login<'_> {

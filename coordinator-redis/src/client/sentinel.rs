@@ -58,10 +58,12 @@ impl Sentinels {
     /// Returns the primary's address. A partitioned Sentinel may report a stale address, so the
     /// highest epoch wins.
     pub(super) async fn primary(&self, address: &str) -> Result<Host, ConnectError> {
-        let query = self.all.iter().map(|sentinel| self.query_with_timeout(sentinel.as_ref()));
-        let replies =
-            gather(query.collect(), |replies| self.is_enough(replies).then_some(GRACE)).await;
-        let (mut responses, mut errors) = (Vec::new(), Vec::new());
+        let queries: Vec<_> =
+            self.all.iter().map(|sentinel| self.query_with_timeout(sentinel.as_ref())).collect();
+        let replies = gather(queries, |replies| self.is_enough(replies).then_some(GRACE)).await;
+
+        let mut responses = Vec::new();
+        let mut errors = Vec::new();
         for (reply, last_failed) in replies.into_iter().zip(&self.last_failed) {
             last_failed.store(matches!(reply, Some(Err(_))), Ordering::Relaxed);
             match reply {
@@ -72,6 +74,7 @@ impl Sentinels {
         }
         let has_majority = responses.len() * 2 > self.all.len();
         self.has_majority.store(has_majority, Ordering::Relaxed);
+
         let no_primary =
             |source: BoxError| ConnectError::NoPrimary { host: address.to_owned(), source };
         let latest_epoch = self.latest_epoch.load(Ordering::Relaxed);
@@ -97,12 +100,14 @@ impl Sentinels {
     fn is_enough(&self, replies: &[Option<Result<SentinelReply, ConnectError>>]) -> bool {
         let responses = || replies.iter().flatten().flatten();
         let latest_epoch = self.latest_epoch.load(Ordering::Relaxed);
-        let mut each = replies.iter().zip(&self.last_failed);
-        responses().count() * 2 > replies.len()
-            || responses().any(|response| response.epoch >= latest_epoch)
-                && each.all(|(reply, last_failed)| {
-                    reply.is_some() || last_failed.load(Ordering::Relaxed)
-                })
+        if responses().count() * 2 > replies.len() {
+            return true;
+        }
+        responses().any(|response| response.epoch >= latest_epoch)
+            && replies
+                .iter()
+                .zip(&self.last_failed)
+                .all(|(reply, last_failed)| reply.is_some() || last_failed.load(Ordering::Relaxed))
     }
 
     async fn query_with_timeout(
@@ -111,10 +116,13 @@ impl Sentinels {
     ) -> Result<SentinelReply, ConnectError> {
         let timed_out = |_| failed(sentinel, StoreError::unavailable("timed out"));
         let query = async {
-            let connected = lenient_timeout(RESPONSE_TIMEOUT, sentinel.ensure_connected()).await;
-            connected.map_err(timed_out)??;
-            let response = lenient_timeout(RESPONSE_TIMEOUT, self.query(sentinel)).await;
-            (response.map_err(timed_out)?).map_err(|error| failed(sentinel, error))
+            lenient_timeout(RESPONSE_TIMEOUT, sentinel.ensure_connected())
+                .await
+                .map_err(timed_out)??;
+            lenient_timeout(RESPONSE_TIMEOUT, self.query(sentinel))
+                .await
+                .map_err(timed_out)?
+                .map_err(|error| failed(sentinel, error))
         };
         match query.await {
             Err(ConnectError::Refused { host, source }) => {
@@ -133,21 +141,22 @@ impl Sentinels {
             }
             responses => responses?,
         };
-        let at = part(&responses, 0)?;
-        if *at == Value::Nil {
+
+        let primary = part(&responses, 0)?;
+        if *primary == Value::Nil {
             return Err(self.unknown());
         }
-        let at = at.list()?;
-        let (name, port) = (part(at, 0)?.text()?, part(at, 1)?.number()?);
+        let parts = primary.list()?;
+        let name = part(parts, 0)?.text()?;
+        let port = part(parts, 1)?.number()?;
         let port = u16::try_from(port).map_err(|_| StoreError::unreadable("invalid port"))?;
-        let fields = part(&responses, 1)?.pairs()?.iter();
-        let epoch = fields
+        let epoch = part(&responses, 1)?
+            .pairs()?
+            .iter()
             .filter(|[name, _]| name.text().is_ok_and(|name| name == "config-epoch"))
-            .find_map(|[_, value]| value.number().ok());
-        Ok(SentinelReply {
-            epoch: epoch.unwrap_or_default(),
-            primary: Host::Tcp(name.to_owned(), port),
-        })
+            .find_map(|[_, value]| value.number().ok())
+            .unwrap_or_default();
+        Ok(SentinelReply { epoch, primary: Host::Tcp(name.to_owned(), port) })
     }
 
     fn unknown(&self) -> StoreError {

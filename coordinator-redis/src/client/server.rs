@@ -42,8 +42,8 @@ enum Transfer {
 
 impl Transfer {
     fn of(words: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
-        let sizes = words.into_iter().map(|word| word.as_ref().len());
-        if sizes.sum::<usize>() > MAX_QUICK_BYTES { Self::Bulk } else { Self::Quick }
+        let bytes: usize = words.into_iter().map(|word| word.as_ref().len()).sum();
+        if bytes > MAX_QUICK_BYTES { Self::Bulk } else { Self::Quick }
     }
 }
 
@@ -76,13 +76,13 @@ impl<C: Connector> ServerClient<C> {
             last_failure: Mutex::default(),
             loads: tokio::sync::Mutex::default(),
         });
-        let (weak, dialer) = (Arc::downgrade(&server), &server.dialer);
-        let disconnect = dialer.closer().on_close(async move {
+        let weak = Arc::downgrade(&server);
+        let disconnect = server.dialer.closer().on_close(async move {
             if let Some(server) = weak.upgrade() {
                 *server.shared.lock() = None;
             }
         });
-        server.checks.lock().spawn_on(disconnect, dialer.runtime());
+        server.checks.lock().spawn_on(disconnect, server.dialer.runtime());
         Self(server)
     }
 
@@ -112,7 +112,8 @@ impl<C: Connector> ServerClient<C> {
 
     /// Checks a silent link in the background, and replaces it if a new one works (T8).
     fn check(&self, link: &SharedLink<C>) {
-        let (server, dialer) = (Arc::downgrade(&self.0), self.0.dialer.clone());
+        let server = Arc::downgrade(&self.0);
+        let dialer = self.0.dialer.clone();
         let link = link.clone();
         let check = async move {
             let replacement = link.check(&dialer).await;
@@ -134,8 +135,9 @@ impl<C: Connector> ServerClient<C> {
         }
         let server = self.0.clone();
         let reconnect = Box::pin(async move { server.reconnect().await });
-        let connected = self.on_own_runtime(reconnect).await;
-        connected.unwrap_or_else(|| Err(StoreError::unavailable(SHUT_DOWN)))
+        self.on_own_runtime(reconnect)
+            .await
+            .unwrap_or_else(|| Err(StoreError::unavailable(SHUT_DOWN)))
     }
 
     /// Loads and runs a script after the request sent at `sent_at` failed with `NOSCRIPT`.
@@ -147,7 +149,7 @@ impl<C: Connector> ServerClient<C> {
         sent_at: Instant,
     ) -> Result<Value, StoreError> {
         let transfer = Transfer::of(&args);
-        let eval = |command| self.call(transfer, |to| async move { to.eval(command).await });
+        let eval = |command| self.call(transfer, |conn| async move { conn.eval(command).await });
         let mut loads = self.0.loads.lock().await;
         let reply = if loads.get(script.name()) > Some(&sent_at) {
             // Another request has loaded the script since then, unless that request failed.
@@ -169,7 +171,8 @@ impl<C: Connector> ServerClient<C> {
     /// Returns `None` if the runtime shuts down midway. Dropping the future cancels the work.
     async fn on_own_runtime<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> Option<T> {
         let unstarted = Arc::new(Mutex::new(Some(work)));
-        let (mut task, for_task) = (JoinSet::new(), unstarted.clone());
+        let mut task = JoinSet::new();
+        let for_task = unstarted.clone();
         let run = async move {
             let work = for_task.lock().take()?;
             Some(work.await)
@@ -193,8 +196,8 @@ impl<C: Connector> Server<C> {
         let mut shared = self.shared.lock();
         shared.take_if(|shared| shared.is_broken());
         if shared.is_none()
-            && let Some((at, error)) = &*self.last_failure.lock()
-            && at.elapsed() < FAIL_FAST_FOR
+            && let Some((failed_at, error)) = &*self.last_failure.lock()
+            && failed_at.elapsed() < FAIL_FAST_FOR
         {
             return Err(error.clone());
         }
@@ -268,15 +271,15 @@ impl<C: Connector> Client for ServerClient<C> {
         keys: Vec<Bytes>,
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
-        let (command, sent_at) = (script.by_hash(&keys, &args), Instant::now());
+        let command = script.by_hash(&keys, &args);
+        let sent_at = Instant::now();
         if let Some(reply) =
-            self.call(Transfer::of(&args), |to| async move { to.eval(command).await }).await?
+            self.call(Transfer::of(&args), |conn| async move { conn.eval(command).await }).await?
         {
             return Ok(reply);
         }
         let load = Box::pin(Self(self.0.clone()).load(script, keys, args, sent_at));
-        let reply = self.on_own_runtime(load).await;
-        reply.unwrap_or_else(|| Err(StoreError::indeterminate(SHUT_DOWN)))
+        self.on_own_runtime(load).await.unwrap_or_else(|| Err(StoreError::indeterminate(SHUT_DOWN)))
     }
 
     async fn publish(
@@ -286,8 +289,9 @@ impl<C: Connector> Client for ServerClient<C> {
     ) -> Vec<Result<(), StoreError>> {
         let count = batch.len();
         let transfer = Transfer::of(batch.iter().map(|(_, payload)| payload));
-        let sent = self.call(transfer, |to| async move { to.publish(mode, batch).await });
-        sent.await.unwrap_or_else(|error| vec![Err(error); count])
+        self.call(transfer, |conn| async move { conn.publish(mode, batch).await })
+            .await
+            .unwrap_or_else(|error| vec![Err(error); count])
     }
 
     async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> PipelineResults<Value> {
@@ -298,7 +302,7 @@ impl<C: Connector> Client for ServerClient<C> {
         } else {
             Transfer::of(commands.iter().flatten())
         };
-        self.call(transfer, |to| async move { to.pipeline(commands).await }).await
+        self.call(transfer, |conn| async move { conn.pipeline(commands).await }).await
     }
 
     async fn listen(self: Arc<Self>, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {

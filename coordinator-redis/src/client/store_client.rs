@@ -55,8 +55,7 @@ impl StoreClient {
     }
 
     pub(crate) fn cluster_primaries(&self) -> Vec<Self> {
-        let primaries = self.client.cluster_primaries().into_iter();
-        primaries.map(|client| self.wrap(client)).collect()
+        self.client.cluster_primaries().into_iter().map(|client| self.wrap(client)).collect()
     }
 
     pub(crate) async fn eval(
@@ -65,10 +64,14 @@ impl StoreClient {
         keys: Vec<Bytes>,
         args: Vec<Bytes>,
     ) -> Result<ScriptReply, StoreError> {
-        let script = self.dry_run.map_or(Some(script), |it| script.dry_run(it));
-        let script = script.ok_or_else(|| StoreError::rejected("this connection is read-only"))?;
-        let reply = self.with_hint(self.client.eval(script, keys, args).await)?;
-        let reply = ScriptReply::parse(reply)?;
+        let script = match self.dry_run {
+            Some(command) => script
+                .dry_run(command)
+                .ok_or_else(|| StoreError::rejected("this connection is read-only"))?,
+            None => script,
+        };
+        let value = self.with_hint(self.client.eval(script, keys, args).await)?;
+        let reply = ScriptReply::parse(value)?;
         if reply.clock_step >= NOTABLE_CLOCK_STEP {
             tracing::warn!(
                 host = self.address(),
@@ -89,8 +92,8 @@ impl StoreClient {
         mode: PubSubMode,
         batch: Vec<(Bytes, Bytes)>,
     ) -> Vec<Result<(), StoreError>> {
-        let sent = self.client.publish(mode, batch).await.into_iter();
-        sent.map(|sent| self.with_hint(sent)).collect()
+        let results = self.client.publish(mode, batch).await;
+        results.into_iter().map(|result| self.with_hint(result)).collect()
     }
 
     pub(crate) async fn run_on_primaries(
@@ -99,8 +102,7 @@ impl StoreClient {
     ) -> Result<Vec<ServerReply>, StoreError> {
         let mut replies = self.with_hint(self.client.run_on_primaries(commands).await)?;
         for ServerReply { results, .. } in &mut replies {
-            let hinted = results.drain(..).map(|result| self.with_hint(result));
-            *results = hinted.collect();
+            *results = results.drain(..).map(|result| self.with_hint(result)).collect();
         }
         Ok(replies)
     }

@@ -98,7 +98,9 @@ enum Denial {
 
 impl ChannelState {
     fn reset(&mut self) {
-        (self.server_id, self.attempt, self.has_reply) = (None, None, false);
+        self.server_id = None;
+        self.attempt = None;
+        self.has_reply = false;
         if self.is_denied() {
             self.denial = Denial::OnRequest;
         }
@@ -149,7 +151,8 @@ fn request(
     let id = entry.server_id?;
     let server = servers.get(&id).filter(|server| server.is_connected)?;
     let connection = server.connection.as_ref()?;
-    let (result, channel) = (connection.control.subscribe(channel.clone()), channel.clone());
+    let result = connection.control.subscribe(channel.clone());
+    let channel = channel.clone();
     Some(Box::pin(async move { Completion::Subscribed(id, attempt, channel, result.await) }))
 }
 
@@ -190,7 +193,6 @@ impl SubscriptionRouter {
     ) {
         let mut mode_may_change = true;
         loop {
-            let (retry_at, retry_denied_at) = (self.retry_at, self.retry_denied_at);
             tokio::select! {
                 Some((id, event)) = self.events.next() => if !self.handle_event(id, event) {
                     continue;
@@ -211,8 +213,8 @@ impl SubscriptionRouter {
                         self.report_disconnected(Arc::from("the pub/sub mode may have changed"));
                     }
                 }
-                () = until(retry_denied_at) => self.retry_denied(),
-                () = until(retry_at) => self.retry_at = None,
+                () = until(self.retry_denied_at) => self.retry_denied(),
+                () = until(self.retry_at) => self.retry_at = None,
             }
             self.reconcile();
         }
@@ -253,8 +255,7 @@ impl SubscriptionRouter {
 
     /// Returns a channel's state if it is routed to server `id`.
     fn channel_on(&mut self, id: ServerId, channel: &Bytes) -> Option<&mut ChannelState> {
-        let entry = self.channels.get_mut(channel);
-        entry.filter(|entry| entry.server_id == Some(id))
+        self.channels.get_mut(channel).filter(|entry| entry.server_id == Some(id))
     }
 
     /// Reports a disconnect, or updates the reason for the current one.
@@ -273,8 +274,11 @@ impl SubscriptionRouter {
     /// Removes a server and marks its channels for resubscription.
     fn forget_server(&mut self, id: ServerId) {
         self.servers.remove(&id);
-        let entries = self.channels.values_mut();
-        entries.filter(|entry| entry.server_id == Some(id)).for_each(ChannelState::reset);
+        for entry in self.channels.values_mut() {
+            if entry.server_id == Some(id) {
+                entry.reset();
+            }
+        }
     }
 
     fn note_denied(&mut self, id: ServerId, channel: Bytes, why: Arc<str>, source: Denial) {
@@ -304,8 +308,8 @@ impl SubscriptionRouter {
     }
 
     fn handle_command(&mut self, command: ListenerCommand) {
-        let (channel, reply) = (command.channel, command.reply);
-        if command.subscribe {
+        let ListenerCommand { channel, subscribe, reply } = command;
+        if subscribe {
             let entry = self.channels.entry(channel.clone()).or_default();
             entry.waiters.push(reply);
             if entry.is_denied()
@@ -377,10 +381,12 @@ impl SubscriptionRouter {
         channel: Bytes,
         result: Result<(), StoreError>,
     ) {
-        let entry = self.channel_on(id, &channel);
-        let Some(entry) = entry.filter(|entry| entry.attempt == Some(attempt)) else {
+        let Some(entry) = self.channel_on(id, &channel) else {
             return;
         };
+        if entry.attempt != Some(attempt) {
+            return;
+        }
         match result {
             Ok(()) => {
                 entry.has_reply = true;
@@ -424,9 +430,10 @@ impl SubscriptionRouter {
             self.reroute();
         }
         self.subscribe_pending();
-        let entries = self.channels.values();
-        let used: BTreeSet<_> = entries.filter_map(|entry| entry.server_id).collect();
+        let used: BTreeSet<_> =
+            self.channels.values().filter_map(|entry| entry.server_id).collect();
         self.servers.retain(|id, _| used.contains(id));
+
         let mut is_connected = true;
         for entry in self.channels.values_mut() {
             let server = entry.server_id.and_then(|id| self.servers.get(&id));
@@ -446,6 +453,7 @@ impl SubscriptionRouter {
             }
         }
         self.drop_unwanted();
+
         if is_connected && !self.is_connected {
             self.is_connected = true;
             self.event_sender.send(ListenEvent::Connected);
@@ -456,8 +464,8 @@ impl SubscriptionRouter {
 
     /// Removes channels whose initial subscribe failed.
     fn drop_unwanted(&mut self) {
-        let unwanted = |_: &Bytes, entry: &mut ChannelState| !entry.is_wanted();
-        let unwanted: Vec<_> = self.channels.extract_if(.., unwanted).collect();
+        let unwanted: Vec<_> =
+            self.channels.extract_if(.., |_, entry| !entry.is_wanted()).collect();
         for (channel, entry) in unwanted {
             self.unsubscribe(entry.attempt.and(entry.server_id), channel);
         }
@@ -468,8 +476,7 @@ impl SubscriptionRouter {
         let mut is_lost = false;
         let mode = *self.mode.borrow();
         for (channel, entry) in &mut self.channels {
-            let route = self.routes.route(channel);
-            let route = route.map(|(number, client)| ((number, mode), client));
+            let route = self.routes.route(channel).map(|(number, client)| ((number, mode), client));
             let id = route.as_ref().map(|(id, _)| *id);
             if entry.server_id != id {
                 if entry.server_id.is_some() {
@@ -491,6 +498,7 @@ impl SubscriptionRouter {
                 }
             }
         }
+
         for (was, channel) in left {
             self.unsubscribe(was, channel);
         }
@@ -506,7 +514,8 @@ impl SubscriptionRouter {
             if entry.attempt.is_none()
                 && let Some(completion) = request(&self.servers, channel, entry, attempt)
             {
-                (entry.attempt, self.last_attempt) = (Some(attempt), attempt);
+                entry.attempt = Some(attempt);
+                self.last_attempt = attempt;
                 self.in_flight.push(completion);
             }
         }

@@ -35,14 +35,16 @@ impl TlsSource {
         let config = self.build().map_err(|error| match error.downcast() {
             Ok(error) => bad_file(*error),
             Err(error) => ConnectError::bad_setting("rediss", "TLS", error),
-        });
-        config.map(Arc::new)
+        })?;
+        Ok(Arc::new(config))
     }
 
     fn build(&self) -> Result<ClientConfig, BoxError> {
         let provider = crypto_provider()?;
-        let cached = self.fixed_verifier.get().cloned();
-        let verifier = cached.map_or_else(|| self.options.verifier(&provider), Ok)?;
+        let verifier = match self.fixed_verifier.get() {
+            Some(cached) => cached.clone(),
+            None => self.options.verifier(&provider)?,
+        };
         if self.options.roots.is_none() {
             self.fixed_verifier.get_or_init(|| verifier.clone());
         }
@@ -127,9 +129,10 @@ pub(super) fn rejects_client(advice: &str) -> bool {
 
 /// Returns advice if `error` is a recognized TLS error.
 pub(super) fn advice(error: &str) -> Option<&'static str> {
-    let is_match = |fragments: &[&str]| fragments.iter().any(|fragments| error.contains(fragments));
-    let found = ADVICE.iter().find(|(fragments, _)| is_match(fragments));
-    found.map(|(_, advice)| *advice)
+    ADVICE
+        .iter()
+        .find(|(fragments, _)| fragments.iter().any(|fragment| error.contains(fragment)))
+        .map(|(_, advice)| *advice)
 }
 
 /// The error message for a connect timeout with TLS enabled.

@@ -56,14 +56,14 @@ impl WaiterGuard {
     ///
     /// Subscribes before polling, so that a wakeup right after the poll isn't missed.
     pub(super) async fn wait(requests: &Requests, claim: &Claim) -> Result<(), StoreError> {
-        // Tickets are per wait rather than per claim, so that cleanup for a canceled wait can't
-        // remove the claim's next entry.
         let connections = &requests.connections;
         let notifier = &connections.notifier;
-        let (instance, number) = (hex(claim.instance), notifier.next_ticket());
-        let ticket = format!("{instance}/{}/{number}", claim.id);
+        // Tickets are per wait rather than per claim, so that cleanup for a canceled wait can't
+        // remove the claim's next entry.
+        let ticket = format!("{}/{}/{}", hex(claim.instance), claim.id, notifier.next_ticket());
         let topic = NotificationTopic::ticket(notifier.own_channel(), &ticket);
         let mut waiter = notifier.listen(topic).await?;
+
         let mut guard = Self {
             connections: connections.clone(),
             lease_keys: LeaseKeys::of(connections, &claim.key),
@@ -73,6 +73,7 @@ impl WaiterGuard {
         let poll_interval = MIN_POLL_INTERVAL.max(claim.ttl / 2);
         let refresh = guard.refresh_request(claim, poll_interval);
         let _registration = requests.queued_claims.register(claim, refresh.clone());
+
         loop {
             let duration = match guard.poll_queue(refresh.args.clone()).await {
                 Ok(QueueStatus::TryNow) => break,
@@ -145,8 +146,7 @@ async fn stay_queued(
         let Some(Ok(reply)) = refreshes.run(refresh.clone(), deadline).await else {
             return;
         };
-        let holder = refreshed(&reply).ok();
-        free_in = holder.and_then(|holder| holder.free_in).unwrap_or_default();
+        free_in = refreshed(&reply).ok().and_then(|holder| holder.free_in).unwrap_or_default();
     }
     sleep(free_in).await;
 }
@@ -156,7 +156,8 @@ impl Drop for WaiterGuard {
         if self.left {
             return;
         }
-        let (connections, ticket) = (self.connections.clone(), self.ticket.clone());
+        let connections = self.connections.clone();
+        let ticket = self.ticket.clone();
         let lease_keys = self.lease_keys.clone();
         // If the runtime has shut down, the store removes the waiter at its deadline.
         self.connections.runtime.spawn(async move {

@@ -20,12 +20,11 @@ const LAYOUT_VERSION: &str = "1";
 
 /// Encodes a profile. The encoding must be deterministic because the scripts compare the bytes.
 pub(super) fn encode_profile(profile: &Profile) -> Bytes {
-    let zone = profile.zone.as_ref();
     let mut fields = vec![
         LAYOUT_VERSION.to_owned(),
         profile.weight.to_string(),
         profile.format.to_string(),
-        zone.map_or("-".to_owned(), |zone| format!("+{zone}")),
+        profile.zone.as_ref().map_or("-".to_owned(), |zone| format!("+{zone}")),
         profile.keyspaces.len().to_string(),
     ];
     fields.extend(profile.keyspaces.iter().map(ToString::to_string));
@@ -63,14 +62,15 @@ fn utf8(text: &[u8]) -> Result<&str, StoreError> {
 
 fn read_profile(text: &[u8]) -> Result<Profile, StoreError> {
     let fields = parse_netstrings(text).ok_or_else(|| unreadable(text))?;
-    let [layout, weight, format, zone, keyspaces, rest @ ..] = fields.as_slice() else {
+    let [layout, weight, format, zone, keyspace_count, rest @ ..] = fields.as_slice() else {
         return Err(unreadable(text));
     };
     if *layout != LAYOUT_VERSION.as_bytes() {
         return Err(unreadable(text));
     }
-    let keyspaces: usize = number(keyspaces)?;
-    let (keyspaces, metadata) = rest.split_at_checked(keyspaces).ok_or_else(|| unreadable(text))?;
+    let count: usize = number(keyspace_count)?;
+    let (keyspaces, metadata) = rest.split_at_checked(count).ok_or_else(|| unreadable(text))?;
+
     let mut profile = Profile::new();
     profile.weight = number(weight)?;
     profile.format = number(format)?;
@@ -79,8 +79,7 @@ fn read_profile(text: &[u8]) -> Result<Profile, StoreError> {
         profile.keyspaces.insert(Keyspace::from(utf8(keyspace)?));
     }
     for [key, value] in metadata.as_chunks().0 {
-        let (key, value) = (utf8(key)?.to_owned(), utf8(value)?.to_owned());
-        profile.metadata.insert(key, value);
+        profile.metadata.insert(utf8(key)?.to_owned(), utf8(value)?.to_owned());
     }
     Ok(profile)
 }
@@ -97,8 +96,10 @@ fn read_report(text: &[u8]) -> Result<Report, StoreError> {
 }
 
 fn read_shards(text: &[u8]) -> Result<BTreeSet<ShardId>, StoreError> {
-    let shards = text.split(|byte| *byte == b',');
-    shards.filter(|shard| !shard.is_empty()).map(|shard| number(shard).map(ShardId::new)).collect()
+    text.split(|byte| *byte == b',')
+        .filter(|shard| !shard.is_empty())
+        .map(|shard| number(shard).map(ShardId::new))
+        .collect()
 }
 
 /// The raw data for one incarnation, gathered from several keys. Times are in microseconds on the
@@ -117,9 +118,9 @@ impl Parts<'_> {
     /// Returns the member and its expiry or end time. The durations in its state are left at zero
     /// for `KnownMembers` to fill in.
     fn member(&self) -> Result<(Member, u64), StoreError> {
-        let incarnation_id = utf8(self.incarnation_id)?;
-        let (incarnation, id) =
-            incarnation_id.split_once(':').ok_or_else(|| unreadable(self.incarnation_id))?;
+        let (incarnation, id) = utf8(self.incarnation_id)?
+            .split_once(':')
+            .ok_or_else(|| unreadable(self.incarnation_id))?;
         let record: Vec<&str> = utf8(self.record)?.split(' ').collect();
         let [instance, fixed, evicted, beat, ttl, ended, reason, flaps] = record.as_slice() else {
             return Err(unreadable(self.record));
@@ -127,6 +128,7 @@ impl Parts<'_> {
         let instance: Instance = instance.parse().map_err(|_| unreadable(self.record))?;
         let incarnation = Incarnation::new(number(incarnation.as_bytes())?);
         let ttl = Duration::from_micros(number(ttl.as_bytes())?);
+
         let mut member = Member::new(MemberId::from(id), incarnation, instance, ttl);
         member.fixed = *fixed == "1";
         member.beat = number(beat.as_bytes())?;
@@ -197,12 +199,12 @@ pub(crate) fn parse_update(reply: &Value) -> Result<GroupNews, StoreError> {
     else {
         return Err(StoreError::unreadable("incomplete group update"));
     };
-    let (now, is_whole) = (now.number()?, kind.text()? == "all");
+    let now = now.number()?;
+    let is_whole = kind.text()? == "all";
     let entries = if is_whole {
         read_all(now, entries)?
     } else {
-        let entries = entries.list()?.iter().map(|entry| read_entry(now, entry));
-        entries.collect::<Result<_, _>>()?
+        entries.list()?.iter().map(|entry| read_entry(now, entry)).collect::<Result<_, _>>()?
     };
     Ok(GroupNews {
         memory: MemoryId::from(identity.text()?),
@@ -223,19 +225,23 @@ fn read_all(now: u64, reply: &Value) -> Result<Vec<(Member, u64)>, StoreError> {
     let [entries, expiry, profiles, reported] = reply.list()? else {
         return Err(StoreError::unreadable("incomplete group snapshot"));
     };
-    let (expiry, profiles, reported) = (pairs(expiry)?, pairs(profiles)?, pairs(reported)?);
-    let entries = pairs(entries)?.into_iter().map(|(incarnation_id, record)| {
+    let expiry = pairs(expiry)?;
+    let profiles = pairs(profiles)?;
+    let reported = pairs(reported)?;
+
+    let mut members = Vec::new();
+    for (incarnation_id, record) in pairs(entries)? {
         let parts = Parts {
             incarnation_id,
             record: record.bytes()?,
-            expires: expiry.get(incarnation_id).map_or(Ok(0), |at| at.number())?,
+            expires: expiry.get(incarnation_id).map_or(Ok(0), |expires| expires.number())?,
             profile: text_of(&profiles, incarnation_id)?,
             report: text_of(&reported, incarnation_id)?,
             now,
         };
-        parts.member()
-    });
-    entries.collect()
+        members.push(parts.member()?);
+    }
+    Ok(members)
 }
 
 #[cfg(test)]

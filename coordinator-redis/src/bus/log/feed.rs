@@ -58,15 +58,20 @@ impl LogFeed {
         let channels: Vec<Bytes> = topics.iter().map(|topic| log.channel(topic)).collect();
         let subscribed: BTreeSet<Bytes> = channels.iter().cloned().collect();
         let inbox = Arc::new(StreamInbox::new(subscribed.clone()));
-        let (added, router) = (inbox.clone(), router.clone());
+        let added = inbox.clone();
+        let router = router.clone();
         let on_ready = Box::new(move || router.add(&added));
         let subscription = pubsub.listen(subscribed, on_ready).await?;
+
         let readers: Vec<StreamReader> = match start {
             None => topics.into_iter().map(StreamReader::from_first_notice).collect(),
             Some(start) => {
                 let positions = start_positions(log, &topics, start).await?;
-                let readers = topics.into_iter().zip(positions);
-                readers.map(|(topic, position)| StreamReader::new(topic, position)).collect()
+                topics
+                    .into_iter()
+                    .zip(positions)
+                    .map(|(topic, position)| StreamReader::new(topic, position))
+                    .collect()
             }
         };
         Ok(Self {
@@ -114,21 +119,21 @@ impl LogFeed {
         index: usize,
         handle: impl FnOnce(&mut StreamReader, &mut dyn FnMut(&LogPosition, ReadEvent)),
     ) {
-        let positions = self.readers.iter().map(|(_, reader)| &reader.position);
-        let positions: Vec<LogPosition> = positions.cloned().collect();
+        let positions: Vec<LogPosition> =
+            self.readers.iter().map(|(_, reader)| reader.position.clone()).collect();
         // Builds the subscription's cursor with this reader at `position`.
         let cursor = |position: &LogPosition| {
             let mut positions: Vec<&LogPosition> = positions.iter().collect();
             positions[index] = position;
             position::write_cursor(&positions)
         };
+
         let (_, reader) = &mut self.readers[index];
         let topic = reader.topic.clone();
         handle(reader, &mut |position, event| {
             self.ready.push_back(match event {
                 ReadEvent::Frame(frame) => {
-                    let cursor = Some(cursor(position));
-                    FeedEvent::Frame { frame, cursor }
+                    FeedEvent::Frame { frame, cursor: Some(cursor(position)) }
                 }
                 ReadEvent::Gap(gap) => FeedEvent::Gap(gap),
                 ReadEvent::Missing { count, up_to } => {
@@ -154,7 +159,9 @@ impl LogFeed {
                 continue;
             }
             reader.begin_read();
-            let (log, topic, from) = (self.log.clone(), reader.topic.clone(), reader.position.id);
+            let log = self.log.clone();
+            let topic = reader.topic.clone();
+            let from = reader.position.id;
             reads.push(async move { (index, log.read(&topic, from).await) });
         }
         self.reading = Some(tokio::spawn(join_all(reads)));
@@ -201,6 +208,7 @@ impl LogFeed {
             }
             return;
         }
+
         if !self.readers.iter().any(|(_, reader)| reader.has_position()) {
             return self.inbox.notified().await;
         }

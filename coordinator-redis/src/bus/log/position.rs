@@ -73,7 +73,9 @@ impl FromStr for LogPosition {
     fn from_str(text: &str) -> Result<Self, ()> {
         let mut parts = text.splitn(3, ':');
         let mut part = || parts.next().ok_or(());
-        let (identity, id, number) = (part()?, part()?, part()?);
+        let identity = part()?;
+        let id = part()?;
+        let number = part()?;
         Ok(Self {
             identity: (!identity.is_empty()).then(|| identity.into()),
             id: id.parse()?,
@@ -104,9 +106,13 @@ pub(super) fn write_cursor(positions: &[&LogPosition]) -> Cursor {
 pub(super) fn read_cursor(cursor: &Cursor, topics: usize) -> Result<Vec<LogPosition>, CursorError> {
     let text = cursor.as_str();
     let malformed = || CursorError::Malformed { text: text.to_owned() };
-    let positions = text.strip_prefix(VERSION).ok_or_else(malformed)?;
-    let positions: Result<Vec<LogPosition>, ()> = positions.split(',').map(str::parse).collect();
-    let positions = positions.map_err(|()| malformed())?;
+    let positions = text
+        .strip_prefix(VERSION)
+        .ok_or_else(malformed)?
+        .split(',')
+        .map(str::parse)
+        .collect::<Result<Vec<LogPosition>, ()>>()
+        .map_err(|()| malformed())?;
     if positions.len() != topics {
         return Err(CursorError::TopicCountMismatch { given: positions.len(), ours: topics });
     }

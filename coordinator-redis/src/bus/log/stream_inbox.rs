@@ -29,7 +29,9 @@ impl EntryNotice {
     fn parse(payload: &Bytes) -> Option<Self> {
         let mut parts = payload.splitn(4, |byte| *byte == b' ');
         let mut text = || std::str::from_utf8(parts.next()?).ok();
-        let (identity, id, first) = (text()?, text()?.parse().ok()?, text()?.parse().ok()?);
+        let identity = text()?;
+        let id = text()?.parse().ok()?;
+        let first = text()?.parse().ok()?;
         let packet = payload.slice_ref(parts.next()?);
         Some(Self { identity: identity.into(), entry: Entry { id, first, packet } })
     }
@@ -59,12 +61,12 @@ impl StreamInbox {
     fn push(&self, channel: &Bytes, notice: Option<EntryNotice>) {
         let mut state = self.state.lock();
         let has_room = state.notices.len() < MAX_NOTICES && state.bytes < MAX_BYTES;
-        match notice.filter(|_| has_room && !state.has_missed) {
-            Some(notice) => {
+        match notice {
+            Some(notice) if has_room && !state.has_missed => {
                 state.bytes += notice.entry.packet.len();
                 state.notices.push_back((channel.clone(), notice));
             }
-            None => state.has_missed = true,
+            _ => state.has_missed = true,
         }
         drop(state);
         self.changed.notify_one();
@@ -73,9 +75,9 @@ impl StreamInbox {
     /// Returns the next notice and the channel it arrived on.
     pub(super) fn next_notice(&self) -> Option<(Bytes, EntryNotice)> {
         let mut state = self.state.lock();
-        let notice = state.notices.pop_front()?;
-        state.bytes -= notice.1.entry.packet.len();
-        Some(notice)
+        let (channel, notice) = state.notices.pop_front()?;
+        state.bytes -= notice.entry.packet.len();
+        Some((channel, notice))
     }
 
     /// Returns whether any notices were dropped since the last call. Drain the queue first because
@@ -111,14 +113,13 @@ impl LogRouter {
 
 impl MessageHandler for LogRouter {
     fn message(&self, channel: &Bytes, payload: Bytes) {
-        let inboxes = self.inboxes.lock();
-        let mut inboxes = inboxes.of(channel).peekable();
+        let all = self.inboxes.lock();
+        let mut inboxes = all.of(channel).peekable();
         if inboxes.peek().is_none() {
             return;
         }
         let notice = EntryNotice::parse(&payload);
-        let packet = notice.as_ref().map(|notice| &notice.entry.packet);
-        if packet.is_some_and(|packet| self.database.is_foreign(packet)) {
+        if notice.as_ref().is_some_and(|notice| self.database.is_foreign(&notice.entry.packet)) {
             return;
         }
         for inbox in inboxes {

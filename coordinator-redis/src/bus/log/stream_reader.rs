@@ -91,8 +91,7 @@ impl StreamReader {
 
     /// Handles the result of a read.
     pub(super) fn read(&mut self, page: &Page, emit: &mut dyn FnMut(&LogPosition, ReadEvent)) {
-        let mut entries = page.entries.iter();
-        if entries.any(|entry| self.repeats_a_number(entry)) {
+        if page.entries.iter().any(|entry| self.repeats_a_number(entry)) {
             self.position.identity = Some(page.identity.clone());
             return self.rewind(emit);
         }
@@ -103,6 +102,7 @@ impl StreamReader {
             }
             emit(&self.position, ReadEvent::Gap(self.reset_gap()));
         }
+
         for entry in &page.entries {
             self.missing(entry.first.saturating_sub(1), emit);
             self.entry(entry, emit);
@@ -134,7 +134,8 @@ impl StreamReader {
             while let Some(packed) = unpacker.next_frame()? {
                 let (Packed::Whole(frame) | Packed::Away(frame, _)) = packed;
                 if self.position.number.is_none_or(|last| number > last) {
-                    (self.position.id, self.position.number) = (entry.id, Some(number));
+                    self.position.id = entry.id;
+                    self.position.number = Some(number);
                     if self.repeats.is_new(&frame) {
                         emit(&self.position, ReadEvent::Frame(frame));
                     }
@@ -147,7 +148,8 @@ impl StreamReader {
             tracing::warn!(id = %entry.id, %error, "skipping malformed durable log entry");
             // We don't know how many messages the entry held, so accept the next message regardless
             // of its number.
-            (self.position.id, self.position.number) = (entry.id.next(), None);
+            self.position.id = entry.id.next();
+            self.position.number = None;
             let mut bad = BadFrame::new(error.to_string());
             bad.topic = Some(self.topic.clone());
             emit(&self.position, ReadEvent::Malformed(bad));

@@ -30,8 +30,8 @@ pub(super) struct ClusterView {
 impl ClusterView {
     pub(super) async fn of(host: &Host, node: &dyn Client) -> Result<Self, ConnectError> {
         node.ensure_connected().await?;
-        let queried = node.query(&[&["CLUSTER", "INFO"], &["CLUSTER", "SLOTS"]]);
-        match queried.await.and_then(|results| Self::read(host, &results)) {
+        let queried = node.query(&[&["CLUSTER", "INFO"], &["CLUSTER", "SLOTS"]]).await;
+        match queried.and_then(|results| Self::read(host, &results)) {
             Err(error) if error.kind() == ErrorKind::Rejected && is_sentinel(node).await => {
                 Err(ConnectError::sentinel(&node.address()))
             }
@@ -42,12 +42,17 @@ impl ClusterView {
     fn read(queried: &Host, results: &[Value]) -> Result<Self, StoreError> {
         let info = part(results, 0)?.text()?;
         let line = |name: &str| {
-            let mut lines = info.lines().filter_map(|line| line.split_once(':'));
-            let found = lines.find(|(known, _)| *known == name);
-            found.map(|(_, value)| value).unwrap_or_default()
+            info.lines()
+                .filter_map(|line| line.split_once(':'))
+                .find(|(known, _)| *known == name)
+                .map(|(_, value)| value)
+                .unwrap_or_default()
         };
-        let ranges = part(results, 1)?.list()?.iter();
-        let ranges = ranges.map(|range| Self::range(queried, range.list()?));
+        let ranges = part(results, 1)?
+            .list()?
+            .iter()
+            .map(|range| Self::range(queried, range.list()?))
+            .collect::<Result<_, _>>()?;
         Ok(Self {
             epoch: line("cluster_current_epoch").parse().unwrap_or_default(),
             summary: format!(
@@ -58,7 +63,7 @@ impl ClusterView {
                 line("cluster_slots_ok"),
             ),
             is_healthy: line("cluster_state") == "ok",
-            ranges: ranges.collect::<Result<_, _>>()?,
+            ranges,
         })
     }
 
@@ -66,9 +71,11 @@ impl ClusterView {
     /// is missing, uses the queried node's hostname.
     fn range(queried: &Host, range: &[Value]) -> Result<(u16, u16, Host), StoreError> {
         let slot = |index| {
-            let slot = part(range, index)?.number()?;
-            let slot = u16::try_from(slot).ok().filter(|slot| *slot < SLOT_COUNT);
-            slot.ok_or_else(|| StoreError::unreadable("invalid slot number"))
+            let number = part(range, index)?.number()?;
+            u16::try_from(number)
+                .ok()
+                .filter(|slot| *slot < SLOT_COUNT)
+                .ok_or_else(|| StoreError::unreadable("invalid slot number"))
         };
         let primary = part(range, 2)?.list()?;
         let port = part(primary, 1)?.number()?;
@@ -162,8 +169,7 @@ impl SlotMap {
     /// Returns a client for every node that owns slots.
     pub(super) fn primaries(&mut self) -> Vec<Arc<dyn Client>> {
         let hosts: BTreeSet<Host> = self.owners.iter().flatten().cloned().collect();
-        let clients = hosts.iter().filter_map(|host| self.client(host).ok());
-        clients.collect()
+        hosts.iter().filter_map(|host| self.client(host).ok()).collect()
     }
 
     /// Picks up to `max_count` hosts to query, rotating on each call. Half of the picks are
@@ -172,11 +178,18 @@ impl SlotMap {
         self.refreshes += 1;
         let rotate = |hosts: BTreeSet<&Host>, count: usize| -> Vec<Host> {
             let first = self.refreshes * count % hosts.len().max(1);
-            let rotated = hosts.iter().cycle().skip(first).take(count.min(hosts.len()));
-            rotated.map(|&host| host.clone()).collect()
+            hosts
+                .iter()
+                .cycle()
+                .skip(first)
+                .take(count.min(hosts.len()))
+                .map(|&host| host.clone())
+                .collect()
         };
-        let ranges = self.owners.chunk_by(|one, next| one == next);
-        let owners = ranges.filter_map(|range| range.first()?.as_ref());
+        let owners = self
+            .owners
+            .chunk_by(|one, next| one == next)
+            .filter_map(|range| range.first()?.as_ref());
         let mut hosts = rotate(owners.collect(), max_count.div_ceil(2));
         let others = self.nodes.keys().chain(seeds).filter(|host| !hosts.contains(host));
         let others = rotate(others.collect(), max_count - hosts.len());
@@ -199,10 +212,11 @@ impl SlotMap {
                 }
             }
         }
+
         let has_changed = owners != self.owners || !was_healthy;
-        (self.owners, self.epoch) = (owners, view.epoch);
-        let used = &view.ranges;
-        self.nodes.retain(|host, _| used.iter().any(|(_, _, known)| known == host));
+        self.owners = owners;
+        self.epoch = view.epoch;
+        self.nodes.retain(|host, _| view.ranges.iter().any(|(_, _, known)| known == host));
         has_changed
     }
 }

@@ -11,10 +11,9 @@ pub(super) fn slot(key: &[u8]) -> u16 {
 /// Returns the text between the first `{` and the next `}`, or the whole key if there is no such
 /// text.
 fn hash_tag(key: &[u8]) -> &[u8] {
-    let mut parts = key.splitn(2, |byte| *byte == b'{');
-    let behind = parts.nth(1).unwrap_or_default();
-    match behind.iter().position(|byte| *byte == b'}') {
-        Some(end) if end > 0 => behind.get(..end).unwrap_or(key),
+    let rest = key.splitn(2, |byte| *byte == b'{').nth(1).unwrap_or_default();
+    match rest.iter().position(|byte| *byte == b'}') {
+        Some(end) if end > 0 => rest.get(..end).unwrap_or(key),
         _ => key,
     }
 }

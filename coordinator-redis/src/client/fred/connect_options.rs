@@ -59,7 +59,7 @@ impl ConnectOptions {
 pub(super) fn from_endpoint(
     template: &Config,
     endpoint: &Endpoint,
-    at: &Host,
+    address: &Host,
     kind: ServerKind,
 ) -> Result<Config, ConnectError> {
     let (login, database) = kind.login(endpoint);
@@ -68,9 +68,9 @@ pub(super) fn from_endpoint(
     Ok(Config {
         username: login.user.as_deref().map(quoted),
         password: login.password.as_deref().map(quoted),
-        server: server(at)?,
+        server: server(address)?,
         version: RespVersion::RESP3,
-        database: Some(database).filter(|number| *number > 0),
+        database: (database > 0).then_some(database),
         ..template.clone()
     })
 }
@@ -78,13 +78,13 @@ pub(super) fn from_endpoint(
 /// Builds the configuration for one server from a user-supplied client's settings.
 pub(super) fn from_application(
     theirs: &Config,
-    at: &Host,
+    address: &Host,
     kind: ServerKind,
 ) -> Result<Config, ConnectError> {
     let mut config = Config {
-        server: match known(&theirs.server, at) {
+        server: match known(&theirs.server, address) {
             Some(server) => ServerConfig::Centralized { server },
-            None => server(at)?,
+            None => server(address)?,
         },
         version: RespVersion::RESP3,
         fail_fast: true,
@@ -101,9 +101,8 @@ pub(super) fn from_application(
 }
 
 /// Finds the user's own entry for a server, which may override the TLS server name.
-fn known(theirs: &ServerConfig, at: &Host) -> Option<Server> {
-    let hosts = theirs.hosts();
-    hosts.into_iter().find(|server| host(server) == *at)
+fn known(theirs: &ServerConfig, address: &Host) -> Option<Server> {
+    theirs.hosts().into_iter().find(|server| host(server) == *address)
 }
 
 fn host(server: &Server) -> Host {
@@ -132,8 +131,8 @@ pub(super) fn endpoint(theirs: &Config) -> Result<Endpoint, ConnectError> {
     })
 }
 
-fn server(at: &Host) -> Result<ServerConfig, ConnectError> {
-    let Host::Tcp(name, port) = at else {
+fn server(address: &Host) -> Result<ServerConfig, ConnectError> {
+    let Host::Tcp(name, port) = address else {
         return Err(ConnectError::bad_url(NO_SOCKET));
     };
     let server = Server::new(bracketed(name), *port);
@@ -169,16 +168,14 @@ const CLOSED_BY_PEER: [&str; 3] = ["ConnectionReset", "BrokenPipe", "UnexpectedE
 pub(super) fn connect_error(host: &Host, error: Error) -> ConnectError {
     let host = host.to_string();
     if *error.kind() == ErrorKind::Auth {
-        let source = error.into();
-        return ConnectError::Refused { host, source };
+        return ConnectError::Refused { host, source: error.into() };
     }
     let is_closed_by_peer = CLOSED_BY_PEER.iter().any(|words| error.details().contains(words));
     if is_closed_by_peer {
         return error_codes::closed_by_peer(host, error.into());
     }
     let code = code_of(error.details()).to_owned();
-    let detail = error.details().get(code.len()..).unwrap_or_default();
-    let detail = detail.trim_start().to_owned();
+    let detail = error.details().get(code.len()..).unwrap_or_default().trim_start().to_owned();
     error_codes::connect_error(host, &code, &detail, error.into())
 }
 

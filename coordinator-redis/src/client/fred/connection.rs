@@ -69,11 +69,11 @@ impl Connection {
         let config = options.config.clone();
         let connection = options.connection();
         let client = Client::new(config, Some(performance), Some(connection), None);
+
         // Subscribe first, so that we don't miss the connect event.
         let mut up = client.reconnect_rx();
         let mut task = client.connect();
         let driver = Driver(task.abort_handle());
-        let timeout_message = |_| Error::new(ErrorKind::Timeout, options.timeout_message());
         let outcome = async {
             tokio::select! {
                 biased;
@@ -86,8 +86,9 @@ impl Connection {
         };
         lenient_timeout(options.limits.connect, outcome)
             .await
-            .map_err(timeout_message)?
+            .map_err(|_| Error::new(ErrorKind::Timeout, options.timeout_message()))?
             .map_err(without_arguments)?;
+
         let (ends, ended) = watch::channel(false);
         tokio::spawn(async move {
             let end = task.await;
@@ -112,13 +113,9 @@ impl Connection {
             Ok(Ok(reply)) => Ok(read(reply).is_ok_and(|info| info.text().is_ok_and(is_replica))),
             Ok(Err(error)) => Err(error_codes::closed_by_peer(host, error.into())),
             Err(_) if self.has_ended() => {
-                let source = "no reply to the first command".into();
-                Err(error_codes::closed_by_peer(host, source))
+                Err(error_codes::closed_by_peer(host, "no reply to the first command".into()))
             }
-            Err(_) => {
-                let source = "timed out".into();
-                Err(ConnectError::Unreachable { host, source })
-            }
+            Err(_) => Err(ConnectError::Unreachable { host, source: "timed out".into() }),
         }
     }
 
@@ -146,8 +143,7 @@ impl Connection {
     /// Sends the calls back to back by polling each once under the send lock, then waits for all
     /// replies.
     async fn send_batch<F: Future>(&self, calls: Vec<F>) -> Result<Vec<F::Output>, StoreError> {
-        let calls = calls.into_iter();
-        let mut calls: Vec<_> = calls.map(|call| Box::pin(maybe_done(call))).collect();
+        let mut calls: Vec<_> = calls.into_iter().map(|call| Box::pin(maybe_done(call))).collect();
         poll_fn(|context| {
             let _guard = self.send_lock.lock();
             for call in &mut calls {
@@ -157,15 +153,16 @@ impl Connection {
             Poll::Ready(())
         })
         .await;
+
         let mut results = Vec::with_capacity(calls.len());
-        let completed = self.wait(async {
+        let completed = async {
             for mut call in calls {
                 call.as_mut().await;
                 results.extend(call.as_mut().take_output());
             }
             results
-        });
-        completed.await.map_err(|error| self.handle_error((error, true)))
+        };
+        self.wait(completed).await.map_err(|error| self.handle_error((error, true)))
     }
 
     /// Records whether the connection must be closed, and returns the error.
@@ -238,8 +235,8 @@ impl CallConnection for Connection {
     }
 
     async fn eval(&self, words: Vec<Bytes>) -> Result<Option<Value>, StoreError> {
-        let reply = self.send_batch(vec![self.command(words)]).await?.pop();
-        let reply = reply.ok_or_else(|| StoreError::unreadable("empty reply"))?;
+        let mut replies = self.send_batch(vec![self.command(words)]).await?;
+        let reply = replies.pop().ok_or_else(|| StoreError::unreadable("empty reply"))?;
         match reply.as_ref().ok().and_then(error_text) {
             Some(error) if code_of(&error) == "NOSCRIPT" => Ok(None),
             Some(_) | None => self.parse_reply(reply).map(Some),
@@ -247,17 +244,21 @@ impl CallConnection for Connection {
     }
 
     async fn publish(&self, mode: PubSubMode, batch: Vec<(Bytes, Bytes)>) -> PipelineResults<()> {
-        let calls = batch.into_iter();
-        let calls = calls.map(|(channel, payload)| self.publish_one(mode, channel, payload));
-        let results = self.send_batch(calls.collect()).await?.into_iter();
-        let handle_error = |error| self.handle_error(library_error(error));
-        Ok(results.map(|reply| reply.map_err(handle_error)).collect())
+        let calls: Vec<_> = batch
+            .into_iter()
+            .map(|(channel, payload)| self.publish_one(mode, channel, payload))
+            .collect();
+        let replies = self.send_batch(calls).await?;
+        Ok(replies
+            .into_iter()
+            .map(|reply| reply.map_err(|error| self.handle_error(library_error(error))))
+            .collect())
     }
 
     async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> PipelineResults<Value> {
-        let calls = commands.into_iter().map(|words| self.command(words));
-        let results = self.send_batch(calls.collect()).await?.into_iter();
-        Ok(results.map(|reply| self.parse_reply(reply)).collect())
+        let calls: Vec<_> = commands.into_iter().map(|words| self.command(words)).collect();
+        let replies = self.send_batch(calls).await?;
+        Ok(replies.into_iter().map(|reply| self.parse_reply(reply)).collect())
     }
 }
 

@@ -52,8 +52,10 @@ pub(super) async fn connect(
     options: &ConnectOptions,
     mode: PubSubMode,
 ) -> Result<(Sink, Stream), ConnectError> {
-    let opened = Connection::connect(options, options.limits.connect, MAX_BUFFERED).await;
-    let connection = Arc::new(opened.map_err(|error| connect_error(&options.host, error))?);
+    let connection = Connection::connect(options, options.limits.connect, MAX_BUFFERED)
+        .await
+        .map(Arc::new)
+        .map_err(|error| connect_error(&options.host, error))?;
     let stream = Stream { connection: connection.clone(), messages: drain(connection.messages()) };
     let sink = Sink { connection, mode, last_ping: 0 };
     Ok((sink, stream))
@@ -72,6 +74,7 @@ impl MessageStream for Stream {
             },
         };
         let first = received.ok_or_else(|| StoreError::unavailable("connection closed"))?;
+
         // Only `to` has a size limit. Awaiting each message would move fewer per turn than `fred`
         // parses, so the backlog could grow forever.
         let backlog = (0..self.messages.len()).map_while(|_| self.messages.try_recv().ok());
@@ -102,20 +105,21 @@ impl SubscriptionSink for Sink {
     ) -> Result<(), SubscribeError> {
         let ended = self.connection.ended();
         // Boxed because `fred`'s futures are large.
-        let done = Box::pin(async {
+        let request = Box::pin(async {
             match (self.mode, subscribe) {
                 (PubSubMode::Plain, _) => self.set_plain(channel, subscribe).await,
                 (PubSubMode::Sharded, true) => self.subscribe_sharded(channel).await,
                 (PubSubMode::Sharded, false) => self.unsubscribe_sharded(channel).await,
             }
         });
-        let done = tokio::select! {
+        let result = tokio::select! {
             biased;
-            done = done => done,
+            result = request => result,
             () = ended => Err(StoreError::unavailable("subscriber connection lost")),
         };
-        let is_redirected = Redirect::of(&done).is_some();
-        done.map_err(|error| {
+
+        let is_redirected = Redirect::of(&result).is_some();
+        result.map_err(|error| {
             let is_error_reply = is_redirected || error.kind() == ErrorKind::Rejected;
             if is_denied(&error) || (is_error_reply && self.mode == PubSubMode::Sharded) {
                 SubscribeError::Refused(error)
@@ -178,11 +182,13 @@ impl Sink {
     }
 
     async fn unsubscribe_sharded(&mut self, channel: &Bytes) -> Result<(), StoreError> {
-        let lost = |why: String| StoreError::unavailable(why);
-        let left = self.connection.unsubscribe_sharded(channel.clone()).await;
-        left.map_err(|error| lost(error.to_string()))?;
-        let done = confirm(&self.connection, &mut self.last_ping).await;
-        done.map_err(|refused| lost(refused.to_string()))
+        self.connection
+            .unsubscribe_sharded(channel.clone())
+            .await
+            .map_err(|error| StoreError::unavailable(error.to_string()))?;
+        confirm(&self.connection, &mut self.last_ping)
+            .await
+            .map_err(|error| StoreError::unavailable(error.to_string()))
     }
 
     /// Compares the server's subscription count with ours. Redis before 7.0.3 doesn't report
@@ -216,9 +222,10 @@ async fn confirm(connection: &Connection, last_ping: &mut u64) -> Result<(), Sto
 }
 
 async fn command(connection: &Connection, words: Vec<Bytes>) -> Result<Frame, StoreError> {
-    let reply = connection.wait(connection.command(words)).await;
-    let lost = || StoreError::unavailable("subscriber connection lost");
-    reply.map_err(|_| lost())?.map_err(|_| lost())
+    match connection.wait(connection.command(words)).await {
+        Ok(Ok(reply)) => Ok(reply),
+        Ok(Err(_)) | Err(_) => Err(StoreError::unavailable("subscriber connection lost")),
+    }
 }
 
 fn parse_count(info: &str, mode: PubSubMode) -> Option<usize> {
@@ -226,9 +233,7 @@ fn parse_count(info: &str, mode: PubSubMode) -> Option<usize> {
         PubSubMode::Plain => "sub=",
         PubSubMode::Sharded => "ssub=",
     };
-    let mut fields = info.split_whitespace();
-    let count = fields.find_map(|field| field.strip_prefix(name));
-    count?.parse().ok()
+    info.split_whitespace().find_map(|field| field.strip_prefix(name))?.parse().ok()
 }
 
 fn is_channel(frame: &Frame, channel: &Bytes) -> bool {

@@ -54,10 +54,11 @@ impl Wake for InlineTask {
         if self.wakes.fetch_add(1, Ordering::SeqCst) > 0 {
             return;
         }
-        let (waker, mut covered) = (Waker::from(self.clone()), 1);
+        let waker = Waker::from(self.clone());
+        let mut covered = 1;
         while covered > 0 {
             let context = &mut Context::from_waker(&waker);
-            (self.future.lock()).take_if(|it| it.as_mut().poll(context).is_ready());
+            self.future.lock().take_if(|future| future.as_mut().poll(context).is_ready());
             covered = self.wakes.fetch_sub(covered, Ordering::SeqCst) - covered;
         }
     }

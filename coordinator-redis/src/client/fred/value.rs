@@ -19,8 +19,7 @@ pub(super) fn error_text(frame: &Frame) -> Option<String> {
 /// Classifies an error reply. Also returns whether to close the connection.
 pub(super) fn server_error(text: &str) -> (StoreError, bool) {
     let (code, detail) = text.split_once(' ').unwrap_or((text, ""));
-    let known = classify(code, detail, &text);
-    known.unwrap_or_else(|| (StoreError::rejected(text.to_owned()), false))
+    classify(code, detail, &text).unwrap_or_else(|| (StoreError::rejected(text.to_owned()), false))
 }
 
 /// Classifies a `fred` error. For typed commands, the error may wrap an error reply from the
@@ -66,8 +65,7 @@ pub(super) fn read(frame: Frame) -> Result<Value, StoreError> {
 }
 
 fn list(frames: impl IntoIterator<Item = Frame>) -> Result<Value, StoreError> {
-    let list: Result<_, _> = frames.into_iter().map(read).collect();
-    list.map(Value::Array)
+    frames.into_iter().map(read).collect::<Result<_, _>>().map(Value::Array)
 }
 
 #[cfg(test)]

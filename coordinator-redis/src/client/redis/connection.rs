@@ -64,9 +64,11 @@ impl CallConnection for Connection {
             pipeline.add_command(command(words));
         }
         let mut connection = self.multiplexed.clone();
-        let sent = connection.req_packed_commands(&pipeline, 0, commands.len());
-        let results = sent.await.map_err(|error| self.handle_error(error))?;
-        let results = results.into_iter().map(|reply| match reply {
+        let replies = connection
+            .req_packed_commands(&pipeline, 0, commands.len())
+            .await
+            .map_err(|error| self.handle_error(error))?;
+        let results = replies.into_iter().map(|reply| match reply {
             redis::Value::ServerError(error) => Err(self.handle_error(error.into())),
             value => read(value),
         });
@@ -111,6 +113,5 @@ fn read(value: redis::Value) -> Result<Value, StoreError> {
 }
 
 fn list(values: impl IntoIterator<Item = redis::Value>) -> Result<Value, StoreError> {
-    let list: Result<_, _> = values.into_iter().map(read).collect();
-    list.map(Value::Array)
+    values.into_iter().map(read).collect::<Result<_, _>>().map(Value::Array)
 }

@@ -39,8 +39,7 @@ impl RedisConnector {
             return without_arguments(error);
         }
         let info = self.client.get_connection_info().clone();
-        let login = info.redis_settings().clone();
-        let login = login.set_db(0).set_skip_set_lib_name();
+        let login = info.redis_settings().clone().set_db(0).set_skip_set_lib_name();
         let Ok(client) = Client::open(info.set_redis_settings(login)) else {
             return error;
         };
@@ -66,8 +65,7 @@ impl RedisConnector {
                 tls_connector::connect(self.client.get_connection_info(), tls, settings);
             return self.with_timeout(connecting, TIMEOUT_MESSAGE).await;
         }
-        let connecting = self.client.get_multiplexed_async_connection_with_config(&settings);
-        connecting.await
+        self.client.get_multiplexed_async_connection_with_config(&settings).await
     }
 
     async fn open_listening(&self, mode: PubSubMode) -> Result<(Sink, Stream), RedisError> {
@@ -96,8 +94,7 @@ impl RedisConnector {
             let connecting = tls_connector::connect_pubsub(self.client.get_connection_info(), tls);
             return self.with_timeout(connecting, TIMEOUT_MESSAGE).await;
         }
-        let connecting = self.client.get_async_pubsub();
-        self.with_timeout(connecting, "timed out").await
+        self.with_timeout(self.client.get_async_pubsub(), "timed out").await
     }
 
     async fn with_timeout<T>(
@@ -105,8 +102,9 @@ impl RedisConnector {
         connecting: impl Future<Output = Result<T, RedisError>>,
         timeout_message: &'static str,
     ) -> Result<T, RedisError> {
-        let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, timeout_message);
-        lenient_timeout(self.limits.connect, connecting).await.map_err(timed_out)?
+        lenient_timeout(self.limits.connect, connecting)
+            .await
+            .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, timeout_message))?
     }
 }
 
@@ -131,8 +129,8 @@ impl Connector for RedisConnector {
             if let Some(user) = credentials.user {
                 login = login.set_username(user);
             }
-            let opened = Client::open(info.set_redis_settings(login));
-            client = opened.map_err(|error| connect_error(&self.address(), error))?;
+            client = Client::open(info.set_redis_settings(login))
+                .map_err(|error| connect_error(&self.address(), error))?;
         }
         Ok(Self {
             client,
@@ -145,8 +143,8 @@ impl Connector for RedisConnector {
     async fn connect(&self, kind: ServerKind) -> Result<Connection, ConnectError> {
         let host = self.address();
         let failed = |error| connect_error(&host, error);
-        let opened = self.open(self.limits.response, AsyncConnectionConfig::new());
-        let mut connection = match opened.await {
+        let opened = self.open(self.limits.response, AsyncConnectionConfig::new()).await;
+        let mut connection = match opened {
             Ok(multiplexed) => Connection::new(multiplexed),
             Err(error) => return Err(failed(self.explain(error).await)),
         };

@@ -33,8 +33,8 @@ pub(super) fn connect_failed(error: RedisError) -> StoreError {
 
 /// Strips the echoed arguments from an "unknown command" error.
 pub(super) fn without_arguments(error: RedisError) -> RedisError {
-    let message = error.detail().and_then(error_codes::before_arguments);
-    match message.map(str::to_owned) {
+    let message = error.detail().and_then(error_codes::before_arguments).map(str::to_owned);
+    match message {
         Some(message) => {
             let kind = ErrorKind::Server(ServerErrorKind::ResponseError);
             (kind, "handshake rejected", message).into()
@@ -49,8 +49,7 @@ pub(super) fn connect_error(host: &str, error: RedisError) -> ConnectError {
     let code = error.code().unwrap_or_default().to_owned();
     let detail = error.detail().unwrap_or_default().to_owned();
     if error.kind() == ErrorKind::AuthenticationFailed {
-        let source = error.into();
-        return ConnectError::Refused { host, source };
+        return ConnectError::Refused { host, source: error.into() };
     }
     if error.kind() == ErrorKind::RESP3NotSupported {
         return error_codes::without_hello();

@@ -39,8 +39,11 @@ pub(super) type PendingUnsubscribes = Arc<Mutex<Vec<Vec<u8>>>>;
 /// Removes one pending unsubscribe for a channel. Returns `false` if none was pending.
 fn take_pending(unsubscribing: &PendingUnsubscribes, channel: &[u8]) -> bool {
     let mut pending = unsubscribing.lock();
-    let index = pending.iter().position(|other| other == channel);
-    index.map(|index| pending.swap_remove(index)).is_some()
+    let Some(index) = pending.iter().position(|other| other == channel) else {
+        return false;
+    };
+    pending.swap_remove(index);
+    true
 }
 
 impl SubscriptionSink for Sink {
@@ -93,8 +96,9 @@ async fn send(
     command: &str,
     channel: &Bytes,
 ) -> Result<Value, SubscribeError> {
-    let reply = request(connection, redis::cmd(command).arg(channel.as_ref())).await;
-    reply.map_err(|error| classify(error, PubSubMode::Sharded))
+    request(connection, redis::cmd(command).arg(channel.as_ref()))
+        .await
+        .map_err(|error| classify(error, PubSubMode::Sharded))
 }
 
 /// Checks that the reply matches the request.

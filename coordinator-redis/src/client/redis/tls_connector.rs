@@ -20,8 +20,8 @@ pub(super) async fn connect(
     settings: AsyncConnectionConfig,
 ) -> Result<MultiplexedConnection, RedisError> {
     let stream = stream(to, tls).await?;
-    let made = MultiplexedConnection::new_with_config(to.redis_settings(), stream, settings).await;
-    let (connection, driver) = made?;
+    let (connection, driver) =
+        MultiplexedConnection::new_with_config(to.redis_settings(), stream, settings).await?;
     // The task exits when the last clone of the connection is dropped.
     tokio::spawn(driver);
     Ok(connection)
