@@ -89,7 +89,8 @@ impl Address {
     /// checkpoints.
     pub(crate) fn checkpoint(group: &Group, keyspace: &Keyspace, shard: Option<ShardId>) -> Self {
         let scope = Key::scoped(group, "shard", keyspace.as_str());
-        Self::new("checkpoint", scope.as_str(), &shard.map(|it| it.to_string()).unwrap_or_default())
+        let name = shard.map(|shard| shard.to_string()).unwrap_or_default();
+        Self::new("checkpoint", scope.as_str(), &name)
     }
 
     /// Parses the key of a shard's lease, `group/shard/keyspace/number`, into the addresses of its
@@ -99,7 +100,7 @@ impl Address {
         let (keyspace, shard) = rest.strip_prefix("shard/")?.rsplit_once('/')?;
         let group = Group::new(percent_decoded(group)?);
         let address = Self::checkpoint(&group, &keyspace.into(), Some(shard.parse().ok()?));
-        let planned = match keyspace.strip_prefix("$item/").and_then(|it| it.split_once('/')) {
+        let planned = match keyspace.strip_prefix("$item/").and_then(|rest| rest.split_once('/')) {
             Some((set, _)) => percent_decoded(set)?,
             None => keyspace.to_owned(),
         };
@@ -114,7 +115,7 @@ pub(crate) fn store_id(store: u64, database: &str, prefix: &str) -> StoreId {
 /// Returns a store's number, and its table prefix qualified with the database.
 pub(crate) fn parse_store_id(id: &StoreId) -> Option<(u64, String)> {
     let (store, rest) = id.as_str().strip_prefix("mysql:")?.split_once('/')?;
-    let (database, prefix) = rest.rsplit_once('/').filter(|it| is_valid_prefix(it.1))?;
+    let (database, prefix) = rest.rsplit_once('/').filter(|(_, prefix)| is_valid_prefix(prefix))?;
     let prefix = format!("`{}`.{prefix}", database.replace('`', "``"));
     Some((u64::from_str_radix(store, 16).ok()?, prefix))
 }

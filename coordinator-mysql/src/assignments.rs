@@ -23,7 +23,7 @@ impl Body for AssignmentRecord {
     }
 
     fn last_number(&self) -> u64 {
-        self.load().map_or(0, |it| it.epoch.get())
+        self.load().map_or(0, |document| document.epoch.get())
     }
 
     fn change(&self, _: &Stored<Self>) -> Change {
@@ -40,7 +40,8 @@ impl Assignments {
         let listing =
             self.0.list::<GroupRecord>(&Address::member(&swap.group, &"".into()), "").await?;
         let mut members = BTreeMap::from_iter(listing.records);
-        let (mut live, mut due) = (Vec::new(), Vec::new());
+        let mut live = Vec::new();
+        let mut due = Vec::new();
         for (id, incarnation) in &swap.ended {
             let member = members.entry(id.as_str().to_owned()).or_default();
             let before = member.versions();
@@ -53,6 +54,7 @@ impl Assignments {
         if !live.is_empty() {
             return Ok(live);
         }
+
         for (id, incarnation) in due {
             let end = |member: &mut GroupRecord, view: View| {
                 member.end_if_due(id, incarnation, view.context)
@@ -84,7 +86,7 @@ impl AssignmentRequests for Assignments {
         keyspace: &Keyspace,
         token: FencingToken,
     ) -> StoreResult<PlannerFence> {
-        let decide = |it: &mut AssignmentRecord, _| it.lead(token);
+        let decide = |record: &mut AssignmentRecord, _| record.lead(token);
         Ok(self.0.update(&Address::assignment(group, keyspace), decide).await?.0)
     }
 
@@ -92,8 +94,8 @@ impl AssignmentRequests for Assignments {
         let address = Address::assignment(&swap.group, &swap.keyspace);
         let mut unconditional = swap.clone();
         unconditional.ended.clear();
-        let decide = |it: &mut AssignmentRecord, view: View| {
-            it.swap(&unconditional, &mut GroupRecord::default(), view.context)
+        let decide = |record: &mut AssignmentRecord, view: View| {
+            record.swap(&unconditional, &mut GroupRecord::default(), view.context)
         };
         if !swap.ended.is_empty() {
             // Don't tombstone any member for a swap that is going to fail.
@@ -119,7 +121,7 @@ impl AssignmentRequests for Assignments {
         let address = Address::assignment(group, keyspace);
         loop {
             let Stored { body, revision, .. } = self.0.read::<AssignmentRecord>(&address).await?;
-            if body.load().map(|it| it.epoch) != known {
+            if body.load().map(|document| document.epoch) != known {
                 return Ok(());
             }
             self.0.poller.changed(Watch::Record(address.id), revision).await;

@@ -61,6 +61,7 @@ impl MySqlBackend {
             }
             let identity =
                 identity.map_err(|error| ConnectError::from_store(config.address(), &error))?;
+
             tls::warn_about_keyless_certificate(&config.options).await;
             if config.accepts_replica {
                 read_only::warn_about_replica(&pool).await;
@@ -73,6 +74,7 @@ impl MySqlBackend {
                     config.address()
                 );
             }
+
             let id = store_id(identity.known().store, config.database(), &config.prefix);
             let records = Arc::new(Records::new(pool.clone(), identity));
             let janitor = Arc::new(Task::default());
@@ -80,6 +82,7 @@ impl MySqlBackend {
                 janitor.run_while_open(&pool.spawner, &records, janitor::run);
             }
             let store = Arc::new(Store { id, records: records.clone(), _janitor: janitor.clone() });
+
             let mut parts =
                 Backend::from_locks(StoreAdapter::new(Leases::new(records.clone()), store.clone()));
             parts.members =
@@ -130,8 +133,8 @@ impl MySqlBackend {
                 let sql = sql.replace("{t}", table);
                 // A read-only session can't even explain a write.
                 let sql = format!("START TRANSACTION READ WRITE; EXPLAIN {sql}; ROLLBACK");
-                let checked = pool.read(Statement::new(sql)).await;
-                checked
+                pool.read(Statement::new(sql))
+                    .await
                     .map_err(|error| ConnectError::from_store(pool.config().address(), &error))?;
             }
             Ok(())
@@ -144,15 +147,17 @@ pub async fn replication_risks(
     backend: &MySqlBackend,
 ) -> Result<Vec<ReplicationRisk>, ConnectError> {
     let pool = &backend.store.records.pool;
-    let risks = replication::risks(pool).await;
-    risks.map_err(|error| ConnectError::from_store(pool.config().address(), &error))
+    replication::risks(pool)
+        .await
+        .map_err(|error| ConnectError::from_store(pool.config().address(), &error))
 }
 
 /// Looks for conditions that connecting doesn't reveal.
 pub async fn diagnose(backend: &MySqlBackend) -> Result<Diagnosis, ConnectError> {
     let pool = &backend.store.records.pool;
-    let diagnosis = diagnosis::diagnose(pool).await;
-    diagnosis.map_err(|error| ConnectError::from_store(pool.config().address(), &error))
+    diagnosis::diagnose(pool)
+        .await
+        .map_err(|error| ConnectError::from_store(pool.config().address(), &error))
 }
 
 /// Returns the closer, for a process that closes the backend itself before it exits.

@@ -65,8 +65,7 @@ impl<T: Send + 'static, R: Send + 'static> Batcher<T, R> {
         if let Some(batch) = self.enqueue((request, caller)) {
             spawner.spawn(self.priority.scope(run(self.gate.clone(), batch, send)));
         }
-        let stopped = |_| StoreError::new(self.if_unknown, "the batch's task stopped");
-        response.await.map_err(stopped)?
+        response.await.map_err(|_| StoreError::new(self.if_unknown, "the batch's task stopped"))?
     }
 
     /// Returns the batch if it is a new one.
@@ -97,6 +96,7 @@ async fn run<T, R, F>(
     while let Some(entry) = batch.recv().await {
         entries.push(entry);
     }
+
     // The next batch has nothing to gain from waiting if this one has already overflowed.
     let turn = (entries.len() < MAX_BATCH).then_some(turn);
     let mut responding = pin!(respond(entries, send));
@@ -110,11 +110,12 @@ async fn respond<T, R, F>(entries: Vec<Entry<T, R>>, send: impl FnOnce(Vec<T>) -
 where
     F: Future<Output = StoreResult<Vec<StoreResult<R>>>>,
 {
-    let wanted = entries.into_iter().filter(|it| !it.1.is_closed());
-    let (requests, mut callers): (Vec<_>, Vec<_>) = wanted.unzip();
+    let (requests, mut callers): (Vec<_>, Vec<_>) =
+        entries.into_iter().filter(|(_, caller)| !caller.is_closed()).unzip();
     if requests.is_empty() {
         return;
     }
+
     let canceled = async {
         for caller in &mut callers {
             caller.closed().await;
@@ -125,8 +126,8 @@ where
         responses = Box::pin(send(requests)) => responses,
         () = canceled => return,
     };
-    let fail_all = |error: StoreError| callers.iter().map(|_| Err(error.clone())).collect();
-    let responses = responses.unwrap_or_else(fail_all);
+    let responses =
+        responses.unwrap_or_else(|error| callers.iter().map(|_| Err(error.clone())).collect());
     for (caller, response) in callers.into_iter().zip(responses) {
         drop(caller.send(response));
     }

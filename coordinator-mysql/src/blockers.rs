@@ -46,7 +46,8 @@ impl Blockers {
 
     /// Reports that the current request found `row` locked, and returns the same error.
     pub(crate) fn report(&self, pool: &Arc<Pool>, row: FenceRow) -> Blocked {
-        let (shared, denied_at) = (pool.clone(), self.denied_at.clone());
+        let shared = pool.clone();
+        let denied_at = self.denied_at.clone();
         let lookup = async move {
             if denied_at.lock().is_some_and(|at| at.elapsed() < DENIAL_PAUSE) {
                 return Vec::new();
@@ -59,6 +60,7 @@ impl Blockers {
                 Vec::new()
             })
         };
+
         // A lease request times out after a third of its TTL, but other requests have longer.
         let delay = match row {
             FenceRow::Lease(..) => Duration::from_millis(100),
@@ -87,15 +89,17 @@ async fn describe_blockers(pool: &Arc<Pool>, row: FenceRow) -> StoreResult<Vec<B
         format!("SELECT 1 AS {tag} FROM {{p}}_{table} WHERE id = {id} AND {{writable}} FOR UPDATE");
     let waiter = pool.clone();
     // This normally times out. In autocommit mode, it doesn't keep the lock if it succeeds.
-    let wait = async move { drop(waiter.write_blocked(Statement::new(lock)).await) };
-    let wait = pool.spawner.spawn(wait);
+    let wait = pool.spawner.spawn(async move {
+        drop(waiter.write_blocked(Statement::new(lock)).await);
+    });
+
     let select = blockers_of(&tag, pool.server().version.contains("MariaDB"));
     sleep(FIRST_POLL).await;
     while !wait.is_finished() {
         let sessions = pool.read(select.clone()).await?;
         if !sessions.is_empty() {
             let is_alone = sessions.len() == 1;
-            return sessions.iter().map(|it| describe(it, is_alone)).collect();
+            return sessions.iter().map(|session| describe(session, is_alone)).collect();
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -124,7 +128,9 @@ fn blockers_of(tag: &str, is_mariadb: bool) -> Statement {
 }
 
 fn describe(session: &Row, is_alone: bool) -> StoreResult<BlockingSession> {
-    let (id, user, host) = (session.number(0)?, session.text(1)?, session.text(2)?);
+    let id = session.number(0)?;
+    let user = session.text(1)?;
+    let host = session.text(2)?;
     let state = match session.bytes(3)? {
         b"Sleep" => "idle in transaction",
         _ => "active",
@@ -132,7 +138,8 @@ fn describe(session: &Row, is_alone: bool) -> StoreResult<BlockingSession> {
     // On MariaDB, all transactions that haven't written anything have the ID zero.
     let is_ambiguous = session.number(4)? == 1 && !is_alone;
     let doubt = if is_ambiguous { ", may be unrelated" } else { "" };
-    let (name, age) = (format!("connection {id}"), session.number(5)?);
+    let name = format!("connection {id}");
+    let age = session.number(5)?;
     let details = format!("{user}@{host}, {state}{doubt}");
     Ok(BlockingSession::new(name, details, Some(Duration::from_secs(age))))
 }

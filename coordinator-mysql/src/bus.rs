@@ -56,8 +56,9 @@ impl ClusterBus for Bus {
             check_topic("subscribe to", topic)?;
         }
         let first = topics.first().cloned().unwrap_or(Topic::new("*"));
-        let head = messages::head(&self.records).await;
-        let head = head.map_err(|error| error.into_bus_error("subscribe to", &first))?;
+        let head = messages::head(&self.records)
+            .await
+            .map_err(|error| error.into_bus_error("subscribe to", &first))?;
         let shutdown = self.reader.keep_running(&self.records.pool.spawner, || {
             self.feeds.clone().run(self.records.clone())
         });

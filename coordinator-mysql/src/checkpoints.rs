@@ -19,7 +19,7 @@ use crate::statement::Statement;
 
 impl Body for CheckpointRecord {
     fn change(&self, old: &Stored<Self>) -> Change {
-        let fence = |it: &Self| it.stored().map(|it| it.fence.get());
+        let fence = |record: &Self| record.stored().map(|stored| stored.fence.get());
         Change {
             claim: fence(self).filter(|new| Some(*new) > fence(&old.body)),
             probe: Some("record"),
@@ -39,13 +39,13 @@ impl CheckpointRequests for Checkpoints {
         token: FencingToken,
     ) -> StoreResult<Load> {
         let address = Address::checkpoint(group, keyspace, Some(shard));
-        let decide = |it: &mut CheckpointRecord, _| it.load(token);
+        let decide = |record: &mut CheckpointRecord, _| record.load(token);
         Ok(self.0.update(&address, decide).await?.0)
     }
 
     async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
         let address = Address::checkpoint(&new.group, &new.keyspace, Some(new.shard));
-        let decide = |it: &mut CheckpointRecord, _| it.save(new);
+        let decide = |record: &mut CheckpointRecord, _| record.save(new);
         Ok(self.0.update(&address, decide).await?.0)
     }
 
@@ -56,9 +56,11 @@ impl CheckpointRequests for Checkpoints {
     ) -> StoreResult<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
         let prefix = Address::checkpoint(group, keyspace, None);
         let records = self.0.list::<CheckpointRecord>(&prefix, "").await?.records;
-        Ok(Some(
-            records.iter().filter_map(|(shard, it)| shard.parse().ok().zip(it.stored())).collect(),
-        ))
+        let checkpoints = records
+            .iter()
+            .filter_map(|(shard, record)| shard.parse().ok().zip(record.stored()))
+            .collect();
+        Ok(Some(checkpoints))
     }
 
     async fn checkpoint_keyspaces(
@@ -88,7 +90,7 @@ impl CheckpointRequests for Checkpoints {
         new: &StoredCheckpoint,
     ) -> StoreResult<Option<bool>> {
         let address = Address::checkpoint(group, keyspace, Some(shard));
-        let decide = |it: &mut CheckpointRecord, _| it.replace(new);
+        let decide = |record: &mut CheckpointRecord, _| record.replace(new);
         Ok(Some(self.0.update(&address, decide).await?.0))
     }
 
@@ -116,7 +118,8 @@ impl CheckpointRequests for Checkpoints {
     async fn store_time(&self, _: &Group) -> StoreResult<Option<StoreTime>> {
         let sql = format!("SELECT {HEADER}, i.intact_since FROM {{p}}_identity i");
         let (_, rows) = self.0.identity.read(Statement::new(sql)).await?;
-        let (now, intact_since) = (rows[0].number(0)? / 1000, rows[0].number(5)? / 1000);
+        let now = rows[0].number(0)? / 1000;
+        let intact_since = rows[0].number(5)? / 1000;
         Ok(Some(StoreTime::new(now).intact_since(Some(intact_since.min(now)))))
     }
 }

@@ -82,13 +82,18 @@ impl MySqlConfig {
             || rest.split_once(['/', '?']).is_some_and(|(_, tail)| tail.contains('@'));
         // A URL that names a socket often has no host.
         let base = format!("mysql://{}", location.replace("@/", "@localhost/"));
-        let options = base.parse().ok().filter(|_| !is_ambiguous);
-        let mut config = Self::new(options.ok_or_else(|| {
-            bad("expected `mysql://user:password@host:port/database`, with special \
-             characters percent-encoded")
-        })?);
-        let applied = config.apply(Query::parse(query));
-        applied.map_err(|error| bad(&error.to_string()))?;
+        let options = match base.parse::<MySqlConnectOptions>() {
+            Ok(options) if !is_ambiguous => options,
+            _ => {
+                return Err(bad(
+                    "expected `mysql://user:password@host:port/database`, with special \
+                     characters percent-encoded",
+                ));
+            }
+        };
+
+        let mut config = Self::new(options);
+        config.apply(Query::parse(query)).map_err(|error| bad(&error.to_string()))?;
         config.check()?;
         Ok(config)
     }
@@ -211,7 +216,7 @@ impl MySqlConfig {
             format!(
                 "prefix must be 1 to {MAX_PREFIX_BYTES} lowercase letters, digits or underscores"
             )
-        } else if self.max_ttl.is_some_and(|it| !is_within(it, MIN_TTL)) {
+        } else if self.max_ttl.is_some_and(|max_ttl| !is_within(max_ttl, MIN_TTL)) {
             format!("max_ttl must be between {MIN_TTL:?} and 24h")
         } else if !is_within(self.poll_interval, Duration::from_millis(1)) {
             "poll_interval must be between 1ms and 24h".to_owned()
@@ -248,20 +253,23 @@ fn take_options(
     query.rename(dialects::ALIASES);
     let has_ca = query.has("ssl-ca");
     let mut implies_verification = has_ca;
-    for it in query.take_all(&["enable-cleartext-plugin"])? {
-        implies_verification |= bool::parse(&it)?;
-        options = options.enable_cleartext_plugin(bool::parse(&it)?);
+    for parameter in query.take_all(&["enable-cleartext-plugin"])? {
+        implies_verification |= bool::parse(&parameter)?;
+        options = options.enable_cleartext_plugin(bool::parse(&parameter)?);
     }
-    for it in query.take_all(&["socket", "user", "password", "ssl-ca", "ssl-cert", "ssl-key"])? {
-        options = match it.name {
-            "socket" => options.socket(it.value),
-            "user" => options.username(&it.value),
-            "password" => options.password(&it.value),
-            "ssl-ca" => options.ssl_ca(it.value),
-            "ssl-cert" => options.ssl_client_cert(it.value),
-            _ => options.ssl_client_key(it.value),
+    for parameter in
+        query.take_all(&["socket", "user", "password", "ssl-ca", "ssl-cert", "ssl-key"])?
+    {
+        options = match parameter.name {
+            "socket" => options.socket(parameter.value),
+            "user" => options.username(&parameter.value),
+            "password" => options.password(&parameter.value),
+            "ssl-ca" => options.ssl_ca(parameter.value),
+            "ssl-cert" => options.ssl_client_cert(parameter.value),
+            _ => options.ssl_client_key(parameter.value),
         };
     }
+
     let implied = implies_verification.then_some(TlsMode::VerifyFull);
     let mode = match query.take("ssl-mode")?.or(implied).max(least) {
         Some(TlsMode::VerifyFull) => MySqlSslMode::VerifyIdentity,
@@ -276,7 +284,7 @@ fn take_options(
 
 pub(crate) fn is_valid_prefix(prefix: &str) -> bool {
     (1..=MAX_PREFIX_BYTES).contains(&prefix.len())
-        && prefix.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+        && prefix.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
 }
 
 // The sqlx options would show the password.

@@ -35,7 +35,7 @@ impl DerefMut for Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         // Closing would send the rest of an abandoned statement.
-        if let Some(connection) = self.0.take().filter(|it| !it.should_flush()) {
+        if let Some(connection) = self.0.take().filter(|connection| !connection.should_flush()) {
             send_now(connection.close());
         }
     }

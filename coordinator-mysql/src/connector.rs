@@ -56,8 +56,10 @@ pub(crate) struct Connector {
 
 impl Connector {
     pub(crate) fn new(config: MySqlConfig, closer: Closer) -> Self {
-        let file = config.password_file.clone();
-        let file = file.map(|path| CredentialProvider::new(move || read_password(path.clone())));
+        let file = config
+            .password_file
+            .clone()
+            .map(|path| CredentialProvider::new(move || read_password(path.clone())));
         let provider = config.credentials.clone().or(file);
         Self {
             credentials: CredentialSource::new(provider, config.connect_timeout),
@@ -81,6 +83,7 @@ impl Connector {
             return Err(error.clone());
         }
         self.logins.admit()?;
+
         let login = self.credentials.login();
         // The outer error is the server's, and the inner one is the credential source's.
         let attempt = || async {
@@ -90,8 +93,10 @@ impl Connector {
             }
         };
         let limit = self.config.connect_timeout;
-        let opened = lenient_timeout(limit, login.run(attempt, is_refusal)).await;
-        let opened = opened.map_err(|_| self.unreachable(format!("timed out after {limit:?}")))?;
+        let opened = lenient_timeout(limit, login.run(attempt, is_refusal))
+            .await
+            .map_err(|_| self.unreachable(format!("timed out after {limit:?}")))?;
+
         self.logins.record(match &opened {
             Ok(Err(error)) => Some(error.clone()),
             Err(error) if is_refusal(error) => Some(error.clone()),
@@ -105,9 +110,8 @@ impl Connector {
         credentials: Option<Credentials>,
     ) -> Result<Session, ConnectError> {
         let opened = Box::pin(self.open(credentials)).await;
-        let failure = opened.as_ref().err();
-        let unusable = failure.filter(|it| {
-            matches!(it, ConnectError::ReadOnly { .. } | ConnectError::Rejected { .. })
+        let unusable = opened.as_ref().err().filter(|error| {
+            matches!(error, ConnectError::ReadOnly { .. } | ConnectError::Rejected { .. })
         });
         *self.unusable.lock() = unusable.map(|error| (error.clone(), Instant::now()));
         opened
@@ -121,17 +125,18 @@ impl Connector {
     }
 
     async fn open(&self, credentials: Option<Credentials>) -> Result<Session, ConnectError> {
-        let options = without_session_setup(self.config.options.clone());
-        // sqlx keeps the brackets of an IPv6 address, and would look it up as a name.
-        let options = options.host(self.config.options.get_host().trim_matches(['[', ']']));
-        // Setting the mode clears sqlx's cache of certificates, which may have been rotated.
-        let mut options = options.ssl_mode(self.config.options.get_ssl_mode());
+        let mut options = without_session_setup(self.config.options.clone())
+            // sqlx keeps the brackets of an IPv6 address, and would look it up as a name.
+            .host(self.config.options.get_host().trim_matches(['[', ']']))
+            // Setting the mode clears sqlx's cache of certificates, which may have been rotated.
+            .ssl_mode(self.config.options.get_ssl_mode());
         if let Some(credentials) = credentials {
             options = options.password(&credentials.password);
             if let Some(user) = &credentials.user {
                 options = options.username(user);
             }
         }
+
         let user = options.get_username().to_owned();
         let mut connection = self.dial(&options).await;
         // Once the server has cached the password, later logins work without TLS again.
@@ -143,12 +148,14 @@ impl Connector {
                 encrypted => connection = encrypted,
             }
         }
+
         let mut connection =
             Connection::new(connection.map_err(|error| self.explain(&error, &user))?);
         let address = self.config.address();
         match Server::set_up(&mut connection, &self.config).await {
             Ok((server, id)) if server.is_writable || self.config.accepts_replica => {
-                let (fingerprint, boot) = (server.fingerprint, server.boot);
+                let fingerprint = server.fingerprint;
+                let boot = server.boot;
                 *self.server.lock() = server;
                 Ok(Session { connection, id, server: fingerprint, boot, opened_at: Instant::now() })
             }
@@ -169,7 +176,7 @@ impl Connector {
         }
         record_protection(tls.mode, "the system's CAs and any configured CA");
         let connected = options.connect().await;
-        (self.skips_relay).store(uses_tls && connected.is_ok(), Ordering::Relaxed);
+        self.skips_relay.store(uses_tls && connected.is_ok(), Ordering::Relaxed);
         connected
     }
 
@@ -188,6 +195,7 @@ impl Connector {
                 self.unreachable(reason)
             };
         }
+
         let is_tcp = self.config.options.get_socket().is_none();
         let with_ca_hint = |reason| crate::tls::with_ca_hint(&self.config.options, reason);
         let reason = match error {
@@ -206,10 +214,7 @@ impl Connector {
                 format!("cannot read `ssl-ca`, `ssl-cert` or `ssl-key`: {cause}")
             }
             sqlx::Error::Io(cause) => {
-                return self.unreachable(format!(
-                    "{cause}; check \
-             that the server is running"
-                ));
+                return self.unreachable(format!("{cause}; check that the server is running"));
             }
             other => return self.unreachable(other.to_string()),
         };

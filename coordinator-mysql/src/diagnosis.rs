@@ -30,9 +30,12 @@ pub(crate) async fn diagnose(pool: &Arc<Pool>) -> StoreResult<Diagnosis> {
     let get = |name: &str| settings.get(name).map_or("", String::as_str);
     let cluster = if get("wsrep_cluster_size").parse().unwrap_or(0_u64) > 1 {
         Some("Galera")
+    } else if get("group_replication_single_primary_mode") == "OFF" {
+        Some("Group Replication")
     } else {
-        (get("group_replication_single_primary_mode") == "OFF").then_some("Group Replication")
+        None
     };
+
     let pinned = Statement::new(format!(
         "SELECT GREATEST({{now}} - i.intact_since, 0) FROM {{p}}_identity i, {{p}}_record q \
          WHERE q.id = {QUARANTINE_ROW} AND q.generation = i.generation AND q.announced <> 0"
@@ -51,7 +54,7 @@ pub(crate) async fn relies_on_login_cache(pool: &Arc<Pool>) -> bool {
     let check = async {
         let sql = "SHOW STATUS WHERE variable_name IN ('Ssl_version', 'Ssl_server_not_after')";
         let status = read_settings(pool, sql).await.ok()?;
-        let has = |name| status.get(name).map(|it| !it.is_empty());
+        let has = |name| status.get(name).map(|value| !value.is_empty());
         // On a Unix socket, the login fails like one with a wrong password.
         let can_use_tls = cfg!(feature = "_tls") && pool.config().options.get_socket().is_none();
         if has("ssl_version")? || can_use_tls && has("ssl_server_not_after")? {
@@ -62,5 +65,5 @@ pub(crate) async fn relies_on_login_cache(pool: &Arc<Pool>) -> bool {
     };
     // There is no `AS` if the password is empty.
     !pool.server().version.contains("MariaDB")
-        && (check.await).is_some_and(|user| user.contains("'caching_sha2_password' AS"))
+        && check.await.is_some_and(|user| user.contains("'caching_sha2_password' AS"))
 }

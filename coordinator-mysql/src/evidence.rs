@@ -45,8 +45,9 @@ impl Evidence {
                 "the store's identity changed during the request",
             ));
         }
-        let row = state.rows.entry(id).or_insert((revision, Instant::now()));
-        *row = (row.0.max(revision), row.1.max(Instant::now() + duration));
+        let (latest, until) = state.rows.entry(id).or_insert((revision, Instant::now()));
+        *latest = (*latest).max(revision);
+        *until = (*until).max(Instant::now() + duration);
         Ok(())
     }
 
@@ -62,7 +63,8 @@ impl Evidence {
 
     /// Forgets expired rows, and stops accepting rows from before `generation`.
     pub(crate) fn advance(&self, generation: u64) {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         state.generation = generation;
         state.rows.retain(|_, (_, until)| *until > now);
     }
@@ -79,8 +81,11 @@ impl Evidence {
                 Id::list(chunk.iter().copied())
             ));
             for row in pool.read(select).await? {
-                let (id, revision) = (Id::from_bytes(row.bytes(0)?)?, row.number(1)?);
-                intact += usize::from(rows.get(&id).is_some_and(|it| it.0 <= revision));
+                let id = Id::from_bytes(row.bytes(0)?)?;
+                let revision = row.number(1)?;
+                if rows.get(&id).is_some_and(|(seen, _)| *seen <= revision) {
+                    intact += 1;
+                }
             }
         }
         Ok(intact == rows.len())

@@ -37,8 +37,8 @@ impl Feeds {
     /// Adds a subscription that receives everything after `cursor` (U17), until it is dropped.
     pub(crate) fn add(&self, topics: &[Topic], cursor: Cursor) -> Arc<Subscription> {
         let subscription = Arc::new(Subscription {
-            topics: topics.iter().map(|it| it.name().to_owned()).collect(),
-            filter: topics.iter().fold(0, |bits, it| bits | messages::topic_bit(it.name())),
+            topics: topics.iter().map(|topic| topic.name().to_owned()).collect(),
+            filter: topics.iter().fold(0, |bits, topic| bits | messages::topic_bit(topic.name())),
             cursor: Mutex::new(cursor),
             queue: SubscriberQueue::new(BTreeSet::new()),
             gap: Mutex::default(),
@@ -73,7 +73,7 @@ impl Feeds {
 
     fn live(&self) -> Vec<Arc<Subscription>> {
         let mut subscriptions = self.subscriptions.lock();
-        subscriptions.retain(|it| it.strong_count() > 0);
+        subscriptions.retain(|subscription| subscription.strong_count() > 0);
         subscriptions.iter().filter_map(Weak::upgrade).collect()
     }
 }
@@ -81,8 +81,9 @@ impl Feeds {
 /// Delivers everything up to the current head, and returns the last ID read.
 async fn catch_up(records: &Records, subscriptions: &[Arc<Subscription>]) -> StoreResult<u64> {
     let head = messages::head(records).await?;
-    let filter = subscriptions.iter().fold(0, |bits, it| bits | it.filter);
-    let mut after = subscriptions.iter().map(|it| it.resume(head)).fold(head.id, u64::min);
+    let filter = subscriptions.iter().fold(0, |bits, subscription| bits | subscription.filter);
+    let mut after =
+        subscriptions.iter().map(|subscription| subscription.resume(head)).fold(head.id, u64::min);
     while after < head.id
         && let Some(page) = messages::page(&records.pool, after, filter).await?
     {
@@ -124,7 +125,8 @@ impl Subscription {
         }
         for (_, row) in page.rows.iter().filter(|(id, _)| *id > cursor.id) {
             if row.topics & self.filter != 0 {
-                let wanted = row.frames.iter().filter(|it| self.topics.contains(it.topic.name()));
+                let wanted =
+                    row.frames.iter().filter(|frame| self.topics.contains(frame.topic.name()));
                 self.queue.push(wanted.cloned().collect());
                 for bad in &row.malformed {
                     self.queue.malformed(bad.clone());

@@ -162,17 +162,18 @@ pub trait SaveIn: ShardGuard {
     {
         let connection: &mut MySqlConnection = tx;
         async move {
-            let (lease, _watch) = (self.lease(), self.__watch_fence());
+            let lease = self.lease();
+            let _watch = self.__watch_fence();
             let saved = fence(Connection::Sqlx(connection), lease.clone(), None).await?;
             let key = &lease?.key;
-            let parsed = saved.map(|text| {
-                text.as_str().parse::<P>().map_err(|error| FenceError::Malformed {
-                    key: key.clone(),
-                    found: text.as_str().chars().take(120).collect(),
-                    source: error.into(),
-                })
-            });
-            parsed.transpose()
+            let Some(text) = saved else {
+                return Ok(None);
+            };
+            text.as_str().parse::<P>().map(Some).map_err(|error| FenceError::Malformed {
+                key: key.clone(),
+                found: text.as_str().chars().take(120).collect(),
+                source: error.into(),
+            })
         }
     }
 

@@ -179,15 +179,17 @@ impl Identity {
             return Ok(());
         };
         if self.known().is_lossless {
-            let start = || monitor(Arc::downgrade(self));
-            self.monitor.keep_running(&self.pool.spawner, start);
+            self.monitor.keep_running(&self.pool.spawner, || monitor(Arc::downgrade(self)));
         }
         self.evidence.add(id, position, duration)
     }
 
     fn view(&self, row: &Row) -> StoreResult<Option<View>> {
-        let (known, now, generation) = (self.known(), row.time(0)?, row.number(1)?);
-        let quarantine = Some(row.time(2)?.since(now)).filter(|left| !left.is_zero());
+        let known = self.known();
+        let now = row.time(0)?;
+        let generation = row.number(1)?;
+        let left = row.time(2)?.since(now);
+        let quarantine = (!left.is_zero()).then_some(left);
         let view = View {
             context: RequestContext { now, max_ttl: known.max_ttl, quarantine },
             generation,
@@ -218,13 +220,18 @@ impl Identity {
 
     /// Accepts the stored identity, or makes one repair and returns `false`.
     async fn check_once(&self) -> StoreResult<bool> {
-        let (known, began) = (self.known(), Instant::now());
+        let known = self.known();
+        let began = Instant::now();
         let found = match self.inspect(known).await? {
             Some(found) if found.generation != 0 => found,
-            found => return self.initialize(known, found).await.map(|()| false),
+            found => {
+                self.initialize(known, found).await?;
+                return Ok(false);
+            }
         };
+
         let is_starting = known.store == 0;
-        if let Some(configured) = self.pool.config().max_ttl.filter(|_| is_starting) {
+        if is_starting && let Some(configured) = self.pool.config().max_ttl {
             check_max_ttl(configured, found.max_ttl)?;
         }
         let store = if is_starting { found.store } else { known.store };
@@ -232,11 +239,14 @@ impl Identity {
             self.accept(store, &read_only::preview(&self.pool, found).await?, began);
             return Ok(true);
         }
+
         self.pool.affinity.prefer(found.recorded.server);
-        let contest = self.rivalry.may_take_over(&self.pool, (known, &found), began);
-        if found.is_foreign() && !contest.await? {
+        if found.is_foreign()
+            && !self.rivalry.may_take_over(&self.pool, (known, &found), began).await?
+        {
             return Ok(false);
         }
+
         if found.needs_confirmation(known) {
             self.pool.retire();
             self.known.lock().has_reconnected = true;
@@ -252,8 +262,9 @@ impl Identity {
             let sql = format!(
                 "UPDATE {{p}}_identity i SET {EXTEND} WHERE i.generation = ? AND {{writable}}"
             );
-            let update = Statement::new(sql).number(micros(self.min_quarantine()));
-            self.pool.write(update.number(found.generation)).await?;
+            let update =
+                Statement::new(sql).number(micros(self.min_quarantine())).number(found.generation);
+            self.pool.write(update).await?;
         } else if found.has_alias {
             self.accept(store, &found, began);
             return Ok(true);
@@ -268,8 +279,7 @@ impl Identity {
     /// lower (I4).
     fn min_quarantine(&self) -> Duration {
         let config = self.pool.config();
-        let configured = config.max_ttl.filter(|_| !config.is_inspector);
-        configured.unwrap_or_default()
+        if config.is_inspector { Duration::ZERO } else { config.max_ttl.unwrap_or_default() }
     }
 
     /// Like [`Found::loss`], but also looks for missing writes after a short quarantine (I10).
@@ -314,8 +324,7 @@ impl Identity {
         };
         drop(known);
         if is_pinned {
-            let start = || keep_pin(self.this.clone());
-            self.pin_keeper.keep_running(&self.pool.spawner, start);
+            self.pin_keeper.keep_running(&self.pool.spawner, || keep_pin(self.this.clone()));
         }
     }
 
@@ -350,7 +359,8 @@ impl Identity {
 
     /// Creates the missing tables, or else the missing identity row.
     async fn initialize(&self, known: Known, found: Option<Found>) -> StoreResult<()> {
-        let (config, is_starting) = (self.pool.config(), known.store == 0);
+        let config = self.pool.config();
+        let is_starting = known.store == 0;
         if !is_starting && !config.is_read_only {
             self.report_loss(known.generation);
             let due =
@@ -364,13 +374,14 @@ impl Identity {
             let prefix = config.prefix.clone();
             return Err(StoreError::unavailable(ConnectError::NotInitialized { prefix }));
         }
+
         let Some(found) = found else {
             // A running process without the `CREATE` privilege waits for the tables to return.
-            let failed = |error| {
-                if is_starting { error } else { StoreError::unavailable(error) }
-            };
-            return schema::create(&self.pool).await.map_err(failed);
+            return schema::create(&self.pool)
+                .await
+                .map_err(|error| if is_starting { error } else { StoreError::unavailable(error) });
         };
+
         let (store, max_ttl) = if is_starting {
             (rand::random_range(1..1 << 62), config.max_ttl.unwrap_or(MAX_TTL))
         } else {
@@ -417,14 +428,14 @@ impl Identity {
 async fn monitor(identity: Weak<Identity>) {
     loop {
         sleep(MONITOR_INTERVAL).await;
-        let Some(identity) = identity.upgrade().filter(|it| it.known().is_lossless) else {
+        let Some(identity) = identity.upgrade().filter(|identity| identity.known().is_lossless)
+        else {
             return;
         };
         if identity.evidence.is_in_use() {
             let select = Statement::new(format!("SELECT {HEADER} FROM {{p}}_identity i"));
             // Requests report any failure.
-            let read = identity.read_current(select);
-            Priority::Urgent.scope(read).await.ok();
+            Priority::Urgent.scope(identity.read_current(select)).await.ok();
         }
     }
 }
@@ -433,7 +444,8 @@ async fn monitor(identity: Weak<Identity>) {
 async fn keep_pin(identity: Weak<Identity>) {
     loop {
         sleep(RENEWAL_INTERVAL).await;
-        let Some(identity) = identity.upgrade().filter(|it| it.known().is_pinned) else {
+        let Some(identity) = identity.upgrade().filter(|identity| identity.known().is_pinned)
+        else {
             return;
         };
         // Requests report any failure.

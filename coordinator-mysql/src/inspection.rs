@@ -136,11 +136,11 @@ pub(crate) struct Found {
 
 impl Found {
     pub(crate) fn from_row(row: &Row) -> StoreResult<Self> {
-        let origin = |at| -> StoreResult<_> {
+        let origin = |column| -> StoreResult<_> {
             Ok(Origin {
-                server: row.number(at)?,
-                boot: row.number(at + 1)?,
-                tables_created: row.number(at + 2)?,
+                server: row.number(column)?,
+                boot: row.number(column + 1)?,
+                tables_created: row.number(column + 2)?,
             })
         };
         Ok(Self {

@@ -34,11 +34,10 @@ pub(crate) async fn run(records: Arc<Records>) {
 }
 
 async fn sweep(records: &Records) -> StoreResult<()> {
-    let (view, _) = records
-        .identity
-        .read(Statement::new(format!("SELECT {HEADER} FROM {{p}}_identity i")))
-        .await?;
+    let select = Statement::new(format!("SELECT {HEADER} FROM {{p}}_identity i"));
+    let (view, _) = records.identity.read(select).await?;
     delete_messages(records, view).await?;
+
     // During a quarantine, holders may still restore leases that appear to have expired (I6).
     if view.context.quarantine.is_some() {
         return Ok(());
@@ -60,6 +59,7 @@ async fn sweep(records: &Records) -> StoreResult<()> {
             }
         }
     }
+
     let sql = "SELECT scope FROM {p}_record WHERE kind = ? AND held_until = 0 \
         GROUP BY scope HAVING COUNT(*) > ?";
     let large_groups = Statement::new(sql).bytes(MEMBER).number(MAX_MEMBERS as u64);
@@ -73,18 +73,16 @@ async fn sweep(records: &Records) -> StoreResult<()> {
 async fn delete_messages(records: &Records, view: View) -> StoreResult<()> {
     let sql = "SELECT MAX(id) FROM {p}_message \
         WHERE published < ? AND id < (SELECT MAX(id) FROM {p}_message)";
-    let last = records
-        .pool
-        .read_one(Statement::new(sql).time(view.context.now - MESSAGE_RETENTION))
-        .await?
-        .number(0)?;
+    let select = Statement::new(sql).time(view.context.now - MESSAGE_RETENTION);
+    let last = records.pool.read_one(select).await?.number(0)?;
     let sql = "DELETE FROM {p}_message WHERE id <= ? AND {writable} ORDER BY id LIMIT 256";
     while last > 0 && records.pool.write_slow(Statement::new(sql).number(last)).await? {}
     Ok(())
 }
 
 async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResult<()> {
-    let (mut removable, mut highest) = (BTreeMap::new(), 0);
+    let mut removable = BTreeMap::new();
+    let mut highest = 0;
     for row in page {
         if let Ok(lease) = decode::<LeaseRecord>(row.bytes(2)?, "")
             && lease.is_removable(view.context.now, LEASE_RETENTION)
@@ -100,6 +98,7 @@ async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResu
     if removable.is_empty() {
         return Ok(());
     }
+
     // Raise the high-water mark first, because grants rely on it once the record is gone.
     let sql = "UPDATE {p}_identity SET high_water = GREATEST(high_water, ?) WHERE {writable}";
     records.pool.write_slow(Statement::new(sql).number(highest)).await?;
@@ -115,13 +114,15 @@ async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResu
         unchanged.join(" OR "),
         view.generation
     );
-    records.pool.write_slow(Statement::new(delete)).await.map(drop)
+    records.pool.write_slow(Statement::new(delete)).await?;
+    Ok(())
 }
 
 /// Returns the fences that an open transaction has locked, which cleanup must not wait for (F3).
 async fn locked_fences(records: &Records, ids: &str) -> StoreResult<BTreeSet<Id>> {
     let all = format!("SELECT id FROM {{p}}_counter WHERE id IN ({ids})");
-    let (unlocked, mut locked) = (format!("{all} FOR UPDATE SKIP LOCKED"), BTreeSet::new());
+    let unlocked = format!("{all} FOR UPDATE SKIP LOCKED");
+    let mut locked = BTreeSet::new();
     for row in records.pool.read(Statement::new(all)).await? {
         locked.insert(Id::from_bytes(row.bytes(0)?)?);
     }
@@ -147,10 +148,9 @@ async fn sweep_members(records: &Records, page: &[Row]) -> StoreResult<()> {
             })
             .await?;
         if swept.body.last_incarnation(&address.name.as_str().into()).is_none() {
-            let delete = Statement::new(
-                "DELETE FROM {p}_record WHERE id = ? AND revision = ? AND {writable}",
-            );
-            records.pool.write(delete.bytes(address.id).number(swept.revision)).await?;
+            let sql = "DELETE FROM {p}_record WHERE id = ? AND revision = ? AND {writable}";
+            let delete = Statement::new(sql).bytes(address.id).number(swept.revision);
+            records.pool.write(delete).await?;
         }
     }
     Ok(())
@@ -166,10 +166,11 @@ async fn limit_tombstones(records: &Records, group: &[u8], now: Moment) -> Store
     for row in records.pool.read(departed).await? {
         let record: GroupRecord = decode(row.bytes(2)?, "").unwrap_or_default();
         let members = record.snapshot(now).members;
-        if !members.is_empty() && members.iter().all(|it| is_expendable(it, now)) {
+        if !members.is_empty() && members.iter().all(|member| is_expendable(member, now)) {
             surplus.push((row.number(1)?, Id::from_bytes(row.bytes(0)?)?));
         }
     }
+
     surplus.sort_unstable();
     surplus.truncate(surplus.len().saturating_sub(MAX_MEMBERS));
     for page in surplus.chunks(256) {

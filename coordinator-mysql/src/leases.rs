@@ -66,7 +66,7 @@ impl Body for LeaseRecord {
         // A holder that didn't release its lease may be frozen in a transaction.
         let is_suspect = old.body.holder(Moment::ZERO).is_some();
         let is_hurried = old.counter.number > 0
-            && (self.held_for(old.view.context.now)).is_some_and(|ttl| ttl < SHORT_TTL);
+            && self.held_for(old.view.context.now).is_some_and(|ttl| ttl < SHORT_TTL);
         Change {
             is_grant: true,
             is_renewal: false,
@@ -127,12 +127,15 @@ impl Leases {
     /// Reads leases from one snapshot. Leaves out those that [`Self::update`] must report or repair.
     async fn read_intact(&self, keys: &[Key]) -> StoreResult<Vec<Option<Stored<LeaseRecord>>>> {
         let addresses: Vec<_> = keys.iter().map(Address::lease).collect();
-        let last_seen = |it: &Address| self.seen.lock().get(&it.id).map(|it| it.0.clone());
-        let seen: Vec<_> = addresses.iter().map(last_seen).collect();
+        let seen: Vec<_> = addresses
+            .iter()
+            .map(|address| self.seen.lock().get(&address.id).map(|(stored, _)| stored.clone()))
+            .collect();
         let mut leases = Vec::new();
         for (found, seen) in self.records.read_many(&addresses).await?.into_iter().zip(seen) {
             let found = found?;
-            let is_lost = is_behind_fence(&found) || seen.is_some_and(|it| was_lost(&it, &found));
+            let is_lost =
+                is_behind_fence(&found) || seen.is_some_and(|seen| was_lost(&seen, &found));
             leases.push((!is_lost && !found.was_shortened).then_some(found));
         }
         Ok(leases)
@@ -143,9 +146,9 @@ impl Leases {
             Priority::Routine | Priority::Slow | Priority::Blocked => &self.routine_reads,
             Priority::Urgent => &self.urgent_reads,
         };
-        let (records, spawner) = (self.records.clone(), &self.records.pool.spawner);
+        let records = self.records.clone();
         let send = |batch: Vec<Address>| async move { records.read_many(&batch).await };
-        reads.submit(spawner, address.clone(), send).await
+        reads.submit(&self.records.pool.spawner, address.clone(), send).await
     }
 
     async fn write(
@@ -155,12 +158,15 @@ impl Leases {
         lease: LeaseRecord,
         attempts: &mut Attempts,
     ) -> StoreResult<Option<u64>> {
-        let (change, read_at) = (lease.change(&old), Instant::now());
+        let change = lease.change(&old);
+        let read_at = Instant::now();
         let Some(mut new) = self.records.write(address, (old, lease), change, attempts).await?
         else {
             return Ok(None);
         };
-        let (revision, mut seen) = (new.revision, self.seen.lock());
+
+        let revision = new.revision;
+        let mut seen = self.seen.lock();
         if new.body.holder(new.view.context.now).is_none() {
             seen.remove(&address.id);
         } else {
@@ -183,8 +189,10 @@ impl Leases {
     /// Returns until when to delay a renewal. Only one that is on schedule has time to spare: an
     /// early one follows a slow response, and a late one follows a failure (T6).
     fn renewal_time(&self, address: &Address, claim: &Claim) -> Option<Instant> {
-        let (seen, now) = (self.seen.lock(), Instant::now());
-        let age = now - seen.get(&address.id)?.1;
+        let seen = self.seen.lock();
+        let now = Instant::now();
+        let (_, seen_at) = seen.get(&address.id)?;
+        let age = now - *seen_at;
         let is_on_schedule = (claim.ttl / 20..claim.ttl / 2).contains(&age);
         if seen.len() < MANY || !claim.trusted || !is_on_schedule {
             return None;
@@ -249,8 +257,7 @@ impl LeaseRequests for Leases {
         loop {
             let decide =
                 |lease: &mut _, old: &Stored<_>| (renew(lease, claim, token, old), old.view);
-            let update = Priority::Urgent.scope(self.update(&address, decide));
-            let (renewal, view) = update.await?.0;
+            let (renewal, view) = Priority::Urgent.scope(self.update(&address, decide)).await?.0;
             if let Some(renewal) = renewal? {
                 let quarantine = view.context.quarantine.filter(|_| renewal == Renewal::Renewed);
                 return Ok((renewal, quarantine.map(|_| view.memory())));
@@ -282,16 +289,18 @@ impl LeaseRequests for Leases {
     }
 
     async fn holder(&self, key: &Key) -> StoreResult<Option<Holder>> {
-        Ok(self
-            .update(&Address::lease(key), |lease, old| lease.holder(old.view.context.now))
-            .await?
-            .0)
+        let address = Address::lease(key);
+        let (holder, _) =
+            self.update(&address, |lease, old| lease.holder(old.view.context.now)).await?;
+        Ok(holder)
     }
 
     async fn holders_of(&self, keys: &[Key]) -> StoreResult<Option<Vec<Option<Holder>>>> {
-        let leases = self.read_intact(keys).await?.into_iter();
-        let holder = |it: Stored<LeaseRecord>| it.body.holder(it.view.context.now);
-        Ok(leases.map(|lease| lease.map(holder)).collect())
+        let leases = self.read_intact(keys).await?;
+        Ok(leases
+            .into_iter()
+            .map(|lease| lease.map(|lease| lease.body.holder(lease.view.context.now)))
+            .collect())
     }
 
     async fn vacate(&self, keys: &[Key]) -> StoreResult<Vec<bool>> {
@@ -347,8 +356,9 @@ impl LeaseRequests for Leases {
         let held = listing
             .records
             .into_iter()
-            .filter_map(|(key, lease)| Some((Key::new(key), lease.holder(now)?)));
-        Ok(Some(held.collect()))
+            .filter_map(|(key, lease)| Some((Key::new(key), lease.holder(now)?)))
+            .collect();
+        Ok(Some(held))
     }
 }
 

@@ -27,21 +27,24 @@ impl Body for GroupRecord {
     }
 
     fn held_for(&self, now: Moment) -> Option<Duration> {
-        let left = self.snapshot(now).members.into_iter().filter_map(|member| match member.state {
-            MemberState::Live { expires_in, .. } => Some(expires_in),
-            MemberState::Due | MemberState::Ended { .. } => None,
-        });
-        left.max()
+        self.snapshot(now)
+            .members
+            .into_iter()
+            .filter_map(|member| match member.state {
+                MemberState::Live { expires_in, .. } => Some(expires_in),
+                MemberState::Due | MemberState::Ended { .. } => None,
+            })
+            .max()
     }
 
     fn last_number(&self) -> u64 {
         let members = self.snapshot(Moment::ZERO).members;
-        let incarnations = members.iter().map(|it| it.incarnation.get());
-        incarnations.max().unwrap_or(0)
+        members.iter().map(|member| member.incarnation.get()).max().unwrap_or(0)
     }
 
     fn change(&self, old: &Stored<Self>) -> Change {
-        let (before, after) = (old.body.versions(), self.versions());
+        let before = old.body.versions();
+        let after = self.versions();
         let add = Counter {
             number: (after.members != before.members).into(),
             // A new record seeds both of its versions, but has no report yet.
@@ -57,7 +60,8 @@ pub(crate) struct Members(pub(crate) Arc<Records>);
 impl Members {
     /// Writes a join, and returns a response whose snapshot covers only the member's own record.
     async fn admit(&self, join: &Join) -> StoreResult<Joined> {
-        let (address, mut attempts) = (Address::member(&join.group, &join.id), Attempts::default());
+        let address = Address::member(&join.group, &join.id);
+        let mut attempts = Attempts::default();
         loop {
             let (old, live) = self.0.read_and_count::<GroupRecord>(&address).await?;
             let mut member = old.body.clone();
@@ -82,17 +86,21 @@ impl MemberRequests for Members {
     async fn join(&self, join: &Join) -> StoreResult<Joined> {
         let mut joined = self.admit(join).await?;
         if let Joined::Member { incarnation, snapshot, .. } = &mut joined {
-            let granted = snapshot.get(&join.id, *incarnation).map(|it| it.state);
+            let granted = snapshot.get(&join.id, *incarnation).map(|member| member.state);
             *snapshot = self.snapshot(&join.group).await.map_err(StoreError::indeterminate)?;
-            let mut members = snapshot.members.iter_mut();
-            let own = members.find(|it| it.id == join.id && it.incarnation == *incarnation);
-            let lost = || StoreError::indeterminate("the store lost data during the request");
+            let own = snapshot
+                .members
+                .iter_mut()
+                .find(|member| member.id == join.id && member.incarnation == *incarnation)
+                .ok_or_else(|| {
+                    StoreError::indeterminate("the store lost data during the request")
+                })?;
             // The caller counts this from when it sent the join, so don't subtract the time that
             // has passed since then as well (T1).
             if let (
                 MemberState::Live { expires_in, .. },
                 Some(MemberState::Live { expires_in: full, .. }),
-            ) = (&mut own.ok_or_else(lost)?.state, granted)
+            ) = (&mut own.state, granted)
             {
                 *expires_in = full;
             }
@@ -110,15 +118,17 @@ impl MemberRequests for Members {
         };
         // P26
         let address = Address::member(&beat.group, &beat.id);
-        let update = Priority::Urgent.scope(self.0.update(&address, decide));
-        let (mut outcome, stored) = update.await?;
+        let (mut outcome, stored) = Priority::Urgent.scope(self.0.update(&address, decide)).await?;
         if let HeartbeatOutcome::Alive { news, .. } = &mut outcome {
             let current = versions(stored.view, stored.counter);
             let is_stale = current.members != beat.known.members
                 || (beat.wants_reports && current.reports != beat.known.reports);
             *news = if is_stale {
-                let snapshot = Priority::Urgent.scope(self.snapshot(&beat.group)).await;
-                Some(snapshot.map_err(StoreError::indeterminate)?)
+                let snapshot = Priority::Urgent
+                    .scope(self.snapshot(&beat.group))
+                    .await
+                    .map_err(StoreError::indeterminate)?;
+                Some(snapshot)
             } else {
                 None
             };
@@ -155,7 +165,11 @@ impl MemberRequests for Members {
         let now = listing.view.context.now;
         Ok(Snapshot {
             versions: versions(listing.view, listing.counter),
-            members: listing.records.iter().flat_map(|(_, it)| it.snapshot(now).members).collect(),
+            members: listing
+                .records
+                .iter()
+                .flat_map(|(_, record)| record.snapshot(now).members)
+                .collect(),
         })
     }
 

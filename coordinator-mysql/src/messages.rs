@@ -46,7 +46,8 @@ pub(crate) fn topic_bit(topic: &str) -> u64 {
 }
 
 pub(crate) async fn append(records: &Records, batch: &[Frame]) -> StoreResult<()> {
-    let (mut topics, mut bytes) = (0, Vec::new());
+    let mut topics = 0;
+    let mut bytes = Vec::new();
     for (index, frame) in batch.iter().enumerate() {
         let encoded = frame.to_bytes();
         bytes.extend_from_slice(&(encoded.len() as u64).to_be_bytes());
@@ -89,7 +90,9 @@ pub(crate) async fn head(records: &Records) -> StoreResult<Cursor> {
 /// Reads the next rows. Returns `None` if there are none, or if some were deleted during the read.
 pub(crate) async fn page(pool: &Arc<Pool>, after: u64, topics: u64) -> StoreResult<Option<Page>> {
     let sql = "SELECT id, topics, size FROM {p}_message WHERE id > ? ORDER BY id LIMIT 256";
-    let (mut range, mut matches, mut bytes) = (None, 0, 0);
+    let mut range = None;
+    let mut matches = 0;
+    let mut bytes = 0;
     for row in pool.read(Statement::new(sql).number(after)).await? {
         let id = row.number(0)?;
         range.get_or_insert((id, id)).1 = id;
@@ -104,14 +107,13 @@ pub(crate) async fn page(pool: &Arc<Pool>, after: u64, topics: u64) -> StoreResu
     let Some((first, last)) = range else {
         return Ok(None);
     };
+
     let mut rows = Vec::new();
     if matches > 0 {
         let sql = "SELECT id, frames, topics FROM {p}_message \
             WHERE id BETWEEN ? AND ? AND topics & ? ORDER BY id";
-        for row in pool
-            .read(Statement::new(sql).number(first).number(last).number(topics).returning(bytes))
-            .await?
-        {
+        let select = Statement::new(sql).number(first).number(last).number(topics).returning(bytes);
+        for row in pool.read(select).await? {
             rows.push((row.number(0)?, decode(row.bytes(1)?, row.number(2)?)));
         }
     }

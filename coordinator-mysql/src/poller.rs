@@ -64,16 +64,19 @@ impl Poller {
 async fn run(pool: Arc<Pool>, waiters: Arc<Mutex<Waiters<Watch>>>) {
     let interval = pool.config().poll_interval;
     let quiet_interval = (interval * QUIET_FACTOR).min(MAX_QUIET_INTERVAL);
-    let (mut groups, mut changed_at, mut polled_at) = (Vec::new(), Instant::now(), Instant::now());
+    let mut groups = Vec::new();
+    let mut changed_at = Instant::now();
+    let mut polled_at = Instant::now();
     loop {
         sleep(interval).await;
         let watches: Vec<_> = waiters.lock().topics().copied().collect();
         // Work is waiting for messages, leases and assignments, so only groups are polled lazily.
-        let is_lazy = watches.iter().all(|it| matches!(it, Watch::Group(_)));
+        let is_lazy = watches.iter().all(|watch| matches!(watch, Watch::Group(_)));
         let delay = (changed_at.elapsed() / 4).min(quiet_interval);
         if watches.is_empty() || (is_lazy && polled_at.elapsed() < delay) {
             continue;
         }
+
         polled_at = Instant::now();
         let previous = std::mem::take(&mut groups);
         for chunk in watches.chunks(CHUNK) {
@@ -85,7 +88,7 @@ async fn run(pool: Arc<Pool>, waiters: Arc<Mutex<Waiters<Watch>>>) {
                     Watch::Record(id) | Watch::Group(id) => id,
                     Watch::Messages => Id::default(),
                 };
-                let number = found.as_ref().map(|it| it.get(&id).copied().unwrap_or(0));
+                let number = found.as_ref().map(|numbers| numbers.get(&id).copied().unwrap_or(0));
                 waiters.notify(watch, number);
                 if matches!(watch, Watch::Group(_)) {
                     groups.push((id, number));
@@ -99,22 +102,25 @@ async fn run(pool: Arc<Pool>, waiters: Arc<Mutex<Waiters<Watch>>>) {
 }
 
 async fn poll(pool: &Arc<Pool>, watches: &[Watch]) -> StoreResult<BTreeMap<Id, u64>> {
-    let (mut records, mut groups, mut queries) = (Vec::new(), Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut groups = Vec::new();
+    let mut queries = Vec::new();
     for watch in watches {
         match *watch {
             Watch::Record(id) => records.push(id),
             Watch::Group(id) => groups.push(id),
             Watch::Messages => {
-                queries.push(format!("SELECT {}, MAX(id) FROM {{p}}_message", Id::default()))
+                queries.push(format!("SELECT {}, MAX(id) FROM {{p}}_message", Id::default()));
             }
         }
     }
+
     for (source, ids) in
         [("revision FROM {p}_record", records), ("number + reports FROM {p}_counter", groups)]
     {
         if !ids.is_empty() {
-            queries
-                .push(format!("SELECT id, {source} WHERE id IN ({})", Id::list(ids.into_iter())));
+            let ids = Id::list(ids.into_iter());
+            queries.push(format!("SELECT id, {source} WHERE id IN ({ids})"));
         }
     }
     let rows = pool.read(Statement::new(queries.join(" UNION ALL "))).await?;

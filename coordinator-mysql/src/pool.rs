@@ -199,8 +199,10 @@ impl Pool {
     }
 
     async fn spawn(self: &Arc<Self>, request: Request) -> StoreResult<Response> {
-        let (pool, (mut caller, response)) = (self.clone(), oneshot::channel());
-        let (access, in_use) = (request.access, self.spawner.closer.track());
+        let pool = self.clone();
+        let (mut caller, response) = oneshot::channel();
+        let access = request.access;
+        let in_use = self.spawner.closer.track();
         self.spawner.spawn(async move {
             let response = pool.run(&request, &mut caller).await;
             if request.permits.is_extra {
@@ -227,6 +229,7 @@ impl Pool {
                 return response;
             }
         }
+
         // Attempts on an unresponsive address must not hold every permit after a failover.
         let given_up = async {
             abandoned(caller).await;
@@ -250,7 +253,8 @@ impl Pool {
         is_reused: bool,
         caller: &mut Caller,
     ) -> StoreResult<Response> {
-        let (statement, access) = (&request.statement, request.access);
+        let statement = &request.statement;
+        let access = request.access;
         let timed_out =
             || Err(StoreError::new(access.if_unknown(), "MySQL did not respond in time"));
         if caller.is_closed() {
@@ -278,8 +282,9 @@ impl Pool {
             () = abandoned(caller) => timed_out(),
             response = replaced => return response.unwrap_or_else(timed_out),
         };
+
         self.recycle(session, statement, &response);
-        let is_unanswered = response.as_ref().is_err_and(|it| Class::of(it).is_none());
+        let is_unanswered = response.as_ref().is_err_and(|error| Class::of(error).is_none());
         if access == Access::Write && is_unanswered {
             self.add_orphan(id, request.permits.session.clone());
         }
@@ -292,7 +297,8 @@ impl Pool {
         statement: &Statement,
         access: Access,
     ) -> StoreResult<Response> {
-        let (sent_at, prefix) = (Instant::now(), &self.config().prefix);
+        let sent_at = Instant::now();
+        let prefix = &self.config().prefix;
         let as_text =
             statement.is_text() || (self.round_trip() >= SLOW_LINK && !statement.is_large());
         let sql = as_text.then(|| AssertSqlSafe(statement.inlined(prefix)));
@@ -326,7 +332,7 @@ impl Pool {
 
     fn take_idle(&self) -> Option<Session> {
         let mut idle = self.idle.lock();
-        idle.retain(|it| it.1.elapsed() <= IDLE_TIMEOUT);
+        idle.retain(|(_, used_at)| used_at.elapsed() <= IDLE_TIMEOUT);
         idle.pop_back().map(|(session, _)| session)
     }
 }

@@ -64,9 +64,8 @@ impl Probe {
         Precompiled::new(async move {
             let error = match self.connection.fetch_all(sql).await {
                 Ok(rows) => {
-                    return Ok(Answer::Rows(
-                        rows.into_iter().map(Row).map(Row::into_texts).collect(),
-                    ));
+                    let rows = rows.into_iter().map(Row).map(Row::into_texts).collect();
+                    return Ok(Answer::Rows(rows));
                 }
                 Err(error) => error,
             };

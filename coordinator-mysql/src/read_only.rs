@@ -15,16 +15,19 @@ use crate::successor::Successor;
 
 /// Adds the quarantine that the next process will start, unless this server only has a copy.
 pub(crate) async fn preview(pool: &Arc<Pool>, mut found: Found) -> StoreResult<Found> {
-    let (mut left, mut cause) = (found.quarantine_left(), found.cause);
+    let mut left = found.quarantine_left();
+    let mut cause = found.cause;
     if let Some(loss) = found.loss(Known::default())
         && pool.server().is_writable
         && !(loss == Loss::AnotherServer && is_used_elsewhere(pool).await?)
     {
         let max_ttl = (found.max_ttl, Duration::ZERO);
         let next = Successor::new(&found, Known::default(), max_ttl, loss);
-        (left, cause) = (next.quarantine, Cause(next.cause));
+        left = next.quarantine;
+        cause = Cause(next.cause);
     }
-    (found.quarantine_ends, found.cause) = (found.now + left, cause);
+    found.quarantine_ends = found.now + left;
+    found.cause = cause;
     Ok(found)
 }
 

@@ -168,8 +168,9 @@ impl Records {
         let select = Statement::new(format!(
             "SELECT {HEADER}, {COLUMNS}, (SELECT COUNT(*) FROM {{p}}_record h \
              WHERE h.kind = ? AND h.scope = ? AND h.held_until > {{now}}) {ONE_RECORD}"
-        ));
-        let select = select.bytes(address.kind).bytes(&address.scope);
+        ))
+        .bytes(address.kind)
+        .bytes(&address.scope);
         let (stored, row) = self.read_one(address, select).await?;
         Ok((stored, row.number(10)?))
     }
@@ -196,14 +197,14 @@ impl Records {
              LEFT JOIN {{p}}_counter c ON c.id = ? \
              LEFT JOIN {{p}}_record r ON r.kind = ? AND r.scope = ? AND LEFT(r.name, ?) = ? \
              AND r.body IS NOT NULL {filter} WHERE i.id = 1"
-        ));
-        let select = select
-            .bytes(prefix.counter.unwrap_or_default())
-            .bytes(prefix.kind)
-            .bytes(&prefix.scope)
-            .number(prefix.name.len() as u64)
-            .bytes(&prefix.name);
+        ))
+        .bytes(prefix.counter.unwrap_or_default())
+        .bytes(prefix.kind)
+        .bytes(&prefix.scope)
+        .number(prefix.name.len() as u64)
+        .bytes(&prefix.name);
         let (view, rows) = self.identity.read(select).await?;
+
         let mut listing = Listing { view, counter: Counter::default(), records: Vec::new() };
         for row in rows {
             let name = row.text(10)?;
@@ -250,6 +251,7 @@ impl Records {
         if body == old.body && !old.was_shortened {
             return Ok(Some(old));
         }
+
         let new = old.successor(body, change.counter);
         let is_blocked = attempts.blocked_since.is_some();
         let fence = match change.counter {
@@ -264,7 +266,7 @@ impl Records {
                 let number = new.body.last_number();
                 if number > old.body.last_number() {
                     let RequestContext { now, max_ttl, .. } = new.view.context;
-                    (Pacing::Quarantine.pace_number(number, now.as_duration(), max_ttl)).await;
+                    Pacing::Quarantine.pace_number(number, now.as_duration(), max_ttl).await;
                 }
                 return Ok(Some(new));
             }
@@ -279,7 +281,10 @@ impl Records {
             Err(error) if Class::of(&error) == Some(Class::MissingTable) => {}
             Err(error) => return Err(error),
         }
-        if let Some(token) = change.claim.filter(|_| old.revision != 0) {
+
+        if old.revision != 0
+            && let Some(token) = change.claim
+        {
             self.announce(address, token).await;
         }
         back_off(&mut attempts.conflicts).await;
@@ -287,9 +292,13 @@ impl Records {
     }
 
     /// Makes this process check for the record if a lossless store restarts or fails over (I10).
-    pub(crate) fn rely_on<B: Body>(&self, address: &Address, it: &Stored<B>) -> StoreResult<()> {
-        let position = (it.view.generation, it.revision);
-        (self.identity).rely_on(address.id, position, it.body.relied_on_for(it.view))
+    pub(crate) fn rely_on<B: Body>(
+        &self,
+        address: &Address,
+        stored: &Stored<B>,
+    ) -> StoreResult<()> {
+        let position = (stored.view.generation, stored.revision);
+        self.identity.rely_on(address.id, position, stored.body.relied_on_for(stored.view))
     }
 
     /// Queues for the row lock, and makes the previous owner's later transactions fail (F2).
@@ -297,25 +306,23 @@ impl Records {
         if let Ok(_turn) = self.announcing.try_lock() {
             let sql = "UPDATE {p}_record SET announced = GREATEST(announced, ?) \
                 WHERE id = ? AND {writable}";
+            let update = Statement::new(sql).number(token).bytes(address.id);
             // If this fails, the next attempt repeats it.
-            drop(
-                self.pool.write_blocked(Statement::new(sql).number(token).bytes(address.id)).await,
-            );
+            drop(self.pool.write_blocked(update).await);
         }
     }
 
     async fn create<B: Body>(&self, address: &Address, old: &Stored<B>) -> StoreResult<()> {
         // The record comes first, because cleanup finds a lease's counter through its record.
         if old.revision == 0 {
-            self.pool
-                .write_slow(insert_empty(address, micros(old.view.context.now.as_duration())))
-                .await?;
+            let revision = micros(old.view.context.now.as_duration());
+            self.pool.write_slow(insert_empty(address, revision)).await?;
         }
-        if let Some(id) = address.counter.filter(|_| !old.has_counter) {
-            let insert = Statement::new(
-                "INSERT IGNORE INTO {p}_counter (id) SELECT ? FROM DUAL WHERE {writable}",
-            );
-            self.pool.write_slow(insert.bytes(id)).await?;
+        if !old.has_counter
+            && let Some(id) = address.counter
+        {
+            let sql = "INSERT IGNORE INTO {p}_counter (id) SELECT ? FROM DUAL WHERE {writable}";
+            self.pool.write_slow(Statement::new(sql).bytes(id)).await?;
         }
         Ok(())
     }
@@ -328,10 +335,14 @@ impl Records {
         is_blocked: bool,
     ) -> StoreResult<bool> {
         let raises_fence = matches!(change.counter, Some(CounterChange::Fence(_)));
-        let (_turn, is_checked) = match raises_fence.then(|| self.granting.try_acquire()) {
-            Some(Err(_)) => (Some(self.queue_grant(new).await?), true),
-            turn => (turn.and_then(Result::ok), false),
+        let (_turn, is_checked) = if !raises_fence {
+            (None, false)
+        } else if let Ok(turn) = self.granting.try_acquire() {
+            (Some(turn), false)
+        } else {
+            (Some(self.queue_grant(new).await?), true)
         };
+
         if let Some(table) = change.probe.or((raises_fence && is_blocked).then_some("counter")) {
             // `UPDATE` has no `NOWAIT`, and would occupy a connection while it waits (F3).
             let probe = format!("SELECT 1 FROM {{p}}_{table} WHERE id = ? FOR UPDATE NOWAIT");
@@ -340,6 +351,7 @@ impl Records {
         if change.is_grant && !is_checked {
             self.identity.check_before_grant().await?;
         }
+
         if let Some(CounterChange::Fence(token)) = change.counter
             && old.revision == 0
             && !old.has_counter
@@ -347,10 +359,12 @@ impl Records {
             return self.pool.write_slow(insert_lease(address, new, token)).await;
         }
         if old.revision == 0 || (address.counter.is_some() && !old.has_counter) {
-            return self.create(address, old).await.map(|()| false);
+            self.create(address, old).await?;
+            return Ok(false);
         }
         if change.is_renewal {
-            let (pool, renewal) = (self.pool.clone(), Replacement::new(address.id, old, new));
+            let pool = self.pool.clone();
+            let renewal = Replacement::new(address.id, old, new);
             let send = |batch| replace_many(pool, batch);
             return self.renewals.submit(&self.pool.spawner, renewal, send).await;
         }
@@ -402,7 +416,8 @@ impl<B: Body> Stored<B> {
         if row.number(6)? != view.generation {
             body.inherit();
         }
-        let excess = body.times().map(|it| it.clamp_to(view.context.now, view.context.max_ttl));
+        let excess =
+            body.times().map(|times| times.clamp_to(view.context.now, view.context.max_ttl));
         Ok(Self {
             body,
             view,

@@ -83,13 +83,14 @@ pub(crate) async fn try_connect(
     if has_fallback && !(is_preferred && has_loopback(config.connect_timeout / 10).await) {
         return None;
     }
+
     let connected = connect(options, tls, closer).await;
     // The application's TLS library may support algorithms that ring doesn't.
     let is_unsupported = match &connected {
         Err(sqlx::Error::Io(error)) => error.kind() == io::ErrorKind::InvalidData,
         other => matches!(other, Err(sqlx::Error::InvalidArgument(_))),
     };
-    (!(has_fallback && has_application_tls && is_unsupported)).then_some(connected)
+    if has_fallback && has_application_tls && is_unsupported { None } else { Some(connected) }
 }
 
 /// A sandbox can forbid loopback ports, or drop their packets.
@@ -110,16 +111,18 @@ async fn connect(
     let settings = Settings::of(options, tls);
     // Keep the port until sqlx has connected, so that no other process can take it over. Bind it
     // first, because the server blocks a host after too many abandoned handshakes.
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
-    let listener = listener.map_err(|error| without_loopback(&error))?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+        .await
+        .map_err(|error| without_loopback(&error))?;
     let server = dial(options).await?;
     let secret = format!("{:032x}", rand::random::<u128>());
     let local = settings.for_relay(listener.local_addr()?, &secret);
+
     let relay = async {
         let (mut client, _) = listener.accept().await?;
         client.set_nodelay(true)?;
         let server = login::relay(&mut client, server, &settings, &secret).await?;
-        drop(tokio::spawn(forward(client, server, closer.track())));
+        tokio::spawn(forward(client, server, closer.track()));
         Ok(())
     };
     // Poll the relay first. If it fails, sqlx would only report that the connection closed.
@@ -153,8 +156,7 @@ async fn dial(options: &MySqlConnectOptions) -> io::Result<Stream> {
 /// Copies bytes until either side closes its connection, and then closes the other. Closing the backend
 /// waits for this, so that the server gets `COM_QUIT` even if the process then ends with a signal.
 async fn forward(mut client: TcpStream, stream: Stream, _in_use: InUse) {
-    let is_idle = AtomicBool::new(false);
-    let mut server = Upstream { stream, is_idle };
+    let mut server = Upstream { stream, is_idle: AtomicBool::new(false) };
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = split(&mut server.stream);
     let ended = tokio::select! {
@@ -201,8 +203,7 @@ async fn send(
             server.write_all(&buffer[..length]).await?;
             server.flush().await
         };
-        let written = lenient_timeout(STATEMENT_TIMEOUT, write).await;
-        written.map_err(|_| io::ErrorKind::TimedOut)??;
+        lenient_timeout(STATEMENT_TIMEOUT, write).await.map_err(|_| io::ErrorKind::TimedOut)??;
     }
 }
 

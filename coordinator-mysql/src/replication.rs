@@ -45,15 +45,17 @@ fn evaluate(settings: &BTreeMap<String, String>) -> Vec<ReplicationRisk> {
     if get("log_bin") != "ON" {
         return Vec::new();
     }
+
     // MySQL 8.0.26 renamed the variables.
     let names = [("source", "replica"), ("master", "slave")];
     let is_enabled = |role: &str| get(&format!("rpl_semi_sync_{role}_enabled")) == "ON";
-    let Some((role, replica)) = names.into_iter().find(|it| is_enabled(it.0)) else {
+    let Some((role, replica)) = names.into_iter().find(|&(role, _)| is_enabled(role)) else {
         return vec![risk(
             "semi-synchronous replication is off, so any binary log replica can lag".into(),
             "enable semi-synchronous replication if you might promote a replica".into(),
         )];
     };
+
     let name = |suffix: &str| format!("rpl_semi_sync_{role}_{suffix}");
     let mut risks = Vec::new();
     if get(&name("status")) == "OFF" {
@@ -62,8 +64,9 @@ fn evaluate(settings: &BTreeMap<String, String>) -> Vec<ReplicationRisk> {
             "reconnect a semi-synchronous replica".into(),
         ));
     }
-    let timeout = get(&name("timeout")).parse().map(Duration::from_millis);
-    if let Some(timeout) = timeout.ok().filter(|it| *it < NO_TIMEOUT) {
+    if let Ok(timeout) = get(&name("timeout")).parse().map(Duration::from_millis)
+        && timeout < NO_TIMEOUT
+    {
         risks.push(risk(
             format!("replication becomes asynchronous if no replica responds for {timeout:?}"),
             format!("set `{} = {}`", name("timeout"), u32::MAX),

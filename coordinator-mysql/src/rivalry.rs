@@ -82,8 +82,7 @@ impl Rivalry {
                     pool.disconnect();
                 }
                 let address = pool.config().address();
-                let error = ConnectError::OtherPrimary { address };
-                Err(StoreError::unavailable(error))
+                Err(StoreError::unavailable(ConnectError::OtherPrimary { address }))
             }
         }
     }
@@ -104,14 +103,14 @@ impl State {
         if found.pin == 0 {
             return Verdict::TakeOver;
         }
-        let recent = self.sighting.filter(|it| read_at < it.at + PIN_TIMEOUT);
-        match self.sighting.filter(|it| it.pin == found.pin) {
+        let recent = self.sighting.filter(|sighting| read_at < sighting.at + PIN_TIMEOUT);
+        match self.sighting.filter(|sighting| sighting.pin == found.pin) {
             Some(_) if recent.is_none() => Verdict::TakeOver,
             Some(same) if same.is_renewal => Verdict::Refuse { is_news: false },
             Some(_) => Verdict::LookAgain,
             None => {
                 let server = found.actual.server;
-                let is_renewal = recent.is_some_and(|it| it.server == server);
+                let is_renewal = recent.is_some_and(|sighting| sighting.server == server);
                 self.sighting =
                     Some(Sighting { pin: found.pin, server, at: Instant::now(), is_renewal });
                 if is_renewal { Verdict::Refuse { is_news: true } } else { Verdict::LookAgain }

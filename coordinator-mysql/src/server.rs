@@ -88,6 +88,7 @@ impl Server {
                     "version {version} is too old; use MySQL 8 or MariaDB 10.6 or later"
                 )));
             }
+
             // The uptime underflows if the clock is set back past the start time.
             let boot = row.number(0)?.wrapping_sub(uptime.number(1)?);
             let remember = format!("SET @coordinator_boot = {boot}");
@@ -95,6 +96,7 @@ impl Server {
             if config.is_read_only {
                 run(connection, Statement::new(READ_ONLY)).await?;
             }
+
             // An operator can override some of these, and a proxy can pass some through.
             let labels = format!("{version} {} {}", row.text(9)?, row.text(10)?);
             let server = Self {
@@ -124,8 +126,9 @@ impl Server {
                 "a replica may be missing recent commits",
                 "stop the old primary or make it read-only before promoting a replica",
             );
-        let binlog =
-            self.sync_binlog.map_or("log_bin = OFF".to_owned(), |it| format!("sync_binlog = {it}"));
+        let binlog = self
+            .sync_binlog
+            .map_or("log_bin = OFF".to_owned(), |value| format!("sync_binlog = {value}"));
         let found = format!("innodb_flush_log_at_trx_commit = {}, {binlog}", self.flush_log);
         if matches!((self.flush_log, self.sync_binlog), (1 | 3, None | Some(1))) {
             guarantees.given(Guarantee::SurvivesCrash, found)
@@ -137,8 +140,10 @@ impl Server {
 }
 
 async fn run(connection: &mut MySqlConnection, statement: Statement) -> StoreResult<Vec<Row>> {
-    let rows = connection.fetch_all(statement.sql("")).await;
-    let rows = rows.map_err(|error| classify(&error, ErrorKind::Unavailable))?;
+    let rows = connection
+        .fetch_all(statement.sql(""))
+        .await
+        .map_err(|error| classify(&error, ErrorKind::Unavailable))?;
     Ok(rows.into_iter().map(Row).collect())
 }
 

@@ -34,9 +34,10 @@ pub(crate) async fn change(records: &Records, change: StoreChange) -> StoreResul
                 let update = Statement::new(format!(
                     "UPDATE {{p}}_identity i SET {EXTEND}, i.max_ttl = GREATEST(i.max_ttl, ?) \
                      WHERE i.generation = ? AND {{same_server}} AND {{writable}}"
-                ));
-                let update = update.number(micros(wanted)).number(micros(wanted));
-                let update = update.number(known.generation);
+                ))
+                .number(micros(wanted))
+                .number(micros(wanted))
+                .number(known.generation);
                 records.pool.write(update).await?
             }
             StoreChange::Lossless(is_lossless) => {
@@ -54,7 +55,8 @@ pub(crate) async fn change(records: &Records, change: StoreChange) -> StoreResul
 }
 
 fn promise(known: Known, is_lossless: bool) -> Statement {
-    let (generation, value) = (known.generation, u8::from(is_lossless));
+    let generation = known.generation;
+    let value = u8::from(is_lossless);
     Statement::new(format!(
         "INSERT INTO {{p}}_record (id, kind, scope, name, revision) \
          SELECT {PROMISE_ROW}, 'store', '', 'lossless', {value} FROM {{p}}_identity i \

@@ -82,7 +82,7 @@ impl Statement {
 
     /// Declares the size of the result.
     pub(crate) fn returning(mut self, bytes: u64) -> Self {
-        self.data_bytes = (self.data_bytes).saturating_add(bytes.try_into().unwrap_or(usize::MAX));
+        self.data_bytes = self.data_bytes.saturating_add(bytes.try_into().unwrap_or(usize::MAX));
         self
     }
 
@@ -117,9 +117,12 @@ impl Statement {
             Parameter::Number(number) => number.to_string(),
             Parameter::Bytes(bytes) => Hex(bytes).to_string(),
         });
-        let parts = self.sql.split('?');
-        let sql = parts.map(|part| part.to_owned() + &literals.next().unwrap_or_default());
-        Self::new(sql.collect::<String>()).sql(prefix).0
+        let sql: String = self
+            .sql
+            .split('?')
+            .map(|part| part.to_owned() + &literals.next().unwrap_or_default())
+            .collect();
+        Self::new(sql).sql(prefix).0
     }
 
     pub(crate) fn query(&self, prefix: &str) -> Query<'_, MySql, MySqlArguments> {
@@ -153,7 +156,9 @@ pub(crate) struct Hex<'a>(pub(crate) &'a [u8]);
 impl fmt::Display for Hex<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("x'")?;
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+        for byte in self.0 {
+            write!(f, "{byte:02x}")?;
+        }
         f.write_str("'")
     }
 }

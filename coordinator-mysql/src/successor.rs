@@ -32,13 +32,16 @@ impl<'a> Successor<'a> {
     ) -> Self {
         // The lost value may have been as high as ours (I4).
         let mut quarantine = max_ttl.max(configured);
-        let (mut cause, mut predecessor) = (loss.cause(), 0);
+        let mut cause = loss.cause();
+        let mut predecessor = 0;
         if found.is_lossless && cause == QuarantineCause::ServerChanged && configured <= max_ttl {
-            (quarantine, predecessor) = (quarantine.min(LOSSLESS_QUARANTINE), found.generation);
+            quarantine = quarantine.min(LOSSLESS_QUARANTINE);
+            predecessor = found.generation;
         }
         // A running quarantine is never shortened (I10).
         if found.quarantine_left() > quarantine {
-            (quarantine, cause) = (found.quarantine_left(), found.cause.0);
+            quarantine = found.quarantine_left();
+            cause = found.cause.0;
         }
         let last = found.generation.max(known.generation);
         Self {
@@ -55,7 +58,7 @@ impl<'a> Successor<'a> {
     /// Returns a statement that creates the identity row, unless it exists.
     pub(crate) fn insert(&self, store: u64) -> Statement {
         let (columns, values): (Vec<_>, Vec<_>) =
-            (self.columns().into_iter()).map(|(column, value)| (column, value.to_string())).unzip();
+            self.columns().into_iter().map(|(column, value)| (column, value.to_string())).unzip();
         self.with_quarantine_row(format!(
             "INSERT IGNORE INTO {{p}}_identity ({}, version, store, id) \
              SELECT {}, {}, {store}, 1 FROM DUAL WHERE {{writable}}",
@@ -95,7 +98,8 @@ impl<'a> Successor<'a> {
         if self.quarantine.is_zero() {
             return Statement::new(write);
         }
-        let (generation, predecessor) = (self.generation, self.predecessor);
+        let generation = self.generation;
+        let predecessor = self.predecessor;
         let cause = self.cause.as_str();
         let pin = if self.is_pinned { "{now}" } else { "0" };
         Statement::transaction(&format!(

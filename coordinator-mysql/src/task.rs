@@ -79,8 +79,9 @@ impl Task {
     {
         let mut task = self.0.lock();
         task.take_if(|(task, shutdown)| task.is_finished() || shutdown.has_begun());
-        let spawn = || spawner.spawn_watched(spawner.closer.until_closed(start()));
-        task.get_or_insert_with(spawn).1.clone()
+        let (_, shutdown) =
+            task.get_or_insert_with(|| spawner.spawn_watched(spawner.closer.until_closed(start())));
+        shutdown.clone()
     }
 
     /// Starts a task that no request would restart after the backend is reopened or its runtime
@@ -95,7 +96,8 @@ impl Task {
         F: Future<Output = ()> + Send + 'static,
     {
         // The state may own the spawner, so a strong reference would be a cycle.
-        let (task, state) = (Arc::downgrade(self), Arc::downgrade(state));
+        let task = Arc::downgrade(self);
+        let state = Arc::downgrade(state);
         let closer = spawner.closer.clone();
         spawner.on_each_runtime(move |runtime, shutdown| {
             if let (Some(task), Some(state)) = (task.upgrade(), state.upgrade()) {

@@ -19,6 +19,7 @@ pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSet
         MySqlSslMode::VerifyCa => TlsMode::VerifyCa,
         MySqlSslMode::VerifyIdentity => TlsMode::VerifyFull,
     };
+
     let is_unverified = matches!(mode, TlsMode::Prefer | TlsMode::Require);
     if roots.is_some() && is_unverified && strictly("this `ssl-mode` ignores `ssl-ca`", "apply it")
     {
@@ -28,6 +29,7 @@ pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSet
     if roots.is_none() && mode == TlsMode::VerifyCa && strictly(problem, "check the host name") {
         mode = TlsMode::VerifyFull;
     }
+
     let problem = "the system's CAs are trusted in addition to `ssl-ca`";
     let uses_roots = roots.is_some() && mode >= TlsMode::VerifyCa;
     TlsSettings {
@@ -63,7 +65,7 @@ fn files(options: &MySqlConnectOptions) -> [Option<TlsData>; 3] {
     // `to_url_lossy` panics on a host or user name that would need escaping.
     let url = options.clone().host("host").username("user").to_url_lossy();
     ["ssl-ca", "ssl-cert", "ssl-key"].map(|name| {
-        let (_, value) = url.query_pairs().find(|(it, _)| it == name)?;
+        let (_, value) = url.query_pairs().find(|(key, _)| key == name)?;
         Some(match value.strip_prefix("file: ") {
             Some(path) => TlsData::File(path.into()),
             None => TlsData::Pem(value.into_owned()),

@@ -35,7 +35,7 @@ pub(crate) fn keyspace_id(group: &Group, keyspace: &Keyspace) -> Uuid {
         // An item has no assignment row to look its ID up in, so use a hash that the SQL function
         // `item_checkpoint_id` can compute too (N3).
         let digest = Sha256::digest(format!("{group}\0{keyspace}"));
-        return Uuid::from_bytes(std::array::from_fn(|at| digest[at]));
+        return Uuid::from_bytes(std::array::from_fn(|index| digest[index]));
     }
     id_of("keyspace", &scoped(group, "keyspace", keyspace.as_str()))
 }
@@ -92,8 +92,9 @@ impl AssignmentRequests for Assignments {
     async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
         // The store must keep the tombstones of all members listed in the document (G7). A document
         // in an unknown format is treated as listing no members.
-        let named = Document::decode(Epoch::new(0), &swap.document).map(|read| read.members);
-        let named = named.unwrap_or_default();
+        let named = Document::decode(Epoch::new(0), &swap.document)
+            .map(|read| read.members)
+            .unwrap_or_default();
         let parameters: [&dyn Param; _] = [
             &keyspace_id(&swap.group, &swap.keyspace),
             &group_id(&swap.group),
@@ -108,8 +109,8 @@ impl AssignmentRequests for Assignments {
             &column(&swap.ended, |(member, _)| member_id(member)),
             &column(&swap.ended, |(_, incarnation)| i64::from(*incarnation)),
         ];
-        let rows = self.connections.call_write(SWAP, &parameters, Plan::Fresh);
-        let row = first_row(rows.await?)?;
+        let rows = self.connections.call_write(SWAP, &parameters, Plan::Fresh).await?;
+        let row = first_row(rows)?;
         let swapped = swapped(&row, swap)?;
         if let Swapped::Stored(epoch) = swapped {
             pace(&self.connections.data_check, epoch).await;
@@ -144,8 +145,11 @@ impl AssignmentRequests for Assignments {
     async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
         let id = group_id(group);
         let rows = self.connections.call(KEYSPACES, &[&id]).await?;
-        let name = |row: &Row| row.read::<&str>(0).map(Keyspace::from);
-        Ok(Some(rows.iter().map(name).collect::<Result<_, _>>()?))
+        let keyspaces = rows
+            .iter()
+            .map(|row| row.read::<&str>(0).map(Keyspace::from))
+            .collect::<Result<_, _>>()?;
+        Ok(Some(keyspaces))
     }
 }
 
@@ -179,9 +183,12 @@ fn swapped(row: &Row, swap: &Swap) -> Result<Swapped, StoreError> {
 /// Returns the members that the store reported as still live, by 1-based index into `swap.ended`.
 fn still_live(row: &Row, swap: &Swap) -> Result<Vec<coordinator_core::MemberLife>, StoreError> {
     let positions: Vec<i32> = row.read(2)?;
-    let members = positions.into_iter().filter_map(|position| {
-        let index = usize::try_from(position).ok()?.checked_sub(1)?;
-        swap.ended.get(index).cloned()
-    });
-    Ok(members.collect())
+    let members = positions
+        .into_iter()
+        .filter_map(|position| {
+            let index = usize::try_from(position).ok()?.checked_sub(1)?;
+            swap.ended.get(index).cloned()
+        })
+        .collect();
+    Ok(members)
 }

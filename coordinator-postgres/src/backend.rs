@@ -103,8 +103,7 @@ impl PostgresBackend {
 #[doc(hidden)]
 impl Closable for PostgresBackend {
     fn closer(&self) -> Option<Closer> {
-        let closer = &self.connections.target.closer;
-        self.sharing.is_exclusive().then(|| closer.clone())
+        self.sharing.is_exclusive().then(|| self.connections.target.closer.clone())
     }
 }
 

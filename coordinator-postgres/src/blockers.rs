@@ -122,9 +122,12 @@ pub(crate) async fn blocking_pids(
         LOCK_WAIT.as_millis()
     );
     session.client().batch_execute(&begin).await?;
-    let own_pid = "select pg_catalog.pg_backend_pid()";
-    let own_pid = session.client().query_typed_one(own_pid, &[]).await?;
-    let own_pid: i32 = own_pid.try_get(0)?;
+    let own_pid: i32 = session
+        .client()
+        .query_typed_one("select pg_catalog.pg_backend_pid()", &[])
+        .await?
+        .try_get(0)?;
+
     // If we get the lock, the same request releases it, so freezing here can't block a takeover.
     let lock = connections.sql(&row.lock_statement());
     let lock = format!("savepoint probe; {lock}; rollback to probe");
@@ -133,6 +136,7 @@ pub(crate) async fn blocking_pids(
         drop(session.client().batch_execute(&lock).await);
         session
     });
+
     let mut pids = Vec::new();
     while pids.is_empty() && !wait.is_finished() {
         sleep(POLL_INTERVAL).await;
@@ -159,8 +163,11 @@ async fn describe_blockers(
 fn describe(session: &Row) -> Result<BlockingSession, BoxError> {
     let pid: i32 = session.try_get(0)?;
     if pid == 0 {
-        let (name, details) = ("pg_prepared_xacts", "a prepared transaction");
-        return Ok(BlockingSession::new(name.into(), details.into(), None));
+        return Ok(BlockingSession::new(
+            "pg_prepared_xacts".into(),
+            "a prepared transaction".into(),
+            None,
+        ));
     }
     let application: Option<&str> = session.try_get(1)?;
     let state: Option<&str> = session.try_get(2)?;

@@ -69,8 +69,7 @@ impl PostgresBus {
             log::record_use(&connections).await?;
         }
         let pool = connections.pool.clone();
-        let fetch = large_payloads::fetcher(pool.clone());
-        connections.notifier.set_fetch(fetch);
+        connections.notifier.set_fetch(large_payloads::fetcher(pool.clone()));
         let cursors = match config.spill {
             Spill::Always => config.cursors,
             // This process doesn't keep cursors, and can't rely on another process to number the
@@ -78,9 +77,9 @@ impl PostgresBus {
             Spill::Overflow | Spill::Never => Cursors::Watermark,
         };
         let publisher = Publisher::new(connections.clone());
-        let watcher = || CommitWatcher::start(pool.clone(), publisher.clone());
         Ok(Some(Self {
-            commit_watcher: (config.spill == Spill::Always).then(watcher),
+            commit_watcher: (config.spill == Spill::Always)
+                .then(|| CommitWatcher::start(pool.clone(), publisher.clone())),
             publisher,
             log: Arc::new(Log::new(pool, cursors, connections.runtime.clone())),
             janitor: BusJanitor::start(&connections),
@@ -126,19 +125,21 @@ impl PostgresBus {
         let charset = self.publisher.charset().await.map_err(failed)?;
         let encodings = self.encodings(charset, batch).await?;
         let frames = batch.iter().cloned().zip(encodings).collect();
-        let sent = self.publisher.submit(JobContent::Frames(frames)).await;
-        sent.map_err(failed)
+        self.publisher.submit(JobContent::Frames(frames)).await.map_err(failed)
     }
 
     /// Stores the frames in the log, and notifies its readers.
     async fn store(&self, batch: &[Frame], topic: &Topic) -> Result<(), BusError> {
         let mut rows = Vec::with_capacity(batch.len());
         for frame in batch {
-            let row = NewLogRow::new(frame);
-            rows.push(row.map_err(|bad| BusError::rejected("publish to", &frame.topic, bad))?);
+            let row = NewLogRow::new(frame)
+                .map_err(|error| BusError::rejected("publish to", &frame.topic, error))?;
+            rows.push(row);
         }
-        let stored = self.publisher.submit(JobContent::Rows(rows)).await;
-        stored.map_err(|error| error.into_bus_error("publish to", topic))
+        self.publisher
+            .submit(JobContent::Rows(rows))
+            .await
+            .map_err(|error| error.into_bus_error("publish to", topic))
     }
 
     /// Opens a log feed that also receives best-effort messages.
@@ -168,7 +169,8 @@ impl PostgresBus {
         let first_use = log::first_use_subject();
         notifications.push(self.connections.listen(NotificationKind::Log, first_use));
         let (live, state, is_used) = self.open_live_feed(topics).await?;
-        let (log, queue) = (self.log.clone(), live.queue.clone());
+        let log = self.log.clone();
+        let queue = live.queue.clone();
         if is_used {
             return Ok(Box::new(LogFeed::new(log, state, live)));
         }
@@ -199,13 +201,11 @@ impl PostgresBus {
     ) -> Result<(LiveFeed, ReadState, bool), StoreError> {
         let down = || StoreError::unavailable("the listener connection is down");
         let notifier = &self.connections.notifier;
-        let waited = lenient_timeout(LISTENER_TIMEOUT, notifier.until_connected()).await;
-        waited.map_err(|_| down())?;
+        lenient_timeout(LISTENER_TIMEOUT, notifier.until_connected()).await.map_err(|_| down())?;
         let (state, is_used) = self.wait_until_caught_up(topics).await?;
         // The session may have disconnected again since we waited for it.
-        let queue = notifier.add_feed(topics.iter().cloned().collect());
-        let feed =
-            LiveFeed { queue: queue.ok_or_else(down)?, connections: self.connections.clone() };
+        let queue = notifier.add_feed(topics.iter().cloned().collect()).ok_or_else(down)?;
+        let feed = LiveFeed { queue, connections: self.connections.clone() };
         Ok((feed, state, is_used))
     }
 
@@ -217,9 +217,9 @@ impl PostgresBus {
     ) -> Result<(ReadState, bool), StoreError> {
         let session = self.connections.listening_session().await?;
         let statement = self.connections.sql(log::LOG_HEAD);
-        let result = lenient_timeout(LISTENER_TIMEOUT, session.query(&statement, &[])).await;
-        let timed_out = |_| StoreError::unavailable("the listener connection timed out");
-        let rows = result.map_err(timed_out)??;
+        let rows = lenient_timeout(LISTENER_TIMEOUT, session.query(&statement, &[]))
+            .await
+            .map_err(|_| StoreError::unavailable("the listener connection timed out"))??;
         let row =
             rows.first().ok_or_else(|| StoreError::unavailable("the query returned no rows"))?;
         Ok((log::state_from_row(topics, row), row.get(0)))
@@ -230,23 +230,26 @@ impl PostgresBus {
 impl ClusterBus for PostgresBus {
     async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
         if batch.iter().any(|frame| frame.topic.is_channel()) {
-            let all = batch.iter().cloned();
             let (notifications, others): (Vec<_>, Vec<_>) =
-                all.partition(|frame| frame.topic.is_channel());
+                batch.iter().cloned().partition(|frame| frame.topic.is_channel());
             let notifications = self.check_notifications(notifications)?;
             // Send sequenced messages first. If the batch is retried, those messages are
             // deduplicated, but raw notifications are not.
             self.publish(&others).await?;
             return self.notify(notifications).await;
         }
+
         let Some(first) = batch.first() else {
             return Ok(());
         };
         let limit = self.capabilities().payload_limit;
         check_batch(batch, limit.unwrap_or(MAX_PAYLOAD_BYTES))?;
         let bytes = batch.iter().map(|frame| frame.payload.len()).sum();
-        let room = self.publisher.room(bytes).await;
-        let _room = room.map_err(|error| error.into_bus_error("publish to", &first.topic))?;
+        let _room = self
+            .publisher
+            .room(bytes)
+            .await
+            .map_err(|error| error.into_bus_error("publish to", &first.topic))?;
         match self.spill {
             Spill::Always => self.store(batch, &first.topic).await,
             Spill::Overflow | Spill::Never => self.send(batch, &first.topic).await,

@@ -55,8 +55,7 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     pub(crate) fn new(connections: Arc<Connections>) -> Self {
-        let blockers = Blockers::default();
-        Self { connections, blockers }
+        Self { connections, blockers: Blockers::default() }
     }
 }
 
@@ -69,7 +68,8 @@ impl CheckpointRequests for Checkpoints {
         token: FencingToken,
     ) -> Result<Load, StoreError> {
         let id = keyspace_id(group, keyspace);
-        let (shard, token) = (i32::from(shard.get()), i64::from(token));
+        let shard = i32::from(shard.get());
+        let token = i64::from(token);
         let parameters: [&dyn Param; _] =
             [&id, &shard, &group.as_str(), &keyspace.as_str(), &token];
         let fence = FenceRow::Checkpoint { keyspace: id, shard };
@@ -77,8 +77,7 @@ impl CheckpointRequests for Checkpoints {
         loop {
             let row = self.connections.call_prepared_row(LOAD, &parameters).await?;
             if let Some(by) = row.read::<Option<i64>>(1)? {
-                let by = FencingToken::new(unsigned(by));
-                return Ok(Load::Fenced { by });
+                return Ok(Load::Fenced { by: FencingToken::new(unsigned(by)) });
             }
             if !row.read::<bool>(0)? {
                 self.blockers.forget(fence);
@@ -153,7 +152,8 @@ impl CheckpointRequests for Checkpoints {
         &self,
         group: &Group,
     ) -> Result<Option<CheckpointKeyspaces>, StoreError> {
-        let (mut found, mut after) = (CheckpointKeyspaces::default(), "0".repeat(32));
+        let mut found = CheckpointKeyspaces::default();
+        let mut after = "0".repeat(32);
         loop {
             let parameters: [&dyn Param; _] = [&group.as_str(), &after.as_str()];
             let rows = self.connections.call(KEYSPACES, &parameters).await?;

@@ -115,13 +115,14 @@ impl Connections {
             data_check: Arc::new(DataCheck::new(&config, &schema)),
             reconnected: Arc::default(),
         });
+
         let (first, listener) = factory.first_control().await?;
         let store = factory.store_id();
         let control = ReconnectingSession::start("control", first, ControlDialer(factory.clone()));
         let warm_up = async {
-            match control.current().filter(|_| !config.defers_warm_up) {
-                Some(session) => factory.warm_up(&session).await,
-                None => Ok(()),
+            match control.current() {
+                Some(session) if !config.defers_warm_up => factory.warm_up(&session).await,
+                _ => Ok(()),
             }
         };
         let listener = Box::pin(factory.first_listener(listener, &control));
@@ -129,6 +130,7 @@ impl Connections {
         let listener = listener.map(|first| {
             ReconnectingSession::start("listener", first, ListenerDialer(factory.clone()))
         });
+
         let pool_options = listener
             .is_some()
             .then(|| SessionOptions { custom_plans: true, ..options_without_idle_limit(&config) });
@@ -165,14 +167,16 @@ impl Connections {
         start: impl Fn(Arc<Self>) -> F + Send + 'static,
     ) -> AbortOnDropHandle<()> {
         let connections = self.clone();
-        let start = move || start(connections.clone());
-        AbortOnDropHandle::new(self.runtime.spawn(self.target.closer.while_open(start)))
+        let task = self.target.closer.while_open(move || start(connections.clone()));
+        AbortOnDropHandle::new(self.runtime.spawn(task))
     }
 
     /// Starts the first session's warm-up now, if `connect` has left it for later.
     pub(crate) fn start_deferred_warm_up(&self) {
         self.deferred_warm_up.call_once(|| {
-            if let Some(session) = self.control.current().filter(|_| self.config.defers_warm_up) {
+            if let Some(session) = self.control.current()
+                && self.config.defers_warm_up
+            {
                 let factory = self.factory.clone();
                 self.runtime.spawn(async move { factory.warm_up(&session).await });
             }
@@ -197,11 +201,13 @@ impl Connections {
 
     async fn temporary_session(&self) -> Result<Arc<Session>, StoreError> {
         let mut temporary = self.temporary.lock().await;
-        if let Some(session) = temporary.upgrade().filter(|session| !session.is_ended()) {
+        if let Some(session) = temporary.upgrade()
+            && !session.is_ended()
+        {
             return Ok(session);
         }
-        let session = self.factory.temporary_control().await;
-        let session = Arc::new(session.map_err(StoreError::unavailable)?);
+        let session = self.factory.temporary_control().await.map_err(StoreError::unavailable)?;
+        let session = Arc::new(session);
         *temporary = Arc::downgrade(&session);
         Ok(session)
     }
@@ -257,8 +263,8 @@ impl Connections {
             Plan::Fresh => self.call(&statement, parameters).await?,
         };
         let is_write = |row: &&Row| {
-            let verdict = row.try_get::<_, &str>("verdict");
-            verdict.is_ok_and(|verdict| verdict.parse().is_ok_and(Verdict::is_durable_write))
+            row.try_get::<_, &str>("verdict")
+                .is_ok_and(|verdict| verdict.parse().is_ok_and(Verdict::is_durable_write))
         };
         if let Some(row) = rows.iter().find(is_write) {
             let position = if is_lossless { row.read(row.len() - 1)? } else { None };
@@ -274,7 +280,8 @@ impl Connections {
         response: impl Future<Output = Result<Vec<Row>, StoreError>>,
     ) -> Result<Vec<Row>, StoreError> {
         let superseded = self.until_superseded(session);
-        let (requested_at, silent) = (Instant::now(), self.target.until_silent(session));
+        let requested_at = Instant::now();
+        let silent = self.target.until_silent(session);
         tokio::pin!(response, superseded, silent);
         let reason = loop {
             tokio::select! {
@@ -369,8 +376,7 @@ impl Connections {
     /// Returns whether the session is direct. On a direct session, the server only sees a
     /// disconnect if our side is disconnected too (P7).
     pub(crate) fn is_direct(&self, session: &Session, server_info: &ServerInfo) -> bool {
-        let detected = || looks_direct(session, server_info);
-        self.config.direct.unwrap_or_else(detected)
+        self.config.direct.unwrap_or_else(|| looks_direct(session, server_info))
     }
 
     /// Returns the control and listening sessions if both are open and direct (P7), and the server
@@ -379,8 +385,8 @@ impl Connections {
         let sessions =
             [self.control().current()?, self.listener().and_then(ReconnectingSession::current)?];
         let facts = self.facts();
-        let ((server_info, identity), (listener_info, listener_run)) =
-            (facts.control?, facts.listener?);
+        let (server_info, identity) = facts.control?;
+        let (listener_info, listener_run) = facts.listener?;
         // Compare PIDs because the cached server information may describe a previous session.
         let is_direct = |session: &Session, server_info: &ServerInfo| {
             session.pid() == Some(server_info.pid) && self.is_direct(session, server_info)
@@ -405,23 +411,20 @@ impl Connections {
 
     /// Returns whether this process waits for a dead holder's lease to expire before taking over.
     pub(crate) fn waits_for_ttl(&self) -> bool {
-        let config = &self.config;
-        config.takeover == Takeover::WaitOut
-            || config.leases == Leases::Row
+        self.config.takeover == Takeover::WaitOut
+            || self.config.leases == Leases::Row
             || self.schema_waits_for_ttl()
     }
 
     /// Returns whether the schema was created with [`Leases::Row`], which makes all processes wait
     /// for a dead holder's lease to expire.
     pub(crate) fn schema_waits_for_ttl(&self) -> bool {
-        let facts = self.facts.lock();
-        facts.control.as_ref().is_some_and(|(_, identity)| identity.row_leases)
+        self.facts.lock().control.as_ref().is_some_and(|(_, identity)| identity.row_leases)
     }
 
     /// Returns whether the server was a standby when the control session was opened.
     pub(crate) fn is_standby(&self) -> bool {
-        let facts = self.facts.lock();
-        facts.control.as_ref().is_some_and(|(info, _)| info.is_standby)
+        self.facts.lock().control.as_ref().is_some_and(|(info, _)| info.is_standby)
     }
 
     pub(crate) fn facts(&self) -> ServerFacts {
@@ -456,8 +459,8 @@ pub(crate) fn resolve(
     let mut config = config.checked()?;
     // `Duration::MAX` means no limit. Cap it so that later arithmetic can't overflow.
     config.connect_timeout = config.connect_timeout.min(Duration::from_hours(24));
-    let (shortest, longest) = (Duration::from_millis(100), Duration::from_hours(30 * 24));
-    config.clean_every = config.clean_every.clamp(shortest, longest);
+    config.clean_every =
+        config.clean_every.clamp(Duration::from_millis(100), Duration::from_hours(30 * 24));
     // Round down, so that `max_ttl` compares equal to the millisecond value stored in the schema.
     config.max_ttl = Duration::from_millis(unsigned(milliseconds(config.max_ttl)));
     let schema = Schema::new(&config.schema)?;
@@ -472,8 +475,7 @@ pub(crate) fn resolve(
 }
 
 pub(crate) fn first_row(rows: Vec<Row>) -> Result<Row, StoreError> {
-    let row = rows.into_iter().next();
-    row.ok_or_else(|| StoreError::unreadable("no rows"))
+    rows.into_iter().next().ok_or_else(|| StoreError::unreadable("no rows"))
 }
 
 #[cfg(test)]

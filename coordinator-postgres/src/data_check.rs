@@ -209,7 +209,8 @@ impl DataCheck {
     pub(crate) fn begin(&self) -> Check<'_> {
         let mut known = self.known.lock();
         let (write_identities, write_positions) = known.writes.recent(self.configured_max_ttl);
-        let (last, sent_at) = (known.last.as_ref(), Instant::now());
+        let last = known.last.as_ref();
+        let sent_at = Instant::now();
         Check {
             owner: self,
             is_version_3: self.is_version_3(),
@@ -273,9 +274,11 @@ impl Check<'_> {
         }
         self.owner.set_stored_max_ttl(row.try_get("stored_max_ttl")?);
         let is_lossless = row.try_get("is_lossless")?;
-        let promise = &self.owner.is_lossless;
-        promise.send_if_modified(|known| std::mem::replace(known, is_lossless) != is_lossless);
+        self.owner
+            .is_lossless
+            .send_if_modified(|known| std::mem::replace(known, is_lossless) != is_lossless);
         self.log(row)?;
+
         let observation = Observation {
             identity: row.try_get("current_identity")?,
             wal_position: row.try_get("current_position")?,
@@ -286,7 +289,8 @@ impl Check<'_> {
         let is_quarantined = row.try_get("is_quarantined")?;
         let is_new_identity = self.identity.as_ref() != Some(&observation.identity);
         let has_lost_data = is_new_identity || row.try_get::<_, Option<&str>>("loss")?.is_some();
-        (self.owner.quarantines).checked(is_quarantined, has_lost_data);
+        self.owner.quarantines.checked(is_quarantined, has_lost_data);
+
         let mut known = self.owner.known.lock();
         if is_new_identity {
             // The grant belongs to the old data, and that loss has now been recorded.
@@ -305,8 +309,8 @@ impl Check<'_> {
         let statement = session.tag(&self.owner.schema.sql(self.statement()));
         let parameters = self.parameters();
         let parameters = typed(&parameters);
-        let row = session.client().query_typed_one(&statement, &parameters);
-        self.finish(&row.await?)
+        let row = session.client().query_typed_one(&statement, &parameters).await?;
+        self.finish(&row)
     }
 
     fn log(&self, row: &Row) -> Result<(), Error> {
@@ -319,7 +323,8 @@ impl Check<'_> {
                 "the store's data was replaced by an empty or older copy; no new leases until the quarantine ends"
             );
         }
-        let (step, shortened) = (duration(row, "clock_step")?, row.try_get("shortened")?);
+        let step = duration(row, "clock_step")?;
+        let shortened = row.try_get("shortened")?;
         if step.is_some() || shortened > 0 {
             warn_about_clock_step(schema, step, shortened);
         }

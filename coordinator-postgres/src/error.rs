@@ -199,14 +199,11 @@ impl ConnectError {
             | Self::CredentialProvider { .. }
             | Self::ReadOnly { .. } => true,
             // The server may be shutting down or out of resources, or a lock was not available.
-            Self::Failed { source, .. } => {
-                let server_error = source.downcast_ref::<ErrorWithAdvice>();
-                let server_error = server_error.map(|server_error| kind_of_error(&server_error.0));
-                let called = source.downcast_ref::<StoreError>();
-                server_error
-                    .or(called.map(StoreError::kind))
-                    .is_some_and(|kind| kind != ErrorKind::Rejected)
-            }
+            Self::Failed { source, .. } => source
+                .downcast_ref::<ErrorWithAdvice>()
+                .map(|ErrorWithAdvice(error)| kind_of_error(error))
+                .or_else(|| source.downcast_ref::<StoreError>().map(StoreError::kind))
+                .is_some_and(|kind| kind != ErrorKind::Rejected),
             _ => false,
         }
     }

@@ -157,7 +157,9 @@ impl Poller {
             if Instant::now() >= state.next_poll {
                 self.poll(&mut state).await?;
             }
-            if let Some(safe) = state.horizon.safe().filter(|&safe| safe > after) {
+            if let Some(safe) = state.horizon.safe()
+                && safe > after
+            {
                 return Ok(safe);
             }
             let next_poll = state.next_poll;
@@ -225,7 +227,7 @@ impl Poller {
     }
 
     async fn describe(&self, writers: Vec<String>) -> Option<String> {
-        let rows = self.pool.rows(DESCRIBE, &[&self.table, &self.column, &writers]).await;
-        rows.ok()?.first()?.try_get(0).ok()?
+        let rows = self.pool.rows(DESCRIBE, &[&self.table, &self.column, &writers]).await.ok()?;
+        rows.first()?.try_get(0).ok()?
     }
 }

@@ -50,7 +50,8 @@ pub trait Fence: LeaseGuard {
     /// # Cancel safety
     /// If you drop the future, roll back the transaction, which may not have been fenced.
     fn fence(&self, tx: &mut impl PgTx) -> impl Future<Output = Result<(), FenceError>> + Send {
-        let (lease, watch) = (self.lease().cloned(), self.__watch_fence());
+        let lease = self.lease().cloned();
+        let watch = self.__watch_fence();
         async move {
             let _watch = watch;
             call(tx, FenceStatement::fence(&lease?)?).await.map(drop)
@@ -168,18 +169,21 @@ pub trait SaveIn: ShardGuard {
         P: FromStr,
         P::Err: Into<BoxError>,
     {
-        let (lease, watch) = (self.lease().cloned(), self.__watch_fence());
+        let lease = self.lease().cloned();
+        let watch = self.__watch_fence();
         async move {
-            let (lease, _watch) = (lease?, watch);
+            let lease = lease?;
+            let _watch = watch;
             let saved = call(tx, FenceStatement::load(&lease)?).await?;
-            let parsed = saved.map(|text| {
-                text.parse::<P>().map_err(|error| FenceError::Malformed {
-                    key: lease.key.clone(),
-                    found: text.chars().take(120).collect(),
-                    source: error.into(),
+            saved
+                .map(|text| {
+                    text.parse::<P>().map_err(|error| FenceError::Malformed {
+                        key: lease.key.clone(),
+                        found: text.chars().take(120).collect(),
+                        source: error.into(),
+                    })
                 })
-            });
-            parsed.transpose()
+                .transpose()
         }
     }
 
@@ -200,12 +204,12 @@ pub trait SaveIn: ShardGuard {
         tx: &mut impl PgTx,
         position: impl fmt::Display,
     ) -> impl Future<Output = Result<(), FenceError>> + Send {
-        let (lease, watch) = (self.lease().cloned(), self.__watch_fence());
+        let lease = self.lease().cloned();
+        let watch = self.__watch_fence();
         let position = position.to_string();
         async move {
             let _watch = watch;
-            let saved = call(tx, FenceStatement::save(&lease?, position)?).await;
-            saved.map(drop)
+            call(tx, FenceStatement::save(&lease?, position)?).await.map(drop)
         }
     }
 }
@@ -213,11 +217,13 @@ pub trait SaveIn: ShardGuard {
 impl<H: ShardGuard + ?Sized> SaveIn for H {}
 
 async fn call(tx: &mut impl PgTx, statement: FenceStatement) -> Result<Option<String>, FenceError> {
-    let params: Vec<_> = statement.parameters().iter().map(|it| it as &dyn PortableParam).collect();
+    let params: Vec<_> =
+        statement.parameters().iter().map(|param| param as &dyn PortableParam).collect();
     let row = query_one(tx, statement.sql(), &params).await;
     row.and_then(|row| row.try_get(1)).map_err(|error| {
         let (code, detail) = error.server_error().unzip();
-        let (code, detail) = (code.map(str::to_owned), detail.flatten().map(str::to_owned));
+        let code = code.map(str::to_owned);
+        let detail = detail.flatten().map(str::to_owned);
         statement.error(code.as_deref(), detail.as_deref(), error.into_source())
     })
 }

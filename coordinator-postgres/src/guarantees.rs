@@ -24,9 +24,11 @@ pub(crate) fn probe(session: &Session) -> Precompiled<'_, Result<Settings, Conne
         let settings = "select current_setting('fsync'), current_setting('full_page_writes'), \
         current_setting('synchronous_commit'), current_setting('synchronous_standby_names'), \
         current_setting('transaction_isolation'), current_setting('neon.timeline_id', true) is not null";
-        let failed = |error| ConnectError::failed("read the server's settings", error);
-        let response = session.client().query_typed_one(settings, &[]).await;
-        let row = response.map_err(failed)?;
+        let row = session
+            .client()
+            .query_typed_one(settings, &[])
+            .await
+            .map_err(|error| ConnectError::failed("read the server's settings", error))?;
         Ok(Settings {
             fsync: row.get(0),
             full_page_writes: row.get(1),

@@ -28,7 +28,8 @@ pub(crate) fn start(
     pool: Arc<Pool>,
     closer: &Closer,
 ) -> AbortOnDropHandle<()> {
-    let (lock_key, interval) = (lock_key(schema), config.clean_every);
+    let lock_key = lock_key(schema);
+    let interval = config.clean_every;
     let task = closer.while_open(move || run(pool.clone(), lock_key, interval));
     AbortOnDropHandle::new(tokio::spawn(task))
 }
@@ -54,7 +55,8 @@ async fn run(pool: Arc<Pool>, lock_key: i64, interval: Duration) {
 /// Deletes batches until nothing is left.
 async fn sweep(pool: &Pool, lock_key: i64, interval_ms: i64) -> Result<(), StoreError> {
     while let Some(row) = pool.rows(SWEEP, &[&lock_key, &interval_ms]).await?.pop() {
-        let (deleted, has_more): (i64, bool) = (row.try_get(0)?, row.try_get(1)?);
+        let deleted: i64 = row.try_get(0)?;
+        let has_more: bool = row.try_get(1)?;
         if deleted > 0 {
             tracing::debug!(deleted, "deleted obsolete rows");
         }

@@ -176,13 +176,11 @@ impl LeaseStore {
     /// Raises the fence to a grant's token. While a fenced transaction blocks this, each retry also
     /// renews the lease (F3). Returns `false` if the lease was lost.
     async fn raise_fence(&self, claim: &Claim, token: FencingToken) -> Result<bool, StoreError> {
-        let has_proof = self.connections.can_prove_liveness().await;
         // The lease has already been granted, so any error is indeterminate.
-        let raise = if has_proof.map_err(StoreError::indeterminate)? && !claim.survives_restarts {
-            RAISE_FENCE
-        } else {
-            RAISE_UNPROVEN_FENCE
-        };
+        let has_proof =
+            self.connections.can_prove_liveness().await.map_err(StoreError::indeterminate)?;
+        let raise =
+            if has_proof && !claim.survives_restarts { RAISE_FENCE } else { RAISE_UNPROVEN_FENCE };
         let id = lease_id(&claim.key);
         let fence = FenceRow::Lease { id, token };
         let raising = async {
@@ -292,9 +290,8 @@ impl LeaseStore {
     /// Builds the error for two keys that hash to the same 128-bit ID. This is extremely unlikely,
     /// but must not go unnoticed.
     async fn id_collision(&self, key: &Key) -> Result<StoreError, StoreError> {
-        let other = "select key from {schema}.row_lease where id = $1";
-        let id = lease_id(key);
-        let rows = self.connections.call(other, &[&id]).await?;
+        let statement = "select key from {schema}.row_lease where id = $1";
+        let rows = self.connections.call(statement, &[&lease_id(key)]).await?;
         let other = rows.first().map_or("", |row| row.get(0));
         Ok(StoreError::rejected(format!(
             "keys `{key}` and `{other}` hash to the same ID; rename one of them"
@@ -361,7 +358,7 @@ impl LeaseRequests for LeaseStore {
         claim: &Claim,
         token: FencingToken,
     ) -> Result<(Renewal, Option<MemoryId>), StoreError> {
-        let is_renewed = |response: &(Renewal, _)| response.0 == Renewal::Renewed;
+        let is_renewed = |(renewal, _): &(Renewal, _)| *renewal == Renewal::Renewed;
         let request = self.try_renew(claim, token);
         let renewal = self.unless_sessions_lost(claim, request, is_renewed).await;
         if let Ok((Renewal::Lost, _)) = renewal {
@@ -409,7 +406,9 @@ impl LeaseRequests for LeaseStore {
 
     async fn vacate(&self, keys: &[Key]) -> Result<Vec<bool>, StoreError> {
         let names: Vec<_> = keys.iter().map(Key::as_str).collect();
-        names.iter().try_for_each(|name| check_text("key", name))?;
+        for name in &names {
+            check_text("key", name)?;
+        }
         slots::vacate(&self.connections, lease_ids(keys), names).await
     }
 
@@ -417,8 +416,7 @@ impl LeaseRequests for LeaseStore {
         if self.connections.registers_watches() {
             return watches::any_changed(&self.connections, keys).await;
         }
-        let is_read_only = self.connections.config.is_read_only;
-        let poll_interval = is_read_only.then_some(READ_ONLY_INTERVAL);
+        let poll_interval = self.connections.config.is_read_only.then_some(READ_ONLY_INTERVAL);
         slots::any_changed(&self.connections, &lease_ids(keys), poll_interval).await
     }
 
@@ -432,8 +430,7 @@ impl LeaseRequests for LeaseStore {
         let mut our_turn = self.connections.listen(NotificationKind::Lease, id);
         // Fires when the waiter ahead of us is notified. If that waiter doesn't acquire the lease
         // in time, we are next.
-        let next = format!("{id}+");
-        let mut next_in_line = self.connections.listen(NotificationKind::Lease, next);
+        let mut next_in_line = self.connections.listen(NotificationKind::Lease, format!("{id}+"));
         let check_interval = if self.connections.listener().is_some() {
             CHECK_INTERVAL
         } else {
@@ -448,6 +445,7 @@ impl LeaseRequests for LeaseStore {
         request.ttl_micros = microseconds(check_interval * 2);
         let mut waiter =
             WaiterGuard { canceled_waits: &self.canceled_waits, request: Some(request.clone()) };
+
         loop {
             // To detect crashes, a waiter must join the watch ring, so it needs its own liveness
             // proof.
@@ -468,6 +466,7 @@ impl LeaseRequests for LeaseStore {
                 Err(error) if error.kind() != ErrorKind::Rejected => RETRY_INTERVAL,
                 Err(error) => return Err(error),
             };
+
             // Expiry doesn't send a notification, so also use a timer.
             let recheck = async {
                 let polled = polled_turn.as_mut().map(NotificationWaiter::notified);
@@ -511,8 +510,7 @@ impl LeaseRequests for LeaseStore {
     ///
     /// Fails with [`NewQuarantine`] when a quarantine starts (I9).
     async fn alarm(&self, claim: &Claim, _: FencingToken) -> Result<(), StoreError> {
-        let known = (claim.instance, claim.id);
-        let known = self.losses_seen.lock().get(&known).copied();
+        let known = self.losses_seen.lock().get(&(claim.instance, claim.id)).copied();
         let lost = self.liveness.session_lost_since(known.unwrap_or_default());
         tokio::select! {
             biased;

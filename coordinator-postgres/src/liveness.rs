@@ -79,8 +79,7 @@ impl Liveness {
         let reports = &self.connections.reports;
         let covered = reports.fast_death && reports.covers_ttl(ttl);
         let state = reports.state.lock();
-        let proof = state.proof.as_ref();
-        let proof = proof.filter(|proof| covered && !proof.withdrawn)?;
+        let proof = state.proof.as_ref().filter(|proof| covered && !proof.withdrawn)?;
         proof.run.clone()
     }
 
@@ -126,7 +125,8 @@ async fn maintain_proof(connections: &Connections) {
     let Some(listener) = connections.listener() else {
         return; // Behind a pooler there is no proof, and leases expire by TTL.
     };
-    let (mut control, mut listener) = (connections.control().state(), listener.state());
+    let mut control = connections.control().state();
+    let mut listener = listener.state();
     let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
     loop {
         control.mark_unchanged();
@@ -165,13 +165,18 @@ async fn update_proof(connections: &Connections) -> Result<(), StoreError> {
         }
         (_, None) => None,
     };
-    let Some(sessions) = sessions.filter(|_| !reports.state.lock().instances.is_empty()) else {
+
+    let Some(sessions) = sessions else {
         return Ok(());
     };
+    if reports.state.lock().instances.is_empty() {
+        return Ok(());
+    }
     let is_acknowledged = proof.as_ref().is_some_and(|proof| proof.run.is_some());
     if is_acknowledged && reports.state.lock().unreported.is_empty() {
         return Ok(());
     }
+
     let proof = match proof {
         Some(proof) => proof,
         None => take_lock(connections, sessions).await?,
@@ -217,9 +222,9 @@ async fn take_lock(
     let name = Uuid::from_u128(rand::random()).to_string();
     let lock_id = connections.schema.advisory_key("process", &name);
     for session in &sessions {
-        let taken = "select pg_catalog.pg_advisory_lock_shared($1)";
-        session.query(taken, &[&lock_id]).await?;
+        session.query("select pg_catalog.pg_advisory_lock_shared($1)", &[&lock_id]).await?;
     }
+
     let stop = CancellationToken::new();
     let stopped = stop.clone();
     let proof = LivenessProof {
@@ -231,7 +236,9 @@ async fn take_lock(
         _stop_watching: Arc::new(stop.drop_guard()),
     };
     connections.reports.state.lock().proof = Some(proof.clone());
-    let (control, listener) = (proof.sessions[0].loss_signal(), proof.sessions[1].loss_signal());
+
+    let control = proof.sessions[0].loss_signal();
+    let listener = proof.sessions[1].loss_signal();
     let reports = Arc::downgrade(&connections.reports);
     let both_end = async move {
         tokio::join!(control, listener);

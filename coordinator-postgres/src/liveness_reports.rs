@@ -77,8 +77,8 @@ pub(crate) struct LivenessProof {
 
 impl LivenessProof {
     pub(crate) fn is_held_by(&self, sessions: &[Arc<Session>; 2]) -> bool {
-        let mut pairs = self.sessions.iter().zip(sessions);
-        !self.withdrawn && pairs.all(|(ours, current)| Arc::ptr_eq(ours, current))
+        !self.withdrawn
+            && self.sessions.iter().zip(sessions).all(|(ours, current)| Arc::ptr_eq(ours, current))
     }
 }
 
@@ -120,11 +120,13 @@ impl LivenessReports {
         self.state.lock().proof.take_if(|known| known.lock == proof.lock);
         for session in proof.sessions.iter().filter(|session| !session.is_ended()) {
             // Releasing the old lock wakes our watcher, which then looks up the new lock.
-            let freed = "select pg_catalog.pg_advisory_unlock_shared($1)";
-            let (session, lock) = (session.clone(), proof.lock);
-            let unlocks = async move { session.query(freed, &[&lock]).await };
+            let session = session.clone();
+            let lock = proof.lock;
+            let unlock = async move {
+                session.query("select pg_catalog.pg_advisory_unlock_shared($1)", &[&lock]).await
+            };
             // The session may be silent, and renewals are waiting.
-            tokio::spawn(timeout(UNLOCK_TIMEOUT, unlocks));
+            tokio::spawn(timeout(UNLOCK_TIMEOUT, unlock));
         }
         Ok(())
     }
@@ -141,8 +143,9 @@ impl LivenessReports {
     /// was already withdrawn.
     pub(crate) fn sessions_lost(&self, lock_id: i64) {
         let mut state = self.state.lock();
-        let proof = state.proof.as_mut();
-        if let Some(proof) = proof.filter(|proof| proof.lock == lock_id && !proof.holders_notified)
+        if let Some(proof) = &mut state.proof
+            && proof.lock == lock_id
+            && !proof.holders_notified
         {
             proof.holders_notified = true;
             self.notify_holders();

@@ -96,8 +96,7 @@ struct KnownVersions {
 
 impl KnownVersions {
     fn new(cached: Option<KnownSince>) -> Self {
-        let versions = cached.as_ref().map(|(_, versions)| *versions);
-        let versions = versions.unwrap_or_default();
+        let versions = cached.as_ref().map(|(_, versions)| *versions).unwrap_or_default();
         Self {
             identity: cached.as_ref().map(|(identity, _)| identity.to_string()),
             members: i64::from(versions.members),
@@ -166,7 +165,8 @@ impl Members {
         let connections = Arc::downgrade(&self.connections);
         self.connections.runtime.spawn(async move {
             sleep(ANNOUNCE_AFTER).await;
-            if let Some(connections) = connections.upgrade().filter(|it| !it.control().is_closed())
+            if let Some(connections) = connections.upgrade()
+                && !connections.control().is_closed()
             {
                 drop(connections.call(ANNOUNCE, &[&group, &i64::from(version)]).await);
             }
@@ -214,9 +214,11 @@ impl MemberRequests for Members {
         {
             self.announce_later(group_id(&join.group), changes.versions.members);
         }
+
         match response.verdict {
             Verdict::Joined => {
-                let (identity, incarnation) = (response.identity()?, response.incarnation()?);
+                let identity = response.identity()?;
+                let incarnation = response.incarnation()?;
                 let key = MemberKey::new(&join.group, &join.id, incarnation);
                 self.instances.lock().insert(key, join.instance);
                 self.liveness.cover_member(join.instance).await;
@@ -230,9 +232,10 @@ impl MemberRequests for Members {
             Verdict::NameTaken => {
                 // Bypass the cache. The caller needs a fresh heartbeat count to see whether the
                 // incumbent is still running.
-                let incumbent = response.changes.and_then(|changes| changes.newest(&join.id));
-                let incumbent =
-                    incumbent.ok_or_else(|| StoreError::unreadable("missing incumbent"))?;
+                let incumbent = response
+                    .changes
+                    .and_then(|changes| changes.newest(&join.id))
+                    .ok_or_else(|| StoreError::unreadable("missing incumbent"))?;
                 Ok(Joined::Taken(Box::new(incumbent)))
             }
             Verdict::GroupFull => Err(StoreError::rejected(Refusal::GroupFull)),
@@ -275,8 +278,9 @@ impl MemberRequests for Members {
             &report.draining,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
-        let rows = self.connections.call_write(HEARTBEAT, &parameters, Plan::Cached);
-        let response = MembersResponse::read(&rows.await?)?;
+        let rows = self.connections.call_write(HEARTBEAT, &parameters, Plan::Cached).await?;
+        let response = MembersResponse::read(&rows)?;
+
         let ended = match response.verdict {
             Verdict::Alive => {
                 let identity = response.identity()?;

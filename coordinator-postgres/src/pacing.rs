@@ -11,6 +11,5 @@ use crate::store_error::unsigned;
 /// below the grace period, which is the only delay on a replacement server (I5).
 pub(crate) async fn pace(data_check: &DataCheck, number: impl Into<u64>) {
     let clock = Duration::from_micros(unsigned(data_check.earliest_clock().unwrap_or_default()));
-    let paced = Pacing::MaySkipQuarantine.pace_number(number.into(), clock, data_check.max_ttl());
-    paced.await;
+    Pacing::MaySkipQuarantine.pace_number(number.into(), clock, data_check.max_ttl()).await;
 }

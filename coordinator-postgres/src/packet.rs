@@ -302,24 +302,24 @@ fn pieces(charset: Charset, frame: &Frame) -> Vec<&[u8]> {
     let mut rest: &[u8] = &frame.payload;
     let mut pieces = Vec::new();
     while !rest.is_empty() {
-        let at = match text {
+        let length = match text {
             Some(_) => char_boundary(rest, room),
             None => rest.len().min(room / 4 * 3),
         };
-        let (piece, others) = rest.split_at(at);
+        let (piece, others) = rest.split_at(length);
         pieces.push(piece);
         rest = others;
     }
     pieces
 }
 
-/// Returns the last UTF-8 character boundary at or before `at`.
-fn char_boundary(text: &[u8], at: usize) -> usize {
-    if text.len() <= at {
+/// Returns the last UTF-8 character boundary at or before `limit`.
+fn char_boundary(text: &[u8], limit: usize) -> usize {
+    if text.len() <= limit {
         return text.len();
     }
-    let inside = |at: usize| text.get(at).is_some_and(|byte| byte & 0xC0 == 0x80);
-    (at.saturating_sub(3)..=at).rev().find(|at| !inside(*at)).unwrap_or(at)
+    let is_inside = |index: usize| text.get(index).is_some_and(|byte| byte & 0xC0 == 0x80);
+    (limit.saturating_sub(3)..=limit).rev().find(|index| !is_inside(*index)).unwrap_or(limit)
 }
 
 /// An error parsing a packet.
@@ -369,7 +369,7 @@ pub(crate) struct Fragment {
 #[derive(Debug)]
 pub(crate) struct PacketReader {
     packet: Bytes,
-    at: usize,
+    offset: usize,
     /// The next frame of the stream, without a payload. `None` before the first stream.
     next: Option<Frame>,
     /// Whether the caller wants the stream's topic.
@@ -379,7 +379,7 @@ pub(crate) struct PacketReader {
 impl PacketReader {
     /// Parses the packet header. Text payloads will share the packet's buffer.
     pub(crate) fn new(packet: Bytes) -> Result<Self, PacketError> {
-        let character = |at: usize| packet.get(at).copied().map(char::from);
+        let character = |index: usize| packet.get(index).copied().map(char::from);
         match character(0) {
             Some(MARK) => {}
             found => return Err(PacketError::NotAPacket { found }),
@@ -388,7 +388,7 @@ impl PacketReader {
             Some(VERSION) => {}
             found => return Err(PacketError::UnknownVersion { found }),
         }
-        let mut reader = Self { packet, at: 2, next: None, is_wanted: false };
+        let mut reader = Self { packet, offset: 2, next: None, is_wanted: false };
         reader.number("number", b';')?;
         Ok(reader)
     }
@@ -399,9 +399,9 @@ impl PacketReader {
         &mut self,
         wants: impl Fn(&Topic) -> bool,
     ) -> Result<Option<Item>, PacketError> {
-        while let Some(&mark) = self.packet.get(self.at) {
-            let at = self.at;
-            self.at += 1;
+        while let Some(&mark) = self.packet.get(self.offset) {
+            let start = self.offset;
+            self.offset += 1;
             let item = match mark {
                 b'@' => {
                     let first = self.stream()?;
@@ -419,7 +419,7 @@ impl PacketReader {
                 b'!' => self.whole(FrameKind::Beacon)?,
                 b'#' => self.fragment()?,
                 b'&' => self.reference()?,
-                found => return Err(PacketError::UnknownItem { found, at }),
+                found => return Err(PacketError::UnknownItem { found, at: start }),
             };
             if item.is_some() {
                 return Ok(item);
@@ -431,16 +431,18 @@ impl PacketReader {
     /// Parses a stream header, and returns the first frame without its payload.
     fn stream(&mut self) -> Result<Frame, PacketError> {
         let field = "instance";
-        let chars = self.take(field, INSTANCE_CHARS)?;
-        let chars = self.packet.get(chars).unwrap_or_default();
+        let range = self.take(field, INSTANCE_CHARS)?;
+        let chars = self.packet.get(range).unwrap_or_default();
         let bytes = URL_SAFE_NO_PAD.decode(chars).unwrap_or_default();
-        let bytes: [u8; 16] = (bytes.try_into()).map_err(|_| PacketError::NotReadable { field })?;
+        let bytes: [u8; 16] = bytes.try_into().map_err(|_| PacketError::NotReadable { field })?;
         let stream = self.positive_number("stream", b',')?;
         let (sequence, age) = self.position()?;
         let origin = MemberId::new(self.name("origin", MAX_NAME_BYTES)?);
         let topic = Topic::named(self.name("topic", MAX_SCOPED_BYTES)?);
         let mut frame = Frame::new(topic, origin, Instance::from_bytes(bytes), Bytes::new());
-        (frame.stream, frame.sequence, frame.age) = (stream, sequence, age);
+        frame.stream = stream;
+        frame.sequence = sequence;
+        frame.age = age;
         Ok(frame)
     }
 
@@ -494,8 +496,7 @@ impl PacketReader {
     fn name(&mut self, field: &'static str, limit: usize) -> Result<String, PacketError> {
         let bytes = self.blob(field, true)?;
         check_range(field, bytes.len() as u64, 1, limit as u64)?;
-        let text = std::str::from_utf8(&bytes);
-        let text = text.map_err(|_| PacketError::NotReadable { field })?;
+        let text = std::str::from_utf8(&bytes).map_err(|_| PacketError::NotReadable { field })?;
         Ok(text.to_owned())
     }
 
@@ -505,7 +506,7 @@ impl PacketReader {
         let encoded = match end {
             b':' => false,
             b'~' => true,
-            _ => return Err(PacketError::NotANumber { field, at: self.at }),
+            _ => return Err(PacketError::NotANumber { field, at: self.offset }),
         };
         let length = usize::try_from(length).map_err(|_| PacketError::Truncated { field })?;
         let range = self.take(field, length)?;
@@ -515,15 +516,20 @@ impl PacketReader {
         if !encoded {
             return Ok(self.packet.slice(range));
         }
-        let decoded = STANDARD_NO_PAD.decode(self.packet.get(range).unwrap_or_default());
-        Ok(decoded.map_err(|_| PacketError::NotReadable { field })?.into())
+        let decoded = STANDARD_NO_PAD
+            .decode(self.packet.get(range).unwrap_or_default())
+            .map_err(|_| PacketError::NotReadable { field })?;
+        Ok(decoded.into())
     }
 
     fn take(&mut self, field: &'static str, length: usize) -> Result<Range<usize>, PacketError> {
-        let end = self.at.checked_add(length);
-        let end = end.filter(|end| *end <= self.packet.len());
-        let range = self.at..end.ok_or(PacketError::Truncated { field })?;
-        self.at = range.end;
+        let end = self
+            .offset
+            .checked_add(length)
+            .filter(|end| *end <= self.packet.len())
+            .ok_or(PacketError::Truncated { field })?;
+        let range = self.offset..end;
+        self.offset = end;
         Ok(range)
     }
 
@@ -534,29 +540,30 @@ impl PacketReader {
     }
 
     fn number(&mut self, field: &'static str, end: u8) -> Result<u64, PacketError> {
-        let at = self.at;
+        let start = self.offset;
         match self.number_until(field)? {
             (number, found) if found == end => Ok(number),
-            _ => Err(PacketError::NotANumber { field, at }),
+            _ => Err(PacketError::NotANumber { field, at: start }),
         }
     }
 
     /// Parses a number, and returns it with its terminator.
     fn number_until(&mut self, field: &'static str) -> Result<(u64, u8), PacketError> {
-        let start = self.at;
+        let start = self.offset;
         let mut number: u64 = 0;
-        while let Some(&byte) = self.packet.get(self.at) {
-            self.at += 1;
+        while let Some(&byte) = self.packet.get(self.offset) {
+            self.offset += 1;
             if !byte.is_ascii_digit() {
-                return if self.at == start + 1 {
+                return if self.offset == start + 1 {
                     Err(PacketError::NotANumber { field, at: start })
                 } else {
                     Ok((number, byte))
                 };
             }
-            let more = number.checked_mul(10);
-            let more = more.and_then(|tens| tens.checked_add(u64::from(byte - b'0')));
-            number = more.ok_or(PacketError::NotANumber { field, at: start })?;
+            number = number
+                .checked_mul(10)
+                .and_then(|tens| tens.checked_add(u64::from(byte - b'0')))
+                .ok_or(PacketError::NotANumber { field, at: start })?;
         }
         Err(PacketError::Truncated { field })
     }

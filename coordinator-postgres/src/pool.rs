@@ -86,8 +86,8 @@ async fn rows_from_sqlx(
     use crate::query::{QueryError, for_sqlx};
 
     let mut borrowed = Borrowed(None);
-    let connection = (borrowed.0).insert(pool.acquire().await.map_err(QueryError::from)?);
-    let rows = async {
+    let connection = borrowed.0.insert(pool.acquire().await.map_err(QueryError::from)?);
+    let request = async {
         // Use a transaction, so that a pooler prepares and executes the unnamed statement on the
         // same server connection.
         let mut transaction = connection.begin_with(BEGIN).await?;
@@ -96,8 +96,7 @@ async fn rows_from_sqlx(
         transaction.commit().await?;
         Ok::<_, QueryError>(rows)
     };
-    let rows = lenient_timeout(RESPONSE_TIMEOUT, rows).await;
-    let rows = rows.map_err(|_| timeout_error())?;
+    let rows = lenient_timeout(RESPONSE_TIMEOUT, request).await.map_err(|_| timeout_error())?;
     drop(borrowed.0.take());
     Ok(rows?.into_iter().map(Row::Sqlx).collect())
 }

@@ -99,8 +99,7 @@ impl Probe {
         if looks_direct(&self.session, &info) || !self.session.is_dedicated() {
             return Ok(None);
         }
-        let response = self.session.client().simple_query("show pool_version");
-        let messages = match response.await {
+        let messages = match self.session.client().simple_query("show pool_version").await {
             Ok(messages) => messages,
             Err(error) if error.as_db_error().is_some() => return Ok(None),
             Err(error) => return Err(ConnectError::failed("check for Pgpool-II", error)),
@@ -132,8 +131,12 @@ impl Probe {
         let query =
             self.schema.sql(query).replace("{fleet_lock}", &self.schema.fleet_lock().to_string());
         let query = format!("select pg_catalog.to_json(answer)::text from ({query}) as answer");
-        let rows = self.session.client().query_typed(&query, &[]).await;
-        let rows = rows.map_err(|error| ConnectError::failed("run a diagnostic query", error))?;
+        let rows = self
+            .session
+            .client()
+            .query_typed(&query, &[])
+            .await
+            .map_err(|error| ConnectError::failed("run a diagnostic query", error))?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 }

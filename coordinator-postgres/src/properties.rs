@@ -31,7 +31,8 @@ pub fn parse_url(url: &str) -> Result<(String, Option<String>), BoxError> {
 fn packet(input: &[u8]) -> Option<()> {
     let items = read(Bytes::copy_from_slice(input))?;
     for charset in [Charset::Utf8, Charset::Ascii] {
-        let (mut packer, mut packed) = (Packer::new(charset), Vec::new());
+        let mut packer = Packer::new(charset);
+        let mut packed = Vec::new();
         for item in &items {
             if let Item::Whole(frame) = item
                 && fits(charset, frame).is_ok()
@@ -40,8 +41,12 @@ fn packet(input: &[u8]) -> Option<()> {
                 packed.push(item.clone());
             }
         }
-        let packets = packer.take().into_iter().map(|it| read(it.into()));
-        let again = packets.collect::<Option<Vec<_>>>().map(|it| it.concat());
+        let again = packer
+            .take()
+            .into_iter()
+            .map(|packet| read(packet.into()))
+            .collect::<Option<Vec<_>>>()
+            .map(|packets| packets.concat());
         assert_eq!(again, Some(packed));
     }
     Some(())
@@ -49,8 +54,7 @@ fn packet(input: &[u8]) -> Option<()> {
 
 fn read(packet: Bytes) -> Option<Vec<Item>> {
     let mut reader = PacketReader::new(packet).ok()?;
-    let items = iter::from_fn(|| reader.next(|_| true).transpose());
-    items.collect::<Result<_, _>>().ok()
+    iter::from_fn(|| reader.next(|_| true).transpose()).collect::<Result<_, _>>().ok()
 }
 
 #[test]

@@ -74,20 +74,25 @@ fn refill_history(schema: &Schema) -> String {
 pub fn migration_sql(config: &PostgresConfig) -> Result<String, ConnectError> {
     let config = &config.clone().checked()?;
     let schema = Schema::new(&config.schema)?;
-    let steps = STEPS.iter().map(|step| {
-        let missing = match step.0 {
-            1 => "pg_catalog.to_regclass('{schema}.history') is null".to_owned(),
-            version => {
-                format!("not exists (select from {{schema}}.history where version = {version})")
-            }
+
+    let mut steps = Vec::new();
+    for step in STEPS {
+        let (version, _) = *step;
+        let missing = if version == 1 {
+            "pg_catalog.to_regclass('{schema}.history') is null".to_owned()
+        } else {
+            format!("not exists (select from {{schema}}.history where version = {version})")
         };
-        let (missing, recorded) = (schema.sql(&missing), record_version(&schema, step.0));
+        let missing = schema.sql(&missing);
+        let recorded = record_version(&schema, version);
         let statements = statements(&schema, config, step, false);
-        format!(
-            "do $coordinator$ begin if {missing} then execute $step$\n{statements}\n{recorded};\n$step$; end if; end $coordinator$;\n"
-        )
-    });
-    let steps: String = steps.collect();
+        steps.push(format!(
+            "do $coordinator$ begin if {missing} then execute $step$\n{statements}\n{recorded};\n\
+             $step$; end if; end $coordinator$;\n"
+        ));
+    }
+    let steps = steps.concat();
+
     // `create schema if not exists` requires `CREATE` on the database, even for the schema's owner.
     let create = schema.sql(
         "do $coordinator$ begin if pg_catalog.to_regnamespace('{schema}') is null then create schema {schema}; end if; end $coordinator$",
@@ -97,8 +102,10 @@ pub fn migration_sql(config: &PostgresConfig) -> Result<String, ConnectError> {
 }
 
 fn statements(schema: &Schema, config: &PostgresConfig, step: &Step, pooled: bool) -> String {
-    let text = schema.sql(&step.1.join("\n"));
-    text.replace("{max_ttl}", &config.max_ttl.as_millis().to_string())
+    let (_, files) = step;
+    schema
+        .sql(&files.join("\n"))
+        .replace("{max_ttl}", &config.max_ttl.as_millis().to_string())
         .replace("{leases}", config.leases.as_str())
         .replace("{trusted}", &config.trusts_empty().to_string())
         .replace("{known_new}", &known_new(schema, config, pooled))
@@ -144,6 +151,7 @@ pub(crate) async fn prepare(
             schema.as_str()
         );
     }
+
     if found > 0 && config.is_read_only {
         return Ok(found);
     }
@@ -156,6 +164,7 @@ pub(crate) async fn prepare(
         }
         return Ok(found);
     }
+
     let not_migrated =
         || ConnectError::NotMigrated { schema: schema.as_str().to_owned(), found, needed: VERSION };
     if !config.migrate {
@@ -183,9 +192,9 @@ fn is_locked(error: &ConnectError) -> bool {
     let ConnectError::Failed { source, .. } = error else {
         return false;
     };
-    let server_error = source.downcast_ref::<ErrorWithAdvice>();
-    server_error
-        .is_some_and(|server_error| server_error.0.code() == Some(&SqlState::LOCK_NOT_AVAILABLE))
+    source
+        .downcast_ref::<ErrorWithAdvice>()
+        .is_some_and(|ErrorWithAdvice(error)| error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE))
 }
 
 async fn try_to_migrate(
@@ -216,6 +225,7 @@ async fn migrate(
         "begin isolation level read committed; select pg_catalog.pg_advisory_xact_lock({key})"
     );
     client.batch_execute(&begin).await.map_err(failed)?;
+
     let found = version(client, schema).await?;
     if found == 0 && !exists(client, schema).await? {
         let create = schema.sql("create schema {schema}");
@@ -223,16 +233,21 @@ async fn migrate(
     }
     if found > 0 {
         reject_partial_restore(client, schema, found).await?;
-        let refilled = client.batch_execute(&refill_history(schema)).await;
-        refilled.map_err(|error| migration_error(schema, error))?;
+        client
+            .batch_execute(&refill_history(schema))
+            .await
+            .map_err(|error| migration_error(schema, error))?;
     }
-    for step in STEPS.iter().filter(|step| step.0 > found) {
+
+    for step in STEPS.iter().filter(|(version, _)| *version > found) {
+        let (version, _) = *step;
         let text = statements(schema, config, step, pooled);
-        let applied = client.batch_execute(&text).await;
-        applied.map_err(|error| migration_error(schema, error))?;
-        let recorded = client.batch_execute(&record_version(schema, step.0)).await;
-        recorded.map_err(|error| migration_error(schema, error))?;
-        info!(schema = schema.as_str(), version = step.0, "schema migrated");
+        client.batch_execute(&text).await.map_err(|error| migration_error(schema, error))?;
+        client
+            .batch_execute(&record_version(schema, version))
+            .await
+            .map_err(|error| migration_error(schema, error))?;
+        info!(schema = schema.as_str(), version, "schema migrated");
     }
     Ok(())
 }
@@ -272,39 +287,46 @@ async fn version_or_inferred(
         return Ok(recorded.unwrap_or_default());
     }
     let statement = schema.sql(VERSION_BY_FUNCTIONS);
-    let inferred = client.query_typed_one(&statement, &[]).await;
-    let inferred = inferred.map_err(|error| ConnectError::failed("read the schema version", error));
-    Ok(inferred?.get(0))
+    let row = client
+        .query_typed_one(&statement, &[])
+        .await
+        .map_err(|error| ConnectError::failed("read the schema version", error))?;
+    Ok(row.get(0))
 }
 
 /// Returns the latest version in `history`, 0 if the table is empty, or `None` if the table doesn't
 /// exist.
 async fn recorded_version(client: &Client, schema: &Schema) -> Result<Option<i32>, ConnectError> {
-    let failed = |error| ConnectError::failed("read the schema version", error);
     // Query the catalog directly. After waiting for a lock, `to_regclass` could return a stale
     // cached result.
-    let exists = "select exists (select from pg_catalog.pg_class as class \
+    let query = "select exists (select from pg_catalog.pg_class as class \
         join pg_catalog.pg_namespace as space on space.oid = class.relnamespace \
         where space.nspname = $1 and class.relname = 'history')";
     let name = schema.as_str();
-    let exists = client.query_typed_one(exists, &[(&name, Type::TEXT)]).await;
-    let exists: bool = exists.map_err(failed)?.get(0);
+    let exists: bool = client
+        .query_typed_one(query, &[(&name, Type::TEXT)])
+        .await
+        .map_err(|error| ConnectError::failed("read the schema version", error))?
+        .get(0);
     if !exists {
         return Ok(None);
     }
-    let newest = schema.sql("select coalesce(max(version), 0) from {schema}.history");
-    let newest = client.query_typed_one(&newest, &[]).await;
-    let newest = newest.map_err(|error| migration_error(schema, error))?;
-    Ok(Some(newest.get(0)))
+    let query = schema.sql("select coalesce(max(version), 0) from {schema}.history");
+    let row = client
+        .query_typed_one(&query, &[])
+        .await
+        .map_err(|error| migration_error(schema, error))?;
+    Ok(Some(row.get(0)))
 }
 
 async fn exists(client: &Client, schema: &Schema) -> Result<bool, ConnectError> {
-    let exists = "select exists (select from pg_catalog.pg_namespace where nspname = $1)";
+    let query = "select exists (select from pg_catalog.pg_namespace where nspname = $1)";
     let name = schema.as_str();
-    let exists = client.query_typed_one(exists, &[(&name, Type::TEXT)]).await;
-    let exists =
-        exists.map_err(|error| ConnectError::failed("check whether the schema exists", error))?;
-    Ok(exists.get(0))
+    let row = client
+        .query_typed_one(query, &[(&name, Type::TEXT)])
+        .await
+        .map_err(|error| ConnectError::failed("check whether the schema exists", error))?;
+    Ok(row.get(0))
 }
 
 async fn has_tables(client: &Client, schema: &Schema) -> Result<bool, ConnectError> {
@@ -312,8 +334,10 @@ async fn has_tables(client: &Client, schema: &Schema) -> Result<bool, ConnectErr
     let query = "select count(*) > 0 and count(*) filter (where tablename = 'row_lease') = 0 \
         from pg_catalog.pg_tables where schemaname = $1";
     let name = schema.as_str();
-    let row = client.query_typed_one(query, &[(&name, Type::TEXT)]).await;
-    let row = row.map_err(|error| ConnectError::failed("list the schema's tables", error))?;
+    let row = client
+        .query_typed_one(query, &[(&name, Type::TEXT)])
+        .await
+        .map_err(|error| ConnectError::failed("list the schema's tables", error))?;
     Ok(row.get(0))
 }
 

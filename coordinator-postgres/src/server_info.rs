@@ -65,9 +65,11 @@ pub(crate) fn handshake<'f>(
     target: &'f Target,
 ) -> Precompiled<'f, Result<ServerInfo, ConnectError>> {
     Precompiled::new(async move {
-        let result = session.client().query_typed(SERVER_INFO, &[]).await;
-        let rows =
-            result.map_err(|error| ConnectError::failed("read the server's version", error))?;
+        let rows = session
+            .client()
+            .query_typed(SERVER_INFO, &[])
+            .await
+            .map_err(|error| ConnectError::failed("read the server's version", error))?;
         let Some(row) = rows.first() else {
             return Err(ConnectError::Unreachable {
                 host: target.hosts_for_display(),
@@ -145,8 +147,7 @@ pub(crate) async fn read_identity(
     }
     data_check.in_new_session(session).await.map_err(failed)?;
     let statement = schema.sql(if data_check.has_watches() { IDENTITY } else { IDENTITY_V4 });
-    let rows = session.client().query_typed(&session.tag(&statement), &[]).await;
-    let rows = rows.map_err(failed)?;
+    let rows = session.client().query_typed(&session.tag(&statement), &[]).await.map_err(failed)?;
     let Some(row) = rows.first() else {
         return Err(ConnectError::Failed {
             doing: "read the store's identity",
@@ -184,8 +185,11 @@ async fn peek_at_identity(
     data_check: &DataCheck,
 ) -> Result<StoreIdentity, ConnectError> {
     let statement = session.tag(&schema.sql(read_only::IDENTITY));
-    let rows = session.client().query_typed(&statement, &[]).await;
-    let rows = rows.map_err(|error| ConnectError::failed("read the store's identity", error))?;
+    let rows = session
+        .client()
+        .query_typed(&statement, &[])
+        .await
+        .map_err(|error| ConnectError::failed("read the store's identity", error))?;
     let Some(row) = rows.first() else {
         return Ok(StoreIdentity::default());
     };
@@ -219,8 +223,7 @@ fn check_max_ttl(
 async fn is_new_schema(session: &Session, schema: &Schema) -> bool {
     let statement =
         session.tag(&schema.sql("select from {schema}.store_status() where cause = 'empty'"));
-    let rows = session.client().query_typed(&statement, &[]).await;
-    rows.is_ok_and(|rows| !rows.is_empty())
+    session.client().query_typed(&statement, &[]).await.is_ok_and(|rows| !rows.is_empty())
 }
 
 #[cfg(test)]

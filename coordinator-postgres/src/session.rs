@@ -134,8 +134,10 @@ impl Session {
         let canceled_waits = Arc::<AtomicU64>::default();
         let (alive, dropped) = oneshot::channel::<()>();
         let task = tokio::spawn({
-            let (ended, handler) = (ended.clone(), handler.clone());
-            let (canceled_waits, orphans) = (canceled_waits.clone(), orphans.clone());
+            let ended = ended.clone();
+            let handler = handler.clone();
+            let canceled_waits = canceled_waits.clone();
+            let orphans = orphans.clone();
             async move {
                 let on_notification = |notification| {
                     if let Some(handler) = handler.get()
@@ -208,7 +210,8 @@ impl Session {
         statement: &str,
         parameters: &[&dyn Param],
     ) -> Result<Vec<Row>, StoreError> {
-        let (statement, parameters) = (self.tag(statement), typed(parameters));
+        let statement = self.tag(statement);
+        let parameters = typed(parameters);
         self.confirm(self.client.query_typed(&statement, &parameters)).await
     }
 
@@ -311,8 +314,7 @@ impl Session {
     }
 
     pub(crate) fn has_responded_within(&self, duration: Duration) -> bool {
-        let received = self.socket.activity.last_received();
-        received.is_some_and(|at| at.elapsed() < duration)
+        self.socket.activity.last_received().is_some_and(|received| received.elapsed() < duration)
     }
 
     /// Returns whether the server may have closed the session and released its locks.
@@ -424,8 +426,7 @@ fn record_end(
         if let Some(ended) = ended {
             return ended.counts_until.take_if(|_| counts_until.is_none()).is_some();
         }
-        let reason = reason.into();
-        *ended = Some(SessionEnded { reason, counts_until });
+        *ended = Some(SessionEnded { reason: reason.into(), counts_until });
         true
     });
 }
@@ -459,7 +460,11 @@ where
 /// warning at most once every five seconds. It identifies the process responsible.
 fn log_queue_warning(notice: &DbError) {
     if notice.routine() == Some(QUEUE_WARNING_ROUTINE) {
-        let (detail, hint) = (notice.detail(), notice.hint());
-        tracing::warn!(detail, hint, "Postgres warning: {}", notice.message());
+        tracing::warn!(
+            detail = notice.detail(),
+            hint = notice.hint(),
+            "Postgres warning: {}",
+            notice.message()
+        );
     }
 }

@@ -97,22 +97,23 @@ pub(super) fn take_least_mode(query: &mut Query) -> UrlResult<Option<TlsMode>> {
     // In Python, naming a client certificate turns TLS on.
     let mut least = (query.has("ssl_cert") || query.has("ssl_key")).then_some(Require);
     for (name, on, off) in SWITCHES {
-        for it in query.take_all(&[name])? {
-            least = least.max(Some(if bool::parse(&it)? { on } else { off }));
+        for parameter in query.take_all(&[name])? {
+            least = least.max(Some(if bool::parse(&parameter)? { on } else { off }));
         }
     }
-    for mut it in query.take_all(&["ssl", "tls", "sslaccept", "ssl_mode", "sslMode"])? {
-        it.value.retain(|letter| letter != ' ');
-        least = least.max(Some(match (it.name, it.value.as_str(), bool::parse(&it)) {
+    for mut parameter in query.take_all(&["ssl", "tls", "sslaccept", "ssl_mode", "sslMode"])? {
+        parameter.value.retain(|letter| letter != ' ');
+        let mode = match (parameter.name, parameter.value.as_str(), bool::parse(&parameter)) {
             // Go's driver verifies the server.
             ("ssl", r#"{"rejectUnauthorized":true}"#, _) | ("tls", _, Ok(true)) => VerifyFull,
             ("ssl", r#"{"rejectUnauthorized":false}"#, _) | ("ssl", _, Ok(true)) => Require,
             ("ssl" | "tls", _, Ok(false)) => Disable,
             ("sslaccept", ..) => {
-                it.one_of(&[("strict", VerifyFull), ("accept_invalid_certs", Require)])?
+                parameter.one_of(&[("strict", VerifyFull), ("accept_invalid_certs", Require)])?
             }
-            _ => TlsMode::parse(&it)?,
-        }));
+            _ => TlsMode::parse(&parameter)?,
+        };
+        least = least.max(Some(mode));
     }
     Ok(least)
 }

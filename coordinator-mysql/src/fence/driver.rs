@@ -82,8 +82,8 @@ impl Connection<'_> {
     pub(super) async fn write(&mut self, statement: &Statement, prefix: &str) -> StoreResult<()> {
         match self {
             Self::Sqlx(connection) => {
-                let done = connection.execute(statement.query(prefix)).await;
-                done.map(drop).map_err(from_sqlx)
+                connection.execute(statement.query(prefix)).await.map_err(from_sqlx)?;
+                Ok(())
             }
             Self::Other(driver) => driver.execute(&statement.inlined(prefix)).await,
         }
@@ -97,9 +97,9 @@ impl Connection<'_> {
     ) -> StoreResult<Option<String>> {
         match self {
             Self::Sqlx(connection) => {
-                let rows = connection.fetch_all(statement.query(prefix)).await;
-                let row = rows.map_err(from_sqlx)?.pop();
-                row.map(|row| Row(row).text(0)).transpose()
+                let mut rows =
+                    connection.fetch_all(statement.query(prefix)).await.map_err(from_sqlx)?;
+                rows.pop().map(|row| Row(row).text(0)).transpose()
             }
             Self::Other(driver) => driver.query(&statement.inlined(prefix)).await,
         }

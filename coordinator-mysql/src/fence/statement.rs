@@ -22,8 +22,7 @@ pub struct FenceStatement {
 impl FenceStatement {
     /// Fences the transaction.
     pub fn fence(lease: &Lease) -> Self {
-        let lease = lease.clone();
-        Self { lease, save: None }
+        Self { lease: lease.clone(), save: None }
     }
 
     /// Fences a shard, and returns its position from [`Self::run`]. Run this before any other query,
@@ -34,8 +33,7 @@ impl FenceStatement {
 
     /// Fences a shard and saves its position.
     pub fn save(lease: &Lease, position: String) -> Self {
-        let (lease, save) = (lease.clone(), Some(Position::new(position)));
-        Self { lease, save }
+        Self { lease: lease.clone(), save: Some(Position::new(position)) }
     }
 
     /// Runs the check in the driver's transaction. For a shard, returns the position that was stored
@@ -49,6 +47,6 @@ impl FenceStatement {
     pub async fn run(self, mut driver: impl FenceDriver) -> Result<Option<String>, FenceError> {
         let connection = Connection::Other(&mut driver);
         let position = fence(connection, Ok(&self.lease), self.save).await?;
-        Ok(position.map(|it| it.as_str().to_owned()))
+        Ok(position.map(|position| position.as_str().to_owned()))
     }
 }

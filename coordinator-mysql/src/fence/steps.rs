@@ -38,12 +38,11 @@ pub(super) fn fence<'f>(
                 None if save.is_some() => Err(fencing.no_row()),
                 None => fencing.lock_fence().await.map(|()| None),
             }
-        };
-        let fenced = fenced.await;
+        }
+        .await;
         if fenced.is_err() {
             // If this fails, the connection is broken and can't commit either.
-            let abort = "ROLLBACK; START TRANSACTION READ ONLY";
-            drop(connection.control(abort).await);
+            drop(connection.control("ROLLBACK; START TRANSACTION READ ONLY").await);
         }
         fenced
     })
@@ -59,8 +58,7 @@ impl Fencing<'_, '_> {
     /// A deadlock or DDL returns the session to autocommit mode, where savepoints and locks vanish.
     async fn require_transaction(&mut self) -> Result<(), FenceError> {
         let sql = "SAVEPOINT coordinator_fence; RELEASE SAVEPOINT coordinator_fence";
-        let done = self.connection.control(sql).await;
-        done.map_err(|error| self.failed(error))
+        self.connection.control(sql).await.map_err(|error| self.failed(error))
     }
 
     /// Checks that this server is the store's primary. Any other server's fences may be stale.
@@ -76,10 +74,10 @@ impl Fencing<'_, '_> {
     }
 
     async fn lock_fence(&mut self) -> Result<(), FenceError> {
-        let select = select("number", "{p}_counter WHERE id = ? LOCK IN SHARE MODE");
-        let found = self.read(select.bytes(Address::lease(&self.lease.key).id)).await?;
-        let found = parse_token(&found.ok_or_else(|| self.no_row())?);
-        let found = found.map_err(|error| self.failed(error))?;
+        let select = select("number", "{p}_counter WHERE id = ? LOCK IN SHARE MODE")
+            .bytes(Address::lease(&self.lease.key).id);
+        let text = self.read(select).await?.ok_or_else(|| self.no_row())?;
+        let found = parse_token(&text).map_err(|error| self.failed(error))?;
         match found.cmp(&self.lease.token) {
             Ordering::Equal => Ok(()),
             Ordering::Greater => Err(self.refused(found)),
@@ -97,9 +95,8 @@ impl Fencing<'_, '_> {
     ) -> Result<Option<Position>, FenceError> {
         self.write(insert_empty(address, 1)).await?;
         let columns = "CONCAT(announced, ':', COALESCE(HEX(body), ''))";
-        let record = select(columns, "{p}_record WHERE id = ? FOR UPDATE");
-        let record = self.read(record.bytes(address.id)).await?;
-        let record = record.ok_or_else(|| self.no_row())?;
+        let statement = select(columns, "{p}_record WHERE id = ? FOR UPDATE").bytes(address.id);
+        let record = self.read(statement).await?.ok_or_else(|| self.no_row())?;
         let (announced, old) = parse_checkpoint(&record, self.lease.key.as_str())
             .map_err(|error| self.failed(error))?;
         if announced > self.lease.token {
@@ -110,6 +107,7 @@ impl Fencing<'_, '_> {
             let select = select("1", "{p}_counter WHERE id = ? LOCK IN SHARE MODE");
             self.read(select.bytes(assignment.id)).await?.ok_or_else(|| self.no_row())?;
         }
+
         let mut new = old.clone();
         let previous = match new.load(self.lease.token) {
             Load::Loaded(position) => position,
@@ -121,26 +119,24 @@ impl Fencing<'_, '_> {
             new.set_position(position);
         }
         if new != old {
-            let update = Statement::new(
-                "UPDATE {p}_record SET revision = revision + 1, body = ? WHERE id = ?",
-            );
-            self.write(update.bytes(new.to_bytes()).bytes(address.id)).await?;
+            let sql = "UPDATE {p}_record SET revision = revision + 1, body = ? WHERE id = ?";
+            self.write(Statement::new(sql).bytes(new.to_bytes()).bytes(address.id)).await?;
         }
         Ok(previous)
     }
 
     async fn read(&mut self, statement: Statement) -> Result<Option<String>, FenceError> {
-        let value = self.connection.read(&statement, &self.prefix).await;
-        value.map_err(|error| self.failed(error))
+        self.connection.read(&statement, &self.prefix).await.map_err(|error| self.failed(error))
     }
 
     async fn write(&mut self, statement: Statement) -> Result<(), FenceError> {
-        let done = self.connection.write(&statement, &self.prefix).await;
-        done.map_err(|error| self.failed(error))
+        self.connection.write(&statement, &self.prefix).await.map_err(|error| self.failed(error))
     }
 
     fn failed(&self, error: StoreError) -> FenceError {
-        let (key, class, kind) = (self.lease.key.clone(), Class::of(&error), error.kind());
+        let key = self.lease.key.clone();
+        let class = Class::of(&error);
+        let kind = error.kind();
         let source = error.into_cause();
         match class {
             Some(Class::Conflict) => FenceError::Conflict { key, source },
@@ -176,9 +172,11 @@ fn parse_token(text: &str) -> StoreResult<FencingToken> {
 /// Parses a checkpoint's announced token and hexadecimal body.
 fn parse_checkpoint(text: &str, name: &str) -> StoreResult<(FencingToken, CheckpointRecord)> {
     let (announced, hex) = text.split_once(':').ok_or_else(|| unexpected(text))?;
-    let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-    let body: Option<Vec<u8>> = (0..hex.len()).step_by(2).map(byte).collect();
-    let body = body.ok_or_else(|| unexpected(text))?;
+    let body = (0..hex.len())
+        .step_by(2)
+        .map(|index| u8::from_str_radix(hex.get(index..index + 2)?, 16).ok())
+        .collect::<Option<Vec<u8>>>()
+        .ok_or_else(|| unexpected(text))?;
     Ok((parse_token(announced)?, decode(&body, name)?))
 }
 

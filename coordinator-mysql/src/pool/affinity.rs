@@ -51,6 +51,7 @@ impl Affinity {
                  kept; make your load balancer use the other servers only for failover"
             );
         }
+
         if state.alternated_at.is_none() || server == state.wanted || state.wanted == 0 {
             state.misses = 0;
             return true;

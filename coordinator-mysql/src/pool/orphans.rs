@@ -71,13 +71,14 @@ impl Pool {
     }
 
     fn keep_probing(self: &Arc<Self>) {
-        let start = || probe(Arc::downgrade(self), self.orphans.added.clone());
-        self.orphans.prober.keep_running(&self.spawner, start);
+        self.orphans.prober.keep_running(&self.spawner, || {
+            probe(Arc::downgrade(self), self.orphans.added.clone())
+        });
     }
 
     /// Frees the permits of the writes that have ended. Returns whether any is known to be running.
     async fn release_orphans(self: &Arc<Self>) -> bool {
-        let asked: BTreeSet<_> = self.orphans.sessions.lock().iter().map(|it| it.0).collect();
+        let asked: BTreeSet<_> = self.orphans.sessions.lock().iter().map(|(id, _)| *id).collect();
         if asked.is_empty() {
             return false;
         }

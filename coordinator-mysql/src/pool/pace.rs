@@ -31,7 +31,8 @@ struct State {
 
 impl Pace {
     pub(super) fn record(&self, sent_at: Instant, is_read: bool) {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         let took = now - sent_at;
         state.heard_at = Some(now);
         if is_read {
@@ -91,8 +92,7 @@ impl Pace {
     fn redial_interval(&self) -> Option<Duration> {
         let state = self.state.lock();
         // The server may count each abandoned attempt against `max_connect_errors`.
-        let redial = Redial::default().costly();
-        let redial = redial.at_least(state.round_trip * LOGIN_ROUND_TRIPS);
+        let redial = Redial::default().costly().at_least(state.round_trip * LOGIN_ROUND_TRIPS);
         // An attempt ends when the next one starts, so each needs as long as a first attempt.
         let outage = state.heard_at?.elapsed();
         Some(redial.interval(Some(outage)).max(redial.interval(None)))

@@ -30,7 +30,7 @@ impl Priority {
     }
 
     pub(crate) fn current() -> Self {
-        PRIORITY.try_with(|it| *it).unwrap_or(Self::Routine)
+        PRIORITY.try_with(|priority| *priority).unwrap_or(Self::Routine)
     }
 }
 

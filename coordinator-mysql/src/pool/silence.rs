@@ -67,6 +67,7 @@ impl Pool {
                 () = self.pace.until_redial() => {}
             }
         };
+
         let others = async {
             self.pace.until_redial().await;
             loop {
@@ -92,6 +93,7 @@ impl Pool {
                 intervals = if intervals < 8 { intervals * 2 } else { 1 };
             }
         };
+
         tokio::select! {
             biased;
             session = patient => session,
@@ -153,7 +155,7 @@ impl Pool {
     pub(super) async fn until_write_is_lost(self: &Arc<Self>, session: u64) {
         self.pace.until_overdue(WRITE_ALLOWANCE).await;
         let sessions = BTreeSet::from([session]);
-        while !(self.find_running(&sessions).await).is_ok_and(|it| it.is_empty()) {
+        while !self.find_running(&sessions).await.is_ok_and(|running| running.is_empty()) {
             sleep(PROBE_INTERVAL).await;
         }
         // The response may be on its way, and may need a retransmission.
@@ -200,12 +202,12 @@ impl Pool {
 
     /// Takes an idle connection that has responded since `time`.
     fn take_used_since(&self, time: Instant) -> Option<Session> {
-        let used = self.idle.lock().pop_back_if(|it| it.1 > time);
-        used.map(|(session, _)| session)
+        let (session, _) = self.idle.lock().pop_back_if(|(_, used_at)| *used_at > time)?;
+        Some(session)
     }
 
     /// Whatever silenced one connection has probably silenced the idle ones too.
     fn discard_unused_since(&self, time: Instant) {
-        self.idle.lock().retain(|it| it.1 > time);
+        self.idle.lock().retain(|(_, used_at)| *used_at > time);
     }
 }

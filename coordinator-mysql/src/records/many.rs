@@ -27,8 +27,8 @@ impl Records {
             [address] => return Ok(vec![self.read(address).await]),
             _ => {}
         }
-        let row = |(position, it): (usize, &Address)| {
-            format!("{position},{},{}", it.id, it.counter.unwrap_or_default())
+        let row = |(position, address): (usize, &Address)| {
+            format!("{position},{},{}", address.id, address.counter.unwrap_or_default())
         };
         let wanted = values("0 n, x'' id, x'' counter", addresses.iter().enumerate().map(row));
         let select = Statement::new(format!(
@@ -36,14 +36,18 @@ impl Records {
              LEFT JOIN {{p}}_counter c ON c.id = v.counter \
              LEFT JOIN {{p}}_record r ON r.id = v.id WHERE i.id = 1"
         ));
+
         let (view, mut rows) = self.identity.read(select).await?;
         rows.sort_by_cached_key(|row| row.number(10).ok());
         let positions = rows.iter().map(|row| row.number(10).ok());
         if !positions.eq((0..addresses.len() as u64).map(Some)) {
             return Err(StoreError::unavailable("the response is missing rows"));
         }
-        let records = rows.iter().zip(addresses);
-        Ok(records.map(|(row, address)| Stored::from_row(row, view, &address.name)).collect())
+        Ok(rows
+            .iter()
+            .zip(addresses)
+            .map(|(row, address)| Stored::from_row(row, view, &address.name))
+            .collect())
     }
 }
 
@@ -84,24 +88,30 @@ pub(super) async fn replace_many(
 ) -> StoreResult<Vec<StoreResult<bool>>> {
     let mut results = vec![Ok(false); replacements.len()];
     // The statement checks one generation, and writes each row once. Other requests start over.
-    let generation = replacements.iter().map(|it| it.generation).max();
-    let (generation, mut ids) = (generation.unwrap_or_default(), BTreeSet::new());
-    let included: Vec<_> = (replacements.iter().enumerate())
-        .filter(|(_, it)| it.generation == generation && ids.insert(it.id))
+    let generation =
+        replacements.iter().map(|replacement| replacement.generation).max().unwrap_or_default();
+    let mut ids = BTreeSet::new();
+    let included: Vec<_> = replacements
+        .iter()
+        .enumerate()
+        .filter(|(_, replacement)| {
+            replacement.generation == generation && ids.insert(replacement.id)
+        })
         .collect();
+
     let matched = pool.write_rows(update(&included, generation)).await?;
     // `SELECT INTO` counts as one row.
     let is_complete = matched == included.len() as u64 + 1;
-    let locked = ServerError::new(ER_LOCK_NOWAIT, "the row is locked".to_owned());
-    let locked = locked.classify(ErrorKind::Unavailable);
+    let locked = ServerError::new(ER_LOCK_NOWAIT, "the row is locked".to_owned())
+        .classify(ErrorKind::Unavailable);
     for &(position, _) in &included {
         results[position] = if is_complete { Ok(true) } else { Err(locked.clone()) };
     }
     if !is_complete {
-        let unlocked = find_replaced(&pool, &included).await;
-        let unlocked = unlocked.map_err(StoreError::indeterminate)?;
+        let unlocked = find_replaced(&pool, &included).await.map_err(StoreError::indeterminate)?;
         // Otherwise, a row holds an identical write from another batch, which may not be durable yet.
-        let are_ours = (unlocked.iter().filter(|it| it.1).count() as u64) < matched;
+        let replaced = unlocked.iter().filter(|(_, is_replaced)| *is_replaced).count();
+        let are_ours = (replaced as u64) < matched;
         for (position, is_replaced) in unlocked {
             if let Some(result) = results.get_mut(position) {
                 *result = Ok(is_replaced && are_ours);
@@ -118,19 +128,20 @@ pub(super) async fn replace_many(
 /// sent with that read, because MariaDB copies the text of each write to its binary log.
 fn update(replacements: &[(usize, &Replacement)], generation: u64) -> Statement {
     let mut bodies = Vec::new();
-    let row = |(_, it): &(usize, &Replacement)| {
-        let (start, size) = (bodies.len() + 1, it.body.len());
-        bodies.extend_from_slice(&it.body);
-        format!(
-            "{},{},{},{},{},{start},{size}",
-            it.id, it.old_revision, it.deadline, it.revision, it.held_until
-        )
+    let row = |(_, replacement): &(usize, &Replacement)| {
+        let Replacement { id, old_revision, deadline, revision, held_until, body, .. } =
+            replacement;
+        let start = bodies.len() + 1;
+        let size = body.len();
+        bodies.extend_from_slice(body);
+        format!("{id},{old_revision},{deadline},{revision},{held_until},{start},{size}")
     };
     let rows = values(
         "x'' id, 0 old_revision, 0 deadline, 0 revision, 0 held_until, 0 start, 0 size",
         replacements.iter().map(row),
     );
-    let (bodies, count) = (Hex(&bodies), replacements.len());
+    let bodies = Hex(&bodies);
+    let count = replacements.len();
     Statement::new(format!(
         "SELECT COUNT(*), {bodies} INTO @coordinator_is_current, @coordinator_bodies \
          FROM {{p}}_identity i WHERE i.id = 1 AND i.generation = {generation} AND {{same_server}}; \
@@ -149,9 +160,9 @@ async fn find_replaced(
     pool: &Arc<Pool>,
     replacements: &[(usize, &Replacement)],
 ) -> StoreResult<Vec<(usize, bool)>> {
-    let row = |(position, it): &(usize, &Replacement)| {
-        let (id, body) = (it.id, Hex(&it.body));
-        format!("{position},{id},{},{},{body}", it.revision, it.generation)
+    let row = |(position, replacement): &(usize, &Replacement)| {
+        let Replacement { id, revision, generation, body, .. } = replacement;
+        format!("{position},{id},{revision},{generation},{}", Hex(body))
     };
     let rows =
         values("0 n, x'' id, 0 revision, 0 generation, x'' body", replacements.iter().map(row));

@@ -24,10 +24,11 @@ impl Records {
         leases: Vec<Option<Stored<LeaseRecord>>>,
     ) -> StoreResult<Vec<bool>> {
         let mut vacated = vec![false; keys.len()];
-        let Some(view) = leases.iter().flatten().next().map(|it| it.view) else {
+        let Some(view) = leases.iter().flatten().next().map(|lease| lease.view) else {
             return Ok(vacated);
         };
-        let (mut unknown, mut released) = (Rows::new(), Rows::new());
+        let mut unknown = Rows::new();
+        let mut released = Rows::new();
         for (position, (key, old)) in keys.iter().zip(leases).enumerate() {
             let Some(old) = old else { continue };
             match (old.revision, old.has_counter, row(key, &old)) {
@@ -36,9 +37,10 @@ impl Records {
                 _ => {}
             }
         }
+
         self.identity.check_before_grant().await?;
         let statements = [(insert(&unknown, view), unknown), (update(&released, view), released)];
-        for (statement, rows) in statements.into_iter().filter(|it| !it.1.is_empty()) {
+        for (statement, rows) in statements.into_iter().filter(|(_, rows)| !rows.is_empty()) {
             // Each lease has a record and a fence. If any is missed, the caller acquires them all.
             let is_complete = match Priority::Slow.scope(self.pool.write_rows(statement)).await {
                 Ok(written) => written == 2 * rows.len() as u64,
@@ -60,18 +62,24 @@ fn row(key: &Key, old: &Stored<LeaseRecord>) -> Option<String> {
     }
     let floor = FencingToken::new(old.counter.number).max(old.view.high_water);
     let mut lease = old.body.clone();
-    lease.vacate(floor, old.view.context).then(|| {
-        let (address, new) = (Address::lease(key), old.successor(lease, None));
-        let (name, body) = (Hex(address.name.as_bytes()), new.body.to_bytes());
-        let (id, token) = (address.id, new.body.token().get());
-        format!("{id},{name},{},{},{token},{}", old.revision, new.revision, Hex(&body))
-    })
+    if !lease.vacate(floor, old.view.context) {
+        return None;
+    }
+
+    let address = Address::lease(key);
+    let new = old.successor(lease, None);
+    let id = address.id;
+    let name = Hex(address.name.as_bytes());
+    let token = new.body.token().get();
+    let body = new.body.to_bytes();
+    Some(format!("{id},{name},{},{},{token},{}", old.revision, new.revision, Hex(&body)))
 }
 
 /// Creates the rows as a first grant does, so that the high-water mark rejects a delayed write (K3).
 fn insert(rows: &Rows, view: View) -> Statement {
-    let (count, generation) = (rows.len(), view.generation);
-    let rows = values(COLUMNS, rows.iter().map(|it| it.1.clone()));
+    let count = rows.len();
+    let generation = view.generation;
+    let rows = values(COLUMNS, rows.iter().map(|(_, row)| row.clone()));
     let deadline = micros((view.context.now + LEASE_RETENTION / 2).as_duration());
     Statement::transaction(&format!(
         "INSERT IGNORE INTO {{p}}_record (id, kind, scope, name, revision, generation, body) \
@@ -84,7 +92,8 @@ fn insert(rows: &Rows, view: View) -> Statement {
 }
 
 fn update(rows: &Rows, view: View) -> Statement {
-    let (rows, generation) = (values(COLUMNS, rows.iter().map(|it| it.1.clone())), view.generation);
+    let rows = values(COLUMNS, rows.iter().map(|(_, row)| row.clone()));
+    let generation = view.generation;
     Statement::new(format!(
         "UPDATE {rows} v STRAIGHT_JOIN {{p}}_record r FORCE INDEX (PRIMARY) ON r.id = v.id \
          STRAIGHT_JOIN {{p}}_counter c FORCE INDEX (PRIMARY) ON c.id = v.id \

@@ -44,6 +44,7 @@ pub(super) async fn relay(
         // sqlx can't respond to these without TLS. The server switches back if needed.
         greeting.payload = [start, b"mysql_native_password\0"].concat();
     }
+
     greeting.write(client).await?;
     let mut response = Packet::read(client).await?;
     response.payload = with_user(&response.payload, secret, settings.options.get_username())?;
@@ -52,6 +53,7 @@ pub(super) async fn relay(
         response.write(&mut server).await?;
         return Ok(server);
     }
+
     response.payload[1] |= SSL;
     let request = greeting.reply(response.payload[..FIXED_BYTES].to_vec());
     let (config, name) = settings.tls().await?;
@@ -67,18 +69,21 @@ pub(super) async fn relay(
 
 fn offers_tls(greeting: &[u8]) -> bool {
     // The version string is followed by a NUL, the connection ID, 8 bytes of nonce and a filler.
-    let version_end = greeting.iter().position(|byte| *byte == 0);
-    let flags = version_end.and_then(|end| greeting.get(end + 1 + 4 + 8 + 1 + 1));
-    flags.is_some_and(|flags| flags & SSL != 0)
+    greeting
+        .iter()
+        .position(|byte| *byte == 0)
+        .and_then(|end| greeting.get(end + 1 + 4 + 8 + 1 + 1))
+        .is_some_and(|flags| flags & SSL != 0)
 }
 
 /// Replaces the secret in a handshake response with the real user name.
 fn with_user(response: &[u8], secret: &str, user: &str) -> io::Result<Vec<u8>> {
-    let parts = response.split_at_checked(FIXED_BYTES);
-    let replaced = parts.and_then(|(fixed, rest)| {
-        Some([fixed, user.as_bytes(), rest.strip_prefix(secret.as_bytes())?].concat())
-    });
-    replaced.ok_or_else(|| io::Error::other("another process connected to the TLS relay"))
+    response
+        .split_at_checked(FIXED_BYTES)
+        .and_then(|(fixed, rest)| {
+            Some([fixed, user.as_bytes(), rest.strip_prefix(secret.as_bytes())?].concat())
+        })
+        .ok_or_else(|| io::Error::other("another process connected to the TLS relay"))
 }
 
 /// Relays the exchange until the server accepts or rejects the login.
@@ -132,13 +137,12 @@ impl Packet {
     }
 
     fn reply(&self, payload: Vec<u8>) -> Self {
-        let sequence = self.sequence.wrapping_add(1);
-        Self { sequence, payload }
+        Self { sequence: self.sequence.wrapping_add(1), payload }
     }
 
     async fn write(&self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        let length = u16::try_from(self.payload.len());
-        let length = length.map_err(|_| io::Error::other("the credentials are too long"))?;
+        let length = u16::try_from(self.payload.len())
+            .map_err(|_| io::Error::other("the credentials are too long"))?;
         let bytes = [&length.to_le_bytes(), &[0, self.sequence], &*self.payload].concat();
         stream.write_all(&bytes).await?;
         stream.flush().await

@@ -65,8 +65,8 @@ impl<'a> Settings<'a> {
             Ok(unusable) => sqlx::Error::InvalidArgument(unusable.to_string()),
             Err(other) => sqlx::Error::Tls(other),
         })?;
-        let name = ServerName::try_from(self.server_name.clone());
-        let name = name.map_err(|error| sqlx::Error::Tls(error.into()))?;
+        let name = ServerName::try_from(self.server_name.clone())
+            .map_err(|error| sqlx::Error::Tls(error.into()))?;
         Ok((Arc::new(config), name))
     }
 }

@@ -60,7 +60,8 @@ impl ChannelSubscription {
 impl Drop for ChannelSubscription {
     fn drop(&mut self) {
         self.connections.notifier.remove_channel(&self.channel);
-        let (connections, listen_mutex) = (self.connections.clone(), self.listen_mutex.clone());
+        let connections = self.connections.clone();
+        let listen_mutex = self.listen_mutex.clone();
         let channel = std::mem::take(&mut self.channel);
         self.connections.runtime.spawn(async move {
             let _guard = listen_mutex.lock().await;
@@ -95,8 +96,9 @@ impl PostgresBus {
         let mut subscriptions = Vec::with_capacity(topics.len());
         for topic in topics {
             self.check_name("subscribe to", topic)?;
-            let opened = ChannelSubscription::open(self, topic.name()).await;
-            subscriptions.push(opened.map_err(failed)?);
+            let subscription =
+                ChannelSubscription::open(self, topic.name()).await.map_err(failed)?;
+            subscriptions.push(subscription);
         }
         let (live, ..) = self.open_live_feed(topics).await.map_err(failed)?;
         Ok(Box::new(ChannelFeed { live, _subscriptions: subscriptions }))
@@ -105,14 +107,15 @@ impl PostgresBus {
     /// Validates the frames and returns only the messages. Beacons are dropped because raw channels
     /// have no sequence numbers.
     pub(super) fn check_notifications(&self, frames: Vec<Frame>) -> Result<Vec<Frame>, BusError> {
-        let messages = frames.into_iter();
-        let messages = messages.filter(|frame| frame.kind == FrameKind::Message);
-        let check = |frame: Frame| {
-            self.check_name("publish to", &frame.topic)?;
-            text_of(&frame)?;
-            Ok(frame)
-        };
-        messages.map(check).collect()
+        frames
+            .into_iter()
+            .filter(|frame| frame.kind == FrameKind::Message)
+            .map(|frame| {
+                self.check_name("publish to", &frame.topic)?;
+                text_of(&frame)?;
+                Ok(frame)
+            })
+            .collect()
     }
 
     /// Sends each notification in its own transaction because Postgres deduplicates notifications
@@ -121,8 +124,10 @@ impl PostgresBus {
         let notified = messages.iter().map(async |frame| {
             let text = text_of(frame)?;
             let channel = frame.topic.name();
-            let notified = self.connections.call(NOTIFY, &[&channel, &text]).await;
-            notified.map_err(|error| error.into_bus_error("publish to", &frame.topic))
+            self.connections
+                .call(NOTIFY, &[&channel, &text])
+                .await
+                .map_err(|error| error.into_bus_error("publish to", &frame.topic))
         });
         // The statements are pipelined and execute in order.
         try_join_all(notified).await.map(drop)
@@ -147,8 +152,8 @@ impl PostgresBus {
 /// Returns the payload as text, or an error if it can't be sent with NOTIFY.
 fn text_of(frame: &Frame) -> Result<&str, BusError> {
     let given = frame.payload.len();
-    let text = std::str::from_utf8(&frame.payload).ok();
-    match text.filter(|text| !text.contains('\0')) {
+    let text = std::str::from_utf8(&frame.payload).ok().filter(|text| !text.contains('\0'));
+    match text {
         Some(text) if given <= MAX_NOTIFY_PAYLOAD => Ok(text),
         Some(_) => Err(format!(
             "message is {given} bytes, but the NOTIFY limit is {MAX_NOTIFY_PAYLOAD}; store \

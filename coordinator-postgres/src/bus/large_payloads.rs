@@ -22,8 +22,7 @@ const FETCH: &str = "select payload from {schema}.spill where id = $1";
 pub(super) fn fetcher(pool: Arc<Pool>) -> Fetch {
     let queue = Arc::new(FetchQueue::new(MAX_SESSIONS));
     Box::new(move |subscribers, request| {
-        let (pool, queue) = (pool.clone(), queue.clone());
-        tokio::spawn(fetch_payload(subscribers, request, pool, queue));
+        tokio::spawn(fetch_payload(subscribers, request, pool.clone(), queue.clone()));
     })
 }
 
@@ -53,8 +52,7 @@ async fn fetch_payload(
         Err(_) => Err("the query timed out".to_owned()),
     };
     if let Err(error) = &payload {
-        let row = request.reference.row;
-        tracing::warn!(row, error, "cannot fetch a spilled message");
+        tracing::warn!(row = request.reference.row, error, "cannot fetch a spilled message");
     }
     subscribers.lock().fetched(&request, payload.ok());
 }

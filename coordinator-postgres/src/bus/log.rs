@@ -76,8 +76,8 @@ impl Log {
             Start::Now => return self.head(topics).await,
             Start::Oldest => (LogPosition::oldest(self.cursors, &log_topics), None, 0),
             Start::After(cursor) => {
-                let parsed = cursor::read(cursor, self.cursors, &log_topics);
-                let parsed = parsed.map_err(StoreError::rejected)?;
+                let parsed = cursor::read(cursor, self.cursors, &log_topics)
+                    .map_err(StoreError::rejected)?;
                 (parsed.position, Some(parsed.identity), parsed.at)
             }
         };
@@ -98,10 +98,12 @@ pub(super) async fn until_used(
     loop {
         LogFeed::any_notified(&mut notifications).await;
         // Spawn the query, so that its response is consumed even if the feed isn't being polled.
-        let (runtime, connections) = (&connections.runtime, connections.clone());
-        let result = runtime.spawn(async move { connections.call_row(IS_USED, &[]).await });
+        let query = connections.runtime.spawn({
+            let connections = connections.clone();
+            async move { connections.call_row(IS_USED, &[]).await }
+        });
         // On error, assume that the log is in use. Reading an empty log is harmless.
-        if !matches!(result.await, Ok(Ok(row)) if !row.get::<_, bool>(0)) {
+        if !matches!(query.await, Ok(Ok(row)) if !row.get::<_, bool>(0)) {
             return;
         }
     }
@@ -110,8 +112,7 @@ pub(super) async fn until_used(
 /// Rejects a log restored from a dump, whose rows would stay invisible until this server's
 /// transaction IDs catch up (U15).
 pub(super) async fn reject_restored(connections: &Connections) -> Result<(), ConnectError> {
-    let result = connections.call(IS_AHEAD, &[]).await;
-    let rows = result.map_err(|error| ConnectError::Failed {
+    let rows = connections.call(IS_AHEAD, &[]).await.map_err(|error| ConnectError::Failed {
         doing: "check the message log",
         source: error.into(),
     })?;
@@ -138,14 +139,14 @@ pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectE
         union all select k.retention, null from {{schema}}.log_kept as k where k.retention <> $1",
         NotificationKind::Log.payload(&first_use_subject())
     );
-    let result = connections.call(&note, &[&retention, &uses_counter]).await;
-    let rows = result.map_err(|error| ConnectError::Failed {
-        doing: "record the message retention",
-        source: error.into(),
+    let rows = connections.call(&note, &[&retention, &uses_counter]).await.map_err(|error| {
+        ConnectError::Failed { doing: "record the message retention", source: error.into() }
     })?;
     let recorded = rows.first().and_then(|row| row.get::<_, Option<i64>>(0));
     // A longer recorded retention overrides the default, so it isn't a conflict.
-    if let Some(theirs) = recorded.filter(|theirs| is_explicit || *theirs < retention) {
+    if let Some(theirs) = recorded
+        && (is_explicit || theirs < retention)
+    {
         tracing::warn!(
             ours = ?connections.config.retention,
             theirs = ?Duration::from_millis(unsigned(theirs)),

@@ -77,8 +77,10 @@ impl Outbox {
         message: &T,
     ) -> Result<(), BusError> {
         let row = self.row(topic, message)?;
-        let xid = self.insert(tx, &row).await;
-        let xid = xid.map_err(|error| error.into_bus_error("publish to", &topic.untyped()))?;
+        let xid = self
+            .insert(tx, &row)
+            .await
+            .map_err(|error| error.into_bus_error("publish to", &topic.untyped()))?;
         self.bus.watch_commit(xid, row.topic);
         Ok(())
     }

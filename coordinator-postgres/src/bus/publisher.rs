@@ -141,8 +141,7 @@ impl Publisher {
     /// Reserves room in the queue (U8).
     pub(super) async fn room(&self, bytes: usize) -> Result<SemaphorePermit<'_>, StoreError> {
         let bytes = u32::try_from(bytes.min(MAX_WAITING_BYTES)).unwrap_or(u32::MAX);
-        let room = self.room.acquire_many(bytes).await;
-        room.map_err(StoreError::unavailable)
+        self.room.acquire_many(bytes).await.map_err(StoreError::unavailable)
     }
 
     /// Stores a large payload, and returns its row ID (U7).
@@ -362,15 +361,16 @@ impl Connection {
     async fn dial(connections: &Connections) -> Result<Self, StoreError> {
         let started = Instant::now();
         // Poolers reject our startup options.
-        let options = connections.listener();
-        let options = options.map(|_| options_without_idle_limit(&connections.config));
-        let dialed = connections.target.dial(options).await;
-        let session = dialed.map_err(StoreError::unavailable)?;
+        let options =
+            connections.listener().map(|_| options_without_idle_limit(&connections.config));
+        let session = connections.target.dial(options).await.map_err(StoreError::unavailable)?;
         let limit = connections.config.connect_timeout;
-        let prepared = timeout(limit, Self::prepare(session, connections, started)).await;
-        let timed_out =
-            |_| StoreError::unavailable(format!("connection setup timed out after {limit:?}"));
-        prepared.map_err(timed_out)?.map_err(StoreError::unavailable)
+        timeout(limit, Self::prepare(session, connections, started))
+            .await
+            .map_err(|_| {
+                StoreError::unavailable(format!("connection setup timed out after {limit:?}"))
+            })?
+            .map_err(StoreError::unavailable)
     }
 
     async fn prepare(
@@ -391,6 +391,7 @@ impl Connection {
             let encoding = rows.first().map_or("", |row| row.get(0));
             (Charset::of(encoding), rows::INSERT.to_owned())
         };
+
         let prepare = async |statement: &str| {
             let text = connections.sql(statement);
             if is_pooled {

@@ -47,29 +47,31 @@ impl PostgresConfig {
                 self.connect_timeout = Duration::MAX;
             }
         }
-        for it in query.take_all(&["leases"])? {
-            self.leases = it.one_of(&[("advisory", Leases::Advisory), ("row", Leases::Row)])?;
+        for parameter in query.take_all(&["leases"])? {
+            self.leases =
+                parameter.one_of(&[("advisory", Leases::Advisory), ("row", Leases::Row)])?;
         }
-        for it in query.take_all(&["takeover"])? {
-            self.takeover = it.one_of(&[
+        for parameter in query.take_all(&["takeover"])? {
+            self.takeover = parameter.one_of(&[
                 ("evidence", Takeover::Evidence),
                 ("wait-out", Takeover::WaitOut),
                 ("immediate", Takeover::Immediate),
             ])?;
         }
-        for it in query.take_all(&["spill"])? {
-            self.spill = it.one_of(&[
+        for parameter in query.take_all(&["spill"])? {
+            self.spill = parameter.one_of(&[
                 ("overflow", Spill::Overflow),
                 ("always", Spill::Always),
                 ("never", Spill::Never),
             ])?;
         }
-        for it in query.take_all(&["cursors"])? {
-            self.cursors =
-                it.one_of(&[("watermark", Cursors::Watermark), ("counter", Cursors::Counter)])?;
+        for parameter in query.take_all(&["cursors"])? {
+            self.cursors = parameter
+                .one_of(&[("watermark", Cursors::Watermark), ("counter", Cursors::Counter)])?;
         }
         if let Some(retention) = query.take_with(&["retention"], positive_duration)? {
-            (self.retention, self.retention_is_set) = (retention, true);
+            self.retention = retention;
+            self.retention_is_set = true;
         }
         self.max_ttl = query.take_max_ttl()?.unwrap_or(self.max_ttl);
         if let Some(direct) = query.take::<bool>("direct")? {
@@ -87,8 +89,11 @@ impl PostgresConfig {
 }
 
 fn positive_duration(parameter: &Parameter) -> UrlResult<Duration> {
-    let duration = Some(Duration::parse(parameter)?).filter(|it| !it.is_zero());
-    duration.ok_or_else(|| parameter.expected("a positive duration, such as `72h`"))
+    let duration = Duration::parse(parameter)?;
+    if duration.is_zero() {
+        return Err(parameter.expected("a positive duration, such as `72h`"));
+    }
+    Ok(duration)
 }
 
 #[cfg(test)]

@@ -20,11 +20,11 @@ pub(super) async fn loses_notifications(
 ) -> bool {
     let subject = Uuid::from_u128(rand::random()).to_string();
     let mut waiter = notifier.listen(NotificationKind::Lease, &subject);
-    let (channel, payload) = (schema.channel(), NotificationKind::Lease.payload(&subject));
+    let channel = schema.channel();
+    let payload = NotificationKind::Lease.payload(&subject);
     let send = async {
         let session = control.session().await?;
-        let notify = "select pg_catalog.pg_notify($1, $2)";
-        session.query(notify, &[&channel, &payload]).await
+        session.query("select pg_catalog.pg_notify($1, $2)", &[&channel, &payload]).await
     };
     matches!(lenient_timeout(TIMEOUT, send).await, Ok(Ok(_)))
         && lenient_timeout(TIMEOUT, waiter.notified()).await.is_err()

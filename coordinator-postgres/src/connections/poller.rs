@@ -113,13 +113,16 @@ async fn read(connections: &Connections, subjects: &[Subject]) -> Result<Vec<Rea
     let mut readings = vec![Reading::default(); subjects.len()];
     for row in connections.call(POLL, &parameters).await? {
         let place: i64 = row.read(0)?;
-        let index = usize::try_from(place - 1).ok();
-        let reading = index.and_then(|index| readings.get_mut(index));
-        *reading.ok_or_else(|| StoreError::unreadable(&place.to_string()))? = Reading {
+        let reading = Reading {
             version: (row.read(1)?, row.read(2)?),
             waiters_ahead: row.read::<i32>(3)?.unsigned_abs(),
             is_turn: row.read(4)?,
         };
+        let slot = usize::try_from(place - 1)
+            .ok()
+            .and_then(|index| readings.get_mut(index))
+            .ok_or_else(|| StoreError::unreadable(&place.to_string()))?;
+        *slot = reading;
     }
     Ok(readings)
 }

@@ -38,8 +38,8 @@ impl Connections {
 
     async fn finds_successor(&self, session: &Session) -> Option<bool> {
         let other = self.target.dial_other_primary(session).await?;
-        let rows = other.query(&self.sql("select {schema}.memory()"), &[]).await;
-        let theirs: String = rows.ok()?.first()?.try_get(0).ok()?;
+        let rows = other.query(&self.sql("select {schema}.memory()"), &[]).await.ok()?;
+        let theirs: String = rows.first()?.try_get(0).ok()?;
         let (_, ours) = self.facts().control?;
         Some(succeeds(&theirs, &ours.data))
     }
@@ -48,7 +48,8 @@ impl Connections {
 /// Returns whether the store identity `theirs` is on a later timeline of the same cluster.
 /// Identities start with `cluster/timeline/`, and timelines have a fixed width.
 fn succeeds(theirs: &str, ours: &str) -> bool {
-    let (mut theirs, mut ours) = (theirs.split('/'), ours.split('/'));
+    let mut theirs = theirs.split('/');
+    let mut ours = ours.split('/');
     theirs.next() == ours.next() && theirs.next() > ours.next()
 }
 

@@ -122,8 +122,9 @@ impl SessionFactory {
     async fn next_control(&self, spare: Option<Session>) -> Result<Session, ConnectError> {
         // A session that may become part of a liveness proof needs our keepalive settings (P18).
         let is_pooled = self.facts.lock().listener.is_none();
-        let is_suitable =
-            |it: &Session| (is_pooled || it.has_options()) && self.target.prefers_host_of(it);
+        let is_suitable = |spare: &Session| {
+            (is_pooled || spare.has_options()) && self.target.prefers_host_of(spare)
+        };
         let session = match spare.filter(is_suitable) {
             Some(spare) => spare,
             None => dial_control(&self.target, &self.config).await?.0,
@@ -150,10 +151,8 @@ impl SessionFactory {
         &self,
         setup: impl Future<Output = Result<T, ConnectError>>,
     ) -> Result<T, ConnectError> {
-        let done = lenient_timeout(SETUP_TIMEOUT, Box::pin(setup)).await;
-        done.map_err(|_| ConnectError::TimedOut {
-            host: self.target.hosts_for_display(),
-            within: SETUP_TIMEOUT,
+        lenient_timeout(SETUP_TIMEOUT, Box::pin(setup)).await.map_err(|_| {
+            ConnectError::TimedOut { host: self.target.hosts_for_display(), within: SETUP_TIMEOUT }
         })?
     }
 
@@ -168,11 +167,11 @@ impl SessionFactory {
         // Withdraw the old liveness proof first. Otherwise the store could find its lock free,
         // declare this process dead, and let other processes acquire leases that this session is
         // renewing (P14).
-        let withdrawn = self.reports.withdraw(session).await;
-        withdrawn.map_err(|error| ConnectError::NotNow {
+        self.reports.withdraw(session).await.map_err(|error| ConnectError::NotNow {
             host: self.target.hosts_for_display(),
             source: error.into_cause(),
         })?;
+
         // Renewals are waiting, so pipeline the rest.
         let ((), identity, settings) = tokio::join!(
             biased;
@@ -180,7 +179,9 @@ impl SessionFactory {
             server_info::read_identity(session, &self.schema, &self.config, &self.data_check),
             guarantees::probe(session),
         );
-        let (identity, settings) = (identity?, settings?);
+        let identity = identity?;
+        let settings = settings?;
+
         let mut facts = self.facts.lock();
         facts.control = Some((server_info, identity));
         facts.settings = Some(settings);
@@ -245,11 +246,11 @@ impl SessionFactory {
             Err(ConnectError::Pooler { noticed, .. }) => {
                 self.log_pooler_limits(&noticed);
                 let settings = self.facts.lock().settings.clone();
-                let isolation = settings.map(|settings| settings.isolation);
-                if let Some(isolation) = isolation.filter(|isolation| isolation != "read committed")
+                if let Some(settings) = settings
+                    && settings.isolation != "read committed"
                 {
                     tracing::warn!(
-                        isolation,
+                        isolation = settings.isolation,
                         "concurrent updates will cause serialization failures; set \
                          `default_transaction_isolation` to `read committed` for this role"
                     );
@@ -309,7 +310,8 @@ impl SessionFactory {
     ) -> Result<Session, ConnectError> {
         self.notifier.receive_from(&session, self.schema.channel());
         // The shared lock marks the schema as in use for the lifetime of the session (I5).
-        let (channel, fleet_lock) = (self.schema.channel(), self.schema.fleet_lock());
+        let channel = self.schema.channel();
+        let fleet_lock = self.schema.fleet_lock();
         let mut start = vec![
             format!("listen \"{channel}\""),
             format!("select pg_catalog.pg_advisory_lock_shared({fleet_lock})"),
@@ -321,10 +323,16 @@ impl SessionFactory {
         for channel in self.notifier.channels() {
             start.push(format!("listen {}", quote_identifier(&channel)));
         }
-        let (start, server_run) = (start.join("; "), session.tag(&self.schema.sql(SERVER_RUN)));
+        let start = start.join("; ");
+
+        let server_run = session.tag(&self.schema.sql(SERVER_RUN));
         let client = session.client();
-        let listening = tokio::try_join!(biased; client.query_typed_one(&server_run, &[]), client.batch_execute(&start));
-        let (server_run, ()) = listening.map_err(|error| ConnectError::failed("listen", error))?;
+        let (server_run, ()) = tokio::try_join!(
+            biased;
+            client.query_typed_one(&server_run, &[]),
+            client.batch_execute(&start),
+        )
+        .map_err(|error| ConnectError::failed("listen", error))?;
         self.facts.lock().listener = Some((server_info, server_run.get(0)));
         Ok(session)
     }
@@ -342,7 +350,8 @@ impl Dialer for ControlDialer {
         if control_sessions == 1 && !self.0.config.defers_warm_up {
             return; // `Connections::connect` warms up the first session.
         }
-        let (factory, session) = (Arc::downgrade(&self.0), Arc::downgrade(session));
+        let factory = Arc::downgrade(&self.0);
+        let session = Arc::downgrade(session);
         tokio::spawn(async move {
             sleep(WARM_UP_DELAY).await;
             if let (Some(factory), Some(session)) = (factory.upgrade(), session.upgrade()) {
@@ -363,11 +372,15 @@ impl Dialer for ListenerDialer {
 
     fn session_started(&self, session: &Arc<Session>) {
         self.0.notifier.connected();
-        let (data_check, reconnected) = (self.0.data_check.clone(), self.0.reconnected.clone());
-        let (session, notifier) = (Arc::downgrade(session), self.0.notifier.clone());
         // A session's first probe compiles the data check, which would slow down a short command.
         let delay = if self.0.config.defers_warm_up { WARM_UP_DELAY } else { Duration::ZERO };
-        tokio::spawn(probe(session, notifier, data_check, reconnected, delay));
+        tokio::spawn(probe(
+            Arc::downgrade(session),
+            self.0.notifier.clone(),
+            self.0.data_check.clone(),
+            self.0.reconnected.clone(),
+            delay,
+        ));
     }
 
     fn session_ended(&self) {

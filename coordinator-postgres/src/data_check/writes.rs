@@ -32,13 +32,12 @@ impl Writes {
 
     /// Returns the identities and positions of the writes that can still back a trust window.
     pub(super) fn recent(&mut self, max_ttl: Duration) -> (Vec<String>, Vec<Option<i64>>) {
-        self.0.retain(|_, it| it.acknowledged_at.elapsed() < max_ttl);
-        let writes = self.0.iter();
-        writes.map(|(identity, it)| (identity.clone(), it.position)).unzip()
+        self.0.retain(|_, write| write.acknowledged_at.elapsed() < max_ttl);
+        self.0.iter().map(|(identity, write)| (identity.clone(), write.position)).unzip()
     }
 
     /// Forgets the writes under earlier identities that a check sent at `sent_at` has covered.
     pub(super) fn checked(&mut self, current: &str, sent_at: Instant) {
-        self.0.retain(|identity, it| identity == current || it.acknowledged_at >= sent_at);
+        self.0.retain(|identity, write| identity == current || write.acknowledged_at >= sent_at);
     }
 }

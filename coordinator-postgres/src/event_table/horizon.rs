@@ -37,11 +37,13 @@ impl Horizon {
             return;
         };
         // A writer that wasn't in the last list draws IDs above that list's candidate.
-        let with_floor = |writer: String| {
-            let floor = self.floors.get(&writer).copied().unwrap_or(self.listed);
-            (writer, floor)
-        };
-        self.floors = writers.into_iter().map(with_floor).collect();
+        self.floors = writers
+            .into_iter()
+            .map(|writer| {
+                let floor = self.floors.get(&writer).copied().unwrap_or(self.listed);
+                (writer, floor)
+            })
+            .collect();
         self.listed = seen.candidate;
     }
 

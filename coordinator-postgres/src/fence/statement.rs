@@ -58,23 +58,23 @@ impl FenceStatement {
 
     /// Interprets your client's error, given the server's SQLSTATE `code` and `detail` field.
     pub fn error(&self, code: Option<&str>, detail: Option<&str>, source: BoxError) -> FenceError {
-        let (lease, detail) = (&self.lease, detail.unwrap_or_default());
-        let key = lease.key.clone();
+        let detail = detail.unwrap_or_default();
+        let key = self.lease.key.clone();
         match code {
             Some("CO002") => FenceError::Refused {
                 key,
-                token: lease.token,
+                token: self.lease.token,
                 higher: detail.parse().unwrap_or_default(),
             },
             Some("CO003") if detail == "snapshot" => FenceError::Conflict { key, source },
             Some("CO003") => FenceError::NoRow { key },
             Some("CO004") => FenceError::OtherStore {
-                lease: lease.store.clone(),
+                lease: self.lease.store.clone(),
                 found: format!("the transaction is connected to `{detail}`"),
             },
             // The schema or its functions do not exist.
             Some("3F000" | "42883") => FenceError::OtherStore {
-                lease: lease.store.clone(),
+                lease: self.lease.store.clone(),
                 found: "the transaction's database has no such schema".to_owned(),
             },
             Some("40001" | "40P01") => FenceError::Conflict { key, source },

@@ -179,8 +179,7 @@ impl RequestBatcher {
         loop {
             let (reply, response) = oneshot::channel();
             let closed = || StoreError::indeterminate("the backend's runtime has shut down");
-            let queued = self.queue.send((request.clone(), Some(reply))).await;
-            queued.map_err(|_| closed())?;
+            self.queue.send((request.clone(), Some(reply))).await.map_err(|_| closed())?;
             let response = response.await.map_err(|_| closed())??;
             if response.verdict != Verdict::RowLocked {
                 return Ok(response);
@@ -205,16 +204,17 @@ async fn send_all(
     let renews = operation == Operation::Renew;
     let max_batch = if renews { MAX_RENEWALS } else { MAX_BATCH };
     let mut batch = Vec::new();
-    let (mut sent_at, mut sent_over) = (Instant::now(), None);
+    let mut sent_at = Instant::now();
+    let mut sent_over = None;
     let mut delays = RenewalDelay::new(sent_at.into_std());
     while requests.recv_many(&mut batch, max_batch).await > 0 {
         // Skip the batching delay after a reconnect or a failure, because holders are paused or
         // running out of time.
-        let session = connections.control().current();
-        let session = session.and_then(|session| session.pid());
+        let session = connections.control().current().and_then(|session| session.pid());
         if renews && session.is_some() && session == sent_over {
             // Renewals arrive at different times, so delay them briefly to form larger batches.
-            let (mut delay, mut seen) = (Duration::MAX, 0);
+            let mut delay = Duration::MAX;
+            let mut seen = 0;
             while batch.len() < max_batch {
                 let now = Instant::now().into_std();
                 for (request, _) in &batch[seen..] {
@@ -232,7 +232,9 @@ async fn send_all(
                 }
             }
         }
-        (sent_at, sent_over) = (Instant::now(), session);
+        sent_at = Instant::now();
+        sent_over = session;
+
         // Drop requests whose callers were canceled, and cleanup that would reopen a closed backend.
         let is_open = !connections.control().is_closed();
         batch.retain(|(_, reply)| reply.as_ref().map_or(is_open, |reply| !reply.is_closed()));
@@ -242,10 +244,13 @@ async fn send_all(
         if renews {
             delays.record(batch.iter().map(|(request, _)| request.id), sent_at.into_std());
         }
+
         // All statements lock rows in this order, to avoid deadlocks.
         batch.sort_by_key(|(request, _)| request.id);
         let responses = send_batch(&connections, operation, &batch).await;
-        sent_over = sent_over.filter(|_| responses.is_ok());
+        if responses.is_err() {
+            sent_over = None;
+        }
         let is_rejected = |error: &StoreError| error.kind() == ErrorKind::Rejected;
         if batch.len() > 1 && !renews && responses.as_ref().is_err_and(is_rejected) {
             // A name that the database encoding can't represent fails the whole batch, so retry
@@ -271,10 +276,11 @@ fn reply(
     for (index, (request, reply)) in batch.into_iter().enumerate() {
         let Some(reply) = reply else { continue };
         let response = match responses {
-            Ok(responses) => {
-                let response = responses.get(index).cloned().flatten();
-                response.unwrap_or_else(|| Err(StoreError::unreadable("no rows")))
-            }
+            Ok(responses) => responses
+                .get(index)
+                .cloned()
+                .flatten()
+                .unwrap_or_else(|| Err(StoreError::unreadable("no rows"))),
             Err(error) => Err(error.clone()),
         };
         if reply.send(response).is_err()
@@ -299,9 +305,10 @@ async fn send_batch(
     };
     let mut responses = vec![None; batch.len()];
     for row in &rows {
-        let index: i64 = row.read(0)?;
-        let index = usize::try_from(index - 1).ok().and_then(|index| responses.get_mut(index));
-        if let Some(response) = index {
+        let place: i64 = row.read(0)?;
+        if let Ok(index) = usize::try_from(place - 1)
+            && let Some(response) = responses.get_mut(index)
+        {
             // A row that can't be decoded fails only its own request.
             *response = Some(LeaseResponse::read(row));
         }
@@ -387,7 +394,7 @@ async fn execute(
     };
     match operation {
         Operation::Acquire | Operation::Renew => {
-            (connections.call_write(statement, parameters, Plan::Cached)).await
+            connections.call_write(statement, parameters, Plan::Cached).await
         }
         Operation::Release | Operation::Wait => {
             connections.call_prepared(statement, parameters).await

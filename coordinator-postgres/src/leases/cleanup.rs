@@ -54,11 +54,13 @@ async fn run(connections: Arc<Connections>) {
 }
 
 async fn round(connections: &Connections, interval: Duration) -> Result<(), StoreError> {
-    let (lock_key, every) = (lock_key(&connections.schema), milliseconds(interval));
+    let lock_key = lock_key(&connections.schema);
+    let every = milliseconds(interval);
     // Usually either no round is due or a single batch is enough, so run the first batch on the
     // control session to avoid opening a pool connection.
     let mut row = Row::TokioPostgres(connections.call_row(SWEEP, &[&lock_key, &every]).await?);
-    let (mut deleted, mut shortened) = (0_i64, 0_i64);
+    let mut deleted = 0_i64;
+    let mut shortened = 0_i64;
     loop {
         deleted += row.try_get::<i64>(0)?;
         shortened += row.try_get::<i64>(2)?;

@@ -29,11 +29,10 @@ pub(super) struct LossDetector {
 
 impl LossDetector {
     pub(super) fn start(connections: &Arc<Connections>) -> Self {
-        let start_polling = || connections.spawn_while_open(poll);
         let must_poll = connections.listener().is_none() && !connections.config.is_read_only;
         Self {
             last: tokio::sync::Mutex::default(),
-            _poll: must_poll.then(start_polling),
+            _poll: must_poll.then(|| connections.spawn_while_open(poll)),
             _verify_promise: connections.spawn_while_open(verify_promise),
         }
     }

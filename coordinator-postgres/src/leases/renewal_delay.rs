@@ -30,14 +30,14 @@ impl<K: Ord> RenewalDelay<K> {
         let delay = (ttl / 10).min(MAX_DELAY);
         let interval = (ttl / 5).min(MAX_FREQUENT_INTERVAL);
         match self.sent_at.get(lease) {
-            Some(at) if now.duration_since(*at) < interval => delay / 10,
+            Some(sent_at) if now.duration_since(*sent_at) < interval => delay / 10,
             Some(_) | None => delay,
         }
     }
 
     pub(super) fn record(&mut self, leases: impl Iterator<Item = K>, now: Instant) {
         if now.duration_since(self.pruned_at) >= MAX_FREQUENT_INTERVAL {
-            (self.sent_at).retain(|_, at| now.duration_since(*at) < MAX_FREQUENT_INTERVAL);
+            self.sent_at.retain(|_, sent_at| now.duration_since(*sent_at) < MAX_FREQUENT_INTERVAL);
             self.pruned_at = now;
         }
         self.sent_at.extend(leases.map(|lease| (lease, now)));

@@ -67,7 +67,8 @@ pub(super) async fn change(
             )));
         }
         StoreChange::RaiseMaxTtl(max_ttl) => {
-            let (wanted, ours) = (milliseconds(max_ttl), connections.config.max_ttl);
+            let wanted = milliseconds(max_ttl);
+            let ours = connections.config.max_ttl;
             if max_ttl > Duration::from_hours(24) {
                 return Err(StoreError::rejected("max_ttl is limited to 24h"));
             }

@@ -24,7 +24,8 @@ pub(super) async fn holders(
 ) -> Result<Vec<Option<Holder>>, StoreError> {
     let mut holders = vec![None; ids.len()];
     for row in connections.call_prepared(HOLDERS, &[&ids.to_vec()]).await? {
-        let (index, mut response) = (index(&row, ids)?, LeaseResponse::read(&row)?);
+        let index = index(&row, ids)?;
+        let mut response = LeaseResponse::read(&row)?;
         clock_step::shorten(connections, ids[index], &mut response).await;
         holders[index] = Some(response.holder());
     }
@@ -51,21 +52,26 @@ pub(super) async fn any_changed(
     ids: &[Uuid],
     poll_interval: Option<Duration>,
 ) -> Result<usize, StoreError> {
-    let watch = |id: &Uuid| connections.watch(Subject::Lease(*id));
-    let mut changes: Vec<_> = ids.iter().map(watch).collect();
+    let mut changes: Vec<_> = ids.iter().map(|id| connections.watch(Subject::Lease(*id))).collect();
     let holders = holders(connections, ids).await?;
-    let timer = |(index, holder): (usize, Option<Holder>)| {
-        Some((holder.map_or(poll_interval, |it| it.free_in)?, index))
-    };
-    let first = holders.into_iter().enumerate().filter_map(timer).min();
-    let (limit, index) = first.unwrap_or((Duration::MAX, 0));
-    let notified = select_all(changes.iter_mut().map(|it| Box::pin(it.notified())));
-    Ok(timeout(limit, notified).await.map_or(index, |it| it.1))
+    let (limit, first_due) = holders
+        .into_iter()
+        .enumerate()
+        .filter_map(|(index, holder)| {
+            let limit = holder.map_or(poll_interval, |holder| holder.free_in)?;
+            Some((limit, index))
+        })
+        .min()
+        .unwrap_or((Duration::MAX, 0));
+    let notified = select_all(changes.iter_mut().map(|waiter| Box::pin(waiter.notified())));
+    Ok(timeout(limit, notified).await.map_or(first_due, |(_, index, _)| index))
 }
 
 /// Converts a row's `place` to an index into `ids`.
 pub(super) fn index(row: &Row, ids: &[Uuid]) -> Result<usize, StoreError> {
     let place: i64 = row.read(0)?;
-    let index = usize::try_from(place - 1).ok().filter(|it| *it < ids.len());
-    index.ok_or_else(|| StoreError::unreadable(&place.to_string()))
+    usize::try_from(place - 1)
+        .ok()
+        .filter(|index| *index < ids.len())
+        .ok_or_else(|| StoreError::unreadable(&place.to_string()))
 }

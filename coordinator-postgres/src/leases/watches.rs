@@ -30,9 +30,9 @@ pub(super) async fn any_changed(
     keys: &[Key],
 ) -> Result<usize, StoreError> {
     let ids = lease_ids(keys);
-    let listen = |id| connections.listen(NotificationKind::Lease, id);
-    let mut changes: Vec<_> = ids.iter().map(listen).collect();
-    let notified = select_all(changes.iter_mut().map(|it| Box::pin(it.notified())));
+    let mut changes: Vec<_> =
+        ids.iter().map(|id| connections.listen(NotificationKind::Lease, id)).collect();
+    let notified = select_all(changes.iter_mut().map(|waiter| Box::pin(waiter.notified())));
     tokio::select! {
         biased;
         (_, index, _) = notified => Ok(index),
@@ -49,12 +49,16 @@ async fn unannounced_change(
 ) -> Result<usize, StoreError> {
     let advisory_keys = column(keys, |key| connections.schema.advisory_key("lock", key.as_str()));
     let parameters: [&dyn Param; _] = [&ids, &advisory_keys];
-    let (began, mut retry, mut busy) = (Instant::now(), RowLockRetry::default(), Vec::new());
+    let began = Instant::now();
+    let mut retry = RowLockRetry::default();
+    let mut busy = Vec::new();
     loop {
-        let (sent_at, were_busy) = (Instant::now(), std::mem::take(&mut busy));
+        let sent_at = Instant::now();
+        let were_busy = std::mem::take(&mut busy);
         let mut first_expiry = (Duration::MAX, 0);
         for row in connections.call_prepared(WATCH, &parameters).await? {
-            let (index, mut response) = (index(&row, &ids)?, LeaseResponse::read(&row)?);
+            let index = index(&row, &ids)?;
+            let mut response = LeaseResponse::read(&row)?;
             match response.verdict {
                 Verdict::Held => {
                     clock_step::shorten(connections, ids[index], &mut response).await;
@@ -69,6 +73,7 @@ async fn unannounced_change(
         if let Some(changed) = were_busy.into_iter().find(|index| !busy.contains(index)) {
             return Ok(changed);
         }
+
         let next_request = async {
             if busy.is_empty() {
                 sleep_until(sent_at + EXTEND_INTERVAL).await;
@@ -76,8 +81,9 @@ async fn unannounced_change(
                 retry.wait().await;
             }
         };
-        if timeout(first_expiry.0, next_request).await.is_err() {
-            return Ok(first_expiry.1);
+        let (expires_in, expiring) = first_expiry;
+        if timeout(expires_in, next_request).await.is_err() {
+            return Ok(expiring);
         }
     }
 }

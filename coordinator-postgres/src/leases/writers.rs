@@ -43,8 +43,10 @@ impl BlockingWriters {
             };
             sleep_until(since + claim.ttl * 9 / 10).await;
             self.since.lock().insert(grant, Instant::now());
+
             let runtime = &connections.runtime;
-            let (connections, key) = (connections.clone(), claim.key.clone());
+            let connections = connections.clone();
+            let key = claim.key.clone();
             let report_mutex = self.report_mutex.clone();
             runtime.spawn(async move {
                 let Ok(_guard) = report_mutex.try_lock() else {

@@ -100,6 +100,7 @@ async fn watch_next(
         drop(liveness_lock.changed().await);
         return Ok(());
     };
+
     // Notified when the next process in the ring changes.
     let subject = Uuid::from_u128(u128::from(own.cast_unsigned()));
     let mut ring_changed = connections.listen(NotificationKind::Lease, subject);
@@ -116,8 +117,7 @@ async fn watch_next(
     let Some(next) = next else {
         // We are the only process left. Another watcher may have marked a process as dead and then
         // crashed before ending that process's members.
-        let all_ended = connections.call_row(END_DEAD_MEMBERS, &[]).await?;
-        let all_ended: bool = all_ended.read(0)?;
+        let all_ended: bool = connections.call_row(END_DEAD_MEMBERS, &[]).await?.read(0)?;
         let delay = if all_ended { WATCH_INTERVAL } else { RETRY_AFTER };
         tokio::select! {
             _ = changed => {}
@@ -125,18 +125,19 @@ async fn watch_next(
         }
         return Ok(());
     };
+
     if session.as_ref().is_none_or(Session::is_ended) {
         let dialed = tokio::select! {
             dialed = dial_with_growing_timeout(connections) => dialed,
             // The attempt may be stuck on a server that we have since left.
             _ = reconnected.changed() => return Ok(()),
         };
-        let refused = |error: ConnectError| StoreError::unavailable(error.to_string());
-        *session = Some(dialed.map_err(refused)?);
+        *session = Some(dialed.map_err(|error| StoreError::unavailable(error.to_string()))?);
     }
     let Some(watching) = session else {
         return Ok(());
     };
+
     let statement = connections.sql(WATCH_PROCESS);
     let interval = milliseconds(WATCH_INTERVAL);
     let parameters: [&dyn Param; _] = [&next, &interval];
@@ -147,7 +148,9 @@ async fn watch_next(
             // The connection has gone silent (T8).
             () = sleep(WATCH_INTERVAL + IDLE_TIMEOUT) => None,
             // A new lock means that we reconnected, possibly to a different server.
-            has_new_lock = changed => if has_new_lock { None } else { cancel(connections, watching, waits).await? },
+            has_new_lock = changed => {
+                if has_new_lock { None } else { cancel(connections, watching, waits).await? }
+            }
         }
     };
     let Some(response) = response else {

@@ -28,9 +28,12 @@ pub(super) struct FlatProfile<'a> {
 
 impl<'a> FlatProfile<'a> {
     pub(super) fn of(profile: &'a Profile) -> Self {
-        let entries = profile.metadata.iter();
         Self {
-            metadata: entries.flat_map(|(key, value)| [key.as_str(), value]).collect(),
+            metadata: profile
+                .metadata
+                .iter()
+                .flat_map(|(key, value)| [key.as_str(), value])
+                .collect(),
             zone: profile.zone.as_deref(),
             weight: i64::from(profile.weight),
             keyspaces: profile.keyspaces.iter().map(Keyspace::as_str).collect(),
@@ -50,11 +53,12 @@ pub(super) struct FlatReport<'a> {
 
 impl<'a> FlatReport<'a> {
     pub(super) fn of(report: &'a Report) -> Self {
-        let draining = |part: &KeyspaceReport| column(&part.draining, ShardId::to_string).join(",");
         Self {
             keyspaces: column(report.keys(), Keyspace::as_str),
             seen: column(report.values(), |part| i64::from(part.seen)),
-            draining: column(report.values(), draining),
+            draining: column(report.values(), |part| {
+                column(&part.draining, ShardId::to_string).join(",")
+            }),
         }
     }
 }
@@ -87,14 +91,16 @@ impl MembersResponse {
     }
 
     pub(super) fn identity(&self) -> Result<MemoryId, StoreError> {
-        let identity = self.identity.as_deref();
-        let identity = identity.ok_or_else(|| StoreError::unreadable("missing store identity"))?;
+        let identity = self
+            .identity
+            .as_deref()
+            .ok_or_else(|| StoreError::unreadable("missing store identity"))?;
         Ok(MemoryId::from(identity))
     }
 
     pub(super) fn incarnation(&self) -> Result<Incarnation, StoreError> {
-        let number = self.incarnation;
-        let number = number.ok_or_else(|| StoreError::unreadable("missing incarnation"))?;
+        let number =
+            self.incarnation.ok_or_else(|| StoreError::unreadable("missing incarnation"))?;
         Ok(Incarnation::new(unsigned(number)))
     }
 }
@@ -216,7 +222,9 @@ fn report(columns: &mut Columns<'_>) -> Result<Report, StoreError> {
 }
 
 fn shards(text: &str) -> Result<BTreeSet<ShardId>, StoreError> {
-    let numbers = text.split(',').filter(|number| !number.is_empty());
-    let shards = numbers.map(str::parse::<ShardId>);
-    shards.collect::<Result<_, _>>().map_err(|_| StoreError::unreadable(text))
+    text.split(',')
+        .filter(|number| !number.is_empty())
+        .map(str::parse::<ShardId>)
+        .collect::<Result<_, _>>()
+        .map_err(|_| StoreError::unreadable(text))
 }

@@ -29,7 +29,7 @@ impl PartialMessages {
     /// Adds a fragment, and returns the message once it is complete. An out-of-order fragment
     /// discards the message, which subscribers then see as a sequence gap.
     pub(super) fn add(&mut self, fragment: Fragment) -> Option<Frame> {
-        let (index, count, mut frame) = (fragment.index, fragment.count, fragment.frame);
+        let Fragment { index, count, mut frame } = fragment;
         let stream = (frame.instance, frame.topic.clone(), frame.stream);
         let mut partial = self.streams.remove(&stream);
         if index == 1 {

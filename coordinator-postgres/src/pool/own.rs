@@ -41,9 +41,14 @@ pub(crate) struct OwnPool {
 impl OwnPool {
     pub(super) fn new(target: &Target, options: Option<SessionOptions>) -> Self {
         let idle = Arc::<Mutex<Vec<PooledSession>>>::default();
-        let (expiring, closing, closer) = (idle.clone(), idle.clone(), &target.closer);
-        let expiry = closer.while_open(move || close_expired(expiring.clone()));
-        let cleanup = closer.on_close(async move { closing.lock().clear() });
+        let expiry = target.closer.while_open({
+            let idle = idle.clone();
+            move || close_expired(idle.clone())
+        });
+        let cleanup = target.closer.on_close({
+            let idle = idle.clone();
+            async move { idle.lock().clear() }
+        });
         let task = async move {
             tokio::join!(expiry, cleanup);
         };
@@ -63,8 +68,9 @@ impl OwnPool {
     ) -> Result<Vec<Row>, StoreError> {
         let (_permit, mut pooled) = self.acquire().await?;
         pooled.idle_since = None;
-        let (session, prepared) = (&pooled.session, &mut pooled.prepared);
-        let response = async {
+        let session = &pooled.session;
+        let prepared = &mut pooled.prepared;
+        let request = async {
             if session.is_dedicated() {
                 query_prepared(session, prepared, statement, params).await
             } else {
@@ -73,7 +79,7 @@ impl OwnPool {
         };
         let response = tokio::select! {
             biased;
-            response = lenient_timeout(RESPONSE_TIMEOUT, response) => response,
+            response = lenient_timeout(RESPONSE_TIMEOUT, request) => response,
             () = self.target.until_silent(session) => {
                 // The idle sessions have probably gone silent too (T8).
                 self.idle.lock().clear();
@@ -81,6 +87,7 @@ impl OwnPool {
             }
         };
         let response = response.map_err(|_| timeout_error())?;
+
         // Discard a session to a demoted server, so that the next session connects to the primary.
         if !response.as_ref().is_err_and(is_from_standby) {
             pooled.idle_since = Some(Instant::now());
@@ -96,9 +103,8 @@ impl OwnPool {
     /// Acquires a session, retrying while the server is restarting or at its connection limit.
     async fn acquire(&self) -> Result<(SemaphorePermit<'_>, PooledSession), StoreError> {
         let mut last_error = None;
-        let acquired = async {
-            let permit = self.permits.acquire().await;
-            let permit = permit.map_err(StoreError::unavailable)?;
+        let acquire = async {
+            let permit = self.permits.acquire().await.map_err(StoreError::unavailable)?;
             let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
             loop {
                 if let Some(pooled) = self.take_idle() {
@@ -113,8 +119,7 @@ impl OwnPool {
                 sleep(delay).await;
             }
         };
-        let acquired = lenient_timeout(ACQUIRE_TIMEOUT, acquired).await;
-        acquired.map_err(|_| {
+        lenient_timeout(ACQUIRE_TIMEOUT, acquire).await.map_err(|_| {
             let busy = format!("no pool connection became available within {ACQUIRE_TIMEOUT:?}");
             last_error.unwrap_or_else(|| StoreError::unavailable(busy))
         })?

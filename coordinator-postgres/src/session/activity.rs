@@ -38,9 +38,9 @@ impl Activity {
     /// Earlier requests count even if their callers have given up.
     pub(super) fn quiet_since(&self, requested_at: Instant) -> Instant {
         let traffic = self.0.lock();
-        let sent_at = traffic.unanswered.map_or(requested_at, |(at, _)| at);
+        let sent_at = traffic.unanswered.map_or(requested_at, |(sent_at, _)| sent_at);
         let since = sent_at.min(requested_at);
-        traffic.last_received.map_or(since, |at| at.max(since))
+        traffic.last_received.map_or(since, |received| received.max(since))
     }
 
     /// Returns how long the server can be quiet before the connection is suspect.
@@ -52,12 +52,13 @@ impl Activity {
 
     fn sent(&self, bytes: usize) {
         let mut traffic = self.0.lock();
-        let (_, total) = (traffic.unanswered).get_or_insert_with(|| (Instant::now(), 0));
+        let (_, total) = traffic.unanswered.get_or_insert_with(|| (Instant::now(), 0));
         *total = total.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
     }
 
     fn received(&self) {
-        let (mut traffic, now) = (self.0.lock(), Instant::now());
+        let mut traffic = self.0.lock();
+        let now = Instant::now();
         traffic.last_received = Some(now);
         if let Some((sent_at, _)) = traffic.unanswered.take() {
             traffic.patience.record(now.duration_since(sent_at));
@@ -80,8 +81,7 @@ impl Attempts {
     pub(super) fn are_stalled(&self) -> bool {
         let mut open = self.0.lock();
         open.retain(|activity| Arc::strong_count(&activity.0) > 1);
-        let mut received = open.iter().filter_map(Activity::last_received);
-        received.all(|at| at.elapsed() >= STALL)
+        open.iter().filter_map(Activity::last_received).all(|received| received.elapsed() >= STALL)
     }
 }
 

@@ -19,12 +19,13 @@ const ACCEPTS_TLS: &[u8] = b"S";
 
 /// Returns the PID, or `None` if the server didn't report one.
 pub(super) async fn backend_pid(client: &Client) -> Option<i32> {
-    let (token, mut written) = (client.cancel_token(), Vec::new());
+    let token = client.cancel_token();
+    let mut written = Vec::new();
     let recorder = Recorder { written: &mut written, responses: ACCEPTS_TLS };
     token.cancel_query_raw(recorder, NoEncryption).await.ok()?;
-    let mut windows = written.windows(8);
-    let pid = windows.find_map(|bytes| bytes.strip_prefix(&CANCEL_REQUEST))?;
-    Some(i32::from_be_bytes(pid.try_into().ok()?)).filter(|pid| *pid != 0)
+    let bytes = written.windows(8).find_map(|bytes| bytes.strip_prefix(&CANCEL_REQUEST))?;
+    let pid = i32::from_be_bytes(bytes.try_into().ok()?);
+    (pid != 0).then_some(pid)
 }
 
 /// A fake connection that records everything written to it.

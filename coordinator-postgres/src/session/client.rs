@@ -69,8 +69,7 @@ impl Client {
         statement: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Vec<Row>, Error> {
-        let text = self.text(statement);
-        self.driver.query_typed(&text, parameters).await
+        self.driver.query_typed(&self.text(statement), parameters).await
     }
 
     pub(crate) async fn query_typed_one(
@@ -78,8 +77,7 @@ impl Client {
         statement: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Row, Error> {
-        let text = self.text(statement);
-        self.driver.query_typed_one(&text, parameters).await
+        self.driver.query_typed_one(&self.text(statement), parameters).await
     }
 
     pub(crate) async fn prepare(&self, statement: &str) -> Result<Statement, Error> {
@@ -91,8 +89,7 @@ impl Client {
         statement: &str,
         types: &[Type],
     ) -> Result<Statement, Error> {
-        let text = self.text(statement);
-        self.driver.prepare_typed(&text, types).await
+        self.driver.prepare_typed(&self.text(statement), types).await
     }
 
     pub(crate) async fn query(

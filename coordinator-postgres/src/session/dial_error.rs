@@ -30,43 +30,37 @@ pub(super) fn connect_error(address: &HostAddress, error: tokio_postgres::Error)
         let text = with_causes(&error);
         return if rejects_certificate(&text) {
             let reason = format!("the server rejected the client certificate: {text}");
-            let source = LoginRefused::new(reason).into();
-            ConnectError::Refused { host, source }
+            ConnectError::Refused { host, source: LoginRefused::new(reason).into() }
         } else if text.contains("CaUsedAsEndEntity") {
             let reason = "the server's certificate is an untrusted CA certificate (`CA:TRUE`); \
                           if it is self-signed, pass that exact certificate as `sslrootcert`";
-            let reason = reason.to_owned();
-            ConnectError::Tls { host, reason }
+            ConnectError::Tls { host, reason: reason.to_owned() }
         } else if text.contains("TLS") || text.contains("ertificate") {
             ConnectError::Tls { host, reason: text }
         } else if text.contains("password missing") {
             let reason = "the server requires a password, but none was found in the URL or the \
                  password file";
-            let source = LoginRefused::new(reason).into();
-            ConnectError::Refused { host, source }
+            ConnectError::Refused { host, source: LoginRefused::new(reason).into() }
         } else if UNUSABLE_METHOD.iter().any(|words| text.contains(words)) {
             let reason = format!("{text}; let this user log in with `scram-sha-256` over TLS");
-            let source = LoginRefused::new(reason).into();
-            ConnectError::Refused { host, source }
+            ConnectError::Refused { host, source: LoginRefused::new(reason).into() }
         } else {
-            let source = text.into();
-            ConnectError::Unreachable { host, source }
+            ConnectError::Unreachable { host, source: text.into() }
         };
     };
+
     // These messages come from PgBouncer and Amazon RDS Proxy.
     let from_pooler = ["unsupported startup parameter", "command-line options"]
         .iter()
         .any(|words| server_error.message().contains(words));
     if from_pooler {
-        let noticed = server_message(&error);
-        return ConnectError::Pooler { host, noticed };
+        return ConnectError::Pooler { host, noticed: server_message(&error) };
     }
     let code = server_error.code();
     // PgBouncer reports this as a protocol violation.
     let is_full = server_error.message().contains("no more connections allowed");
     if is_full || NOT_NOW.contains(code) {
-        let source = ErrorWithAdvice(error).into();
-        return ConnectError::NotNow { host, source };
+        return ConnectError::NotNow { host, source: ErrorWithAdvice(error).into() };
     }
     let source = match *code {
         _ if is_refused_login(server_error) => {
@@ -100,7 +94,7 @@ fn is_refused_login(error: &DbError) -> bool {
     const FROM_POOLER: [&str; 2] = ["authentication failed", "no such user"];
     error.code().code().starts_with("28")
         || *error.code() == SqlState::INSUFFICIENT_PRIVILEGE
-        || (FROM_POOLER.iter()).any(|words| error.message().contains(words))
+        || FROM_POOLER.iter().any(|words| error.message().contains(words))
 }
 
 /// Returns whether an error message contains a TLS alert rejecting the client certificate.
@@ -116,10 +110,7 @@ pub(super) fn worse_of(before: ConnectError, error: ConnectError) -> ConnectErro
         (
             ConnectError::Unreachable { host, .. },
             ConnectError::Unreachable { host: next, source },
-        ) => {
-            let host = format!("{host}, {next}");
-            ConnectError::Unreachable { host, source }
-        }
+        ) => ConnectError::Unreachable { host: format!("{host}, {next}"), source },
         (before, error) if error.is_transient() && !before.is_transient() => before,
         (_, error) => error,
     }

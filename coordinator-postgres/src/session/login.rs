@@ -28,15 +28,18 @@ pub(super) fn credential_sources(
     if provider.is_some() || params.config.get_password().is_some() {
         return vec![source(provider); params.host_addresses.len()];
     }
-    let hosts = params.host_addresses.iter().cloned();
-    let lookups = hosts.map(|host| password_lookup(params.clone(), host));
-    lookups.map(Some).map(source).collect()
+    params
+        .host_addresses
+        .iter()
+        .map(|host| source(Some(password_lookup(params.clone(), host.clone()))))
+        .collect()
 }
 
 /// The password is empty if there is none, as in libpq.
 fn password_lookup(params: ConnectionParams, host: HostAddress) -> CredentialProvider {
     CredentialProvider::new(move || {
-        let (params, host) = (params.clone(), host.clone());
+        let params = params.clone();
+        let host = host.clone();
         spawn_blocking(move || {
             Credentials::password(passwords::find(&params, &host).unwrap_or_default())
         })

@@ -79,8 +79,7 @@ impl Orphans {
 }
 
 async fn terminate_blocked(client: &Client, orphans: &VecDeque<SessionId>) -> Result<(), Error> {
-    let patterns: Vec<String> = orphans.iter().map(|id| id.pattern()).collect();
-    let patterns = patterns.join("', '");
+    let patterns = orphans.iter().map(|id| id.pattern()).collect::<Vec<_>>().join("', '");
     let condition = format!("{IS_BLOCKED} and query like any (array['{patterns}'])");
     let find = format!("select pid from pg_catalog.pg_stat_activity where {condition}");
     for row in client.query_typed(&find, &[]).await? {

@@ -15,12 +15,17 @@ pub(super) fn find(params: &ConnectionParams, address: &HostAddress) -> Option<S
     if let Ok(password) = env::var("PGPASSWORD") {
         return Some(password);
     }
-    let file = (params.password_file.clone())
+    let file = params
+        .password_file
+        .clone()
         .or_else(|| env::var_os("PGPASSFILE").map(PathBuf::from))
         .or_else(default_file)?;
     let text = fs::read_to_string(&file).ok()?;
     if is_open_to_others(&file) {
-        warn!(file = %file.display(), "ignoring the password file because other users can access it; run `chmod 0600`");
+        warn!(
+            file = %file.display(),
+            "ignoring the password file because other users can access it; run `chmod 0600`"
+        );
         return None;
     }
     password_for(&text, address, &params.config)
@@ -29,15 +34,24 @@ pub(super) fn find(params: &ConnectionParams, address: &HostAddress) -> Option<S
 
 fn default_file() -> Option<PathBuf> {
     // libpq uses this file on Windows. We accept `~/.pgpass` there too.
-    let windows = env::var_os("APPDATA").filter(|_| cfg!(windows));
-    let windows = windows.map(|folder| Path::new(&folder).join(r"postgresql\pgpass.conf"));
-    (windows.filter(|file| file.exists())).or_else(|| Some(env::home_dir()?.join(".pgpass")))
+    if cfg!(windows)
+        && let Some(folder) = env::var_os("APPDATA")
+    {
+        let file = Path::new(&folder).join(r"postgresql\pgpass.conf");
+        if file.exists() {
+            return Some(file);
+        }
+    }
+    Some(env::home_dir()?.join(".pgpass"))
 }
 
 fn password_for(text: &str, address: &HostAddress, config: &Config) -> Option<String> {
-    let user = config.get_user().map(str::to_owned);
     let variable = if cfg!(windows) { "USERNAME" } else { "USER" };
-    let user = user.or_else(|| env::var(variable).ok()).unwrap_or_default();
+    let user = config
+        .get_user()
+        .map(str::to_owned)
+        .or_else(|| env::var(variable).ok())
+        .unwrap_or_default();
     let database = config.get_dbname().unwrap_or(&user);
     let (host, port) = match address {
         HostAddress::Tcp { name, port, .. } => (name.clone(), port.to_string()),
@@ -66,7 +80,8 @@ fn password_in(line: &str, wanted: [&str; 4]) -> Option<String> {
     if line.starts_with('#') {
         return None;
     }
-    let (mut fields, mut field) = (Vec::new(), String::new());
+    let mut fields = Vec::new();
+    let mut field = String::new();
     let mut chars = line.chars();
     while let Some(character) = chars.next() {
         match character {
@@ -76,7 +91,7 @@ fn password_in(line: &str, wanted: [&str; 4]) -> Option<String> {
         }
     }
     let fits = fields.len() == wanted.len()
-        && (fields.iter().zip(wanted)).all(|(field, wanted)| field == "*" || field == wanted);
+        && fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted);
     fits.then_some(field)
 }
 

@@ -12,8 +12,9 @@ use tokio::net::UnixStream;
 /// reports the last process that used the other end, which must be the backend itself.
 pub(super) fn is_server(socket: &Socket, backend: i32) -> bool {
     let expected = if cfg!(target_os = "linux") {
-        let stat = std::fs::read_to_string(format!("/proc/{backend}/stat"));
-        stat.ok().and_then(|stat| parent_of_postgres(&stat))
+        std::fs::read_to_string(format!("/proc/{backend}/stat"))
+            .ok()
+            .and_then(|stat| parent_of_postgres(&stat))
     } else {
         Some(backend)
     };

@@ -31,9 +31,13 @@ pub(super) async fn race<C: Copy + Ord, T, E, F: Future<Output = Result<T, E>>>(
         }
         (candidate, attempt(candidate).await)
     };
-    let (mut waiting, mut running) = (candidates.iter(), FuturesUnordered::new());
-    let (mut errors, mut pending) = (BTreeMap::new(), 0_usize);
-    let (mut next_start, mut give_up_at) = (Instant::now(), None);
+
+    let mut waiting = candidates.iter();
+    let mut running = FuturesUnordered::new();
+    let mut errors = BTreeMap::new();
+    let mut pending = 0_usize;
+    let mut next_start = Instant::now();
+    let mut give_up_at = None;
     loop {
         if next_start <= Instant::now()
             && let Some(candidate) = waiting.next()
@@ -49,7 +53,9 @@ pub(super) async fn race<C: Copy + Ord, T, E, F: Future<Output = Result<T, E>>>(
             biased;
             Some(finished) = running.next() => finished,
             () = sleep_until(next_start), if waiting.len() > 0 => continue,
-            () = sleep_until(give_up_at.unwrap_or(next_start)), if give_up_at.is_some() => return Err(errors),
+            () = sleep_until(give_up_at.unwrap_or(next_start)), if give_up_at.is_some() => {
+                return Err(errors);
+            }
         };
         let error = match result {
             Ok(value) => return Ok((candidate, value)),

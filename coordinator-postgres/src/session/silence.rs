@@ -52,7 +52,8 @@ impl Target {
     }
 
     async fn check_until_silent(&self, session: &Session) {
-        let (requested_at, activity) = (Instant::now(), &session.socket.activity);
+        let requested_at = Instant::now();
+        let activity = &session.socket.activity;
         loop {
             let due = activity.quiet_since(requested_at) + activity.patience();
             if Instant::now() < due {
@@ -89,9 +90,8 @@ impl Target {
             if other.is_none() {
                 // Opening a session can include a statement, which a pooler would queue.
                 let mut dial = pin!(self.dial_same_host(session));
-                other = if let Ok(dialed) =
-                    timeout(session.socket.activity.patience(), &mut dial).await
-                {
+                let patience = session.socket.activity.patience();
+                other = if let Ok(dialed) = timeout(patience, &mut dial).await {
                     dialed.ok()
                 } else {
                     on_stall();
@@ -145,7 +145,8 @@ async fn state_of(session: &Session, other: &Session) -> Option<State> {
     let question = async { other.query(IS_IDLE, &[&session.dedicated_pid, &tag]).await };
     let rows = lenient_timeout(patience, question).await.ok()?.ok()?;
     let row = rows.first()?;
-    let (is_idle, age): (bool, Option<i64>) = (row.try_get(0).ok()?, row.try_get(1).ok()?);
+    let is_idle: bool = row.try_get(0).ok()?;
+    let age: Option<i64> = row.try_get(1).ok()?;
     let age = Duration::from_micros(unsigned(age.unwrap_or_default()));
     Some(if is_idle { State::Idle(age) } else { State::Busy })
 }

@@ -89,7 +89,8 @@ impl ConnectedSocket {
                 let stream = connect_to_any_address(host, *port).await?;
                 stream.set_nodelay(true)?;
                 configure_keepalive(&stream, silence)?;
-                let (ours, theirs) = (stream.local_addr()?, stream.peer_addr()?);
+                let ours = stream.local_addr()?;
+                let theirs = stream.peer_addr()?;
                 let duplicate = SockRef::from(&stream).try_clone()?;
                 (SocketAddrs::Tcp { ours, theirs }, duplicate, Either::Left(stream))
             }

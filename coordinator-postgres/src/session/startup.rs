@@ -48,7 +48,8 @@ pub(super) fn startup_options(
     options: SessionOptions,
     accepts_check_interval: bool,
 ) -> String {
-    let (idle, silence) = (options.idle.as_millis(), options.silence.as_millis());
+    let idle = options.idle.as_millis();
+    let silence = options.silence.as_millis();
     let keepalive = silence.div_ceil(1_000);
     let plans = if options.custom_plans { "auto" } else { "force_generic_plan" };
     let check =
@@ -72,6 +73,6 @@ pub(super) fn startup_options(
 /// A process shared by a pooler is left unchanged (P7).
 pub(super) async fn claim_backend(client: &Client, id: SessionId) -> Option<i32> {
     let id = id.text();
-    let rows = client.query_typed(CLAIM_BACKEND, &typed(&[&id])).await;
-    rows.ok()?.first()?.try_get(0).ok()
+    let rows = client.query_typed(CLAIM_BACKEND, &typed(&[&id])).await.ok()?;
+    rows.first()?.try_get(0).ok()
 }

@@ -72,9 +72,8 @@ impl Target {
         }
         #[cfg(not(feature = "_tls"))]
         no_tls(&mut params)?;
-        let hosts = params.host_addresses.iter();
         Ok(Self {
-            login_backoffs: hosts.map(|_| LoginBackoff::default()).collect(),
+            login_backoffs: params.host_addresses.iter().map(|_| LoginBackoff::default()).collect(),
             credentials: credential_sources(&params, provider, connect_timeout),
             params,
             connect_timeout,
@@ -119,8 +118,7 @@ impl Target {
 
     /// Formats the hosts for error messages.
     pub(crate) fn hosts_for_display(&self) -> String {
-        let hosts = self.params.host_addresses.iter().map(ToString::to_string);
-        hosts.collect::<Vec<_>>().join(", ")
+        self.params.host_addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     }
 
     /// Opens a session on the backend's runtime. If there are several hosts, the last working host
@@ -136,7 +134,7 @@ impl Target {
                 Err(ConnectError::Refused { source, .. })
                     if checked && source.to_string().contains(CHECK_INTERVAL) =>
                 {
-                    (target.accepts_check_interval).store(false, Ordering::Relaxed);
+                    target.accepts_check_interval.store(false, Ordering::Relaxed);
                     target.dial_any(options).await
                 }
                 dialed => dialed,
@@ -163,11 +161,10 @@ impl Target {
                 self.last_host.store(index, Ordering::Relaxed);
                 Ok(session)
             }
-            Err(errors) => {
-                let error = errors.into_values().reduce(worse_of);
-                Err(error
-                    .unwrap_or(ConnectError::BadUrl { reason: "no host is specified".to_owned() }))
-            }
+            Err(errors) => Err(errors
+                .into_values()
+                .reduce(worse_of)
+                .unwrap_or(ConnectError::BadUrl { reason: "no host is specified".to_owned() })),
         }
     }
 
@@ -179,7 +176,8 @@ impl Target {
         let address = &self.params.host_addresses[index];
         let backoff = &self.login_backoffs[index];
         backoff.admit().map_err(|last| last.into_error(address))?;
-        let (login, attempts) = (self.credentials[index].login(), Attempts::default());
+        let login = self.credentials[index].login();
+        let attempts = Attempts::default();
         // A starting process has no leases to lose, and a whole fleet may be starting with it.
         let has_started = || self.control_sessions.load(Ordering::Relaxed) > 0;
         let dial = || {
@@ -193,7 +191,8 @@ impl Target {
         let dialed = login.run(dial, is_refusal).await;
         backoff.record(dialed.as_ref().err().and_then(LoginFailure::of));
         let mut session = dialed?;
-        (session.host, session.options) = (index, options);
+        session.host = index;
+        session.options = options;
         Ok(session)
     }
 
@@ -216,10 +215,11 @@ impl Target {
 
     /// Connects to a primary on any host except `session`'s, using the caller's runtime.
     pub(crate) async fn dial_other_primary(&self, session: &Session) -> Option<Session> {
-        let hosts = 0..self.params.host_addresses.len();
-        let others: Vec<usize> = hosts.filter(|index| *index != session.host).collect();
-        let found = race(&others, |index| self.dial_host(index, None), |_| false).await;
-        found.ok().map(|(_, session)| session)
+        let others: Vec<usize> =
+            (0..self.params.host_addresses.len()).filter(|index| *index != session.host).collect();
+        let (_, other) =
+            race(&others, |index| self.dial_host(index, None), |_| false).await.ok()?;
+        Some(other)
     }
 
     /// Connects within `connect_timeout`, excluding time spent in the credential provider. The
@@ -234,15 +234,16 @@ impl Target {
         let within = self.connect_timeout;
         let timed_out = |_| ConnectError::TimedOut { host: address.to_string(), within };
         let deadline = Instant::now() + within;
-        let socket = timeout_at(deadline, self.open_socket(address, activity)).await;
-        let socket = socket.map_err(timed_out)??;
+        let socket = timeout_at(deadline, self.open_socket(address, activity))
+            .await
+            .map_err(timed_out)??;
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let credentials = login.credentials().await;
-        let credentials =
-            credentials.map_err(|source| ConnectError::CredentialProvider { source })?;
-        let session = self.open_session(socket, address, credentials, options);
-        let session = timeout_at(Instant::now() + remaining, session).await;
-        session.map_err(timed_out)?
+        let credentials = login
+            .credentials()
+            .await
+            .map_err(|source| ConnectError::CredentialProvider { source })?;
+        let open = self.open_session(socket, address, credentials, options);
+        timeout_at(Instant::now() + remaining, open).await.map_err(timed_out)?
     }
 
     async fn open_socket(
@@ -250,10 +251,8 @@ impl Target {
         address: &HostAddress,
         activity: Activity,
     ) -> Result<ConnectedSocket, ConnectError> {
-        let dialed = ConnectedSocket::dial(address, self.connect_timeout, activity).await;
-        dialed.map_err(|error| ConnectError::Unreachable {
-            host: address.to_string(),
-            source: Box::new(error),
+        ConnectedSocket::dial(address, self.connect_timeout, activity).await.map_err(|error| {
+            ConnectError::Unreachable { host: address.to_string(), source: Box::new(error) }
         })
     }
 
@@ -271,6 +270,7 @@ impl Target {
             let own = self.params.config.get_options();
             config.options(startup_options(id, own, options, accepts_check_interval));
         }
+
         let activity = socket.handle.activity.clone();
         let mut dialed = self.log_in(socket, address, &config, id).await;
         if config.get_ssl_mode() == SslMode::Prefer && dialed.as_ref().is_err_and(lacks_entry) {
@@ -280,6 +280,7 @@ impl Target {
             dialed = self.log_in(socket, address, &config, id).await;
         }
         let mut session = dialed?;
+
         if self.has_several_hosts() && is_standby(&session).await? {
             return Err(ConnectError::ReadOnly { host: address.to_string() });
         }
@@ -324,7 +325,8 @@ impl Target {
         let uses_tls = config.get_ssl_mode() != SslMode::Disable;
         let is_direct = uses_tls && config.get_ssl_negotiation() != SslNegotiation::Postgres;
         let refused = |error: tokio_postgres::Error| {
-            let (host, text) = (address.to_string(), with_causes(&error));
+            let host = address.to_string();
+            let text = with_causes(&error);
             if is_direct && error.as_db_error().is_none() && !rejects_certificate(&text) {
                 let reason =
                     format!("{text}; `sslnegotiation=direct` requires Postgres 17 or later");
@@ -336,14 +338,14 @@ impl Target {
                 None => error,
             }
         };
+
         let shared = (self.orphans.clone(), self.closer.track());
         #[cfg(feature = "_tls")]
         if uses_tls {
             let connector =
                 tls::Connector::new(tls::load(&self.params.tls).await?, address, is_direct);
             let is_encrypted = connector.was_used.clone();
-            let connected = config.connect_raw(stream, connector).await;
-            let connected = connected.map_err(refused)?;
+            let connected = config.connect_raw(stream, connector).await.map_err(refused)?;
             if !is_encrypted.load(Ordering::Relaxed) {
                 record_protection(TlsMode::Disable, "");
             }
@@ -368,16 +370,19 @@ const fn is_outage(error: &ConnectError) -> bool {
 }
 
 async fn is_standby(session: &Session) -> Result<bool, ConnectError> {
-    let query = "select pg_catalog.pg_is_in_recovery()";
-    let response = session.client().query_typed_one(query, &[]).await;
-    let failed = |error| ConnectError::failed("check whether the server is a standby", error);
-    Ok(response.map_err(failed)?.get(0))
+    let row = session
+        .client()
+        .query_typed_one("select pg_catalog.pg_is_in_recovery()", &[])
+        .await
+        .map_err(|error| ConnectError::failed("check whether the server is a standby", error))?;
+    Ok(row.get(0))
 }
 
 #[cfg(not(feature = "_tls"))]
 fn no_tls(params: &mut ConnectionParams) -> Result<(), ConnectError> {
-    let required = params.config.get_ssl_mode() == SslMode::Require;
-    if let Some(address) = params.host_addresses.first().filter(|_| required) {
+    if params.config.get_ssl_mode() == SslMode::Require
+        && let Some(address) = params.host_addresses.first()
+    {
         return Err(ConnectError::Tls {
             host: address.to_string(),
             reason: "this build has no TLS support; enable the `rustls` feature".to_owned(),

@@ -46,8 +46,7 @@ impl Connector {
         };
         let mut make = MakeRustlsConnect::new(config);
         let Ok(inner) = MakeTlsConnect::<SocketStream>::make_tls_connect(&mut make, name);
-        let was_used = Arc::default();
-        Self { inner, was_used }
+        Self { inner, was_used: Arc::default() }
     }
 }
 

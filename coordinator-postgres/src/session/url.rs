@@ -82,7 +82,7 @@ impl ConnectionParams {
             config.password(password);
         }
         let secret_database =
-            location.database.clone().filter(|it| location.is_ambiguous && it.contains('@'));
+            location.database.clone().filter(|name| location.is_ambiguous && name.contains('@'));
         if let Some(database) = location.database {
             config.dbname(database);
         }
@@ -91,9 +91,10 @@ impl ConnectionParams {
         }
         // Validated but ignored, because we always need a primary.
         let roles = ["any", "read-write", "primary", "read-only"].map(|word| (word, ()));
-        query.take_with(&["target_session_attrs"], |it| it.one_of(&roles))?;
+        query.take_with(&["target_session_attrs"], |parameter| parameter.one_of(&roles))?;
         let password_file = query.take("passfile")?;
-        let uses_tcp = (host_addresses.iter()).any(|it| matches!(it, HostAddress::Tcp { .. }));
+        let uses_tcp =
+            host_addresses.iter().any(|address| matches!(address, HostAddress::Tcp { .. }));
         let tls = security::take(&mut query, &mut config, uses_tcp)?;
         query.finish(&[IGNORED, POOL_PARAMETERS, dialects::IGNORED], "postgres")?;
         Ok(Self { config, host_addresses, secret_database, password_file, tls })
@@ -123,14 +124,16 @@ impl Location {
         if !dialects::is_postgres(scheme)? {
             return Err(SYNTAX.into());
         }
-        let may_have_password = rest.rfind('@').is_some_and(|at| rest[..at].contains(':'));
+        let may_have_password = rest.rfind('@').is_some_and(|end| rest[..end].contains(':'));
         let (login, rest) =
-            end_of_login(rest).map_or(("", rest), |at| (&rest[..at], &rest[at + 1..]));
+            end_of_login(rest).map_or(("", rest), |end| (&rest[..end], &rest[end + 1..]));
         let (user, password) = login.split_once(':').unzip();
         let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
         let (hosts, ports): (Vec<_>, Vec<_>) = hosts.split(',').map(host_and_port).unzip();
         // In a malformed URL, a port may be part of a password, so check it even if it is overridden.
-        ports.iter().try_for_each(|text| port(text).map(drop))?;
+        for text in &ports {
+            port(text)?;
+        }
         let hosts: Vec<_> = hosts.into_iter().map(leniently_decoded).collect();
         let nonempty = |text: &str| (!text.is_empty()).then(|| leniently_decoded(text));
         Ok(Self {
@@ -149,7 +152,7 @@ impl Location {
         for (name, setting) in [("user", &mut self.user), ("dbname", &mut self.database)] {
             *setting = query.take(name)?.or(setting.take());
             // The server would echo the password in its error message.
-            if setting.as_ref().is_some_and(|it| it.contains("password=")) {
+            if setting.as_ref().is_some_and(|value| value.contains("password=")) {
                 return Err(UrlError::Other(format!(
                     "`{name}` contains `password=`: start the parameters with `?`, and separate them with `&`"
                 )));
@@ -170,7 +173,7 @@ impl Location {
             self.hosts = list(&last.value);
         }
         // A password in the hostname would leak into logs and DNS queries.
-        if (self.hosts.iter()).any(|it| it.contains([';', '=']) && !it.starts_with('/')) {
+        if self.hosts.iter().any(|host| host.contains([';', '=']) && !host.starts_with('/')) {
             return Err(UrlError::from(
                 "a host cannot contain `;` or `=`; separate parameters with spaces, as in \
                  `host=… user=… password=…`",
@@ -180,8 +183,7 @@ impl Location {
     }
 
     fn host_addresses(&self) -> UrlResult<Vec<HostAddress>> {
-        let ports: Result<Vec<u16>, _> = self.ports.iter().map(|text| port(text)).collect();
-        let ports = ports?;
+        let ports = self.ports.iter().map(|text| port(text)).collect::<UrlResult<Vec<u16>>>()?;
         let port = |index: usize| match ports.as_slice() {
             [] => PORT,
             // A single port applies to all hosts.
@@ -189,32 +191,38 @@ impl Location {
             several => several.get(index).copied().unwrap_or(PORT),
         };
         let count = self.hosts.len().max(self.addresses.len()).max(1);
-        let given =
-            |all: &[String], index: usize| all.get(index).filter(|it| !it.is_empty()).cloned();
-        let host_addresses = (0..count).map(|index| {
-            let (name, address) = (given(&self.hosts, index), given(&self.addresses, index));
-            match name.or_else(|| address.clone()) {
-                Some(directory) if directory.starts_with('/') => {
-                    HostAddress::Unix(socket_in(Path::new(&directory), port(index)))
+        let given = |all: &[String], index: usize| {
+            all.get(index).filter(|value| !value.is_empty()).cloned()
+        };
+        let host_addresses = (0..count)
+            .map(|index| {
+                let name = given(&self.hosts, index);
+                let address = given(&self.addresses, index);
+                match name.or_else(|| address.clone()) {
+                    Some(directory) if directory.starts_with('/') => {
+                        HostAddress::Unix(socket_in(Path::new(&directory), port(index)))
+                    }
+                    Some(name) => HostAddress::Tcp {
+                        host: address.unwrap_or_else(|| name.clone()),
+                        name,
+                        port: port(index),
+                        is_secret: self.is_ambiguous,
+                    },
+                    None => local_server(port(index)),
                 }
-                Some(name) => HostAddress::Tcp {
-                    host: address.unwrap_or_else(|| name.clone()),
-                    name,
-                    port: port(index),
-                    is_secret: self.is_ambiguous,
-                },
-                None => local_server(port(index)),
-            }
-        });
-        Ok(host_addresses.collect())
+            })
+            .collect();
+        Ok(host_addresses)
     }
 }
 
 /// Returns the local server's Unix socket if one exists, or else `localhost`.
 fn local_server(port: u16) -> HostAddress {
-    let mut sockets =
-        SOCKET_DIRECTORIES.iter().map(|directory| socket_in(Path::new(directory), port));
-    match sockets.find(|socket| socket.exists()) {
+    let socket = SOCKET_DIRECTORIES
+        .iter()
+        .map(|directory| socket_in(Path::new(directory), port))
+        .find(|socket| socket.exists());
+    match socket {
         Some(socket) => HostAddress::Unix(socket),
         None => HostAddress::Tcp {
             host: "localhost".to_owned(),
@@ -263,7 +271,7 @@ fn host_and_port(text: &str) -> (&str, &str) {
 /// Parses `name = value name='a value' …`, where a backslash escapes quotes and backslashes.
 fn parse_key_value_pairs(text: &str) -> UrlResult<Query> {
     let (first, _) = text.split_once('=').ok_or(SYNTAX)?;
-    if (first.trim()).contains(|it: char| !it.is_ascii_lowercase() && it != '_') {
+    if first.trim().contains(|c: char| !c.is_ascii_lowercase() && c != '_') {
         return Err(SYNTAX.into());
     }
     let mut pairs = Query::default();

@@ -54,8 +54,8 @@ pub(super) fn write(
     Cursor::new(match position {
         LogPosition::Watermark { xid, id } => format!("w1.{log:016x}.{at}.{xid}.{id}"),
         LogPosition::Numbers(numbers) => {
-            let numbers: Vec<_> = numbers.iter().map(ToString::to_string).collect();
-            let (topics, numbers) = (log_topics.digest(), numbers.join(","));
+            let topics = log_topics.digest();
+            let numbers = numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
             format!("n1.{log:016x}.{at}.{topics:016x}.{numbers}")
         }
     })
@@ -67,28 +67,31 @@ pub(super) fn read(
     log_topics: &LogTopics,
 ) -> Result<ParsedCursor, CursorError> {
     let text = cursor.as_str();
-    let none = || CursorError::Invalid { text: text.chars().take(80).collect() };
+    let invalid = || CursorError::Invalid { text: text.chars().take(80).collect() };
     let parts: Vec<&str> = text.split('.').collect();
     let &[kind, log, at, third, fourth] = parts.as_slice() else {
-        return Err(none());
+        return Err(invalid());
     };
     let given = match kind {
         "w1" => Cursors::Watermark,
         "n1" => Cursors::Counter,
-        _ => return Err(none()),
+        _ => return Err(invalid()),
     };
     if given != ours {
         return Err(CursorError::OtherKind { given, ours });
     }
     let position = match given {
         Cursors::Watermark => LogPosition::Watermark {
-            xid: third.parse().map_err(|_| none())?,
-            id: fourth.parse().map_err(|_| none())?,
+            xid: third.parse().map_err(|_| invalid())?,
+            id: fourth.parse().map_err(|_| invalid())?,
         },
         Cursors::Counter => {
-            let topics = u64::from_str_radix(third, 16).map_err(|_| none())?;
-            let numbers: Result<Vec<i64>, _> = fourth.split(',').map(str::parse).collect();
-            let numbers = numbers.map_err(|_| none())?;
+            let topics = u64::from_str_radix(third, 16).map_err(|_| invalid())?;
+            let numbers = fourth
+                .split(',')
+                .map(str::parse::<i64>)
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(|_| invalid())?;
             if topics != log_topics.digest() || numbers.len() != log_topics.topics.len() {
                 return Err(CursorError::OtherTopics);
             }
@@ -96,8 +99,8 @@ pub(super) fn read(
         }
     };
     Ok(ParsedCursor {
-        identity: LogIdentity(u64::from_str_radix(log, 16).map_err(|_| none())?),
-        at: at.parse().map_err(|_| none())?,
+        identity: LogIdentity(u64::from_str_radix(log, 16).map_err(|_| invalid())?),
+        at: at.parse().map_err(|_| invalid())?,
         position,
     })
 }

@@ -82,8 +82,11 @@ impl LogFeed {
         connections: &Connections,
         topics: &[Topic],
     ) -> Vec<NotificationWaiter> {
-        let ids = topics.iter().map(|topic| topic_id(topic.name()).simple());
-        ids.map(|id| connections.listen(NotificationKind::Log, id)).collect()
+        topics
+            .iter()
+            .map(|topic| topic_id(topic.name()).simple())
+            .map(|id| connections.listen(NotificationKind::Log, id))
+            .collect()
     }
 
     /// Waits until any of the waiters is notified. This method is cancel safe.
@@ -91,8 +94,7 @@ impl LogFeed {
         if notifications.is_empty() {
             return std::future::pending().await;
         }
-        let waiters = notifications.iter_mut();
-        select_all(waiters.map(|waiter| Box::pin(waiter.notified()))).await;
+        select_all(notifications.iter_mut().map(|waiter| Box::pin(waiter.notified()))).await;
     }
 
     /// Runs the next step to completion. This method is cancel safe because an in-flight read keeps
@@ -108,7 +110,8 @@ impl LogFeed {
                 self.next = NextStep::Batch(self.log.read(&self.state, numbers));
             }
             NextStep::Batch(read) => {
-                let (batch, is_shared) = (read.done().await, read.is_shared);
+                let batch = read.done().await;
+                let is_shared = read.is_shared;
                 self.next = NextStep::Poll;
                 match batch {
                     Ok(batch) => self.process_batch(&batch, is_shared),
@@ -116,11 +119,13 @@ impl LogFeed {
                 }
             }
             NextStep::Rewind(identity, rewinding) => {
-                let (identity, position) = (*identity, rewinding.await);
+                let identity = *identity;
+                let position = rewinding.await;
                 self.next = NextStep::Poll;
                 match position.map_err(StoreError::unavailable).flatten() {
                     Ok(position) => {
-                        (self.state.identity, self.state.position) = (Some(identity), position);
+                        self.state.identity = Some(identity);
+                        self.state.position = position;
                         self.schedule.poll_now();
                     }
                     Err(error) => self.failed(&error),
@@ -143,12 +148,13 @@ impl LogFeed {
         for row in &batch.rows {
             self.process_row(row);
         }
+
         let counted = matches!(self.state.position, LogPosition::Numbers(_));
         let full = batch.rows.len() >= usize::try_from(MAX_ROWS).unwrap_or(usize::MAX)
             || batch.bytes >= usize::try_from(MAX_BYTES).unwrap_or(usize::MAX);
-        let xmin = batch.snapshot.xmin();
-        let (is_held_back, moved) = (batch.waiting && !counted, !batch.rows.is_empty());
-        self.stall_detector.observe(&self.log, xmin, is_held_back);
+        let is_held_back = batch.waiting && !counted;
+        let moved = !batch.rows.is_empty();
+        self.stall_detector.observe(&self.log, batch.snapshot.xmin(), is_held_back);
         if full || is_shared {
             self.schedule.poll_now();
         } else {
@@ -184,6 +190,7 @@ impl LogFeed {
         if self.state.skips(floor.xid) {
             return;
         }
+
         let mut gap = Gap::new(GapCause::Retention);
         let mut up_to = self.state.position.clone();
         match &mut up_to {
@@ -220,7 +227,8 @@ impl LogFeed {
         self.ready.push_back(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
         self.state.already_committed = None;
         self.reported_floor = None;
-        let (log, log_topics) = (self.log.clone(), self.state.log_topics.clone());
+        let log = self.log.clone();
+        let log_topics = self.state.log_topics.clone();
         let since = self.state.at.saturating_sub(REWIND_MS);
         let rewinding = self.log.runtime.spawn(async move { log.rewind(&log_topics, since).await });
         self.next = NextStep::Rewind(identity, rewinding);

@@ -17,8 +17,8 @@ pub(super) struct LogTopics {
 
 impl LogTopics {
     pub(super) fn new(topics: &[Topic]) -> Arc<Self> {
-        let topics = topics.iter().map(|topic| (topic_id(topic.name()), topic.clone()));
-        Arc::new(Self { topics: topics.collect() })
+        let topics = topics.iter().map(|topic| (topic_id(topic.name()), topic.clone())).collect();
+        Arc::new(Self { topics })
     }
 
     pub(super) fn ids(&self) -> Vec<String> {
@@ -26,8 +26,7 @@ impl LogTopics {
     }
 
     pub(super) fn names(&self) -> Vec<Vec<u8>> {
-        let names = self.topics.values();
-        names.map(|topic| topic.name().as_bytes().to_vec()).collect()
+        self.topics.values().map(|topic| topic.name().as_bytes().to_vec()).collect()
     }
 
     pub(super) fn index(&self, id: Uuid) -> Option<usize> {
@@ -72,9 +71,15 @@ impl Snapshot {
     pub(super) fn parse(text: &str) -> Self {
         let mut parts = text.split(':');
         let mut number = || parts.next().and_then(|part| part.parse().ok());
-        let (xmin, xmax) = (number().unwrap_or(0), number().unwrap_or(0));
-        let in_progress = parts.next().unwrap_or_default().split(',');
-        Self { xmin, xmax, in_progress: in_progress.filter_map(|xid| xid.parse().ok()).collect() }
+        let xmin = number().unwrap_or(0);
+        let xmax = number().unwrap_or(0);
+        let in_progress = parts
+            .next()
+            .unwrap_or_default()
+            .split(',')
+            .filter_map(|xid| xid.parse().ok())
+            .collect();
+        Self { xmin, xmax, in_progress }
     }
 
     /// Returns the oldest transaction that was still in progress.

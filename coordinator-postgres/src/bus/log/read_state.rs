@@ -43,8 +43,7 @@ impl ReadState {
 
     /// Returns whether the transaction committed before the subscription started.
     pub(super) fn skips(&self, xid: u64) -> bool {
-        let snapshot = self.already_committed.as_ref();
-        snapshot.is_some_and(|snapshot| snapshot.is_visible(xid))
+        self.already_committed.as_ref().is_some_and(|snapshot| snapshot.is_visible(xid))
     }
 
     pub(super) fn cursor(&self, position: &LogPosition) -> Cursor {

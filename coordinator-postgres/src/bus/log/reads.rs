@@ -34,9 +34,12 @@ pub(super) struct PendingRead {
 impl PendingRead {
     /// Waits for the result. This method is cancel safe.
     pub(super) async fn done(&mut self) -> ReadResult {
-        let response = self.response.wait_for(Option::is_some).await;
-        let response = response.ok().and_then(|response| response.clone());
-        response.unwrap_or_else(|| Err(Arc::new(StoreError::unavailable("the read was canceled"))))
+        self.response
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|response| response.clone())
+            .unwrap_or_else(|| Err(Arc::new(StoreError::unavailable("the read was canceled"))))
     }
 }
 
@@ -51,8 +54,7 @@ impl Log {
     /// Reads the rows after a subscription's position. If `numbers_first` is set, pending rows are
     /// numbered first (U12).
     pub(super) fn read(self: &Arc<Self>, state: &ReadState, numbers_first: bool) -> PendingRead {
-        let (log_topics, position) = (state.log_topics.clone(), state.position.clone());
-        let key = (log_topics, position, state.identity);
+        let key = (state.log_topics.clone(), state.position.clone(), state.identity);
         let mut cache = self.reads.lock();
         if let Some(response) = cache.find(&key) {
             return PendingRead { response, is_shared: true };
@@ -60,11 +62,15 @@ impl Log {
         let (sender, response) = watch::channel(None);
         cache.in_flight.insert(key.clone(), response.clone());
         drop(cache);
+
         let log = self.clone();
         self.runtime.spawn(async move {
             let (log_topics, position, _) = &key;
-            let read = log.fetch(log_topics, position, numbers_first).await;
-            let read = read.map(Arc::new).map_err(Arc::new);
+            let read = log
+                .fetch(log_topics, position, numbers_first)
+                .await
+                .map(Arc::new)
+                .map_err(Arc::new);
             log.reads.lock().completed(key, &read);
             sender.send_replace(Some(read));
         });
@@ -74,8 +80,7 @@ impl Log {
 
 impl ReadCache {
     fn find(&self, key: &ReadKey) -> Option<watch::Receiver<Option<ReadResult>>> {
-        let recent = self.recent.iter().find(|(known, _)| known == key);
-        match recent {
+        match self.recent.iter().find(|(known, _)| known == key) {
             Some((_, batch)) => Some(watch::channel(Some(Ok(batch.clone()))).1),
             // Ignore a read whose task has been dropped because it will never produce a result.
             None => {
@@ -89,7 +94,8 @@ impl ReadCache {
         let Ok(batch) = response else { return };
         // A subscriber must not be served from a log that is known to have been replaced (U15).
         self.recent.retain(|(_, cached)| cached.identity == batch.identity);
-        if !batch.rows.is_empty() && key.2.is_none_or(|identity| identity == batch.identity) {
+        let (_, _, expected) = key;
+        if !batch.rows.is_empty() && expected.is_none_or(|identity| identity == batch.identity) {
             self.recent.push_back((key, batch.clone()));
         }
         let bytes = |recent: &VecDeque<(ReadKey, Arc<LogBatch>)>| -> usize {

@@ -36,7 +36,8 @@ impl Log {
         position: &LogPosition,
         numbers_first: bool,
     ) -> Result<LogBatch, StoreError> {
-        let (ids, names) = (log_topics.ids(), log_topics.names());
+        let ids = log_topics.ids();
+        let names = log_topics.names();
         if numbers_first {
             self.pool.rows(NUMBER, &[&ids]).await?;
         }
@@ -58,10 +59,12 @@ impl Log {
         let ids = LogTopics::new(topics).ids();
         let uses_counter = self.cursors == Cursors::Counter;
         let row = self.row(HEAD, &[&ids, &uses_counter]).await?;
-        let (identity, at) = (LogIdentity::of(row.try_get(0)?), row.try_get(3)?);
+        let identity = LogIdentity::of(row.try_get(0)?);
+        let at = row.try_get(3)?;
         let mut state = ReadState::after_snapshot(topics, row.try_get(1)?, at, identity);
         if uses_counter {
-            (state.position, state.already_committed) = (numbers(&row)?, None);
+            state.position = numbers(&row)?;
+            state.already_committed = None;
         }
         Ok(state)
     }

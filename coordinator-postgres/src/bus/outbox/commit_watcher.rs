@@ -70,7 +70,9 @@ async fn check(
             Some("in progress") => {}
             // `None` means that the transaction is too old for the server to report its status.
             Some("committed") | None => topics.extend(schedule.remove(xid)),
-            Some(_) => drop(schedule.remove(xid)),
+            Some(_) => {
+                schedule.remove(xid);
+            }
         }
     }
     Ok(topics)
@@ -113,7 +115,7 @@ impl CheckSchedule {
     /// Waits until a check is due. Adding a transaction can shorten the wait.
     async fn until_due(&self) -> Vec<String> {
         loop {
-            let next = self.open.lock().values().map(|one| one.next_check).min();
+            let next = self.open.lock().values().map(|watched| watched.next_check).min();
             let Some(next) = next else {
                 self.added.notified().await;
                 continue;
@@ -130,19 +132,19 @@ impl CheckSchedule {
     fn due(&self) -> Vec<String> {
         let now = Instant::now();
         let mut open = self.open.lock();
-        let due = open.iter_mut();
-        let due = due.filter(|(_, watched)| watched.next_check <= now);
-        due.map(|(xid, watched)| {
-            watched.next_check = now + watched.backoff.next_without_jitter();
-            xid.to_string()
-        })
-        .collect()
+        let mut due = Vec::new();
+        for (xid, watched) in &mut *open {
+            if watched.next_check <= now {
+                watched.next_check = now + watched.backoff.next_without_jitter();
+                due.push(xid.to_string());
+            }
+        }
+        due
     }
 
     /// Stops watching a transaction, and returns its topics.
     fn remove(&self, xid: u64) -> BTreeSet<Uuid> {
-        let watched = self.open.lock().remove(&xid);
-        watched.map(|watched| watched.topics).unwrap_or_default()
+        self.open.lock().remove(&xid).map(|watched| watched.topics).unwrap_or_default()
     }
 }
 

@@ -36,7 +36,7 @@ const INSERT: &str = "insert into {schema}.log \
 ///
 /// async fn announce(outbox: &Outbox, tx: &Transaction<'_>, order: String) -> anyhow::Result<()> {
 ///     let statement = outbox.statement(&SHIPPED, &order)?;
-///     let parameters: Vec<_> = statement.parameters().iter().map(|it| it as _).collect();
+///     let parameters: Vec<_> = statement.parameters().iter().map(|value| value as _).collect();
 ///     let row = tx.query_one(statement.sql(), &parameters).await?;
 ///     Ok(statement.inserted(row.get("xid"))?)
 /// }

@@ -99,7 +99,9 @@ impl State {
             let was_idle = duration > PERIOD * 4 || self.delay < MIN_DELAY * 2;
             self.delay = if was_idle { Duration::ZERO } else { self.delay / 2 };
         }
-        (self.period_start, self.received, self.sent) = (Some(now), received, 0);
+        self.period_start = Some(now);
+        self.received = received;
+        self.sent = 0;
     }
 }
 

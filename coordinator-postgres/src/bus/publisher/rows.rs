@@ -105,8 +105,8 @@ impl Connection {
             }
             self.execute(&self.number, &[&column(topics, |topic| *topic)]).await
         };
-        let payload = |topic: &Uuid| NotificationKind::Log.payload(&topic.simple().to_string());
-        let payloads = column(topics, payload);
+        let payloads =
+            column(topics, |topic| NotificationKind::Log.payload(&topic.simple().to_string()));
         let (numbered, notified) = tokio::join!(biased; number, self.notify(&payloads));
         numbered.and(notified)
     }

@@ -98,8 +98,7 @@ impl Watches {
     /// Returns when the first subject is due, or `None` if there are no waiters.
     pub(super) fn next_poll(&mut self) -> Option<Instant> {
         let awaited = self.awaited();
-        let schedule = self.schedule(&awaited);
-        schedule.map(|(_, polled_at, delay)| polled_at + delay).min()
+        self.schedule(&awaited).map(|(_, polled_at, delay)| polled_at + delay).min()
     }
 
     /// Returns the subjects to poll now. If any is due, this includes those that are half due, so

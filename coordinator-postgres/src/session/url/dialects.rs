@@ -60,11 +60,14 @@ pub(super) fn is_postgres(scheme: &str) -> UrlResult<bool> {
 
 /// Takes `options`, and appends sqlx's `options[name]=value` as `-c name=value`.
 pub(super) fn take_options(query: &mut Query) -> UrlResult<Option<String>> {
-    let mut all = Vec::from_iter(query.take_with(&["options"], |it| Ok(with_spaces(it)))?);
-    for it in query.take_if(|name| name.starts_with("options[") && name.ends_with(']')) {
-        let setting = &it.name["options[".len()..it.name.len() - 1];
-        let escaped = format!("{setting}={}", it.value).replace('\\', r"\\");
-        all.push("-c ".to_owned() + &escaped.replace(char::is_whitespace, r"\ "));
+    let mut all =
+        Vec::from_iter(query.take_with(&["options"], |options| Ok(with_spaces(options)))?);
+    for option in query.take_if(|name| name.starts_with("options[") && name.ends_with(']')) {
+        let setting = &option.name["options[".len()..option.name.len() - 1];
+        let escaped = format!("{setting}={}", option.value)
+            .replace('\\', r"\\")
+            .replace(char::is_whitespace, r"\ ");
+        all.push(format!("-c {escaped}"));
     }
     Ok((!all.is_empty()).then(|| all.join(" ")))
 }
@@ -88,8 +91,8 @@ pub(super) fn host_list(
     ports: &[String],
     has_driver: bool,
 ) -> Option<Vec<(String, String)>> {
-    let with_port = |it: &Parameter| {
-        let (host, port) = it.value.rsplit_once(':')?;
+    let with_port = |parameter: &Parameter| {
+        let (host, port) = parameter.value.rsplit_once(':')?;
         // An IPv6 address or a socket's directory can contain `:`.
         let is_whole =
             host.contains(':') && !host.ends_with(']') || host.starts_with('/') && hosts.len() == 1;
@@ -97,14 +100,17 @@ pub(super) fn host_list(
         (!is_whole && port.parse::<u16>().is_ok()).then(|| (host.to_owned(), port.to_owned()))
     };
     let port = ports.first().cloned().unwrap_or_default();
-    let entry = |it: &Parameter| with_port(it).unwrap_or_else(|| (it.value.clone(), port.clone()));
-    let mut list: Vec<_> = hosts.iter().map(entry).collect();
+    let mut list: Vec<_> = hosts
+        .iter()
+        .map(|host| with_port(host).unwrap_or_else(|| (host.value.clone(), port.clone())))
+        .collect();
     if with_port(hosts.last()?).is_none() {
         // Past releases only use this host, so try it first.
         list.rotate_right(1);
     }
-    let is_list = has_driver && hosts.len() > 1 || hosts.iter().any(|it| with_port(it).is_some());
-    (is_list && !hosts.iter().any(|it| it.value.contains(','))).then_some(list)
+    let is_list =
+        has_driver && hosts.len() > 1 || hosts.iter().any(|host| with_port(host).is_some());
+    (is_list && !hosts.iter().any(|host| host.value.contains(','))).then_some(list)
 }
 
 #[cfg(test)]

@@ -55,21 +55,21 @@ pub(super) fn take(
     let is_strict = query.take("tls_strict")?.unwrap_or(false);
     let mode = take_mode(query, is_strict, uses_tcp)?;
     add_defaults(query, if uses_tcp { mode } else { Some(Disable) }, is_strict)?;
-    for it in query.take_all(&["gssencmode"])? {
-        if it.value == "require" {
+    for parameter in query.take_all(&["gssencmode"])? {
+        if parameter.value == "require" {
             return Err(
                 "`gssencmode=require` is not supported; use `sslmode` for encryption".into()
             );
         }
     }
-    for it in query.take_all(&["sslnegotiation"])? {
-        config.ssl_negotiation(it.one_of(&[
+    for parameter in query.take_all(&["sslnegotiation"])? {
+        config.ssl_negotiation(parameter.one_of(&[
             ("postgres", SslNegotiation::Postgres),
             ("direct", SslNegotiation::Direct),
         ])?);
     }
-    for it in query.take_all(&["channel_binding"])? {
-        config.channel_binding(it.one_of(&[
+    for parameter in query.take_all(&["channel_binding"])? {
+        config.channel_binding(parameter.one_of(&[
             ("disable", ChannelBinding::Disable),
             ("prefer", ChannelBinding::Prefer),
             ("require", ChannelBinding::Require),
@@ -90,25 +90,28 @@ pub(super) fn take(
 /// The last `sslmode` applies. Other libraries' parameters can only make it stricter.
 fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Option<TlsMode>> {
     let names = ["sslmode", "ssl", "tls", "ssl_mode", "sslMode", "requiressl", "sslaccept"];
-    let (mut own, mut foreign, mut has_tls_flag) = (None, None, false);
-    for it in query.take_all(&names)? {
-        let mode = Some(match (it.name, bool::parse(&it)) {
+    let mut own = None;
+    let mut foreign = None;
+    let mut has_tls_flag = false;
+    for parameter in query.take_all(&names)? {
+        let mode = Some(match (parameter.name, bool::parse(&parameter)) {
             ("ssl" | "tls", Ok(true)) => Require,
             ("ssl" | "tls", Ok(false)) => Disable,
-            ("requiressl", _) => it.one_of(&[("1", Require), ("0", Prefer)])?,
+            ("requiressl", _) => parameter.one_of(&[("1", Require), ("0", Prefer)])?,
             ("sslaccept", _) => {
-                it.one_of(&[("strict", VerifyFull), ("accept_invalid_certs", Prefer)])?
+                parameter.one_of(&[("strict", VerifyFull), ("accept_invalid_certs", Prefer)])?
             }
-            _ => TlsMode::parse(&it)?,
+            _ => TlsMode::parse(&parameter)?,
         });
-        has_tls_flag |= it.name == "tls" && bool::parse(&it).unwrap_or(false);
-        match (it.name, it.value.as_str()) {
+        has_tls_flag |= parameter.name == "tls" && bool::parse(&parameter).unwrap_or(false);
+        match (parameter.name, parameter.value.as_str()) {
             ("sslmode", _) => own = mode,
             // libpq accepts this JDBC syntax too.
             ("ssl", "true") => own = own.max(mode),
             _ => foreign = foreign.max(mode),
         }
     }
+
     let mut mode = own.max(foreign);
     let mut raise = |wanted: TlsMode, problem: &str, effect: &str| {
         if wanted > mode.unwrap_or(Prefer) && strict_or_warn(is_strict, problem, effect) {
@@ -133,17 +136,17 @@ fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Op
 /// Returns the CA file, and the mode that results from it.
 fn take_roots(query: &mut Query, mode: Option<TlsMode>) -> UrlResult<(TlsMode, Option<PathBuf>)> {
     let all = query.take_all(&["sslrootcert"])?;
-    let file = all.iter().rfind(|it| it.value != "system");
+    let file = all.iter().rfind(|root| root.value != "system");
     // Anyone can get a publicly trusted certificate for their own domain, so the system's roots
     // always come with a check of the host name.
-    let mode = match (mode, all.iter().any(|it| it.value == "system")) {
+    let mode = match (mode, all.iter().any(|root| root.value == "system")) {
         (None | Some(VerifyFull), true) => VerifyFull,
         (_, true) => return Err("`sslrootcert=system` requires `sslmode=verify-full`".into()),
         _ if file.is_some() => mode.unwrap_or(VerifyCa).max(VerifyCa),
         (Some(VerifyCa), false) => VerifyFull,
         (_, false) => mode.unwrap_or(Prefer),
     };
-    Ok((mode, file.map(|it| PathBuf::from(&it.value))))
+    Ok((mode, file.map(|file| PathBuf::from(&file.value))))
 }
 
 /// Applies or reports the other settings that libpq would find outside the URL.
@@ -152,9 +155,12 @@ fn add_defaults(query: &mut Query, mode: Option<TlsMode>, is_strict: bool) -> Ur
     for name in [&supported, UNSUPPORTED, &["gssencmode"]].concat() {
         // Below `require`, libpq falls back to plaintext, so its files guarantee nothing.
         let found = variable(name).or_else(|| default_file(name).filter(|_| mode >= Some(Require)));
-        let Some((source, value)) = found.filter(|_| !query.has(name)) else {
+        let Some((source, value)) = found else {
             continue;
         };
+        if query.has(name) {
+            continue;
+        }
         let asks_for_nothing = matches!(
             (name, value.as_str()),
             (_, "disable" | "allow" | "prefer")
@@ -178,13 +184,13 @@ fn add_defaults(query: &mut Query, mode: Option<TlsMode>, is_strict: bool) -> Ur
 /// Returns the name and value of a parameter's environment variable.
 fn variable(parameter: &str) -> Option<(String, String)> {
     let name = format!("PG{}", parameter.replace('_', "").to_ascii_uppercase());
-    let value = env::var_os(&name).filter(|it| !it.is_empty())?;
+    let value = env::var_os(&name).filter(|value| !value.is_empty())?;
     Some((name, value.display().to_string()))
 }
 
 /// Returns the display name and path of a parameter's default file, if it exists.
 fn default_file(parameter: &str) -> Option<(String, String)> {
-    let (_, file) = DEFAULT_FILES.iter().find(|it| it.0 == parameter)?;
+    let (_, file) = DEFAULT_FILES.iter().find(|(name, _)| *name == parameter)?;
     let path = if cfg!(windows) {
         PathBuf::from(env::var_os("APPDATA")?).join("postgresql").join(file)
     } else {
