@@ -18,7 +18,7 @@ const WRAPPED: [&str; 9] = [
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rustc-check-cfg=cfg(wrap_descriptors)");
-    let is = |name, value| env::var(name).is_ok_and(|it| it == value);
+    let is = |name, value| env::var(name).is_ok_and(|actual| actual == value);
     if is("CARGO_CFG_TARGET_OS", "macos") {
         // The interpreter provides Python's functions. maturin passes this too, but cargo alone doesn't.
         println!("cargo::rustc-link-arg=-Wl,-undefined,dynamic_lookup");

@@ -53,6 +53,7 @@ impl<P: ?Sized + 'static> Check<P> {
             drop(lab);
             second_process::exit(verdict);
         }
+
         let mut name = namespace::fresh();
         if fixture.settings.adjustable_max_ttl {
             name = namespace::with_long_ttl(&name);
@@ -61,8 +62,7 @@ impl<P: ?Sized + 'static> Check<P> {
         let (covers, expected, seen) = match catch_panic((self.run)(&lab)).await {
             Ok(()) => return Outcome::Passed,
             Err(Stop::Skip(reason)) if lab.fixture.expected_skips.contains(&reason) => {
-                let reason = reason.to_string();
-                return Outcome::Skipped { reason };
+                return Outcome::Skipped { reason: reason.to_string() };
             }
             Err(Stop::Skip(reason)) => {
                 let line = format!(".expect_skips([coordinator_conformance::Skip::{reason:?}])");

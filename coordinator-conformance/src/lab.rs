@@ -121,8 +121,9 @@ impl<P: ?Sized + 'static> Lab<P> {
     }
 
     async fn dial(&self, namespace: &str) -> Result<Arc<P>, Stop> {
-        let connected = self.within("connecting", (self.fixture.connect)(namespace));
-        connected.await?.ok_or(Stop::Skip(Skip::NoPart))
+        self.within("connecting", (self.fixture.connect)(namespace))
+            .await?
+            .ok_or(Stop::Skip(Skip::NoPart))
     }
 
     /// Awaits a call, failing if it takes longer than the fixture's `patience`.
@@ -143,8 +144,9 @@ impl<P: ?Sized + 'static> Lab<P> {
         what: &str,
         response: impl Future<Output = Result<T, E>>,
     ) -> Result<T, Stop> {
-        let received = self.within(what, response).await?;
-        received.map_err(|error| violation(format!("{what} to succeed"), error))
+        self.within(what, response)
+            .await?
+            .map_err(|error| violation(format!("{what} to succeed"), error))
     }
 
     /// Makes an idempotent call after a restart. Each stale pooled connection may fail once, so
@@ -255,8 +257,8 @@ impl<P: ?Sized + 'static> Lab<P> {
         for attempt in 0..ATTEMPTS {
             ttl = (SHORT * (1 << attempt) + UNEVEN).min(self.settings().max_ttl);
             self.attempt.set(self.attempt.get() + 1);
-            if experiment(ttl, format!("try-{}", self.attempt.get())).await? == Observation::InTime
-            {
+            let name = format!("try-{}", self.attempt.get());
+            if experiment(ttl, name).await? == Observation::InTime {
                 return Ok(());
             }
         }
@@ -295,7 +297,8 @@ impl<P: ?Sized + 'static> Lab<P> {
 
     pub(crate) async fn forget(&self) -> Verdict {
         self.lost_at.set(Instant::now());
-        self.fault(Skip::NoForget, async |faults, at| faults.forget(at).await).await?;
+        self.fault(Skip::NoForget, async |faults, namespace| faults.forget(namespace).await)
+            .await?;
         // Let the clock advance because tokens rely on it to keep increasing after data loss (K4).
         sleep(DOWNTIME).await;
         Ok(())
@@ -312,16 +315,17 @@ impl<P: ?Sized + 'static> Lab<P> {
 
     pub(crate) async fn restart(&self) -> Verdict {
         self.has_restarted.set(true);
-        self.fault(Skip::NoRestart, async |faults, at| faults.restart(at).await).await
+        self.fault(Skip::NoRestart, async |faults, namespace| faults.restart(namespace).await).await
     }
 
     pub(crate) async fn mark(&self) -> Verdict {
-        self.fault(Skip::NoRollBack, async |faults, at| faults.mark(at).await).await
+        self.fault(Skip::NoRollBack, async |faults, namespace| faults.mark(namespace).await).await
     }
 
     pub(crate) async fn roll_back(&self) -> Verdict {
         self.lost_at.set(Instant::now());
-        self.fault(Skip::NoRollBack, async |faults, at| faults.roll_back(at).await).await
+        self.fault(Skip::NoRollBack, async |faults, namespace| faults.roll_back(namespace).await)
+            .await
     }
 
     pub(crate) async fn prepare_cut(&self) {
@@ -329,11 +333,17 @@ impl<P: ?Sized + 'static> Lab<P> {
     }
 
     pub(crate) async fn cut(&self, connection: usize) -> Verdict {
-        self.fault(Skip::NoCut, async move |faults, at| faults.cut(at, connection).await).await
+        self.fault(Skip::NoCut, async move |faults, namespace| {
+            faults.cut(namespace, connection).await
+        })
+        .await
     }
 
     pub(crate) async fn heal(&self, connection: usize) -> Verdict {
-        self.fault(Skip::NoCut, async move |faults, at| faults.heal(at, connection).await).await
+        self.fault(Skip::NoCut, async move |faults, namespace| {
+            faults.heal(namespace, connection).await
+        })
+        .await
     }
 
     /// Returns a new instance ID, derived from the check's seed.

@@ -15,8 +15,12 @@ pub(crate) struct Process(Runtime);
 
 impl Process {
     pub(crate) fn start() -> Result<Self, Stop> {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        runtime.map(Self).map_err(|error| violation("a second runtime", error))
+        Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .map(Self)
+            .map_err(|error| violation("a second runtime", error))
     }
 
     /// Polls the future in this runtime's context, so the runtime owns its tasks, timers and
@@ -41,7 +45,8 @@ impl Process {
     /// Shuts down the runtime and waits for it to stop.
     pub(crate) async fn end(self) -> Result<(), Stop> {
         // Dropping a runtime blocks on its threads, which an async task must not do.
-        let ended = spawn_blocking(move || drop(self.0)).await;
-        ended.map_err(|error| violation("the runtime to shut down", error))
+        spawn_blocking(move || drop(self.0))
+            .await
+            .map_err(|error| violation("the runtime to shut down", error))
     }
 }

@@ -146,8 +146,8 @@ impl Proxy {
     /// Starts a proxy for the host and port in `url`.
     pub async fn before(url: &str) -> io::Result<Self> {
         let (host, port) = route::host_and_port(url)?;
-        let found = lookup_host((host, port)).await?.next();
-        Self::to(found.ok_or(io::ErrorKind::NotFound)?)
+        let server = lookup_host((host, port)).await?.next().ok_or(io::ErrorKind::NotFound)?;
+        Self::to(server)
     }
 
     /// Rewrites the URL to point at this proxy.
@@ -179,15 +179,21 @@ impl Proxy {
 
     /// Returns the number of bytes forwarded so far.
     pub fn passed(&self, direction: Direction) -> u64 {
-        let channels = self.network.channels(direction).into_iter();
-        channels.map(|channel| channel.passed.load(Ordering::Relaxed)).sum()
+        self.network
+            .channels(direction)
+            .into_iter()
+            .map(|channel| channel.passed.load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Returns the number of writes forwarded so far. Toward the server, this approximates the
     /// number of round trips, because requests that arrive together count as one.
     pub fn writes(&self, direction: Direction) -> u64 {
-        let channels = self.network.channels(direction).into_iter();
-        channels.map(|channel| channel.writes.load(Ordering::Relaxed)).sum()
+        self.network
+            .channels(direction)
+            .into_iter()
+            .map(|channel| channel.writes.load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Resets all connections, and immediately closes new ones until you call [`Proxy::heal`].
@@ -250,9 +256,9 @@ impl Proxy {
         command: impl FnOnce(oneshot::Sender<io::Result<()>>) -> ListenCommand,
     ) -> io::Result<()> {
         let (done, result) = oneshot::channel();
-        let wait_for_expiry = || io::Error::other("the proxy has stopped");
-        self.listen_commands.send(command(done)).map_err(|_| wait_for_expiry())?;
-        result.await.map_err(|_| wait_for_expiry())?
+        let stopped = || io::Error::other("the proxy has stopped");
+        self.listen_commands.send(command(done)).map_err(|_| stopped())?;
+        result.await.map_err(|_| stopped())?
     }
 
     /// Sends a command to all existing connections, and waits until they have executed it.

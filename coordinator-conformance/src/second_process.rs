@@ -113,7 +113,8 @@ impl SecondProcess {
     }
 
     async fn read_response(&self, request: &str) -> Result<Option<u64>, Stop> {
-        let (mut output, mut other) = (self.output.lock().await, Vec::new());
+        let mut output = self.output.lock().await;
+        let mut other = Vec::new();
         let response = timeout(START_LIMIT + self.patience, async {
             loop {
                 let line = output.recv().await?;
@@ -168,9 +169,10 @@ pub(crate) async fn serve(
     let mut requests = lines(io::stdin());
     print_line(&format!("{RESPONSE_PREFIX}connected"));
     while let Some(line) = requests.recv().await {
-        let request =
-            line.split_once(' ').and_then(|(word, number)| Some((word, number.parse().ok()?)));
-        let (word, number) = request.ok_or_else(|| violation("a word and a number", &line))?;
+        let (word, number) = line
+            .split_once(' ')
+            .and_then(|(word, number)| Some((word, number.parse().ok()?)))
+            .ok_or_else(|| violation("a word and a number", &line))?;
         match response(word, number).await? {
             Some(number) => print_line(&format!("{RESPONSE_PREFIX}{number}")),
             None => print_line(&format!("{RESPONSE_PREFIX}none")),
@@ -206,8 +208,10 @@ fn print_line(line: &str) {
 fn lines(pipe: impl io::Read + Send + 'static) -> mpsc::Receiver<String> {
     let (sender, receiver) = mpsc::channel(1024);
     thread::spawn(move || {
-        let mut lines = BufReader::new(pipe).split(b'\n').map_while(Result::ok);
-        lines.try_for_each(|line| sender.blocking_send(String::from_utf8_lossy(&line).into()))
+        BufReader::new(pipe)
+            .split(b'\n')
+            .map_while(Result::ok)
+            .try_for_each(|line| sender.blocking_send(String::from_utf8_lossy(&line).into()))
     });
     receiver
 }

@@ -52,13 +52,19 @@ impl Bridge {
             stopping: CancellationToken::new(),
             thread: Mutex::default(),
         });
+
         sqlite::reject_shared_files();
         #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
         crate::sqlite_locks::install();
         fork::register(&inner.session.watchdog);
+
         let shared = inner.clone();
-        let thread = thread::Builder::new().name("coordinator".into()).stack_size(STACK_SIZE);
-        *lock(&inner.thread) = Some(thread.spawn(move || shared.run(runtime)).map_err(failed)?);
+        let thread = thread::Builder::new()
+            .name("coordinator".into())
+            .stack_size(STACK_SIZE)
+            .spawn(move || shared.run(runtime))
+            .map_err(failed)?;
+        *lock(&inner.thread) = Some(thread);
         Ok(Self { process: process::id(), inner })
     }
 
@@ -94,8 +100,8 @@ impl Bridge {
         if inner.stopping.is_cancelled() {
             return Err(Error::closed());
         }
-        let (session, operation) = (inner.session.clone(), parse_operation(operation)?);
-        Ok(requests::start(session, operation, payload.into(), waiter))
+        let operation = parse_operation(operation)?;
+        Ok(requests::start(inner.session.clone(), operation, payload.into(), waiter))
     }
 
     /// Makes a request that needs no I/O, and returns its result as JSON.
@@ -128,8 +134,10 @@ impl Bridge {
         inner.stopping.cancel();
         inner.session.watchdog.ignore_stalls();
         let thread = lock(&inner.thread).take();
-        // A panic has already been printed.
-        drop(thread.map(JoinHandle::join));
+        if let Some(thread) = thread {
+            // A panic has already been printed.
+            thread.join().ok();
+        }
     }
 
     fn inner(&self) -> Result<&Inner, Error> {
@@ -183,13 +191,17 @@ impl Inner {
 fn parse_operation(json: &str) -> Result<Operation, Error> {
     let operation = parse(json)?;
     let (cron, time_zone) = match &operation {
-        Operation::Serve(Service::Schedule(it)) => (it.cron.as_str(), &it.time_zone),
+        Operation::Serve(Service::Schedule(schedule)) => {
+            (schedule.cron.as_str(), &schedule.time_zone)
+        }
         // Otherwise, one set could mistake another's schedules for its own deleted rows.
-        Operation::Serve(Service::Schedules(it)) if it.name.is_empty() || it.name.contains('/') => {
+        Operation::Serve(Service::Schedules(set))
+            if set.name.is_empty() || set.name.contains('/') =>
+        {
             let message = "the name of a schedule set must not be empty or contain `/`";
             return Err(Error::new(Kind::Invalid, message));
         }
-        Operation::Serve(Service::Schedules(it)) => ("@daily", &it.time_zone),
+        Operation::Serve(Service::Schedules(set)) => ("@daily", &set.time_zone),
         _ => return Ok(operation),
     };
     Calendar::new(cron, time_zone.as_deref().unwrap_or("UTC"))

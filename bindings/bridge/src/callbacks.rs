@@ -26,7 +26,8 @@ impl Callbacks {
         owner: Handle,
         expected: &'static str,
     ) -> Result<T, BoxError> {
-        let (id, (sender, reply)) = (new_handle(), oneshot::channel());
+        let id = new_handle();
+        let (sender, reply) = oneshot::channel();
         self.pending.insert(id, sender);
         self.events.push(&Notice::Callback { id, owner });
         // Discard serde's error, which could quote a password.

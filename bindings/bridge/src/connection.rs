@@ -58,22 +58,27 @@ impl Connection {
     pub(crate) async fn open(
         self: &Arc<Self>,
         options: Connect,
-        (callbacks, owner): (Arc<Callbacks>, Handle),
+        callbacks: Arc<Callbacks>,
+        owner: Handle,
     ) -> Result<Value, Error> {
         coordinator_node::mysql::__private::prefer_tls_relay();
         if let Some(Err(error)) = options.extra_roots.as_deref().map(trust_extra_roots) {
             warn!("ignoring the extra certificates: {error}");
         }
+
         let generated = generate_name().map_err(|error| Error::new(Kind::Unavailable, error))?;
         let id = options.member.as_deref().unwrap_or(generated.as_str());
         let description = json!({"id": id, "group": options.group});
         if let Some(store) = memory::store(&options.url) {
             self.memory.get_or_init(|| store);
         }
+
         let is_background = options.background == Some(true);
         let start = move || {
-            let builder = builder(options.clone(), generated.clone(), (&callbacks, owner));
-            builder.start().map_err(Error::from).boxed()
+            builder(options.clone(), generated.clone(), &callbacks, owner)
+                .start()
+                .map_err(Error::from)
+                .boxed()
         };
         let mut first = start();
         // A mistake in the URL or a setting is found before the first wait.
@@ -97,7 +102,10 @@ impl Connection {
         let connect = async {
             for attempt in attempts {
                 let message = match attempt.await {
-                    Ok(node) => return drop(self.state.send_replace(State::Connected(node))),
+                    Ok(node) => {
+                        self.state.send_replace(State::Connected(node));
+                        return;
+                    }
                     Err(error) => error.message,
                 };
                 match self.state.send_replace(State::Connecting(Some(message.clone()))) {
@@ -110,7 +118,7 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            () = self.until(|it| matches!(it, State::Closed)) => {}
+            () = self.until(|state| matches!(state, State::Closed)) => {}
             () = connect => info!("joined the group"),
         }
     }
@@ -121,9 +129,9 @@ impl Connection {
 
     /// Returns the node's memory store, or fails if it has another kind.
     pub(crate) fn memory(&self) -> Result<&MemoryStore, Error> {
-        let message = "this test helper requires a node with a `memory:` URL";
-        let store = self.memory.get();
-        store.ok_or_else(|| Error::new(Kind::Invalid, message))
+        self.memory.get().ok_or_else(|| {
+            Error::new(Kind::Invalid, "this test helper requires a node with a `memory:` URL")
+        })
     }
 
     /// Returns the node, or fails if it hasn't started.
@@ -132,7 +140,7 @@ impl Connection {
             State::Connected(node) => Ok(node),
             State::Closed => Err(Error::closed()),
             State::Connecting(error) => {
-                let reason = error.map_or(String::new(), |it| format!(": {it}"));
+                let reason = error.map_or(String::new(), |error| format!(": {error}"));
                 let message = format!("the node hasn't joined its group yet{reason}");
                 Err(Error::new(Kind::Unavailable, message))
             }
@@ -142,13 +150,13 @@ impl Connection {
     /// Like [`Self::now`], but waits for the first attempt to end.
     pub(crate) async fn soon(&self) -> Result<Node, Error> {
         let _turn = self.queue.lock().await;
-        self.until(|it| !matches!(it, State::Connecting(None))).await;
+        self.until(|state| !matches!(state, State::Connecting(None))).await;
         self.now()
     }
 
     /// Waits for the node to start, however long that takes.
     pub(crate) async fn eventually(&self) -> Result<Node, Error> {
-        self.until(|it| !matches!(it, State::Connecting(_))).await;
+        self.until(|state| !matches!(state, State::Connecting(_))).await;
         self.now()
     }
 
@@ -174,7 +182,8 @@ impl Connection {
 fn builder(
     options: Connect,
     generated: MemberId,
-    (callbacks, owner): (&Arc<Callbacks>, Handle),
+    callbacks: &Arc<Callbacks>,
+    owner: Handle,
 ) -> NodeBuilder {
     let memory = memory::connect(&options);
     let builder = hold_leases(with_generated_name(Node::builder(options.group), generated));
@@ -196,7 +205,7 @@ fn builder(
     }
     let callbacks = callbacks.clone();
     builder.credentials(move || {
-        let login = (callbacks.clone()).ask(owner, "a password, or a user and a password");
+        let login = callbacks.clone().ask(owner, "a password, or a user and a password");
         login.map_ok(|Login { user, password }| match user {
             Some(user) => Credentials::new(user, password),
             None => Credentials::password(password),

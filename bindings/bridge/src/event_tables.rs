@@ -28,9 +28,11 @@ impl EventTables {
             Error::new(Kind::Invalid, "`after` must be an ID that fits in a bigint")
         })?;
         let table = self.get(node, request.table, request.column)?;
-        let bound = held.until_drain(table.wait_for_rows(after)).await?;
-        let bound =
-            bound.transpose().map_err(|error| Error::new(Kind::Invalid, with_causes(&error)))?;
+        let bound = held
+            .until_drain(table.wait_for_rows(after))
+            .await?
+            .transpose()
+            .map_err(|error| Error::new(Kind::Invalid, with_causes(&error)))?;
         Ok(bound.map(|id| id.to_string()))
     }
 

@@ -91,7 +91,9 @@ impl Events {
         if let Some(waiter) = waiter {
             match waiter.try_send(event) {
                 Ok(()) => return,
-                Err(TrySendError::Full(it) | TrySendError::Disconnected(it)) => event = it,
+                Err(TrySendError::Full(unsent) | TrySendError::Disconnected(unsent)) => {
+                    event = unsent;
+                }
             }
         }
         let mut queue = lock(&self.0);

@@ -13,7 +13,7 @@ static WATCHDOGS: Mutex<Vec<Weak<Watchdog>>> = Mutex::new(Vec::new());
 
 pub(crate) fn register(watchdog: &Arc<Watchdog>) {
     let mut watchdogs = lock(&WATCHDOGS);
-    watchdogs.retain(|it| it.strong_count() > 0);
+    watchdogs.retain(|watchdog| watchdog.strong_count() > 0);
     watchdogs.push(Arc::downgrade(watchdog));
 }
 

@@ -34,7 +34,7 @@ impl Freezes {
 
     /// Records that the process is running.
     pub(crate) fn tick(&mut self) {
-        if self.last_tick.elapsed().is_ok_and(|it| it >= MIN_FREEZE) {
+        if self.last_tick.elapsed().is_ok_and(|gap| gap >= MIN_FREEZE) {
             self.thawed = self.leases.is_empty().then(Instant::now);
         }
         self.last_tick = SystemTime::now();
@@ -43,7 +43,7 @@ impl Freezes {
     /// Returns whether a harmless freeze explains this warning.
     pub(crate) fn explain(&mut self, warning: &str) -> bool {
         self.tick();
-        self.thawed.is_some_and(|at| at.elapsed() < RECOVERY_TIME)
-            && SYMPTOMS.iter().any(|it| warning.starts_with(it))
+        self.thawed.is_some_and(|thawed| thawed.elapsed() < RECOVERY_TIME)
+            && SYMPTOMS.iter().any(|symptom| warning.starts_with(symptom))
     }
 }

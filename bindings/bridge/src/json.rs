@@ -9,15 +9,18 @@ use crate::connection::State;
 use crate::leases::STUCK;
 
 pub(crate) fn members(members: &Members) -> Value {
-    let members = members.current().into_iter().map(|member| {
-        json!({
-            "id": member.id.as_str(),
-            "zone": member.profile.zone,
-            "weight": member.profile.weight,
-            "metadata": member.profile.metadata,
+    members
+        .current()
+        .into_iter()
+        .map(|member| {
+            json!({
+                "id": member.id.as_str(),
+                "zone": member.profile.zone,
+                "weight": member.profile.weight,
+                "metadata": member.profile.metadata,
+            })
         })
-    });
-    members.collect()
+        .collect()
 }
 
 pub(crate) fn health(state: State, stuck: &[String]) -> Value {
@@ -47,15 +50,16 @@ fn node_health(health: &Health, stuck: &[String]) -> Value {
         MembershipHealth::Joining { .. } => "joining",
         MembershipHealth::Left => "left",
     };
-    let failed = health.failures.iter().map(|it| json!({"name": it.name, "error": it.error}));
-    let failing = health.failing.iter().map(|it| {
-        let name = match &it.item {
-            Some(item) => format!("items/{}/{item}", it.keyspace),
-            None => format!("shards/{}/{}", it.keyspace, it.shard),
+    let failed =
+        health.failures.iter().map(|failure| json!({"name": failure.name, "error": failure.error}));
+    let failing = health.failing.iter().map(|failure| {
+        let name = match &failure.item {
+            Some(item) => format!("items/{}/{item}", failure.keyspace),
+            None => format!("shards/{}/{}", failure.keyspace, failure.shard),
         };
-        json!({"name": name, "error": it.error})
+        json!({"name": name, "error": failure.error})
     });
-    let hung = stuck.iter().map(|it| json!({"name": it, "error": STUCK}));
+    let hung = stuck.iter().map(|name| json!({"name": name, "error": STUCK}));
     json!({
         "ready": health.is_ready(),
         "draining": health.draining,
@@ -72,7 +76,7 @@ fn node_health(health: &Health, stuck: &[String]) -> Value {
 pub(crate) fn schedule(report: &ScheduleReport) -> Value {
     macro_rules! time {
         ($time:expr) => {
-            $time.map(|it| it.as_millisecond())
+            $time.map(|time| time.as_millisecond())
         };
     }
     let runs = report.runs.iter().map(|run| {
@@ -110,8 +114,8 @@ pub(crate) fn incoming(incoming: Incoming<Bytes>) -> (Value, Bytes) {
             let cursor = message.cursor.as_ref().map(Cursor::as_str);
             (json!({"type": "message", "origin": origin, "cursor": cursor}), message.payload)
         }
-        Incoming::Gap(it) => gap(&it.cause.to_string(), it.origin, it.missing),
+        Incoming::Gap(missed) => gap(&missed.cause.to_string(), missed.origin, missed.missing),
         // Raw payloads always decode, so the frame itself is unreadable.
-        Incoming::Malformed(it) => gap("malformed", it.origin, None),
+        Incoming::Malformed(frame) => gap("malformed", frame.origin, None),
     }
 }

@@ -79,10 +79,11 @@ impl Leases {
     }
 
     pub(crate) fn configure(&self, options: &Connect) {
-        let mut it = lock(&self.defaults);
-        it.ttl = options.ttl.map_or(it.ttl, Duration::from);
-        it.drain_timeout = options.drain_timeout.map_or(it.drain_timeout, Duration::from);
-        it.abandon_after = options.abandon_after.map(Duration::from);
+        let mut defaults = lock(&self.defaults);
+        defaults.ttl = options.ttl.map_or(defaults.ttl, Duration::from);
+        defaults.drain_timeout =
+            options.drain_timeout.map_or(defaults.drain_timeout, Duration::from);
+        defaults.abandon_after = options.abandon_after.map(Duration::from);
     }
 
     /// Returns the default terms. A stall limit is a request to take over from stuck work.
@@ -123,7 +124,8 @@ impl Leases {
         guard: Guard,
         terms: Terms,
     ) -> (Arc<HeldLease>, oneshot::Receiver<Finished>) {
-        let (handle, (sender, finished)) = (new_handle(), oneshot::channel());
+        let handle = new_handle();
+        let (sender, finished) = oneshot::channel();
         self.work.insert(handle, sender);
         let (held, lease) = self.hold(handle, guard, terms);
         self.events.push(&Notice::Work { service, lease });
@@ -143,16 +145,21 @@ impl Leases {
 
     /// Returns the names of the work that hasn't stopped when told to.
     pub(crate) fn stuck(&self) -> Vec<String> {
-        let stuck = self.held.values().into_iter().filter(|it| it.is_stuck());
-        stuck.map(|it| it.name().to_owned()).collect()
+        self.held
+            .values()
+            .into_iter()
+            .filter(|held| held.is_stuck())
+            .map(|held| held.name().to_owned())
+            .collect()
     }
 
     /// Ends the leases of a lock or service for a test, as if another member had taken over.
     pub(crate) fn lose(&self, name: &str) -> Result<(), Error> {
         let mut held = self.held.values();
         // The testing helpers run a schedule under a lock with this prefix.
-        let is_named = |it: &String| it.strip_prefix("test-run/").unwrap_or(it) == name;
-        held.retain(|it| it.lease().is_ok() && it.names().iter().any(is_named));
+        let is_named =
+            |candidate: &String| candidate.strip_prefix("test-run/").unwrap_or(candidate) == name;
+        held.retain(|held| held.lease().is_ok() && held.names().iter().any(is_named));
         if held.is_empty() {
             let message = format!("this node holds no lease named `{name}`");
             return Err(Error::new(Kind::Invalid, message));
@@ -196,7 +203,9 @@ impl Leases {
     pub(crate) fn interrupt_all(&self) {
         for held in self.held.take_all() {
             held.finished.cancel();
-            held.end().1.inspect(|guard| guard.mark_interrupted());
+            if let (_, Some(guard)) = held.end() {
+                guard.mark_interrupted();
+            }
         }
         for work in self.work.take_all() {
             work.send((Ok(()), None)).ok();

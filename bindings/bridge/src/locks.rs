@@ -19,7 +19,8 @@ use crate::table::Handle;
 /// Returns the description of the lease, or null if it is taken.
 pub(crate) async fn acquire(
     session: &Session,
-    (id, canceled): (Handle, CancellationToken),
+    id: Handle,
+    canceled: CancellationToken,
     mut options: Acquire,
 ) -> Result<Value, Error> {
     if let LockKind::All { names } = &mut options.kind {
@@ -35,17 +36,22 @@ pub(crate) async fn acquire(
     };
     session.fenced.forget(lock_names(&options));
     let mut terms = session.leases.terms(&options.name, options.stall_limit);
-    (terms.canceled, terms.is_handle) = (canceled, options.is_handle == Some(true));
-    Ok(session.leases.hold(id, guard, terms).1)
+    terms.canceled = canceled;
+    terms.is_handle = options.is_handle == Some(true);
+    let (_, description) = session.leases.hold(id, guard, terms);
+    Ok(description)
 }
 
 async fn wait(session: &Session, options: &Acquire) -> Result<Option<Guard>, Error> {
     let limit = options.timeout.map(Duration::from);
     if !options.wait || limit == Some(Duration::ZERO) {
         let guard = request(&session.connection.soon().await?, options, false).await?;
-        let is_error = guard.is_none() && options.wait;
-        return if is_error { Err(timed_out(session, options)) } else { Ok(guard) };
+        if guard.is_none() && options.wait {
+            return Err(timed_out(session, options));
+        }
+        return Ok(guard);
     }
+
     let acquire = async {
         let node = session.connection.eventually().await?;
         let blocked = session.fenced.self_blockage(&node, &options.name, lock_names(options));
@@ -85,8 +91,8 @@ fn timed_out(session: &Session, options: &Acquire) -> Error {
         },
         Err(error) => Some(error.message),
     };
-    let reason = reason.map_or(String::new(), |it| format!("; {it}"));
-    let limit = options.timeout.map(Duration::from).filter(|it| !it.is_zero());
+    let reason = reason.map_or(String::new(), |reason| format!("; {reason}"));
+    let limit = options.timeout.map(Duration::from).filter(|limit| !limit.is_zero());
     let after = limit.map_or(String::new(), |limit| format!(" after {limit:?}"));
     let message = format!("timed out{after} waiting for `{}`{reason}", options.name);
     Error::new(Kind::Timeout, message)
@@ -103,7 +109,10 @@ async fn request(
             if wait { Some(lock.acquire().await?) } else { lock.try_acquire().await? }
         }};
     }
-    let config_of = |name: &String| configure!(LockConfig::new(name), options, ttl, stall_limit; survive_restarts);
+    let config_of = |name: &String| {
+        let config = LockConfig::new(name);
+        configure!(config, options, ttl, stall_limit; survive_restarts)
+    };
     let config = config_of(&options.name);
     let lock = match &options.kind {
         LockKind::Lock => node.lock(config),
@@ -118,7 +127,7 @@ async fn request(
         }
         LockKind::All { names } => {
             let guard = acquire!(node.locks(names.iter().map(config_of)));
-            return Ok(guard.map(|it| Guard::Locks(it, names.clone())));
+            return Ok(guard.map(|guard| Guard::Locks(guard, names.clone())));
         }
     };
     Ok(acquire!(lock).map(Guard::Lock))

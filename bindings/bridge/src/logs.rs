@@ -50,7 +50,7 @@ fn queue_for(level: Level) -> Option<Arc<Events>> {
 /// Logs from helper threads, such as SQLite's, go to the oldest bridge.
 fn with_sink<T>(action: impl FnOnce(&mut Sink) -> T) -> Option<T> {
     let mut sinks = lock(&SINKS);
-    let own = sinks.iter().position(|it| it.thread == thread::current().id());
+    let own = sinks.iter().position(|sink| sink.thread == thread::current().id());
     sinks.get_mut(own.unwrap_or(0)).map(action)
 }
 
@@ -72,7 +72,8 @@ impl Subscriber for Forwarder {
     }
 
     fn event(&self, event: &tracing::Event<'_>) {
-        let (mut level, mut line) = (*event.metadata().level(), Line::default());
+        let mut level = *event.metadata().level();
+        let mut line = Line::default();
         event.record(&mut line);
         if level == Level::WARN
             && with_sink(|sink| sink.freezes.explain(&line.message)) == Some(true)

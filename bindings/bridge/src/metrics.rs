@@ -35,11 +35,13 @@ impl Metrics {
         static INSTALL: Once = Once::new();
         // Each native module has its own copy of `metrics`, so there is no other recorder.
         INSTALL.call_once(|| drop(metrics::set_global_recorder(PerThread)));
-        let builder = PrometheusBuilder::new().set_buckets(&BUCKETS);
-        let builder = builder.map_err(|error| Error::new(Kind::Internal, error))?;
-        let recorder = builder.build_recorder();
+        let recorder = PrometheusBuilder::new()
+            .set_buckets(&BUCKETS)
+            .map_err(|error| Error::new(Kind::Internal, error))?
+            .build_recorder();
         describe(&recorder);
-        let (handle, summarized) = (recorder.handle(), recorder.handle());
+        let handle = recorder.handle();
+        let summarized = recorder.handle();
         RECORDER.set(Some(recorder));
         tokio::spawn(async move {
             loop {
@@ -47,8 +49,7 @@ impl Metrics {
                 summarized.run_upkeep();
             }
         });
-        let (ready, stuck) = (metrics::gauge!(READY), metrics::gauge!(STUCK));
-        Ok(Self { handle, ready, stuck })
+        Ok(Self { handle, ready: metrics::gauge!(READY), stuck: metrics::gauge!(STUCK) })
     }
 
     pub(crate) fn render(&self, is_ready: bool, stuck: usize) -> String {
@@ -68,8 +69,10 @@ fn describe(recorder: &PrometheusRecorder) {
         (STUCK, MetricKind::Gauge, "Callbacks that haven't stopped when told to."),
         (WORK, MetricKind::Histogram, "How long services' callbacks ran."),
     ];
-    for (name, kind, help) in METRICS.iter().map(|it| (it.name, it.kind, it.help)).chain(own) {
-        let (name, help) = (name.into(), help.into());
+    let library = METRICS.iter().map(|metric| (metric.name, metric.kind, metric.help));
+    for (name, kind, help) in library.chain(own) {
+        let name = name.into();
+        let help = help.into();
         match kind {
             MetricKind::Counter => recorder.describe_counter(name, None, help),
             MetricKind::Gauge => recorder.describe_gauge(name, None, help),
@@ -81,8 +84,7 @@ fn describe(recorder: &PrometheusRecorder) {
 struct PerThread;
 
 fn register<T>(register: impl FnOnce(&PrometheusRecorder) -> T) -> Option<T> {
-    let registered = RECORDER.try_with(|it| it.borrow().as_ref().map(register));
-    registered.ok().flatten()
+    RECORDER.try_with(|recorder| recorder.borrow().as_ref().map(register)).ok().flatten()
 }
 
 impl Recorder for PerThread {
@@ -91,14 +93,15 @@ impl Recorder for PerThread {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
-        register(|it| it.register_counter(key, metadata)).unwrap_or_else(Counter::noop)
+        register(|recorder| recorder.register_counter(key, metadata)).unwrap_or_else(Counter::noop)
     }
 
     fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
-        register(|it| it.register_gauge(key, metadata)).unwrap_or_else(Gauge::noop)
+        register(|recorder| recorder.register_gauge(key, metadata)).unwrap_or_else(Gauge::noop)
     }
 
     fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
-        register(|it| it.register_histogram(key, metadata)).unwrap_or_else(Histogram::noop)
+        register(|recorder| recorder.register_histogram(key, metadata))
+            .unwrap_or_else(Histogram::noop)
     }
 }

@@ -32,6 +32,7 @@ pub fn check(input: &[u8]) -> Option<()> {
 /// Returns the errors, unless the request is a valid operation or a valid call.
 fn validate(request: &str) -> Vec<String> {
     let results = [Bridge::check(request), parse::<Call>(request).map(drop)];
+    // The array's `map` is eager, so an error is checked even if the other parser succeeds.
     let errors = results.map(|result| result.err().map(|error| check_error(&error)));
     errors.into_iter().collect::<Option<_>>().unwrap_or_default()
 }

@@ -227,11 +227,13 @@ impl Service {
     /// Returns the kind, the name, and whether the service replaces another with both.
     pub(crate) fn identity(&self) -> (&'static str, &str, bool) {
         let (kind, name, replace) = match self {
-            Self::Election(it) => ("election", &it.name, it.replace),
-            Self::Schedule(it) => ("schedule", &it.name, it.replace),
-            Self::Schedules(it) => ("schedules", &it.name, it.replace),
-            Self::Shards(it) | Self::DenseShards(it) => ("shards", &it.name, it.replace),
-            Self::Items(it) => ("items", &it.name, it.replace),
+            Self::Election(election) => ("election", &election.name, election.replace),
+            Self::Schedule(schedule) => ("schedule", &schedule.name, schedule.replace),
+            Self::Schedules(set) => ("schedules", &set.name, set.replace),
+            Self::Shards(shards) | Self::DenseShards(shards) => {
+                ("shards", &shards.name, shards.replace)
+            }
+            Self::Items(items) => ("items", &items.name, items.replace),
         };
         (kind, name, replace == Some(true))
     }

@@ -46,8 +46,15 @@ async fn check_not_a_row(node: &Node, services: &Registry, name: &str) -> Result
 }
 
 fn owner(owner: Option<Owner>) -> Value {
-    let describe = |it: Owner| json!({"id": it.id.as_str(), "token": it.token.get(), "zone": it.zone, "metadata": it.metadata});
-    owner.map(describe).into()
+    let Some(owner) = owner else {
+        return Value::Null;
+    };
+    json!({
+        "id": owner.id.as_str(),
+        "token": owner.token.get(),
+        "zone": owner.zone,
+        "metadata": owner.metadata,
+    })
 }
 
 impl From<ScheduleError> for Error {

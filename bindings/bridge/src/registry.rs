@@ -24,7 +24,7 @@ impl Entry {
     }
 
     pub(crate) async fn stop_signal(self: Arc<Self>) {
-        (self.canceled).run_until_cancelled(self.stopping.cancelled()).await;
+        self.canceled.run_until_cancelled(self.stopping.cancelled()).await;
     }
 }
 
@@ -39,19 +39,21 @@ impl Registry {
     /// Adds a service, and returns the others that have its label.
     pub(crate) fn add(&self, entry: Arc<Entry>) -> Vec<Arc<Entry>> {
         let mut others = self.services.values();
-        others.retain(|it| it.label == entry.label);
+        others.retain(|other| other.label == entry.label);
         self.services.insert(entry.id, entry);
         others
     }
 
     pub(crate) fn remove(&self, id: Handle) {
-        self.services.remove(id).inspect(|it| it.ended.cancel());
+        if let Some(service) = self.services.remove(id) {
+            service.ended.cancel();
+        }
     }
 
     /// Asks one service or all of them to drain, and waits until their work no longer has leases.
     pub(crate) async fn stop(&self, only: Option<Handle>) {
         let mut services = self.services.values();
-        services.retain(|it| only.is_none_or(|id| id == it.id));
+        services.retain(|service| only.is_none_or(|id| id == service.id));
         for service in &services {
             service.stopping.cancel();
         }
@@ -63,7 +65,7 @@ impl Registry {
     /// Returns whether no service has this label. Waits for one that only has its lease to release.
     pub(crate) async fn has_ended(&self, label: &str) -> bool {
         let mut services = self.services.values();
-        services.retain(|it| it.label == label);
+        services.retain(|service| service.label == label);
         for service in services {
             if !service.is_ending() || self.running(label).is_some() {
                 return false;
@@ -74,7 +76,8 @@ impl Registry {
     }
 
     pub(crate) async fn idle(&self, service: Handle) {
-        let leases: Vec<_> = (lock(&self.callbacks).values())
+        let leases: Vec<_> = lock(&self.callbacks)
+            .values()
             .filter(|(owner, _)| *owner == service)
             .map(|(_, held)| held.clone())
             .collect();
@@ -85,12 +88,13 @@ impl Registry {
 
     /// Returns a signal for the end of this work's callback, if that is still running.
     pub(crate) fn running(&self, work: &str) -> Option<CancellationToken> {
-        let finished = lock(&self.callbacks).get(work)?.1.finished.clone();
+        let finished = lock(&self.callbacks).get(work).map(|(_, held)| held.finished.clone())?;
         (!finished.is_cancelled()).then_some(finished)
     }
 
     pub(crate) fn track(self: &Arc<Self>, work: String, service: Handle, held: Arc<HeldLease>) {
-        let (registry, finished) = (self.clone(), held.finished.clone());
+        let registry = self.clone();
+        let finished = held.finished.clone();
         lock(&self.callbacks).insert(work.clone(), (service, held));
         tokio::spawn(async move {
             finished.cancelled().await;

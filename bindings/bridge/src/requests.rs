@@ -30,7 +30,8 @@ pub(crate) fn start(
     payload: Bytes,
     waiter: Option<Waiter>,
 ) -> Handle {
-    let (id, canceled) = (new_handle(), CancellationToken::new());
+    let id = new_handle();
+    let canceled = CancellationToken::new();
     session.operations.insert(id, canceled.clone());
     // A service stops itself.
     let is_droppable = !matches!(operation, Operation::Serve(_));
@@ -63,7 +64,7 @@ async fn run(
     payload: Bytes,
     canceled: &CancellationToken,
 ) -> Result<(Value, Vec<Bytes>), Error> {
-    let (connection, this) = (&session.connection, (id, canceled.clone()));
+    let connection = &session.connection;
     let value = match operation {
         Operation::Connect(options) => Box::pin(connect(session, id, *options)).await?,
         Operation::Close => match connection.stop_connecting() {
@@ -71,7 +72,9 @@ async fn run(
             None => Value::Null,
         },
         Operation::Closing => connection.eventually().await?.draining().await.into(),
-        Operation::Acquire(options) => Box::pin(locks::acquire(session, this, options)).await?,
+        Operation::Acquire(options) => {
+            Box::pin(locks::acquire(session, id, canceled.clone(), options)).await?
+        }
         Operation::Release { lease } => session.leases.release(lease).await?.into(),
         Operation::Tick { lease, period, due } => {
             let due = due.map(Duration::from);
@@ -81,15 +84,14 @@ async fn run(
         Operation::WaitForRows(request) => {
             let held = session.leases.get(request.lease)?;
             let node = connection.now()?;
-            let tables = &session.event_tables;
-            tables.wait_for_rows(&node, &held, request).await?.into()
+            session.event_tables.wait_for_rows(&node, &held, request).await?.into()
         }
         Operation::Load { lease } => session.leases.get(lease)?.load().await?.into(),
         Operation::Save { lease, position } => {
             session.leases.get(lease)?.save(position).await?.into()
         }
         Operation::Serve(service) => {
-            Box::pin(services::serve(session, this, service)).await?.into()
+            Box::pin(services::serve(session, id, canceled.clone(), service)).await?.into()
         }
         Operation::StopServices { only } => session.services.stop(only).await.into(),
         Operation::Query(query) => {
@@ -132,13 +134,15 @@ pub(crate) fn call(session: &Arc<Session>, call: Call) -> Result<Value, Error> {
             session.callbacks.reply(id, error.map_or(Ok(value), Err)).into()
         }
         Call::TrustLeft { lease } => {
-            held(lease).map_or(0.0, |it| it.view.trust_left().as_secs_f64()).into()
+            held(lease).map_or(0.0, |held| held.view.trust_left().as_secs_f64()).into()
         }
         Call::IsDraining { lease } => held(lease)?.is_draining().into(),
         Call::Progress { lease } => held(lease)?.view.progress().into(),
         Call::Owns { lease, key } => held(lease)?.owns(&key)?.into(),
         Call::TokenOf { lease, name } => held(lease)?.part(&name)?.token.get().into(),
-        Call::Fence(it) => json!(fence::step(&*held(it.lease)?, &it, &session.fenced)?),
+        Call::Fence(request) => {
+            json!(fence::step(&*held(request.lease)?, &request, &session.fenced)?)
+        }
         Call::ExpireMessages => session.connection.memory()?.expire_messages().into(),
         Call::LoseLease { name } => session.leases.lose(&name)?.into(),
         Call::Members => match session.connection.state() {
@@ -146,8 +150,11 @@ pub(crate) fn call(session: &Arc<Session>, call: Call) -> Result<Value, Error> {
             _ => json::members(&session.connection.now()?.members()),
         },
         Call::Announce { metadata } => {
-            let announced = session.connection.now()?.members().announce(metadata);
-            announced.map_err(|error| Error::new(Kind::Invalid, error))?.into()
+            let node = session.connection.now()?;
+            node.members()
+                .announce(metadata)
+                .map_err(|error| Error::new(Kind::Invalid, error))?
+                .into()
         }
         Call::Health => json::health(session.connection.state(), &session.leases.stuck()),
         Call::Metrics => render_metrics(session)?.into(),
@@ -163,24 +170,26 @@ async fn connect(session: &Session, id: Handle, options: Connect) -> Result<Valu
         Level::INFO
     };
     logs::attach(session.events.clone(), level, Freezes::new(session.leases.clone()));
+
     let default = DEFAULT_STALL_LIMIT.max(options.ttl.map_or(Duration::ZERO, |ttl| 3 * ttl.0));
     let stall_limit = options.stall_limit.map_or(default, Duration::from);
     if stall_limit.is_zero() {
         return Err(Error::new(Kind::Invalid, "stall_limit must be greater than zero"));
     }
     session.watchdog.set_stall_limit(stall_limit);
+
     session.leases.configure(&options);
     if options.metrics == Some(true) {
         session.metrics.set(Metrics::attach()?).ok();
     }
-    let credentials = (session.callbacks.clone(), id);
-    session.connection.open(options, credentials).await
+    session.connection.open(options, session.callbacks.clone(), id).await
 }
 
 fn render_metrics(session: &Session) -> Result<String, Error> {
-    let missing = || Error::new(Kind::Invalid, "set the node's `metrics` option first");
-    let is_ready = session.connection.now().is_ok_and(|it| it.health().is_ready());
-    let metrics = session.metrics.get().ok_or_else(missing)?;
+    let is_ready = session.connection.now().is_ok_and(|node| node.health().is_ready());
+    let Some(metrics) = session.metrics.get() else {
+        return Err(Error::new(Kind::Invalid, "set the node's `metrics` option first"));
+    };
     Ok(metrics.render(is_ready, session.leases.stuck().len()))
 }
 

@@ -29,7 +29,8 @@ use crate::table::Handle;
 /// Runs a service until it fails, or until it or the node is stopped.
 pub(crate) async fn serve(
     session: &Session,
-    (id, canceled): (Handle, CancellationToken),
+    id: Handle,
+    canceled: CancellationToken,
     service: Service,
 ) -> Result<(), Error> {
     let (kind, name, replaces) = service.identity();
@@ -43,6 +44,7 @@ pub(crate) async fn serve(
     let registry = &session.services;
     let others = registry.add(entry.clone());
     let _registered = Registered(registry, id);
+
     let prepare = async {
         make_room(&service, &others, replaces).await?;
         session.connection.eventually().await
@@ -52,6 +54,7 @@ pub(crate) async fn serve(
         () = entry.clone().stop_signal() => return Ok(()),
         node = prepare => node?,
     };
+
     let runner = Runner { session, node, entry: entry.clone() };
     // Dropping a schedule would release its lease during a run, so it stops itself instead.
     let is_droppable = !matches!(service, Service::Schedule(_) | Service::Schedules(_));
@@ -91,7 +94,8 @@ async fn make_room(service: &Service, others: &[Arc<Entry>], replaces: bool) -> 
 
 /// Makes the work see the service's stop signal only after its finish timeout.
 fn delay_stopping(terms: &mut Terms) -> impl Future<Output = Infallible> + use<> {
-    let (requested, delay) = (terms.stopping.clone(), terms.finish_timeout);
+    let requested = terms.stopping.clone();
+    let delay = terms.finish_timeout;
     if !delay.is_zero() {
         terms.stopping = CancellationToken::new();
     }
@@ -131,14 +135,15 @@ impl Runner<'_> {
     }
 
     async fn election(self, options: Election) -> Result<(), RunError> {
-        let worker =
-            self.worker(self.terms(&options.name, options.drain_timeout, options.stall_limit));
+        let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
+        let worker = self.worker(terms);
         let mut config = ElectionConfig::new(options.name);
         config.by_vote = options.voters.map(Into::into);
         let config = configure!(
             config, options, ttl, priority, drain_timeout, stall_limit; survive_restarts
         );
-        let (cool_down, election) = (config.cool_down, self.node.election(config));
+        let cool_down = config.cool_down;
+        let election = self.node.election(config);
         loop {
             match run_restartable(&election, |term| worker.clone().run(Guard::Term(term))).await {
                 // The node has logged the failure. Giving up would leave the fleet without a
@@ -155,7 +160,7 @@ impl Runner<'_> {
     async fn schedule(self, options: Schedule, is_set: bool) -> Result<(), RunError> {
         let mut terms = self.terms(&options.name, None, None);
         terms.timeout = options.timeout.map(Duration::from);
-        terms.finish_timeout = (options.finish_timeout).map_or(Duration::ZERO, Duration::from);
+        terms.finish_timeout = options.finish_timeout.map_or(Duration::ZERO, Duration::from);
         let delay = delay_stopping(&mut terms);
         let worker = self.worker(terms);
         let run = async {
@@ -179,9 +184,9 @@ impl Runner<'_> {
         let sharding = self.node.sharding(configure!(config, options, grace_period, stall_limit));
         let worker = self.worker(terms);
         if is_dense {
-            sharding.run_dense(move |it| worker.run(Guard::Dense(it))).await
+            sharding.run_dense(move |shard| worker.run(Guard::Dense(shard))).await
         } else {
-            sharding.run(move |it| worker.run(Guard::Shard(it))).await
+            sharding.run(move |shard| worker.run(Guard::Shard(shard))).await
         }
     }
 
@@ -189,12 +194,12 @@ impl Runner<'_> {
         let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
         let config = ItemConfig::new(options.name).drain_timeout(terms.drain_timeout);
         let config = configure!(config, options, refresh_every, grace_period, stall_limit);
-        let (callbacks, id) = (self.session.callbacks.clone(), self.entry.id);
+        let callbacks = self.session.callbacks.clone();
+        let id = self.entry.id;
         let ask = move || callbacks.ask::<Vec<String>>(id, "a list of strings");
         let source = options.names.map_or_else(|| ask.into(), ItemSource::from);
         let worker = self.worker(terms);
-        let work = move |item| worker.run(Guard::Item(item));
-        self.node.items(config, source).run(work).await
+        self.node.items(config, source).run(move |item| worker.run(Guard::Item(item))).await
     }
 
     fn terms(

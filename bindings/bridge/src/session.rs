@@ -62,7 +62,9 @@ impl Session {
         self.connection.close();
         // Start draining first, so that no service starts more work.
         node.shutdown().now_or_never();
-        self.operations.take_all().for_each(|it| it.cancel());
+        for operation in self.operations.take_all() {
+            operation.cancel();
+        }
         self.streams.take_all().for_each(drop);
         self.leases.interrupt_all();
         // There is no caller to report to, and unreleased leases expire.

@@ -18,8 +18,7 @@ impl TryFrom<f64> for Seconds {
 
     fn try_from(seconds: f64) -> Result<Self, Self::Error> {
         // Cap durations at about 30 years, so that adding one to a clock can't overflow.
-        let duration = Duration::try_from_secs_f64(seconds.min(1e9));
-        duration.map(Self).or(Err("must not be negative"))
+        Duration::try_from_secs_f64(seconds.min(1e9)).map(Self).map_err(|_| "must not be negative")
     }
 }
 
@@ -36,14 +35,15 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
         Error::new(Kind::Invalid, "text must be valid Unicode, and numbers must be finite")
     })?;
     serde_path_to_error::deserialize(value).map_err(|error| {
-        let setting = error.path().iter().next_back().map(ToString::to_string);
-        let problem = (error.inner().to_string())
+        let setting = error.path().iter().next_back().map(ToString::to_string).unwrap_or_default();
+        let problem = error
+            .inner()
+            .to_string()
             .replace("expected u16", "expected an integer from 1 to 65535")
             .replace("expected u32", "expected an integer from 0 to 4294967295")
             .replace("expected a nonzero usize", "expected a positive integer")
             .replace("expected f64", "expected a number");
         // Both can quote the request.
-        let setting = setting.unwrap_or_default();
         let message = format!("{}: {}", excerpt(&setting), excerpt(&problem));
         Error::new(Kind::Invalid, message)
     })

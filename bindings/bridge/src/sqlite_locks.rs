@@ -34,7 +34,7 @@ pub(crate) fn install() {
     // pointer argument is passed like a fixed one, so `fcntl` has a compatible signature.
     INSTALL.call_once(|| unsafe {
         let vfs = libsqlite3_sys::sqlite3_vfs_find(c"unix".as_ptr());
-        if let Some(set) = vfs.as_ref().and_then(|it| it.xSetSystemCall) {
+        if let Some(set) = vfs.as_ref().and_then(|vfs| vfs.xSetSystemCall) {
             let call = mem::transmute::<*const (), unsafe extern "C" fn()>(fcntl as *const ());
             set(vfs, c"fcntl".as_ptr(), Some(call));
             let call = mem::transmute::<*const (), unsafe extern "C" fn()>(close as *const ());
@@ -52,8 +52,9 @@ unsafe extern "C" fn fcntl(descriptor: c_int, command: c_int, argument: *mut c_v
     // SAFETY: SQLite upholds the contract of `fcntl`, so a lock command's argument is a `flock`.
     unsafe {
         let range = argument.cast();
-        let result = replacement.and_then(|it| lock_description(descriptor, it, range));
-        result.unwrap_or_else(|| libc::fcntl(descriptor, command, argument))
+        replacement
+            .and_then(|command| lock_description(descriptor, command, range))
+            .unwrap_or_else(|| libc::fcntl(descriptor, command, argument))
     }
 }
 
@@ -89,7 +90,10 @@ unsafe fn lock_description(own: c_int, command: c_int, range: *mut libc::flock) 
     // SAFETY: The caller passes an open descriptor, and a `flock` whose type and length are set.
     unsafe {
         let mut status = MaybeUninit::<libc::stat>::uninit();
-        let status = (libc::fstat(own, status.as_mut_ptr()) == 0).then(|| status.assume_init())?;
+        if libc::fstat(own, status.as_mut_ptr()) != 0 {
+            return None;
+        }
+        let status = status.assume_init();
         let file = (process::id(), status.st_dev, status.st_ino);
         let mut holders = lock(&HOLDERS);
         let holder = holders.get(&file).copied().unwrap_or(own);
@@ -97,7 +101,9 @@ unsafe fn lock_description(own: c_int, command: c_int, range: *mut libc::flock) 
         let result = libc::fcntl(holder, command, range);
         let error = io::Error::last_os_error().raw_os_error();
         match (command, c_int::from((*range).l_type), (*range).l_len) {
-            (libc::F_OFD_SETLK, libc::F_UNLCK, 0) => drop(holders.remove(&file)),
+            (libc::F_OFD_SETLK, libc::F_UNLCK, 0) => {
+                holders.remove(&file);
+            }
             (libc::F_OFD_SETLK, libc::F_RDLCK, SHARED_BYTES) if result == 0 => {
                 holders.insert(file, holder);
             }

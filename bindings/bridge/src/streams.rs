@@ -27,11 +27,12 @@ impl Stream {
     pub(crate) async fn open(node: &Node, source: Source) -> Result<Self, Error> {
         let items = match source {
             Source::Topic { topic: name, channel, start, others_only, capacity } => {
-                let mut request = node.bus().subscribe(&topic(name, channel)).start(match start {
+                let start = match start {
                     None => Start::Now,
                     Some(StartAt::Oldest) => Start::Oldest,
                     Some(StartAt::After(cursor)) => Start::After(Cursor::new(cursor)),
-                });
+                };
+                let mut request = node.bus().subscribe(&topic(name, channel)).start(start);
                 if others_only == Some(true) {
                     request = request.others_only();
                 }
@@ -42,12 +43,13 @@ impl Stream {
             }
             Source::Members => members(node),
             Source::Leader { name, initial, voters, ttl } => {
-                check_name("election", &name).map_err(|it| Error::new(Kind::Invalid, it))?;
+                check_name("election", &name).map_err(|error| Error::new(Kind::Invalid, error))?;
                 // The store doesn't know who has won a vote, and the observer soon reports that.
                 let is_vacant = initial == Some(true)
                     && (voters.is_some() || node.leader_of(&name).await?.is_none());
                 let mut config = ElectionConfig::new(name);
-                (config.by_vote, config.ttl) = (voters.map(Into::into), ttl.map(Into::into));
+                config.by_vote = voters.map(Into::into);
+                config.ttl = ttl.map(Into::into);
                 let vacancy = iter(is_vacant.then(|| (Value::Null, Bytes::new())));
                 vacancy.chain(terms(node, config)).boxed()
             }
@@ -91,8 +93,9 @@ fn members(node: &Node) -> BoxStream<'static, Item> {
 fn terms(node: &Node, config: ElectionConfig) -> BoxStream<'static, Item> {
     Box::pin(unfold(node.election(config).observe(), async |mut observer| {
         let is_open = observer.changed().await;
-        let term = observer.current();
-        let term = term.map(|it| json!({"leader": it.leader.as_str(), "token": it.token.get()}));
+        let term = observer
+            .current()
+            .map(|term| json!({"leader": term.leader.as_str(), "token": term.token.get()}));
         is_open.then(|| ((term.into(), Bytes::new()), observer))
     }))
 }

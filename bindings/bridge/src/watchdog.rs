@@ -43,7 +43,7 @@ struct State {
 impl State {
     fn is_stalled(&self) -> bool {
         let ping = self.pinged_at.zip(self.stall_limit);
-        !self.is_stopping && ping.is_some_and(|(at, limit)| at.elapsed() >= limit)
+        !self.is_stopping && ping.is_some_and(|(pinged_at, limit)| pinged_at.elapsed() >= limit)
     }
 }
 
@@ -99,7 +99,7 @@ impl Watchdog {
         self.update(|state| state.is_forking = true);
         self.recheck.notify_one();
         let state = lock(&self.state);
-        drop(self.changed.wait_timeout_while(state, MAX_FORK_DELAY, |it| !it.is_suspended));
+        drop(self.changed.wait_timeout_while(state, MAX_FORK_DELAY, |state| !state.is_suspended));
     }
 
     pub(crate) fn resume_after_fork(&self) {

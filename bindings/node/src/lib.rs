@@ -42,8 +42,9 @@ impl Bridge {
         let bridge = coordinator_bridge::Bridge::new(move || {
             // This only fails while the environment is shutting down.
             wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
-        });
-        let inner = Arc::new(bridge.map_err(to_js)?);
+        })
+        .map_err(to_js)?;
+        let inner = Arc::new(bridge);
         // Hooks run in reverse order, so the thread is joined before Node frees `wake`.
         let resources = (Arc::downgrade(&inner), keep_alive.clone());
         env.add_env_cleanup_hook(resources, |(bridge, keep_alive)| {
@@ -86,11 +87,13 @@ impl Bridge {
     #[napi(catch_unwind)]
     pub fn take_events(&self) -> Result<Vec<Event>> {
         let events = self.inner.take_events().map_err(to_js)?;
-        let events = events.into_iter().map(|event| Event {
-            json: event.json,
-            payloads: event.payloads.iter().map(|it| it.to_vec().into()).collect(),
-        });
-        Ok(events.collect())
+        Ok(events
+            .into_iter()
+            .map(|event| Event {
+                json: event.json,
+                payloads: event.payloads.iter().map(|payload| payload.to_vec().into()).collect(),
+            })
+            .collect())
     }
 
     /// Lets the process exit.

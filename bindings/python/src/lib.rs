@@ -90,12 +90,11 @@ impl Bridge {
     ) -> PyResult<Option<String>> {
         let py = operation.py();
         let attribute = intern!(py, "id");
-        let started = self.shared.bridge.start_direct(request, Vec::new());
-        let (id, result) = started.map_err(raise)?;
+        let (id, result) = self.shared.bridge.start_direct(request, Vec::new()).map_err(raise)?;
         operation.setattr(attribute, id)?;
         pending.set_item(id, operation)?;
         let event = py.detach(move || result.recv_timeout(MAX_DIRECT_WAIT));
-        Ok(event.ok().map(|it| it.json))
+        Ok(event.ok().map(|event| event.json))
     }
 
     /// Makes a request that needs no I/O.
@@ -113,11 +112,13 @@ impl Bridge {
     fn take_events<'py>(&self, py: Python<'py>) -> PyResult<Vec<PyEvent<'py>>> {
         // Read first, or we could discard the wakeup for a later event.
         self.shared.wakeups.clear();
-        let convert = |Event { json, payloads }| {
-            (json, payloads.iter().map(|it| PyBytes::new(py, it)).collect())
-        };
         let events = self.shared.bridge.take_events().map_err(raise)?;
-        Ok(events.into_iter().map(convert).collect())
+        Ok(events
+            .into_iter()
+            .map(|Event { json, payloads }| {
+                (json, payloads.iter().map(|payload| PyBytes::new(py, payload)).collect())
+            })
+            .collect())
     }
 
     /// Releases every lease and joins the thread. No work may still be running, and a forked child

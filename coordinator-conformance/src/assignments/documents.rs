@@ -9,7 +9,8 @@ use crate::probe::{bytes_of_all_kinds, odd_names, poll_times};
 use crate::report::{Verdict, require, require_eq, violation};
 
 pub(super) async fn a_document_is_kept_byte_for_byte(lab: &Plans) -> Verdict {
-    let (planner, other) = (lab.planner().await?, lab.planner().await?);
+    let planner = lab.planner().await?;
+    let other = lab.planner().await?;
     let mut last = None;
     for mut document in bytes_of_all_kinds() {
         document.truncate(lab.settings().max_document_bytes);
@@ -44,6 +45,7 @@ pub(super) async fn keyspaces_and_groups_do_not_touch_each_other(lab: &Plans) ->
         planner.put(None, &text).await?;
         stored.push((group, keyspace, planner.token, planner.load().await?));
     }
+
     for (group, keyspace, token, document) in stored {
         planner.fleet.group = group.into();
         planner.keyspace = keyspace.into();
@@ -56,7 +58,8 @@ pub(super) async fn keyspaces_and_groups_do_not_touch_each_other(lab: &Plans) ->
 }
 
 pub(super) async fn lives_of_other_groups_are_unknown(lab: &Plans) -> Verdict {
-    let (here, mut there) = (lab.planner().await?, lab.planner().await?);
+    let here = lab.planner().await?;
+    let mut there = lab.planner().await?;
     there.fleet.group = "another".into();
     let membership = there.fleet.join("ann", lab.long()).await?;
     there.fleet.leave(&membership).await?;
@@ -87,6 +90,7 @@ pub(super) async fn too_large_a_document_is_rejected(lab: &Plans) -> Verdict {
     planner.is_rejected(&swap, "an oversized document").await?;
     let stored = planner.load().await?.map(|stored| stored.epoch);
     require_eq("the epoch after a rejected swap", &stored, &Some(first))?;
+
     let limit = lab.settings().max_document_bytes;
     swap.document = Bytes::from(vec![0xFE; limit]);
     let second = planner.stored(&swap, "the document is exactly at the size limit").await?;
@@ -95,6 +99,7 @@ pub(super) async fn too_large_a_document_is_rejected(lab: &Plans) -> Verdict {
     if limit == MAX_DOCUMENT_BYTES {
         return Ok(());
     }
+
     let mut swap = planner.request(Some(second), "");
     swap.document = Bytes::from(vec![0xFE; MAX_DOCUMENT_BYTES]);
     let expected = match lab.within("a swap", planner.store.swap(&swap)).await? {
@@ -113,7 +118,8 @@ pub(super) async fn hints_change_nothing(lab: &Plans) -> Verdict {
     let planner = lab.planner().await?;
     let epoch = planner.put(None, "first").await?;
     let before = planner.load().await?;
-    let (group, keyspace) = (&planner.fleet.group, &planner.keyspace);
+    let group = &planner.fleet.group;
+    let keyspace = &planner.keyspace;
     for polls in [1, 2, 5] {
         poll_times(planner.store.changed(group, keyspace, Some(epoch)), polls).await;
         poll_times(planner.store.changed(group, keyspace, None), polls).await;
@@ -125,7 +131,8 @@ pub(super) async fn hints_change_nothing(lab: &Plans) -> Verdict {
 }
 
 pub(super) async fn members_and_assignments_are_one_store(lab: &Plans) -> Verdict {
-    let (here, again) = (lab.connect().await?, lab.connect().await?);
+    let here = lab.connect().await?;
+    let again = lab.connect().await?;
     let there = lab.connect_elsewhere().await?;
     let ids = [
         here.members.store(),

@@ -16,10 +16,8 @@ use crate::timing::lasts;
 
 pub(super) async fn a_life_that_lasts_is_not_ended(lab: &Plans) -> Verdict {
     let planner = lab.planner().await?;
-    let (ann, bob) = (
-        planner.fleet.join("ann", lab.long()).await?,
-        planner.fleet.join("bob", lab.long()).await?,
-    );
+    let ann = planner.fleet.join("ann", lab.long()).await?;
+    let bob = planner.fleet.join("bob", lab.long()).await?;
     let epoch = planner.put(None, "first").await?;
     for memberships in [vec![&ann], vec![&bob, &ann]] {
         let swap = planner.request_ending(Some(epoch), &memberships);
@@ -45,8 +43,8 @@ pub(super) async fn a_life_that_lasts_is_not_ended(lab: &Plans) -> Verdict {
 
 pub(super) async fn a_due_life_becomes_a_tombstone(lab: &Plans) -> Verdict {
     let planner = lab.planner().await?;
-    let (ann, bob) =
-        (planner.fleet.join("ann", SHORT).await?, planner.fleet.join("bob", lab.long()).await?);
+    let ann = planner.fleet.join("ann", SHORT).await?;
+    let bob = planner.fleet.join("bob", lab.long()).await?;
     planner.fleet.wait_for_expiry(&ann).await?;
     let before = planner.fleet.versions().await?;
     let swap = planner.request_ending(None, &[&ann]);
@@ -83,7 +81,8 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
     lab.timed(|ttl, id| {
         Box::pin(async move {
             let known = planner.load().await?.map(|stored| stored.epoch);
-            let (fleet, sent_at) = (&planner.fleet, Instant::now());
+            let fleet = &planner.fleet;
+            let sent_at = Instant::now();
             let membership = fleet.join(&id, ttl).await?;
             let eviction = fleet.evict(&membership.id, membership.incarnation).await?;
             if observed_within(sent_at, ttl) == Observation::TooLate {
@@ -111,8 +110,8 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
 
 pub(super) async fn a_swap_is_all_or_nothing(lab: &Plans) -> Verdict {
     let mut planner = lab.planner().await?;
-    let (due, live) =
-        (planner.fleet.join("ann", SHORT).await?, planner.fleet.join("bob", lab.long()).await?);
+    let due = planner.fleet.join("ann", SHORT).await?;
+    let live = planner.fleet.join("bob", lab.long()).await?;
     planner.fleet.wait_for_expiry(&due).await?;
     let epoch = planner.put(None, "first").await?;
     planner.lead(planner.token.get() + 5).await?;
@@ -120,13 +119,16 @@ pub(super) async fn a_swap_is_all_or_nothing(lab: &Plans) -> Verdict {
     let low = planner.request_ending(Some(epoch), &[&due]);
     planner.refused(&low, fenced, "a planner with a higher token has taken over").await?;
     planner.token = FencingToken::new(planner.token.get() + 5);
+
     let mixed = planner.request_ending(Some(epoch), &[&due, &live]);
     let wanted = Swapped::NotEnded(names(&[&live]));
     planner.refused(&mixed, wanted, "one of two incarnations has not ended").await?;
+
     let other = Some(Epoch::new(epoch.get() + 1));
     let conflict = planner.request_ending(other, &[&due]);
     let found = Swapped::Conflict { found: Some(epoch) };
     planner.refused(&conflict, found, "the expected epoch does not match").await?;
+
     let state = planner.fleet.state(&due).await?;
     require_eq("the expired incarnation's state after failed swaps", &state, &MemberState::Due)?;
     planner.fleet.beat(&live).await?;
@@ -150,6 +152,7 @@ pub(super) async fn a_life_without_a_record_is_not_ended(lab: &Plans) -> Verdict
         sleep(lab.settings().max_ttl + Duration::from_millis(1)).await;
         planner.stored(&swap, "`max_ttl` has passed since the eviction").await?;
     }
+
     let known = planner.fleet.join("bob", lab.long()).await?;
     let lower = Incarnation::new(known.incarnation.get() - 1);
     let stored = planner.load().await?.map(|stored| stored.epoch);

@@ -18,7 +18,8 @@ pub(super) fn require_increase(over: &str, before: Epoch, after: Epoch) -> Verdi
 }
 
 pub(super) async fn epochs_rise(lab: &Plans) -> Verdict {
-    let (planner, other) = (lab.planner().await?, lab.planner().await?);
+    let planner = lab.planner().await?;
+    let other = lab.planner().await?;
     let mut last = None;
     for turn in 0..10 {
         let planner = if turn % 2 == 0 { &planner } else { &other };
@@ -52,8 +53,7 @@ pub(super) async fn epochs_rise_over_a_restart(lab: &Plans) -> Verdict {
         let first = planner.put(None, "first").await?;
         let before = planner.load().await?;
         lab.restart().await?;
-        let (group, keyspace) = (&planner.fleet.group, &planner.keyspace);
-        let load = async || planner.store.load(group, keyspace).await;
+        let load = async || planner.store.load(&planner.fleet.group, &planner.keyspace).await;
         let after = lab.retry_after_restart("`load`", load, AssignmentError::kind).await?;
         require_eq("the document after a restart", &after, &before)?;
         let swap = planner.request(Some(first), "second");
@@ -64,7 +64,8 @@ pub(super) async fn epochs_rise_over_a_restart(lab: &Plans) -> Verdict {
 }
 
 pub(super) async fn leading_reads_and_makes_no_epoch(lab: &Plans) -> Verdict {
-    let (planner, other) = (lab.planner().await?, lab.planner().await?);
+    let planner = lab.planner().await?;
+    let other = lab.planner().await?;
     let led = planner.lead(1).await?;
     require_eq("`lead` of a new keyspace", &led, &PlannerFence::Led(None))?;
     let mut last = None;
@@ -104,8 +105,8 @@ pub(super) async fn two_processes_share_their_documents(lab: &Plans) -> Verdict 
         let first = planner.put(None, "first").await?;
         let found = second.submit("swap", first.get()).await?.map(Epoch::new);
         require_increase("a request from a second process", first, found.unwrap_or_default())?;
-        let (stale, why) = (planner.request(Some(first), "stale"), "a second process has swapped");
-        planner.refused(&stale, Swapped::Conflict { found }, why).await
+        let stale = planner.request(Some(first), "stale");
+        planner.refused(&stale, Swapped::Conflict { found }, "a second process has swapped").await
     })
     .await
 }

@@ -16,7 +16,8 @@ pub(super) async fn stored_after(
     swap: &Swap,
     quarantine: Duration,
 ) -> Result<Epoch, Stop> {
-    let (mut stored, mut may_be_stored) = (None, false);
+    let mut stored = None;
+    let mut may_be_stored = false;
     let what = "a successful swap after quarantine";
     planner
         .lab

@@ -82,15 +82,17 @@ impl Run<'_> {
         self.log.push(format!(
             "swap {keyspace} expecting {expected:?} with token {token}: {response:?}"
         ));
-        let (fenced, conflict) = (token < known.token, expected != stored);
+
+        let fenced = token < known.token;
+        let conflict = expected != stored;
         let by = known.token;
         let fits = match &response {
             Swapped::Stored(epoch) => {
-                let require_increase = *epoch > stored.unwrap_or_default();
+                let has_increased = *epoch > stored.unwrap_or_default();
                 known.stored = Some(StoredDocument { epoch: *epoch, document: swap.document });
                 known.epochs.push(*epoch);
                 known.token = token.max(known.token);
-                !fenced && !conflict && require_increase
+                !fenced && !conflict && has_increased
             }
             Swapped::Conflict { found } => conflict && *found == stored,
             Swapped::Fenced { by: reported } => fenced && *reported == by,

@@ -7,7 +7,8 @@ use crate::join::join_all;
 use crate::report::{Verdict, require, require_eq, violation};
 
 pub(super) async fn a_swap_replaces_only_what_is_expected(lab: &Plans) -> Verdict {
-    let (planner, other) = (lab.planner().await?, lab.planner().await?);
+    let planner = lab.planner().await?;
+    let other = lab.planner().await?;
     require_eq("the document of a new keyspace", &planner.load().await?, &None)?;
     let early = planner.request(Some(Epoch::new(1)), "too early");
     let none = Swapped::Conflict { found: None };
@@ -60,8 +61,10 @@ pub(super) async fn of_many_swaps_at_once_one_is_stored(lab: &Plans) -> Verdict 
 }
 
 pub(super) async fn a_lower_planner_is_fenced(lab: &Plans) -> Verdict {
-    let (mut old, mut new) = (lab.planner().await?, lab.planner().await?);
-    (old.token, new.token) = (FencingToken::new(10), FencingToken::new(20));
+    let mut old = lab.planner().await?;
+    let mut new = lab.planner().await?;
+    old.token = FencingToken::new(10);
+    new.token = FencingToken::new(20);
     let first = old.put(None, "first").await?;
     new.lead(20).await?;
     let by = |token| Swapped::Fenced { by: FencingToken::new(token) };
@@ -70,10 +73,12 @@ pub(super) async fn a_lower_planner_is_fenced(lab: &Plans) -> Verdict {
     let reported = old.lead(19).await?;
     let wanted = PlannerFence::Fenced { by: FencingToken::new(20) };
     require_eq("`lead` with a lower token", &reported, &wanted)?;
+
     // Calling `lead` again with the same token succeeds.
     let led = new.lead(20).await?;
     require(matches!(led, PlannerFence::Led(_)), "`Led` again for the same token", led)?;
     let second = new.put(Some(first), "second").await?;
+
     // A successful swap also updates the stored planner token.
     new.token = FencingToken::new(30);
     let third = new.put(Some(second), "third").await?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinator_core::{BusError, Bytes, FrameKind};
+use coordinator_core::{BusError, Bytes, FrameKind, Topic};
 
 use super::client::Bus;
 use crate::probe::bytes_of_all_kinds;
@@ -14,7 +14,8 @@ use crate::skip::Skip;
 const LARGE: usize = 200_000;
 
 pub(super) async fn a_frame_arrives_as_it_was_sent(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob \u{1F980}").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob \u{1F980}").await?;
     let mut feed = bob.listen(&["news"]).await?;
     let most = ann.bus.capabilities().payload_limit.unwrap_or(LARGE);
     for payload in bytes_of_all_kinds() {
@@ -25,8 +26,10 @@ pub(super) async fn a_frame_arrives_as_it_was_sent(lab: &Bus) -> Verdict {
         ann.publish(std::slice::from_ref(&frame)).await?;
         feed.receives(&[frame]).await?;
     }
+
     let mut odd = bob.frame("news", "the rest");
-    (odd.stream, odd.sequence) = (3, 1 << 40);
+    odd.stream = 3;
+    odd.sequence = 1 << 40;
     odd.age = Duration::from_millis(86_400_123);
     let mut beacon = bob.frame("news", Bytes::new());
     beacon.kind = FrameKind::Beacon;
@@ -36,7 +39,8 @@ pub(super) async fn a_frame_arrives_as_it_was_sent(lab: &Bus) -> Verdict {
 }
 
 pub(super) async fn sizes_around_every_limit_arrive(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     let capabilities = ann.bus.capabilities();
     let most = capabilities.payload_limit.unwrap_or(LARGE);
     let mut around = vec![1_024, 4_096, 8_000, 16_384, 65_536, LARGE];
@@ -50,6 +54,7 @@ pub(super) async fn sizes_around_every_limit_arrive(lab: &Bus) -> Verdict {
         .collect();
     sizes.sort_unstable();
     sizes.dedup();
+
     let mut feed = bob.listen(&["news"]).await?;
     for size in sizes {
         let plain = ann.frame("news", vec![b'x'; size]);
@@ -101,7 +106,8 @@ pub(super) async fn the_publisher_gets_its_own_frames(lab: &Bus) -> Verdict {
 }
 
 pub(super) async fn a_subscription_is_live_when_it_returns(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     for round in 0..20 {
         // Use a new topic, and one that already has subscribers.
         let fresh = format!("news-{round}");
@@ -114,7 +120,8 @@ pub(super) async fn a_subscription_is_live_when_it_returns(lab: &Bus) -> Verdict
 }
 
 pub(super) async fn too_large_a_payload_is_rejected(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     let Some(limit) = ann.bus.capabilities().payload_limit else {
         return Err(Stop::Skip(Skip::NoPayloadLimit));
     };
@@ -123,7 +130,7 @@ pub(super) async fn too_large_a_payload_is_rejected(lab: &Bus) -> Verdict {
     ann.publish(&before).await?;
     let mut huge = bob.frame("other", vec![b'x'; limit + 1]);
     for topic in ["other", "news"] {
-        huge.topic = coordinator_core::Topic::named(topic);
+        huge.topic = Topic::named(topic);
         let batch = [huge.clone()];
         let call = ann.bus.publish(&batch);
         let what = format!("`publish` on {topic} of a payload of {} bytes", limit + 1);

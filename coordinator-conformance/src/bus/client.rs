@@ -176,8 +176,7 @@ impl Listener<'_> {
             let heads = streams.values().filter_map(|stream| stream.last().copied());
             let allowed = format!("one of {:?}", heads.map(Short).collect::<Vec<_>>());
             let seen = self.frame(&allowed).await?;
-            let stream = streams.get_mut(&(seen.instance, seen.topic.clone()));
-            let next = stream.and_then(Vec::pop);
+            let next = streams.get_mut(&(seen.instance, seen.topic.clone())).and_then(Vec::pop);
             require(next == Some(&seen), self.to_yield(&allowed), Short(&seen))?;
         }
         Ok(())

@@ -8,23 +8,27 @@ use crate::report::{Stop, Verdict, require, violation};
 pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
     lab.prepare_cut().await;
     // Bob connects first, so he has connection 0.
-    let (bob, ann) = (lab.peer("bob").await?, lab.peer("ann").await?);
+    let bob = lab.peer("bob").await?;
+    let ann = lab.peer("ann").await?;
     let mut feed = bob.listen(&["news"]).await?;
     let mut spared = ann.listen(&["news"]).await?;
     let before = ann.frames("news", 3);
     ann.publish(&before).await?;
     feed.receives(&before).await?;
     spared.receives(&before).await?;
+
     lab.cut(0).await?;
     waits_for(&mut feed, &FeedEvent::Disconnected).await?;
     let lost = ann.frames("news", 3);
     ann.publish(&lost).await?;
     spared.receives(&lost).await?;
+
     lab.heal(0).await?;
     waits_for(&mut feed, &FeedEvent::Connected).await?;
     let after = ann.frames("news", 3);
     ann.publish(&after).await?;
     spared.receives(&after).await?;
+
     let mut last = before.len();
     // Some frames sent during the outage may arrive. They must be in order, without duplicates.
     loop {
@@ -43,6 +47,7 @@ pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
             }
         }
     }
+
     let fresh = ann.frames("news", 2);
     ann.publish(&fresh).await?;
     feed.receives(&fresh).await

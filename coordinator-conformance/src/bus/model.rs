@@ -59,8 +59,12 @@ impl Run<'_> {
     async fn subscribe(&mut self) -> Verdict {
         let peer = self.random.below(self.peers.len());
         let wanted = self.random.next();
-        let chosen = TOPICS.iter().enumerate().filter(|(bit, _)| wanted >> bit & 1 == 1);
-        let mut topics: Vec<_> = chosen.map(|(_, topic)| *topic).collect();
+        let mut topics: Vec<_> = TOPICS
+            .iter()
+            .enumerate()
+            .filter(|(bit, _)| wanted >> bit & 1 == 1)
+            .map(|(_, topic)| *topic)
+            .collect();
         if topics.is_empty() {
             topics.push(TOPICS[0]);
         }

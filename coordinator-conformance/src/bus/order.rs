@@ -4,7 +4,8 @@ use super::client::Bus;
 use crate::report::Verdict;
 
 pub(super) async fn a_batch_arrives_in_order(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     let mut feed = bob.listen(&["news", "other"]).await?;
     let mut sent = Vec::new();
     for round in 0..20 {
@@ -17,7 +18,8 @@ pub(super) async fn a_batch_arrives_in_order(lab: &Bus) -> Verdict {
 }
 
 pub(super) async fn order_holds_across_sizes(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     let mut feed = bob.listen(&["news"]).await?;
     let most = ann.bus.capabilities().payload_limit.unwrap_or(60_000).min(60_000);
     let mut sent = Vec::new();
@@ -37,8 +39,11 @@ pub(super) async fn order_holds_across_sizes(lab: &Bus) -> Verdict {
 }
 
 pub(super) async fn rapid_messages_all_arrive(lab: &Bus) -> Verdict {
-    let (ann, bob, cid) = (lab.peer("ann").await?, lab.peer("bob").await?, lab.peer("cid").await?);
-    let (mut first, mut second) = (bob.listen(&["news"]).await?, cid.listen(&["news"]).await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
+    let cid = lab.peer("cid").await?;
+    let mut first = bob.listen(&["news"]).await?;
+    let mut second = cid.listen(&["news"]).await?;
     let batches: Vec<_> = (0..100).map(|_| ann.frames("news", 20)).collect();
     let publishing = async {
         for batch in &batches {

@@ -14,7 +14,9 @@ const FLOOD: usize = 3_000;
 const BATCH: usize = 20;
 
 pub(super) async fn a_slow_feed_holds_up_nobody(lab: &Bus) -> Verdict {
-    let (ann, bob, cid) = (lab.peer("ann").await?, lab.peer("bob").await?, lab.peer("cid").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
+    let cid = lab.peer("cid").await?;
     // Leave a feed unread on each connection, including the reader's and the publisher's.
     let _unread =
         [cid.listen(&["news"]).await?, bob.listen(&["news"]).await?, ann.listen(&["news"]).await?];
@@ -28,14 +30,18 @@ pub(super) async fn a_slow_feed_holds_up_nobody(lab: &Bus) -> Verdict {
 }
 
 pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     let mut slow = bob.listen(&["news"]).await?;
     let large = vec![b'x'; ann.bus.capabilities().payload_limit.unwrap_or(4_000).min(4_000)];
     for _ in 0..FLOOD / BATCH {
         let batch: Vec<_> = (0..BATCH).map(|_| ann.frame("news", large.clone())).collect();
         ann.publish(&batch).await?;
     }
-    let (mut last, mut markers, began) = (0, Vec::new(), Instant::now());
+
+    let mut last = 0;
+    let mut markers = Vec::new();
+    let began = Instant::now();
     // Draining can be slow, so the timeout doesn't apply to the first few markers.
     while markers.len() < 5 || began.elapsed() <= lab.patience() {
         let marker = ann.frame("news", "marker");

@@ -13,7 +13,8 @@ use crate::probe::{odd_names, poll_times};
 use crate::report::{Verdict, require_eq, violation};
 
 pub(super) async fn odd_topics_arrive(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     let names = odd_names(MAX_NAME_BYTES);
     let mut feeds = Vec::new();
     for name in &names {
@@ -37,7 +38,8 @@ pub(super) async fn odd_topics_arrive(lab: &Bus) -> Verdict {
 }
 
 pub(super) async fn nothing_arrives_from_other_topics(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     let mut both = bob.listen(&["news", "other"]).await?;
     let mut news = bob.listen(&["news"]).await?;
     let mut other = ann.listen(&["other"]).await?;
@@ -57,8 +59,8 @@ pub(super) async fn nothing_arrives_from_other_topics(lab: &Bus) -> Verdict {
 pub(super) async fn a_subscription_to_no_topic_gets_nothing(lab: &Bus) -> Verdict {
     let ann = lab.peer("ann").await?;
     let allowed = "`subscribe(&[])` to be `Rejected` or return an empty feed";
-    let mut empty = match lab.within("`subscribe(&[])`", ann.bus.subscribe(&[], Start::Now)).await?
-    {
+    let call = ann.bus.subscribe(&[], Start::Now);
+    let mut empty = match lab.within("`subscribe(&[])`", call).await? {
         Ok(feed) => feed,
         Err(error) if error.kind() == ErrorKind::Rejected => return Ok(()),
         Err(error) => return Err(violation(allowed, error)),
@@ -74,7 +76,8 @@ pub(super) async fn a_subscription_to_no_topic_gets_nothing(lab: &Bus) -> Verdic
 }
 
 pub(super) async fn a_dropped_subscription_hurts_nobody(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     let mut stays = bob.listen(&["news"]).await?;
     for _ in 0..5 {
         let passing = bob.listen(&["news", "other"]).await?;
@@ -97,21 +100,22 @@ pub(super) async fn a_dropped_subscription_hurts_nobody(lab: &Bus) -> Verdict {
 pub(super) async fn namespaces_do_not_hear_each_other(lab: &Bus) -> Verdict {
     let here = lab.peer("ann").await?;
     let there = lab.peer_on(lab.connect_elsewhere().await?, "ann");
-    let (mut receives, mut elsewhere) =
-        (here.listen(&["news"]).await?, there.listen(&["news"]).await?);
+    let mut local = here.listen(&["news"]).await?;
+    let mut elsewhere = there.listen(&["news"]).await?;
     let first = here.frames("news", 3);
     here.publish(&first).await?;
     let second = there.frames("news", 3);
     there.publish(&second).await?;
     elsewhere.receives(&second).await?;
-    receives.receives(&first).await?;
+    local.receives(&first).await?;
     let last = here.frames("news", 1);
     here.publish(&last).await?;
-    receives.receives(&last).await
+    local.receives(&last).await
 }
 
 pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     // Channels are shared between namespaces, so use a unique name.
     let name = format!("{}_news", lab.namespace());
     let channel = [Topic::channel_named(&*name)];
@@ -124,6 +128,7 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
         // The store has no channels, so this is an ordinary topic.
         return Ok(());
     }
+
     let mut topic = bob.listen(&[&name]).await?;
     for text in ["{\"sku\": \"4711\"}", "prices: 5 €", "line\nline"] {
         let mut message = ann.frame(&name, text);
@@ -139,7 +144,8 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
 }
 
 pub(super) async fn a_wait_for_a_frame_can_be_dropped(lab: &Bus) -> Verdict {
-    let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
+    let ann = lab.peer("ann").await?;
+    let bob = lab.peer("bob").await?;
     let mut feed = bob.listen(&["news"]).await?;
     let sent = ann.frames("news", 40);
     let (first, second) = sent.split_at(20);

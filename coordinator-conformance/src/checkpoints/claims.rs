@@ -6,7 +6,8 @@ use crate::report::Verdict;
 use crate::second_process::{SecondProcess, is_second, serve};
 
 pub(super) async fn a_saved_position_is_loaded(lab: &Checkpoints) -> Verdict {
-    let (old, new) = (lab.worker().await?, lab.worker().await?);
+    let old = lab.worker().await?;
+    let new = lab.worker().await?;
     old.load_is(5, loaded(None), "nothing has been saved").await?;
     old.saved(5, 1, "page 1").await?;
     old.saved(5, 2, "page 2").await?;
@@ -17,7 +18,8 @@ pub(super) async fn a_saved_position_is_loaded(lab: &Checkpoints) -> Verdict {
 }
 
 pub(super) async fn loading_shuts_out_older_owners(lab: &Checkpoints) -> Verdict {
-    let (old, new) = (lab.worker().await?, lab.worker().await?);
+    let old = lab.worker().await?;
+    let new = lab.worker().await?;
     old.load_is(5, loaded(None), "nothing has been saved").await?;
     old.saved(5, 1, "page 1").await?;
     new.load_is(6, loaded(Some("page 1")), "an older owner saved it").await?;

@@ -6,10 +6,11 @@ use super::client::{Checkpoints, Worker, loaded, save_fenced};
 use crate::report::{Verdict, require_eq};
 
 pub(super) async fn a_deletion_spares_newer_claims(lab: &Checkpoints) -> Verdict {
-    let (worker, mut neighbor) = (lab.worker().await?, lab.worker().await?);
-    let (store, up_to) = (&worker.store, FencingToken::new(1));
-    let first = store.delete(&worker.group, &worker.keyspace, worker.shard, up_to);
-    if first.await.is_err_and(|it| it.kind() == ErrorKind::Rejected) {
+    let worker = lab.worker().await?;
+    let mut neighbor = lab.worker().await?;
+    let up_to = FencingToken::new(1);
+    let first = worker.store.delete(&worker.group, &worker.keyspace, worker.shard, up_to).await;
+    if first.is_err_and(|error| error.kind() == ErrorKind::Rejected) {
         return Ok(());
     }
     delete_is(&worker, 1, true, "there is no checkpoint").await?;
@@ -22,15 +23,15 @@ pub(super) async fn a_deletion_spares_newer_claims(lab: &Checkpoints) -> Verdict
     delete_is(&worker, 9, false, "the fence is 10").await?;
     worker.load_is(10, kept(), "it wasn't deleted").await?;
     delete_is(&worker, 10, true, "the fence is 10").await?;
-    let (save, why) = ((10, 2, "page 2"), "the checkpoint was deleted");
-    worker.save_is(save, save_fenced(None), why).await?;
+    let why = "the checkpoint was deleted";
+    worker.save_is((10, 2, "page 2"), save_fenced(None), why).await?;
     worker.load_is(11, loaded(None), why).await?;
     neighbor.load_is(10, kept(), "it wasn't deleted").await
 }
 
 async fn delete_is(worker: &Worker<'_>, up_to: u64, wanted: bool, why: &str) -> Verdict {
-    let (store, token) = (&worker.store, FencingToken::new(up_to));
-    let delete = store.delete(&worker.group, &worker.keyspace, worker.shard, token);
+    let token = FencingToken::new(up_to);
+    let delete = worker.store.delete(&worker.group, &worker.keyspace, worker.shard, token);
     let is_gone = worker.lab.succeeds("`delete`", delete).await?;
     let what = format!("`delete` up to token {up_to} ({why})");
     require_eq(&what, &is_gone, &wanted)

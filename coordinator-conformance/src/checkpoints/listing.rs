@@ -8,14 +8,17 @@ use super::client::Checkpoints;
 use crate::report::{Verdict, require_eq};
 
 pub(super) async fn every_claimed_keyspace_is_listed(lab: &Checkpoints) -> Verdict {
+    let mut worker = lab.worker().await?;
     // As a pattern or a prefix, this name would match the other groups.
-    let (mut worker, group) = (lab.worker().await?, Group::from("f_*"));
+    let group = Group::from("f_*");
     let first = worker.store.checkpoint_keyspaces(&group).await;
-    if first.is_err_and(|it| it.kind() == ErrorKind::Rejected) {
+    if first.is_err_and(|error| error.kind() == ErrorKind::Rejected) {
         return Ok(());
     }
+
     for other in ["fl*", "f_l", "f_*/shard"] {
-        (worker.group, worker.keyspace) = (other.into(), "foreign".into());
+        worker.group = other.into();
+        worker.keyspace = "foreign".into();
         worker.load(1).await?;
     }
     let long = "long/".repeat(60);
@@ -24,11 +27,14 @@ pub(super) async fn every_claimed_keyspace_is_listed(lab: &Checkpoints) -> Verdi
     worker.group = group.clone();
     for keyspace in &wanted {
         for shard in [0, 7] {
-            (worker.keyspace, worker.shard) = (keyspace.clone(), ShardId::new(shard));
+            worker.keyspace = keyspace.clone();
+            worker.shard = ShardId::new(shard);
             worker.load(1).await?;
         }
     }
-    let (store, what) = (lab.connect().await?, "`checkpoint_keyspaces`");
+
+    let store = lab.connect().await?;
+    let what = "`checkpoint_keyspaces`";
     let found = lab.succeeds(what, store.checkpoint_keyspaces(&group)).await?;
     if found.hashed.len() == 1 {
         wanted.remove(&long.into());

@@ -78,7 +78,8 @@ impl Run<'_> {
     }
 
     async fn save(&mut self) -> Verdict {
-        let (token, number) = (self.token(), 1 + self.random.next() % 6);
+        let token = self.token();
+        let number = 1 + self.random.next() % 6;
         // Use only two positions, so that a repeated save number sometimes has the same position
         // and sometimes a different one.
         let position = format!("page {}", self.random.below(2));

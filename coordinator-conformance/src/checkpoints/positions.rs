@@ -22,7 +22,8 @@ pub(super) async fn shards_do_not_touch_each_other(lab: &Checkpoints) -> Verdict
     let all: Vec<_> = as_keyspaces.chain(as_groups).chain(shards).chain(split).collect();
     // Each shard gets a lower token than the previous ones.
     for ((group, keyspace, shard), token) in all.iter().zip((1..10_000).rev()) {
-        (worker.group, worker.keyspace) = ((*group).into(), (*keyspace).into());
+        worker.group = (*group).into();
+        worker.keyspace = (*keyspace).into();
         worker.shard = ShardId::new(*shard);
         let position = format!("of {group} {keyspace} {shard}");
         worker.save_is((token, 1, &position), save_fenced(None), "the shard is new").await?;
@@ -30,7 +31,8 @@ pub(super) async fn shards_do_not_touch_each_other(lab: &Checkpoints) -> Verdict
         worker.saved(token, 1, &position).await?;
     }
     for ((group, keyspace, shard), token) in all.iter().zip((1..10_000).rev()) {
-        (worker.group, worker.keyspace) = ((*group).into(), (*keyspace).into());
+        worker.group = (*group).into();
+        worker.keyspace = (*keyspace).into();
         worker.shard = ShardId::new(*shard);
         let position = format!("of {group} {keyspace} {shard}");
         worker.load_is(token, loaded(Some(&position)), "this position was saved last").await?;
@@ -67,15 +69,17 @@ pub(super) async fn positions_survive_a_restart(lab: &Checkpoints) -> Verdict {
     worker.load(5).await?;
     worker.saved(5, 2, "page 2").await?;
     lab.restart().await?;
-    let (store, kind) = (&worker.store, CheckpointError::kind);
+
     let late = worker.checkpoint(4, 9, "page 9");
-    let save = async || store.save(&late).await;
-    let response = lab.retry_after_restart("`save`", save, kind).await?;
+    let save = async || worker.store.save(&late).await;
+    let response = lab.retry_after_restart("`save`", save, CheckpointError::kind).await?;
     let what = "`save` with stale token 4 after a restart";
     require_eq(what, &response, &save_fenced(Some(5)))?;
-    let (group, keyspace, token) = (&worker.group, &worker.keyspace, FencingToken::new(5));
-    let load = async || store.load(group, keyspace, worker.shard, token).await;
-    let response = lab.retry_after_restart("`load`", load, kind).await?;
+
+    let token = FencingToken::new(5);
+    let load =
+        async || worker.store.load(&worker.group, &worker.keyspace, worker.shard, token).await;
+    let response = lab.retry_after_restart("`load`", load, CheckpointError::kind).await?;
     require_eq("`load` after a restart", &response, &loaded(Some("page 2")))
 }
 
@@ -102,8 +106,8 @@ pub(super) async fn too_long_a_position_is_rejected(lab: &Checkpoints) -> Verdic
 pub(super) async fn a_position_is_kept_as_it_is(lab: &Checkpoints) -> Verdict {
     let worker = lab.worker().await?;
     worker.load(5).await?;
-    let empty = [String::new()].into_iter();
-    for (text, number) in empty.chain(odd_names(9_000)).zip(1..) {
+    let texts = [String::new()].into_iter().chain(odd_names(9_000));
+    for (text, number) in texts.zip(1..) {
         worker.saved(5, number, &text).await?;
         worker.load_is(5, loaded(Some(&text)), "this position was saved last").await?;
     }

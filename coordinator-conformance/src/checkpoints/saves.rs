@@ -6,7 +6,8 @@ use super::client::{Checkpoints, load_fenced, loaded, save_fenced};
 use crate::report::Verdict;
 
 pub(super) async fn a_refused_save_changes_nothing(lab: &Checkpoints) -> Verdict {
-    let (old, new) = (lab.worker().await?, lab.worker().await?);
+    let old = lab.worker().await?;
+    let new = lab.worker().await?;
     old.load(5).await?;
     new.load(6).await?;
     new.saved(6, 3, "page 3").await?;
@@ -59,7 +60,8 @@ pub(super) async fn loading_again_does_not_count_anew(lab: &Checkpoints) -> Verd
 }
 
 pub(super) async fn a_save_above_the_fence_claims(lab: &Checkpoints) -> Verdict {
-    let (old, new) = (lab.worker().await?, lab.worker().await?);
+    let old = lab.worker().await?;
+    let new = lab.worker().await?;
     old.load(5).await?;
     old.saved(5, 7, "page 1").await?;
     new.saved(6, 1, "page 2").await?;

@@ -12,7 +12,8 @@ use crate::report::{Stop, Verdict, require, require_eq, violation};
 const PLAUSIBLE_MILLIS: Range<u64> = 100_000_000_000..100_000_000_000_000;
 
 pub(super) async fn connections_share_a_clock(lab: &Checkpoints) -> Verdict {
-    let (one, other) = (lab.worker().await?, lab.worker().await?);
+    let one = lab.worker().await?;
+    let other = lab.worker().await?;
     let Some(first) = one.optional_time().await? else {
         return Ok(());
     };
@@ -86,8 +87,9 @@ impl Worker<'_> {
     /// Waits for the clock to advance past an earlier reading.
     async fn time_after(&self, earlier: StoreTime) -> Result<StoreTime, Stop> {
         let has_advanced = async || Ok(self.time().await?.unix_millis > earlier.unix_millis);
-        let (what, limit) = ("the store's clock to advance", Duration::from_secs(1));
-        self.lab.eventually(what, limit, has_advanced).await?;
+        self.lab
+            .eventually("the store's clock to advance", Duration::from_secs(1), has_advanced)
+            .await?;
         self.time().await
     }
 }

@@ -19,13 +19,12 @@ fn keys<const N: usize>() -> [Key; N] {
 
 async fn has_batches(client: &Client<'_>) -> Result<bool, Stop> {
     let keys = keys::<2>();
-    let holders = client.backend.holders_of(&keys);
-    Ok(client.lab.succeeds("`holders_of`", holders).await?.is_some())
+    let holders = client.lab.succeeds("`holders_of`", client.backend.holders_of(&keys)).await?;
+    Ok(holders.is_some())
 }
 
 async fn vacate(client: &Client<'_>, keys: &[Key]) -> Result<Vec<bool>, Stop> {
-    let vacated = client.backend.vacate(keys);
-    let vacated = client.lab.succeeds("`vacate`", vacated).await?;
+    let vacated = client.lab.succeeds("`vacate`", client.backend.vacate(keys)).await?;
     require(vacated.len() == keys.len(), "one result for each key", &vacated)?;
     Ok(vacated)
 }
@@ -35,7 +34,8 @@ async fn can_vacate(client: &Client<'_>) -> Result<bool, Stop> {
 }
 
 pub(super) async fn a_batch_reports_each_holder(lab: &Locks) -> Verdict {
-    let (ann, keys) = (lab.client("ann").await?, keys::<257>());
+    let ann = lab.client("ann").await?;
+    let keys = keys::<257>();
     if !has_batches(&ann).await? {
         return Ok(());
     }
@@ -46,17 +46,19 @@ pub(super) async fn a_batch_reports_each_holder(lab: &Locks) -> Verdict {
     }
     let (claim, token) = ann.take(&keys[2], lab.long()).await?;
     ann.release_held(&claim, token).await?;
-    let holders = ann.backend.holders_of(&keys);
-    let Some(holders) = lab.succeeds("`holders_of`", holders).await? else {
+    let Some(holders) = lab.succeeds("`holders_of`", ann.backend.holders_of(&keys)).await? else {
         return Ok(());
     };
-    let grants = holders.into_iter().map(|it| it.map(|it| (it.owner, it.token)));
-    let grants: Vec<_> = grants.collect();
+    let grants: Vec<_> = holders
+        .into_iter()
+        .map(|holder| holder.map(|holder| (holder.owner, holder.token)))
+        .collect();
     require(grants == expected, "holders for keys 1, 100 and 256 only", grants)
 }
 
 pub(super) async fn a_release_ends_a_wait_for_several_keys(lab: &Locks) -> Verdict {
-    let (ann, keys) = (lab.client("ann").await?, keys::<3>());
+    let ann = lab.client("ann").await?;
+    let keys = keys::<3>();
     if !has_batches(&ann).await? || !ann.backend.capabilities().wakes {
         return Ok(());
     }
@@ -74,7 +76,8 @@ pub(super) async fn a_release_ends_a_wait_for_several_keys(lab: &Locks) -> Verdi
 }
 
 pub(super) async fn vacating_spares_held_keys(lab: &Locks) -> Verdict {
-    let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
     if !can_vacate(&bob).await? {
         return Ok(());
     }
@@ -93,7 +96,8 @@ pub(super) async fn vacating_spares_held_keys(lab: &Locks) -> Verdict {
 
 pub(super) async fn nothing_is_vacated_during_a_quarantine(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
-        let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+        let ann = lab.client("ann").await?;
+        let bob = lab.client("bob").await?;
         if !can_vacate(&bob).await? {
             return Ok(());
         }
@@ -119,7 +123,8 @@ pub(super) async fn nothing_is_vacated_during_a_quarantine(lab: &Locks) -> Verdi
 
 pub(super) async fn a_vacated_key_is_not_restored(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
-        let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+        let ann = lab.client("ann").await?;
+        let bob = lab.client("bob").await?;
         if !can_vacate(&bob).await? {
             return Ok(());
         }

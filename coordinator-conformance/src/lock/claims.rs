@@ -10,7 +10,9 @@ use crate::probe::poll_times;
 use crate::report::{Verdict, require, require_eq};
 
 pub(super) async fn asking_again_is_the_same_grant(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (claim, token) = ann.take(&key, lab.long()).await?;
     for _ in 0..3 {
         let again = ann.acquire(&claim).await?;
@@ -25,7 +27,8 @@ pub(super) async fn asking_again_is_the_same_grant(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
-    let (ann, bob) = (&lab.client("ann").await?, &lab.client("bob").await?);
+    let ann = &lab.client("ann").await?;
+    let bob = &lab.client("bob").await?;
     lab.timed(|ttl, key| {
         Box::pin(async move {
             let key = Key::new(key);
@@ -57,7 +60,9 @@ pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_released_claim_is_never_granted_again(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (claim, token) = ann.take(&key, lab.long()).await?;
     ann.release_held(&claim, token).await?;
     ann.is_rejected(&claim, "the claim was released").await?;
@@ -67,7 +72,8 @@ pub(super) async fn a_released_claim_is_never_granted_again(lab: &Locks) -> Verd
 }
 
 pub(super) async fn a_new_process_under_an_old_name_claims_anew(lab: &Locks) -> Verdict {
-    let (first, second) = (lab.client("ann").await?, lab.client("ann").await?);
+    let first = lab.client("ann").await?;
+    let second = lab.client("ann").await?;
     let key = Key::new("k");
     let (claim, token) = first.take(&key, lab.long()).await?;
     let twin = second.claim(&key, lab.long());
@@ -94,7 +100,8 @@ pub(super) async fn a_new_process_under_an_old_name_claims_anew(lab: &Locks) -> 
 }
 
 pub(super) async fn a_dropped_acquire_can_be_withdrawn(lab: &Locks) -> Verdict {
-    let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
     for polls in 0..6 {
         let key = Key::new(format!("dropped-after-{polls}"));
         let claim = ann.claim(&key, lab.long());

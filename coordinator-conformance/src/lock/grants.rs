@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use coordinator_core::{Acquisition, FencingToken, Key};
+use coordinator_core::{Acquisition, FencingToken, Key, Renewal};
 use tokio::time::Instant;
 
 use super::client::{Client, Locks};
 use crate::join::join_all;
-use crate::lab::{Observation, observed_within, until};
+use crate::lab::{Observation, SHORT, observed_within, until};
 use crate::process::Process;
 use crate::report::{Stop, Verdict, require_eq, violation};
 use crate::timing::{lasts, outlasts_runtime};
@@ -54,7 +54,9 @@ fn check_crowd(clients: &[Client<'_>], responses: Vec<Result<Acquisition, Stop>>
 }
 
 pub(super) async fn a_rival_is_refused_and_told_who_holds(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (claim, token) = ann.take(&key, lab.long()).await?;
     for _ in 0..3 {
         let reported = bob.refused(&key, "another client holds it").await?;
@@ -68,7 +70,8 @@ pub(super) async fn a_rival_is_refused_and_told_who_holds(lab: &Locks) -> Verdic
 }
 
 pub(super) async fn a_grant_lasts_its_whole_ttl(lab: &Locks) -> Verdict {
-    let (ann, bob) = (&lab.client("ann").await?, &lab.client("bob").await?);
+    let ann = &lab.client("ann").await?;
+    let bob = &lab.client("bob").await?;
     lab.timed(|ttl, key| {
         Box::pin(async move {
             let key = Key::new(key);
@@ -101,7 +104,8 @@ pub(super) async fn still_held(
 }
 
 pub(super) async fn a_renewal_lasts_a_whole_ttl(lab: &Locks) -> Verdict {
-    let (ann, bob) = (&lab.client("ann").await?, &lab.client("bob").await?);
+    let ann = &lab.client("ann").await?;
+    let bob = &lab.client("bob").await?;
     lab.timed(|ttl, key| {
         Box::pin(async move {
             let key = Key::new(key);
@@ -114,10 +118,9 @@ pub(super) async fn a_renewal_lasts_a_whole_ttl(lab: &Locks) -> Verdict {
                 if observed_within(sent_at, ttl) == Observation::TooLate {
                     return Ok(Observation::TooLate);
                 }
-                let wanted = coordinator_core::Renewal::Renewed;
                 let what =
                     format!("`renew` of {key} (the lease must last the whole TTL of {ttl:?})");
-                require_eq(&what, &renewal, &wanted)?;
+                require_eq(&what, &renewal, &Renewal::Renewed)?;
                 sent_at = again;
             }
             still_held(bob, &key, sent_at, ttl, token).await
@@ -131,7 +134,8 @@ pub(super) async fn a_lease_outlives_the_runtime_of_its_holder(lab: &Locks) -> V
     let bob = &lab.client("bob").await?;
     lab.timed(|ttl, key| {
         Box::pin(async move {
-            let (key, ttl) = (Key::new(key), lab.with_time_for_shutdown(ttl));
+            let key = Key::new(key);
+            let ttl = lab.with_time_for_shutdown(ttl);
             let process = Process::start()?;
             let ann = process.run(lab.client("ann")).await?;
             let sent_at = Instant::now();
@@ -160,10 +164,11 @@ pub(super) async fn a_lease_outlives_the_runtime_of_its_holder(lab: &Locks) -> V
 }
 
 pub(super) async fn a_silent_holder_loses_its_lease(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
-    let ttl = crate::lab::SHORT;
-    ann.take(&key, ttl).await?;
-    lab.eventually("`holder` to report no holder", ttl, async || {
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
+    ann.take(&key, SHORT).await?;
+    lab.eventually("`holder` to report no holder", SHORT, async || {
         Ok(bob.holder(&key).await?.is_none())
     })
     .await?;

@@ -14,7 +14,8 @@ type Grant = (Claim, FencingToken);
 async fn renew(client: &Client<'_>, (claim, token): &Grant) -> Result<Option<MemoryId>, Stop> {
     let call = client.backend.renew_with_identity(claim, *token);
     let what = format!("`renew_with_identity` of {}", claim.key);
-    Ok(client.lab.succeeds(&what, call).await?.1)
+    let (_, identity) = client.lab.succeeds(&what, call).await?;
+    Ok(identity)
 }
 
 async fn release(client: &Client<'_>, grant: &Grant, renewed_under: Option<MemoryId>) -> Verdict {
@@ -29,7 +30,8 @@ async fn require_quarantine(client: &Client<'_>, key: &Key) -> Verdict {
 }
 
 pub(super) async fn a_release_without_the_identity_ends_no_quarantine(lab: &Locks) -> Verdict {
-    let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
     let unnamed = ann.take(&Key::new("unnamed"), lab.long()).await?;
     let misnamed = ann.take(&Key::new("misnamed"), lab.long()).await?;
     let outdated = ann.take(&Key::new("outdated"), lab.long()).await?;
@@ -49,7 +51,8 @@ pub(super) async fn a_release_without_the_identity_ends_no_quarantine(lab: &Lock
 }
 
 pub(super) async fn a_release_with_the_identity_hands_off(lab: &Locks) -> Verdict {
-    let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
     let key = Key::new("k");
     let grant = ann.take(&key, lab.long()).await?;
     lab.forget().await?;
@@ -63,7 +66,8 @@ pub(super) async fn a_release_with_the_identity_hands_off(lab: &Locks) -> Verdic
 }
 
 pub(super) async fn a_handoff_ends_with_its_identity(lab: &Locks) -> Verdict {
-    let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
     let key = Key::new("k");
     let grant = ann.take(&key, lab.long()).await?;
     lab.forget().await?;

@@ -17,7 +17,9 @@ use crate::skip::Skip;
 const SHORTEST_TURN: Duration = Duration::from_millis(125);
 
 pub(super) async fn the_holder_is_told_truly(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     bob.require_free(&key, "before any grant").await?;
     let (claim, token) = ann.take(&key, lab.long()).await?;
     bob.require_holder(&key, &ann, token).await?;
@@ -32,7 +34,9 @@ pub(super) async fn the_holder_is_told_truly(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_lease_is_said_to_last_no_longer_than_its_ttl(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let ttl = lab.long();
     ann.take(&key, ttl).await?;
     let reported =
@@ -49,7 +53,9 @@ pub(super) async fn a_lease_is_said_to_last_no_longer_than_its_ttl(lab: &Locks) 
 }
 
 pub(super) async fn a_waiter_is_woken_by_a_release(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     if !bob.backend.capabilities().wakes {
         return Err(Stop::Skip(Skip::NoWakes));
     }
@@ -72,22 +78,26 @@ pub(super) async fn a_waiter_is_woken_by_a_release(lab: &Locks) -> Verdict {
 /// slow machine. Also retries up to twice after a spurious wakeup, because the waiter may lose its
 /// place in the queue.
 pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
-    let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
     let capabilities = ann.backend.capabilities();
     if !(capabilities.fair && capabilities.wakes) {
         return Err(Stop::Skip(Skip::NotFair));
     }
     let key = Key::new("k");
     let expected = "the lease to be reserved for the claim that was woken";
-    let (began, mut passed_by) = (Instant::now(), 0);
+
+    let began = Instant::now();
+    let mut passed_by = 0;
     while began.elapsed() < LONG && passed_by < 3 {
         let (claim, token) = ann.take(&key, lab.long()).await?;
-        let (first, second) = (bob.claim(&key, lab.long()), bob.claim(&key, lab.long()));
+        let first = bob.claim(&key, lab.long());
+        let second = bob.claim(&key, lab.long());
         let released = async {
             wait_until_queued(&bob, &key).await?;
-            let at = Instant::now();
+            let sent_at = Instant::now();
             ann.release_held(&claim, token).await?;
-            Ok::<_, Stop>(at)
+            Ok::<_, Stop>(sent_at)
         };
         let waited = timeout(SOON + lab.patience(), bob.backend.wait_turn(&first));
         let (released, _hint) = tokio::join!(released, waited);
@@ -110,6 +120,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
             }
         }
     }
+
     if passed_by == 0 {
         return Err(Stop::Skip(Skip::TooSlow));
     }
@@ -118,7 +129,8 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
 
 /// Both waiters always wait with one claim and then acquire with a new one.
 pub(super) async fn who_asks_with_another_claim_is_served(lab: &Locks) -> Verdict {
-    let (ann, key) = (lab.client("ann").await?, &Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let key = &Key::new("k");
     if !ann.backend.capabilities().wakes {
         return Err(Stop::Skip(Skip::NoWakes));
     }
@@ -147,7 +159,9 @@ pub(super) async fn who_asks_with_another_claim_is_served(lab: &Locks) -> Verdic
 }
 
 pub(super) async fn hints_grant_nothing(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     for polls in [1, 2, 5] {
         let (claim, token) = ann.take(&key, lab.long()).await?;
         let waiting = bob.claim(&key, lab.long());

@@ -51,7 +51,8 @@ pub(super) async fn thousands_of_leases_are_kept(lab: &Locks) -> Verdict {
 /// Acquires all leases and keeps renewing them. If there are both incorrect and late responses,
 /// reports an incorrect one.
 async fn keep_all(client: &Client<'_>, round: usize, ttl: Duration) -> Result<(), NotKept> {
-    let (mut leases, burst) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_CONCURRENT_ACQUIRES)));
+    let mut leases = JoinSet::new();
+    let burst = Arc::new(Semaphore::new(MAX_CONCURRENT_ACQUIRES));
     for number in 0..LEASES {
         let claim = client.claim(&Key::new(format!("{round}-{number}")), ttl);
         leases.spawn(keep(client.backend.clone(), claim, burst.clone()));
@@ -86,7 +87,9 @@ async fn keep(
 }
 
 async fn acquire(backend: &dyn LockBackend, claim: &Claim) -> Result<FencingToken, NotKept> {
-    let (ttl, key, began) = (claim.ttl, &claim.key, Instant::now());
+    let ttl = claim.ttl;
+    let key = &claim.key;
+    let began = Instant::now();
     loop {
         let response = timeout(ttl, backend.acquire(claim)).await;
         match &response {
@@ -113,7 +116,8 @@ async fn renew(
     token: FencingToken,
     renewed: Instant,
 ) -> Result<Instant, NotKept> {
-    let (ttl, key) = (claim.ttl, &claim.key);
+    let ttl = claim.ttl;
+    let key = &claim.key;
     loop {
         let sent_at = Instant::now();
         let response = timeout(ttl / 3, backend.renew(claim, token)).await;

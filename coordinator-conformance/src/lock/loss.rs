@@ -14,7 +14,8 @@ use crate::report::{Stop, Verdict, require, require_eq, violation};
 
 /// Requires that the claim fails with `Quarantined`, and returns the remaining quarantine time.
 pub(super) async fn quarantined(client: &Client<'_>, claim: &Claim) -> Result<Duration, Stop> {
-    let (lab, call) = (client.lab, client.backend.acquire(claim));
+    let lab = client.lab;
+    let call = client.backend.acquire(claim);
     let ends_within = lab.quarantined("acquire", call, LockError::kind).await?;
     let longest = lab.settings().max_ttl * 2;
     require(ends_within <= longest, format!("a quarantine of at most {longest:?}"), ends_within)?;
@@ -50,8 +51,10 @@ pub(super) async fn granted_after(
 
 pub(super) async fn a_store_that_forgot_grants_nothing_at_first(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
-        let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
-        let (held, fresh) = (Key::new("held"), Key::new("fresh"));
+        let ann = lab.client("ann").await?;
+        let bob = lab.client("bob").await?;
+        let held = Key::new("held");
+        let fresh = Key::new("fresh");
         ann.take(&held, lab.long()).await?;
         lab.forget().await?;
         let claim = bob.claim(&held, lab.long());
@@ -68,7 +71,9 @@ pub(super) async fn a_store_that_forgot_grants_nothing_at_first(lab: &Locks) -> 
 
 pub(super) async fn tokens_rise_over_a_loss_of_memory(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
-        let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+        let ann = lab.client("ann").await?;
+        let bob = lab.client("bob").await?;
+        let key = Key::new("k");
         let (claim, before) = ann.take(&key, lab.long()).await?;
         ann.release(&claim, before).await?;
         lab.forget().await?;
@@ -81,17 +86,21 @@ pub(super) async fn tokens_rise_over_a_loss_of_memory(lab: &Locks) -> Verdict {
 
 pub(super) async fn a_holder_registers_again_after_a_loss_of_memory(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
-        let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+        let ann = lab.client("ann").await?;
+        let bob = lab.client("bob").await?;
+        let key = Key::new("k");
         let ttl = lab.settings().max_ttl;
         let (claim, token) = ann.take(&key, ttl).await?;
         lab.forget().await?;
         let renewal = ann.renew(&claim, token).await?;
         let what = "`renew` of k (the store lost its data and has no higher token)";
         lab.during_quarantine(require_eq(what, &renewal, &Renewal::Renewed))?;
-        let holder = bob.holder(&key).await?;
-        let holder = holder.map(|holder| (holder.owner, holder.instance, holder.token));
+
+        let holder =
+            bob.holder(&key).await?.map(|holder| (holder.owner, holder.instance, holder.token));
         let wanted = Some((ann.owner.clone(), ann.instance, token));
         lab.during_quarantine(require_eq("the holder of k", &holder, &wanted))?;
+
         let rival = bob.claim(&key, ttl);
         let refused = lab.within("acquire", bob.backend.acquire(&rival)).await?;
         let expected = "`HeldBy` or `Quarantined` after the old holder restored its lease";
@@ -100,6 +109,7 @@ pub(super) async fn a_holder_registers_again_after_a_loss_of_memory(lab: &Locks)
             Ok(granted) => lab.during_quarantine(Err(violation(expected, granted)))?,
             Err(error) => return Err(violation(expected, error)),
         }
+
         let release = ann.release(&claim, token).await?;
         let what = "`release` of the restored lease";
         lab.during_quarantine(require_eq(what, &release, &Release::Released))?;
@@ -110,7 +120,9 @@ pub(super) async fn a_holder_registers_again_after_a_loss_of_memory(lab: &Locks)
 }
 
 pub(super) async fn an_older_holder_does_not_register_over_a_newer(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let ttl = lab.long();
     let (old, old_token) = ann.take(&key, ttl).await?;
     ann.release_held(&old, old_token).await?;
@@ -130,7 +142,9 @@ pub(super) async fn an_older_holder_does_not_register_over_a_newer(lab: &Locks) 
 }
 
 pub(super) async fn a_grant_without_trust_does_not_register(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (claim, token) = ann.take(&key, lab.settings().max_ttl).await?;
     lab.forget().await?;
     let claim = claim.untrusted();
@@ -148,7 +162,9 @@ pub(super) async fn a_grant_without_trust_does_not_register(lab: &Locks) -> Verd
 
 pub(super) async fn tokens_rise_over_lost_writes(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
-        let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+        let ann = lab.client("ann").await?;
+        let bob = lab.client("bob").await?;
+        let key = Key::new("k");
         let (claim, token) = ann.take(&key, lab.long()).await?;
         ann.release(&claim, token).await?;
         lab.mark().await?;
@@ -164,7 +180,9 @@ pub(super) async fn tokens_rise_over_lost_writes(lab: &Locks) -> Verdict {
 
 pub(super) async fn a_cut_client_is_not_answered(lab: &Locks) -> Verdict {
     lab.prepare_cut().await;
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     lab.cut(0).await?;
     let claim = ann.claim(&key, lab.long());
     // The call may also hang, because callers have their own timeouts.
@@ -181,6 +199,7 @@ pub(super) async fn a_cut_client_is_not_answered(lab: &Locks) -> Verdict {
             ));
         }
     }
+
     lab.heal(0).await?;
     let mut token = None;
     lab.eventually("a grant after reconnecting", lab.patience(), async || {

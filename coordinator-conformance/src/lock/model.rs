@@ -106,8 +106,12 @@ impl Run<'_> {
 
     /// Updates `valid_until`, allowing 1% for clock drift.
     fn note_first_expiry(&mut self) {
-        let held = self.leases.values().filter_map(|lease| lease.held.as_ref());
-        self.valid_until = held.map(|grant| grant.until - grant.claim.ttl / 100).min();
+        self.valid_until = self
+            .leases
+            .values()
+            .filter_map(|lease| lease.held.as_ref())
+            .map(|grant| grant.until - grant.claim.ttl / 100)
+            .min();
     }
 
     /// Renews leases that are past half their TTL, so that they don't expire during a real-time
@@ -183,7 +187,8 @@ impl Run<'_> {
         let sent_at = Instant::now();
         let response = self.clients[client].acquire(&claim).await?;
         let lease = self.leases.entry(claim.key.clone()).or_default();
-        let (last, held) = (lease.last, lease.held.clone());
+        let last = lease.last;
+        let held = lease.held.clone();
         self.log.push(format!("{client} claims {} as {}: {response:?}", claim.key, claim.id));
         match (response, held) {
             (Acquisition::Granted(token), None) => {

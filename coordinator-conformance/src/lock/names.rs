@@ -9,7 +9,8 @@ use crate::probe::odd_names;
 use crate::report::{Verdict, require};
 
 pub(super) async fn keys_do_not_touch_each_other(lab: &Locks) -> Verdict {
-    let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
     let mut grants = Vec::new();
     for name in odd_names(MAX_SCOPED_BYTES) {
         let key = Key::new(name);
@@ -26,7 +27,8 @@ pub(super) async fn keys_do_not_touch_each_other(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn namespaces_do_not_touch_each_other(lab: &Locks) -> Verdict {
-    let (here, key) = (lab.client("ann").await?, Key::new("k"));
+    let here = lab.client("ann").await?;
+    let key = Key::new("k");
     let there = lab.client_on(lab.connect_elsewhere().await?, "ann");
     let (claim, token) = here.take(&key, lab.long()).await?;
     there.require_free(&key, "in another namespace").await?;
@@ -63,7 +65,8 @@ pub(super) async fn a_malformed_key_is_rejected(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Locks) -> Verdict {
-    let (ann, key) = (lab.client("ann").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let key = Key::new("k");
     let longest = lab.settings().max_ttl;
     for ttl in [Duration::ZERO, longest + Duration::from_millis(1), longest * 100] {
         let claim = ann.claim(&key, ttl);

@@ -23,7 +23,8 @@ pub(super) async fn two_processes_share_their_leases(lab: &Locks) -> Verdict {
         })
         .await;
     }
-    let (ann, key) = (&lab.client("ann").await?, Key::new("k"));
+    let ann = &lab.client("ann").await?;
+    let key = Key::new("k");
     // Start the clock early, in case it is process-local and initialized on first use.
     ann.take(&Key::new("early"), lab.long()).await?;
     SecondProcess::with(lab, async |bob| {

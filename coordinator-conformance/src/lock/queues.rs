@@ -51,10 +51,13 @@ async fn serve(
     waiters: &[&Client<'_>],
     key: Key,
 ) -> Result<Observation, Stop> {
-    let (key, count) = (&key, waiters.len());
+    let key = &key;
+    let count = waiters.len();
     let (claim, token) = ann.take(key, lab.long()).await?;
-    let (begun, served) = (&watch::Sender::new(0), &RefCell::new(Vec::new()));
+    let begun = &watch::Sender::new(0);
+    let served = &RefCell::new(Vec::new());
     let releases = &RefCell::new(Vec::new());
+
     let waiting = waiters.iter().enumerate().map(|(number, waiter)| async move {
         reaches(begun, number).await;
         let claim = waiter.claim(key, lab.long());
@@ -86,7 +89,9 @@ async fn serve(
     };
     let expected = "`wait_turn` to return after a release";
     served_before(expected, all_served, release, no_progress).await?;
-    let (served, in_order) = (served.take(), (0..count).collect::<Vec<_>>());
+
+    let served = served.take();
+    let in_order = (0..count).collect::<Vec<_>>();
     // The store may skip a waiter that stalls until its reservation expires, but all grants before
     // the stall must still be in order.
     let lapsed = |pair: &[Instant]| pair[1] - pair[0] >= TURN * 9 / 10;
@@ -107,7 +112,8 @@ async fn reaches(count: &watch::Sender<usize>, wanted: usize) {
 /// The waiter under test is queued behind several others: one that crashed (in real time only), two
 /// that are woken but never acquire the lease, and one that stopped waiting.
 pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
-    let (ann, key) = (lab.client("ann").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let key = Key::new("k");
     if !ann.backend.capabilities().wakes {
         return Err(Stop::Skip(Skip::NoWakes));
     }
@@ -117,14 +123,15 @@ pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
         lapses += 1;
         waits_and_dies(lab, &key).await?;
     }
-    let (bob, amy, eve, dan) = (
-        lab.client("bob").await?,
-        lab.client("amy").await?,
-        lab.client("eve").await?,
-        lab.client("dan").await?,
-    );
-    let (silent, mute) = (bob.claim(&key, lab.long()), amy.claim(&key, lab.long()));
+
+    let bob = lab.client("bob").await?;
+    let amy = lab.client("amy").await?;
+    let eve = lab.client("eve").await?;
+    let dan = lab.client("dan").await?;
+    let silent = bob.claim(&key, lab.long());
+    let mute = amy.claim(&key, lab.long());
     let next = dan.claim(&key, lab.long());
+
     let first_idle = bob.backend.wait_turn(&silent);
     let second_idle = async {
         wait_until_queued(&bob, &key).await?;
@@ -165,7 +172,8 @@ pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
 async fn waits_and_dies(lab: &Locks, key: &Key) -> Verdict {
     let process = Process::start()?;
     let waiter = process.run(lab.client("joe")).await?;
-    let (backend, claim) = (waiter.backend.clone(), waiter.claim(key, lab.long()));
+    let backend = waiter.backend.clone();
+    let claim = waiter.claim(key, lab.long());
     process.spawn(async move { backend.wait_turn(&claim).await });
     process.run(wait_until_queued(&waiter, key)).await?;
     process.end().await

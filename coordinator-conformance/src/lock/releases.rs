@@ -17,7 +17,9 @@ use crate::timing::{just_after_expiry, outlive};
 const RESERVATION: Duration = Duration::from_secs(1);
 
 pub(super) async fn only_the_grant_itself_is_renewed(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (claim, token) = ann.take(&key, lab.long()).await?;
     for wrong in [token.get() - 1, token.get() + 1] {
         let wrong = FencingToken::new(wrong);
@@ -32,7 +34,9 @@ pub(super) async fn only_the_grant_itself_is_renewed(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn an_expired_grant_is_not_renewed(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (claim, token) = ann.take(&key, SHORT).await?;
     wait_for_expiry(&bob, &key, SHORT).await?;
     ann.renew_is(&claim, token, Renewal::Lost, "the grant has expired").await?;
@@ -65,7 +69,8 @@ enum Late {
 /// its TTL (clause 2), so this uses the expiry reported by the store.
 async fn is_refused_after_expiry(client: &Client<'_>, late: Late) -> Verdict {
     just_after_expiry(client.lab, &format!("late-{late:?}"), async |ttl, key| {
-        let (key, sent_at) = (Key::new(key), Instant::now());
+        let key = Key::new(key);
+        let sent_at = Instant::now();
         let (claim, token) = client.take(&key, ttl).await?;
         if let Some(holder) = client.holder(&key).await? {
             let Some(free_in) = holder.free_in else {
@@ -94,7 +99,9 @@ async fn wait_for_expiry(client: &Client<'_>, key: &Key, limit: Duration) -> Ver
 }
 
 pub(super) async fn a_superseded_grant_is_not_renewed(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (old, old_token) = ann.take(&key, SHORT).await?;
     let (_, token) = bob.eventually_granted(&key, lab.long(), SHORT, "its TTL has passed").await?;
     ann.renew_is(&old, old_token, Renewal::Lost, "another client holds the key").await?;
@@ -103,7 +110,9 @@ pub(super) async fn a_superseded_grant_is_not_renewed(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_stale_token_releases_nothing(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (old, stale) = ann.take(&key, SHORT).await?;
     let (claim, token) =
         bob.eventually_granted(&key, lab.long(), SHORT, "its TTL has passed").await?;
@@ -117,7 +126,9 @@ pub(super) async fn a_stale_token_releases_nothing(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn acquire_waits_for_no_holder(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let ttl = lab.long();
     ann.take(&key, ttl).await?;
     let sent_at = Instant::now();
@@ -127,7 +138,9 @@ pub(super) async fn acquire_waits_for_no_holder(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_release_frees_at_once(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     for _ in 0..3 {
         let (claim, token) = ann.take(&key, lab.long()).await?;
         ann.release_held(&claim, token).await?;
@@ -140,7 +153,9 @@ pub(super) async fn a_release_frees_at_once(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_release_after_a_loss_is_answered(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (claim, token) = ann.take(&key, SHORT).await?;
     wait_for_expiry(&bob, &key, SHORT).await?;
     ann.release_is(&claim, token, Release::NotHeld, "the grant has expired").await?;
@@ -158,7 +173,8 @@ async fn kept_for(
     key: &Key,
     next: &MemberId,
 ) -> Result<Option<(Instant, FencingToken)>, Stop> {
-    let (ann, eve) = (lab.client("ann").await?, lab.client("eve").await?);
+    let ann = lab.client("ann").await?;
+    let eve = lab.client("eve").await?;
     let (claim, token) = ann.take(key, lab.long()).await?;
     let sent_at = Instant::now();
     ann.hand_over(&claim, token, next).await?;

@@ -19,7 +19,9 @@ pub(super) fn require_increase(over: &str, before: FencingToken, after: FencingT
 }
 
 pub(super) async fn tokens_rise_over_releases(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let mut last = FencingToken::new(0);
     for turn in 0..10 {
         let client = if turn % 3 == 0 { &ann } else { &bob };
@@ -32,7 +34,9 @@ pub(super) async fn tokens_rise_over_releases(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn tokens_rise_over_expiry(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (lab.client("ann").await?, lab.client("bob").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let bob = lab.client("bob").await?;
+    let key = Key::new("k");
     let (_, mut last) = ann.take(&key, SHORT).await?;
     for client in [&bob, &bob, &ann] {
         let (_, token) =
@@ -54,7 +58,8 @@ pub(super) async fn tokens_follow_the_clock(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn tokens_exceed_the_floor(lab: &Locks) -> Verdict {
-    let (ann, key) = (lab.client("ann").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let key = Key::new("k");
     let (claim, first) = ann.take(&key, lab.long()).await?;
     ann.release_held(&claim, first).await?;
     // This floor is one hour ahead if tokens are millisecond timestamps, and far ahead if they come
@@ -69,7 +74,8 @@ pub(super) async fn tokens_exceed_the_floor(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn a_floor_from_far_ahead_is_ignored(lab: &Locks) -> Verdict {
-    let (ann, key) = (lab.client("ann").await?, Key::new("k"));
+    let ann = lab.client("ann").await?;
+    let key = Key::new("k");
     let mut last = FencingToken::new(0);
     for far in [NUMBER_LIMIT - 3, NUMBER_LIMIT - 2, u64::MAX] {
         let claim = ann.claim(&key, lab.long()).floor(Some(FencingToken::new(far)));
@@ -85,19 +91,26 @@ pub(super) async fn a_floor_from_far_ahead_is_ignored(lab: &Locks) -> Verdict {
 pub(super) async fn tokens_rise_over_a_restart(lab: &Locks) -> Verdict {
     lab.with_short_max_ttl(async |lab| {
         lab.prepare_restart().await;
-        let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
-        let (held, free, ttl) = (Key::new("held"), Key::new("free"), lab.long());
+        let ann = lab.client("ann").await?;
+        let bob = lab.client("bob").await?;
+        let held = Key::new("held");
+        let free = Key::new("free");
+        let ttl = lab.long();
         let (claim, first) = ann.take(&free, ttl).await?;
         ann.release(&claim, first).await?;
         let sent_at = Instant::now();
         let (_, kept) = ann.take(&held, ttl).await?;
         lab.restart().await?;
+
         let read = async || bob.backend.holder(&held).await;
-        let holder = lab.retry_after_restart("`holder`", read, LockError::kind).await?;
-        let holder = holder.map(|holder| (holder.owner, holder.instance, holder.token));
+        let holder = lab
+            .retry_after_restart("`holder`", read, LockError::kind)
+            .await?
+            .map(|holder| (holder.owner, holder.instance, holder.token));
         let wanted = Some((ann.owner.clone(), ann.instance, kept));
         let is_kept = require_eq("the holder after a restart", &holder, &wanted);
         unless_late(sent_at, ttl, is_kept)?;
+
         let rival = bob.claim(&held, ttl);
         // The store may be in quarantine, and the lease may have expired by now.
         let acquire = async || match bob.backend.acquire(&rival).await {
@@ -108,6 +121,7 @@ pub(super) async fn tokens_rise_over_a_restart(lab: &Locks) -> Verdict {
         let is_held = matches!(response, Some(Acquisition::HeldBy(_)));
         let expected = "`HeldBy`, because leases must survive a restart";
         unless_late(sent_at, ttl, require(is_held, expected, response))?;
+
         let claim = bob.claim(&free, ttl);
         let second = granted_after(&bob, &claim, lab.settings().max_ttl * 2).await?;
         require_increase("a restart", first, second)

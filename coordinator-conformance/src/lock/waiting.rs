@@ -55,8 +55,11 @@ pub(super) async fn wait_until_queued(waiter: &Client<'_>, key: &Key) -> Verdict
 /// wakeups instead of polling.
 pub(super) async fn take_turn(client: &Client<'_>, claim: &Claim) -> Result<FencingToken, Stop> {
     loop {
-        let hint = client.backend.wait_turn(claim).await;
-        hint.map_err(|error| violation("`wait_turn` to succeed", error))?;
+        client
+            .backend
+            .wait_turn(claim)
+            .await
+            .map_err(|error| violation("`wait_turn` to succeed", error))?;
         if let Acquisition::Granted(token) = client.acquire(claim).await? {
             return Ok(token);
         }
@@ -73,7 +76,8 @@ pub(super) async fn served_before<T>(
     release: impl Future<Output = Verdict>,
     deadline: impl Future<Output = Verdict>,
 ) -> Result<T, Stop> {
-    let (mut waiting, mut release) = (pin!(waiting), pin!(release));
+    let mut waiting = pin!(waiting);
+    let mut release = pin!(release);
     tokio::select! {
         biased;
         served = &mut waiting => {

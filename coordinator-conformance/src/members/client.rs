@@ -200,11 +200,11 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     /// Returns the record of an incarnation, which must exist.
     pub(crate) async fn record(&self, membership: &Membership) -> Result<Member, Stop> {
         let snapshot = self.snapshot().await?;
-        let record = snapshot.get(&membership.id, membership.incarnation).cloned();
-        record.ok_or_else(|| {
+        let Some(record) = snapshot.get(&membership.id, membership.incarnation) else {
             let what = format!("a record of {} {}", membership.id, membership.incarnation);
-            violation(what, snapshot.members)
-        })
+            return Err(violation(what, snapshot.members));
+        };
+        Ok(record.clone())
     }
 
     pub(crate) async fn state(&self, membership: &Membership) -> Result<MemberState, Stop> {
@@ -231,7 +231,8 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     /// Waits for an incarnation to expire.
     pub(crate) async fn wait_for_expiry(&self, membership: &Membership) -> Verdict {
         let what = format!("{} to expire", membership.id);
-        let ttl = membership.ttl;
-        self.lab.eventually(&what, ttl, async || Ok(!self.is_live(membership).await?)).await
+        self.lab
+            .eventually(&what, membership.ttl, async || Ok(!self.is_live(membership).await?))
+            .await
     }
 }

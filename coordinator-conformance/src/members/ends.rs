@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use coordinator_core::{
-    EndReason, Eviction, HeartbeatOutcome, Incarnation, Leave, MemberId, MemberState,
+    EndReason, Eviction, Heartbeat, HeartbeatOutcome, Incarnation, Leave, MemberId, MemberState,
+    Snapshot, TOMBSTONE_RETENTION,
 };
-use coordinator_core::{Snapshot, TOMBSTONE_RETENTION};
 use tokio::time::{Instant, sleep};
 
 use super::client::Members;
@@ -15,9 +15,10 @@ use crate::report::{Verdict, require, require_eq, violation};
 use crate::timing::lasts;
 
 pub(super) async fn leaving_ends_a_life_at_once(lab: &Members) -> Verdict {
-    let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
-    let (membership, stays) =
-        (fleet.join("ann", lab.long()).await?, fleet.join("bob", lab.long()).await?);
+    let fleet = lab.fleet().await?;
+    let other = lab.fleet().await?;
+    let membership = fleet.join("ann", lab.long()).await?;
+    let stays = fleet.join("bob", lab.long()).await?;
     fleet.leave(&membership).await?;
     is_tombstone(&other.snapshot().await?, &membership, EndReason::Left)?;
     fleet.beat_is(&membership, HeartbeatOutcome::Expired, "it has left").await?;
@@ -35,11 +36,13 @@ pub(super) async fn leaving_touches_only_its_own_life(lab: &Members) -> Verdict 
     let new = fleet.join("ann", lab.long()).await?;
     fleet.leave_is(&old, Leave::NotLive, "a newer incarnation has joined").await?;
     fleet.require_live(&new, "after an older incarnation left").await?;
+
     let silent = fleet.join("bob", SHORT).await?;
     fleet.wait_for_expiry(&silent).await?;
     fleet.leave_is(&silent, Leave::NotLive, "its TTL has passed").await?;
     let state = fleet.state(&silent).await?;
     require_eq("bob's state (he expired before calling `leave`)", &state, &MemberState::Due)?;
+
     let nobody = MemberId::from("nobody");
     let call = fleet.store.leave(&fleet.group, &nobody, Incarnation::new(1));
     let response = lab.succeeds("leave", call).await?;
@@ -67,6 +70,7 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
                 Ok((!is_live).then(|| format!("{state:?}")))
             })
             .await?;
+
             // The rejected heartbeats must not have extended the TTL.
             fleet.wait_for_expiry(&membership).await?;
             fleet
@@ -85,7 +89,8 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
 pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
     let known = fleet.join("bob", lab.long()).await?;
-    let (id, incarnation) = (MemberId::from("ann"), known.incarnation);
+    let id = MemberId::from("ann");
+    let incarnation = known.incarnation;
     let max_ttl = lab.settings().max_ttl;
     let sent_at = Instant::now();
     fleet.evict_is(&id, incarnation, Eviction::Entered, "there is no record").await?;
@@ -98,13 +103,8 @@ pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Ver
         Some(MemberState::Due | MemberState::Ended { .. }) | None => false,
     };
     require(is_live, format!("an evicted incarnation, with {max_ttl:?} left"), entered)?;
-    let beat = coordinator_core::Heartbeat::new(
-        fleet.group.clone(),
-        id.clone(),
-        incarnation,
-        1,
-        lab.long(),
-    );
+
+    let beat = Heartbeat::new(fleet.group.clone(), id.clone(), incarnation, 1, lab.long());
     let response = fleet.try_heartbeat(&beat).await?;
     require_eq(
         "`heartbeat` for a record created by `evict`",
@@ -158,7 +158,8 @@ pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
         };
         // Allow 1% for clock drift.
         let slack = reported / 100 + Duration::from_millis(1);
-        let (least, most) = (reported.saturating_sub(slack), sent_at.elapsed() + slack);
+        let least = reported.saturating_sub(slack);
+        let most = sent_at.elapsed() + slack;
         require(
             (least..=most).contains(&ago),
             format!("an incarnation that ended between {least:?} and {most:?} ago"),

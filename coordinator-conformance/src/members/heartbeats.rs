@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coordinator_core::{
-    Epoch, Heartbeat, HeartbeatOutcome, Keyspace, KeyspaceReport, Report, ShardId,
+    Epoch, Heartbeat, HeartbeatOutcome, Keyspace, KeyspaceReport, Member, Profile, Report, ShardId,
 };
 use tokio::time::Instant;
 
@@ -42,9 +42,10 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
             require(is_alive, "`Alive` for a heartbeat within the TTL", response)?;
             let record = fleet.record(&membership).await?;
             until(newest, ttl * 7 / 10).await;
+
             // Send the same heartbeat number with different contents, then send a lower number.
             let mut forged = with(second.clone(), report(9, &[9]));
-            let mut profile = coordinator_core::Profile::new();
+            let mut profile = Profile::new();
             profile.weight = 9;
             forged.profile = Some(profile);
             let late = Instant::now();
@@ -59,14 +60,15 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
                     response,
                 )?;
             }
+
             let after = fleet.record(&membership).await?;
             if observed_within(sent_at, ttl) == Observation::TooLate {
                 return Ok(Observation::TooLate);
             }
-            let facts = |member: &coordinator_core::Member| {
-                (member.beat, member.profile.clone(), member.report.clone())
-            };
+            let facts =
+                |member: &Member| (member.beat, member.profile.clone(), member.report.clone());
             require_eq("the record after old heartbeats", &facts(&after), &facts(&record))?;
+
             // If these heartbeats had extended the membership, it would last a full TTL from when
             // they were sent.
             until(newest, ttl).await;

@@ -1,6 +1,6 @@
 //! Checks joins, name conflicts and incarnation numbers.
 
-use coordinator_core::{EndReason, Incarnation, Joined, MemberState, NUMBER_LIMIT};
+use coordinator_core::{EndReason, Incarnation, Joined, MemberState, NUMBER_LIMIT, Snapshot};
 
 use super::client::{Members, Membership};
 use crate::join::join_all;
@@ -63,7 +63,8 @@ pub(super) async fn incarnations_exceed_the_floor(lab: &Members) -> Verdict {
 }
 
 pub(super) async fn joining_twice_is_one_life(lab: &Members) -> Verdict {
-    let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
+    let fleet = lab.fleet().await?;
+    let other = lab.fleet().await?;
     let join = fleet.request("ann", lab.long());
     let (first, _) = fleet.enter(&join).await?;
     let (again, snapshot) = other.enter(&join).await?;
@@ -109,7 +110,8 @@ pub(super) async fn of_many_that_join_under_one_name_one_does(lab: &Members) -> 
 }
 
 pub(super) async fn a_live_name_is_taken(lab: &Members) -> Verdict {
-    let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
+    let fleet = lab.fleet().await?;
+    let other = lab.fleet().await?;
     let membership = fleet.join("ann", lab.long()).await?;
     fleet.beat(&membership).await?;
     let before = fleet.versions().await?;
@@ -156,7 +158,7 @@ pub(super) async fn a_due_name_is_free_and_leaves_a_tombstone(lab: &Members) -> 
 
 /// Requires that the snapshot contains a tombstone for this incarnation with the given reason.
 pub(crate) fn is_tombstone(
-    snapshot: &coordinator_core::Snapshot,
+    snapshot: &Snapshot,
     membership: &Membership,
     wanted: EndReason,
 ) -> Verdict {

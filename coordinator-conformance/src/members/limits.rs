@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use coordinator_core::{ErrorKind, Eviction, HeartbeatOutcome, Joined, MemberId, MembershipError};
-use coordinator_core::{Group, Join, MAX_MEMBERS, MAX_METADATA_BYTES, MAX_NAME_BYTES, Profile};
+use coordinator_core::{
+    ErrorKind, Eviction, Group, HeartbeatOutcome, Join, Joined, MAX_MEMBERS, MAX_METADATA_BYTES,
+    MAX_NAME_BYTES, MemberId, MembershipError, Profile,
+};
 use tokio::time::Instant;
 
 use super::client::{Fleet, Members};
@@ -148,12 +150,13 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
         Observation::InTime => Ok(()),
         Observation::TooLate => Err(Stop::Skip(Skip::TooSlow)),
     };
+
     let ids: Vec<_> = (0..MAX_MEMBERS + LAST_SLOTS)
         .map(|number| MemberId::new(format!("member-{number}")))
         .collect();
     let (early, late) = ids.split_at(MAX_MEMBERS - LAST_SLOTS);
-    let joined = join_all(early[..WAVE].iter().map(|id| fleet.join(id.as_str(), ttl))).await;
-    let memberships = joined.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let joins = early[..WAVE].iter().map(|id| fleet.join(id.as_str(), ttl));
+    let memberships = join_all(joins).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     // Each join returns all members, which would add up to eight million records. Evicting an
     // unknown incarnation also takes a slot (clause 6) and has a much smaller response.
     for wave in early[WAVE..].chunks(WAVE) {
@@ -162,6 +165,7 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
         join_all(wave.iter().map(enter)).await.into_iter().collect::<Verdict>()?;
         in_time()?;
     }
+
     let responses = join_all(late.iter().map(async |id| {
         let what = format!("`join` of {id} in nearly full group {}", fleet.group);
         let join = fleet.request(id.as_str(), ttl);
@@ -176,6 +180,7 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
     let what = format!("the number of joins admitted to the last slots (out of {MAX_MEMBERS})");
     // If members expired, extra joins may succeed, but there should never be fewer than expected.
     require(admitted >= LAST_SLOTS, format!("{what} to be {LAST_SLOTS}"), admitted)?;
+
     let beat = fleet.try_heartbeat(&fleet.next_beat(&memberships[0])).await?;
     in_time()?;
     require_eq(&what, &admitted, &LAST_SLOTS)?;

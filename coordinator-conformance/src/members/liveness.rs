@@ -14,7 +14,8 @@ use crate::report::{Stop, Verdict, require, require_eq, violation};
 use crate::timing::{just_after_expiry, lasts, outlasts_runtime, outlive};
 
 pub(super) async fn a_member_is_listed_from_its_join(lab: &Members) -> Verdict {
-    let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
+    let fleet = lab.fleet().await?;
+    let other = lab.fleet().await?;
     let mut join = fleet.request("ann", lab.long());
     join.fixed = true;
     join.profile.metadata.insert("address".into(), "10.0.0.1:80 \u{1F980}".into());
@@ -24,6 +25,7 @@ pub(super) async fn a_member_is_listed_from_its_join(lab: &Members) -> Verdict {
     join.profile.keyspaces = ["orders".into(), "users".into()].into();
     join.profile.format = 3;
     let (membership, first) = fleet.enter(&join).await?;
+
     let snapshots = [first, fleet.snapshot().await?, other.snapshot().await?];
     for snapshot in &snapshots {
         let Some(record) = snapshot.get(&membership.id, membership.incarnation) else {
@@ -135,8 +137,10 @@ pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdic
 }
 
 pub(super) async fn a_silent_member_is_live_no_longer(lab: &Members) -> Verdict {
-    let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
-    let (silent, lively) = (fleet.join("ann", SHORT).await?, fleet.join("bob", lab.long()).await?);
+    let fleet = lab.fleet().await?;
+    let other = lab.fleet().await?;
+    let silent = fleet.join("ann", SHORT).await?;
+    let lively = fleet.join("bob", lab.long()).await?;
     other.wait_for_expiry(&silent).await?;
     let state = other.state(&silent).await?;
     require_eq("the state of a member that sent no heartbeats", &state, &MemberState::Due)?;
@@ -157,11 +161,14 @@ pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict
     fleet.beat_is(&membership, HeartbeatOutcome::Expired, "a new incarnation has joined").await?;
     fleet.require_not_live(&membership, "because a new incarnation has joined").await?;
     fleet.require_live(&next, "despite the old incarnation's heartbeat").await?;
+
     let cases = [Late::Heartbeat, Late::Leave, Late::Join]
         .into_iter()
         .flat_map(|late| [(TtlFrom::Join, late), (TtlFrom::Heartbeat, late)]);
-    let refused = join_all(cases.map(|(from, late)| is_refused_after_expiry(&fleet, from, late)));
-    refused.await.into_iter().collect()
+    join_all(cases.map(|(from, late)| is_refused_after_expiry(&fleet, from, late)))
+        .await
+        .into_iter()
+        .collect()
 }
 
 /// The last request that set the member's TTL.
@@ -186,7 +193,8 @@ async fn is_refused_after_expiry<P: ?Sized + 'static>(
     from: TtlFrom,
     late: Late,
 ) -> Verdict {
-    let (lab, name) = (connection.lab, format!("late-{late:?}-after-{from:?}"));
+    let lab = connection.lab;
+    let name = format!("late-{late:?}-after-{from:?}");
     just_after_expiry(lab, &name, async |ttl, group| {
         let fleet = Fleet { lab, store: connection.store.clone(), group: group.into() };
         let mut sent_at = Instant::now();
@@ -196,7 +204,8 @@ async fn is_refused_after_expiry<P: ?Sized + 'static>(
         };
         let (mut membership, _) = fleet.enter(&join).await?;
         if let TtlFrom::Heartbeat = from {
-            (membership.ttl, sent_at) = (ttl, Instant::now());
+            membership.ttl = ttl;
+            sent_at = Instant::now();
             fleet.beat(&membership).await?;
         }
         outlive(ttl).await;

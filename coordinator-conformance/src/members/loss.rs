@@ -10,23 +10,26 @@ use crate::report::{Stop, Verdict, require, require_eq, violation};
 pub(super) async fn incarnations_rise_over_a_restart(lab: &Members) -> Verdict {
     lab.prepare_restart().await;
     let fleet = lab.fleet().await?;
-    let (ann, bob) = (fleet.join("ann", lab.long()).await?, fleet.join("bob", lab.long()).await?);
+    let ann = fleet.join("ann", lab.long()).await?;
+    let bob = fleet.join("bob", lab.long()).await?;
     fleet.leave(&bob).await?;
     lab.restart().await?;
-    let (store, kind) = (&fleet.store, MembershipError::kind);
-    let read = async || store.snapshot(&fleet.group).await;
-    let snapshot = lab.retry_after_restart("`snapshot`", read, kind).await?;
+
+    let read = async || fleet.store.snapshot(&fleet.group).await;
+    let snapshot = lab.retry_after_restart("`snapshot`", read, MembershipError::kind).await?;
     let state = snapshot.get(&ann.id, ann.incarnation).map(|ann| ann.state);
     let is_live = matches!(state, Some(MemberState::Live { .. }));
     require(is_live, "ann to be live after a restart", state)?;
+
     let beat = fleet.next_beat(&ann);
-    let send = async || store.heartbeat(&beat).await;
-    let outcome = lab.retry_after_restart("`heartbeat`", send, kind).await?;
+    let send = async || fleet.store.heartbeat(&beat).await;
+    let outcome = lab.retry_after_restart("`heartbeat`", send, MembershipError::kind).await?;
     let is_alive = matches!(outcome, HeartbeatOutcome::Alive { .. });
     require(is_alive, "`Alive` for ann after a restart", outcome)?;
+
     let request = fleet.request("bob", lab.long());
-    let join = async || store.join(&request).await;
-    match lab.retry_after_restart("`join`", join, kind).await? {
+    let join = async || fleet.store.join(&request).await;
+    match lab.retry_after_restart("`join`", join, MembershipError::kind).await? {
         Joined::Member { incarnation, .. } => {
             require_increase("a restart", bob.incarnation, incarnation)
         }

@@ -108,7 +108,8 @@ impl Run<'_> {
     }
 
     async fn new_join(&mut self) -> Verdict {
-        let (name, ttl) = (NAMES[self.random.below(NAMES.len())], self.ttl());
+        let name = NAMES[self.random.below(NAMES.len())];
+        let ttl = self.ttl();
         let join = self.fleet.request(name, ttl);
         self.try_join(name, join).await
     }
@@ -129,7 +130,8 @@ impl Run<'_> {
         let response = self.fleet.try_join(&join).await?;
         self.log.push(format!("{name} joins as {}: {}", join.instance, describe(&response)));
         let known = self.names.entry(name).or_default();
-        let (last, membership) = (known.last, known.membership.clone());
+        let last = known.last;
+        let membership = known.membership.clone();
         match (response, membership.filter(|(_, membership)| self.lasts(membership))) {
             (Joined::Member { incarnation, .. }, None) => {
                 let wanted = format!("an incarnation above {last}");
@@ -166,8 +168,9 @@ impl Run<'_> {
             return self.differs("the member to be live in its own join response", state);
         };
         let exact = self.in_virtual_time();
-        let known = self.names.get_mut(name);
-        let Some((_, membership)) = known.and_then(|name| name.membership.as_mut()) else {
+        let Some((_, membership)) =
+            self.names.get_mut(name).and_then(|name| name.membership.as_mut())
+        else {
             return Ok(());
         };
         let until = sent_at + expires_in;
@@ -222,6 +225,7 @@ impl Run<'_> {
             "{} {} sends heartbeat {}: alive {alive}",
             beat.id, beat.incarnation, beat.beat
         ));
+
         let Some(mut kept) = self.kept(&beat.id, beat.incarnation) else {
             return match response {
                 HeartbeatOutcome::Expired => Ok(()),
@@ -252,10 +256,8 @@ impl Run<'_> {
             return Ok(());
         }
         let chosen = self.random.below(self.memberships.len());
-        let (id, incarnation) = {
-            let membership = &self.memberships[chosen];
-            (membership.id.clone(), membership.incarnation)
-        };
+        let id = self.memberships[chosen].id.clone();
+        let incarnation = self.memberships[chosen].incarnation;
         let call = self.fleet.store.leave(&self.fleet.group, &id, incarnation);
         let response = self.fleet.lab.succeeds("leave", call).await?;
         self.log.push(format!("{id} {incarnation} leaves: {response:?}"));
@@ -280,8 +282,10 @@ impl Run<'_> {
                 (member.id.clone(), (member.incarnation, seen.unwrap_or(0)))
             })
             .collect();
-        let kept = self.names.values().filter_map(|name| name.membership.as_ref());
-        let wanted: BTreeMap<_, _> = kept
+        let wanted: BTreeMap<_, _> = self
+            .names
+            .values()
+            .filter_map(|name| name.membership.as_ref())
             .filter(|(_, membership)| self.lasts(membership))
             .map(|(join, membership)| (join.id.clone(), (membership.incarnation, membership.seen)))
             .collect();

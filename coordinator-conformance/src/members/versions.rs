@@ -33,8 +33,10 @@ pub(super) async fn versions_grow_with_each_change(lab: &Members) -> Verdict {
         format!("a higher membership version than in {empty:?}"),
         known,
     )?;
+
     let bob = fleet.join("bob", lab.long()).await?;
     members_grew(&fleet, "a join", &mut known).await?;
+
     let mut beat = fleet.next_beat(&ann);
     let mut profile = Profile::new();
     profile.weight = 5;
@@ -42,10 +44,12 @@ pub(super) async fn versions_grow_with_each_change(lab: &Members) -> Verdict {
     fleet.send(&beat).await?;
     members_grew(&fleet, "a profile change", &mut known).await?;
     require_eq("the new profile", &fleet.record(&ann).await?.profile, &profile)?;
+
     fleet.leave(&ann).await?;
     members_grew(&fleet, "a leave", &mut known).await?;
     fleet.evict_is(&bob.id, bob.incarnation, Eviction::Marked, "it is live").await?;
     members_grew(&fleet, "an eviction", &mut known).await?;
+
     let silent = fleet.join("cid", SHORT).await?;
     fleet.wait_for_expiry(&silent).await?;
     known = fleet.versions().await?;
@@ -55,7 +59,8 @@ pub(super) async fn versions_grow_with_each_change(lab: &Members) -> Verdict {
 
 pub(super) async fn versions_rest_without_changes(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let (ann, bob) = (fleet.join("ann", lab.long()).await?, fleet.join("bob", SHORT).await?);
+    let ann = fleet.join("ann", lab.long()).await?;
+    let bob = fleet.join("bob", SHORT).await?;
     let old = fleet.next_beat(&ann);
     let known = fleet.versions().await?;
     fleet.beat(&ann).await?;
@@ -107,8 +112,8 @@ async fn news<P: ?Sized + 'static>(
 
 pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let (membership, other) =
-        (fleet.join("ann", lab.long()).await?, fleet.join("bob", lab.long()).await?);
+    let membership = fleet.join("ann", lab.long()).await?;
+    let other = fleet.join("bob", lab.long()).await?;
     // The member's own report also changes the versions, so send it before comparing anything.
     news(&fleet, &membership, Versions::default(), true).await?;
     let known = fleet.versions().await?;
@@ -118,6 +123,7 @@ pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
         let reported = news(&fleet, &membership, Versions::default(), wants_reports).await?;
         require_eq("the snapshot for a caller with no known versions", &reported, &Some(known))?;
     }
+
     let mut beat = fleet.next_beat(&other);
     beat.report = report(7, &[1]);
     fleet.send(&beat).await?;
@@ -126,6 +132,7 @@ pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
     require_eq("the snapshot after a new report (without `wants_reports`)", &reported, &None)?;
     let reported = news(&fleet, &membership, known, true).await?;
     require_eq("the snapshot after a new report (with `wants_reports`)", &reported, &Some(newer))?;
+
     fleet.leave(&other).await?;
     let newest = fleet.versions().await?;
     for wants_reports in [false, true] {

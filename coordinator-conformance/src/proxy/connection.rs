@@ -71,7 +71,7 @@ impl Connection {
             command = self.close_commands.recv() => {
                 // The server may already have accepted the connection. If so, the server side must
                 // be closed too. Silencing doesn't wait for that, which would prolong an outage.
-                if command.as_ref().is_none_or(|it| !matches!(it.cut, Cut::Silence)) {
+                if command.as_ref().is_none_or(|command| !matches!(command.cut, Cut::Silence)) {
                     let server = timeout(CONNECT_TIMEOUT, reached).await;
                     sides.server = server.ok().and_then(Result::ok);
                 }
@@ -83,6 +83,7 @@ impl Connection {
             None if sides.server.is_none() => sides.reset(),
             None => {}
         }
+
         while sides.client.is_some() || sides.server.is_some() {
             let command = tokio::select! {
                 biased;
@@ -123,8 +124,7 @@ impl Sides {
         let (Some(client), Some(server)) = (&mut self.client, &mut self.server) else {
             return pending().await;
         };
-        let without_delay = client.set_nodelay(true).and(server.set_nodelay(true));
-        without_delay.map_err(|_| Broken)?;
+        client.set_nodelay(true).and(server.set_nodelay(true)).map_err(|_| Broken)?;
         let (from_client, to_client) = client.split();
         let (from_server, to_server) = server.split();
         let ((), ()) = tokio::try_join!(
@@ -162,7 +162,6 @@ async fn close(side: Option<TcpStream>) {
     let Some(mut side) = side else { return };
     let mut unread = [0; 4096];
     while matches!(side.try_read(&mut unread), Ok(read) if read > 0) {}
-    let ended: io::Result<()> = side.shutdown().await;
     // The peer may have closed first.
-    drop(ended);
+    drop(side.shutdown().await);
 }

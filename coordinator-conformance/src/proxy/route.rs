@@ -10,7 +10,6 @@ const REDIS_PORT: u16 = 6379;
 
 /// Extracts the host and port from a URL.
 pub(super) fn host_and_port(url: &str) -> io::Result<(String, u16)> {
-    let unusable = || io::Error::other("the URL must contain a single TCP host and port");
     let authority = url.get(host_range(url)).unwrap_or_default();
     let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, port.parse().ok()),
@@ -20,8 +19,12 @@ pub(super) fn host_and_port(url: &str) -> io::Result<(String, u16)> {
     };
     let host = host.trim_matches(['[', ']']);
     // One proxy cannot serve a Unix socket directory or a list of hosts.
-    let port = port.filter(|_| !host.is_empty() && !host.contains(['%', '/', ',']));
-    Ok((host.to_owned(), port.ok_or_else(unusable)?))
+    match port {
+        Some(port) if !host.is_empty() && !host.contains(['%', '/', ',']) => {
+            Ok((host.to_owned(), port))
+        }
+        _ => Err(io::Error::other("the URL must contain a single TCP host and port")),
+    }
 }
 
 /// Replaces the URL's host and port with `address`.
@@ -33,9 +36,9 @@ pub(super) fn through(url: &str, address: SocketAddr) -> String {
 
 /// Returns the byte range of the host and port in the URL.
 fn host_range(url: &str) -> Range<usize> {
-    let start = url.find("://").map_or(0, |at| at + 3);
-    let end = url[start..].find(['/', '?']).map_or(url.len(), |at| start + at);
-    let start = url[start..end].rfind('@').map_or(start, |at| start + at + 1);
+    let start = url.find("://").map_or(0, |index| index + 3);
+    let end = url[start..].find(['/', '?']).map_or(url.len(), |index| start + index);
+    let start = url[start..end].rfind('@').map_or(start, |index| start + index + 1);
     start..end
 }
 

@@ -24,8 +24,9 @@ pub(crate) struct Fenced(Mutex<BTreeMap<String, (Handle, Option<String>)>>);
 impl Fenced {
     pub(super) fn record(&self, locks: Vec<String>, session: Option<&str>) {
         let mut names = lock(&self.0);
-        let entry = |name| (name, (new_handle(), session.map(str::to_owned)));
-        names.extend(locks.into_iter().map(entry));
+        for name in locks {
+            names.insert(name, (new_handle(), session.map(str::to_owned)));
+        }
         if names.len() >= 2 * MAX_NAMES {
             let mut ages: Vec<_> = names.values().map(|(age, _)| *age).collect();
             let oldest_kept = *ages.select_nth_unstable(MAX_NAMES).1;
@@ -44,20 +45,24 @@ impl Fenced {
     /// Completes if one of this process's own transactions keeps blocking one of the locks. `name`
     /// is the name of the whole request.
     pub(crate) async fn self_blockage(&self, node: &Node, name: &str, locks: &[String]) -> Error {
-        let session_of = |it| Some(lock(&self.0).get(it)?.1.clone());
-        let sessions: Vec<_> = locks.iter().filter_map(session_of).collect();
+        let sessions: Vec<_> = locks
+            .iter()
+            .filter_map(|name| lock(&self.0).get(name).map(|(_, session)| session.clone()))
+            .collect();
         if sessions.is_empty() {
             return pending().await;
         }
         // MySQL names the blocker only for users with extra privileges.
         let is_ours = |error: &String| {
             let is_named = |pid: &String| error.contains(&format!("backend {pid} "));
-            sessions.iter().any(|it| it.as_ref().is_none_or(is_named))
+            sessions.iter().any(|session| session.as_ref().is_none_or(is_named))
         };
+
         let mut checks = 0;
         while checks < CHECKS {
             sleep(CHECK_INTERVAL).await;
-            checks = blockage(node, name).filter(is_ours).map_or(0, |_| checks + 1);
+            let is_blocked = blockage(node, name).as_ref().is_some_and(is_ours);
+            checks = if is_blocked { checks + 1 } else { 0 };
         }
         let message = format!(
             "gave up waiting for `{name}`, which an open transaction has fenced; if that is your \

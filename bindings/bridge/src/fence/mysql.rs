@@ -23,6 +23,7 @@ pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<Step, Error> {
     {
         return Err(no_transaction());
     }
+
     let mut replay = Replay { answers: request.answers.iter(), next: None };
     let mut position = None;
     for lease in held.parts()? {
@@ -40,7 +41,7 @@ pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<Step, Error> {
             Some(Err(FenceError::NoRow { .. })) => return Err(held.revoke(LostCause::StoreReset)),
             Some(Err(error)) => {
                 let has_failed =
-                    (request.answers.iter()).any(|it| matches!(it, Answer::Error { .. }));
+                    request.answers.iter().any(|answer| matches!(answer, Answer::Error { .. }));
                 let is_ours = !has_failed || matches!(error, FenceError::OtherStore { .. });
                 return if is_ours { Err(invalid(&error)) } else { Ok(Step::Rethrow) };
             }

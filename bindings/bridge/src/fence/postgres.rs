@@ -15,15 +15,20 @@ const UNKNOWN_KEY: &str = "CO003";
 
 /// Also returns the server process that runs the transaction, once that is fenced.
 pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<(Step, Option<String>), Error> {
-    let fences = held.parts()?.into_iter().map(|it| fence_of(&it, &request.action));
-    let fences = fences.collect::<Result<Vec<_>, _>>()?;
+    let fences = held
+        .parts()?
+        .into_iter()
+        .map(|lease| fence_of(&lease, &request.action))
+        .collect::<Result<Vec<_>, _>>()?;
     let step = match request.answers.last() {
         None => {
-            let probe = ["savepoint coordinator", "release coordinator"];
-            let probe = probe.iter().filter(|_| !request.is_in_transaction);
-            let statements = (probe.map(|sql| Statement::plain(sql, false)))
-                .chain(fences.iter().map(|it| statement(it, request.placeholders)))
-                .collect();
+            let mut statements = Vec::new();
+            if !request.is_in_transaction {
+                // These fail outside a transaction.
+                statements.push(Statement::plain("savepoint coordinator", false));
+                statements.push(Statement::plain("release coordinator", false));
+            }
+            statements.extend(fences.iter().map(|fence| statement(fence, request.placeholders)));
             Step::Run { statements }
         }
         Some(Answer::Value(Some(value))) => {

@@ -45,8 +45,10 @@ impl Guard {
     }
 
     pub(crate) fn key(&self) -> Key {
-        let view = self.view();
-        view.lease().map_or_else(|lost| lost.key, |it| it.key.clone())
+        match self.view().lease() {
+            Ok(lease) => lease.key.clone(),
+            Err(lost) => lost.key,
+        }
     }
 
     /// Returns the fields that describe this kind of lease to the host.
@@ -132,7 +134,7 @@ impl HeldLease {
     /// Returns the leases to fence, of which only a multi-lock has several.
     pub(crate) fn parts(&self) -> Result<Vec<Lease>, Error> {
         match &*self.guard()? {
-            Guard::Locks(_, names) => names.iter().map(|it| self.part(it)).collect(),
+            Guard::Locks(_, names) => names.iter().map(|name| self.part(name)).collect(),
             _ => Ok(vec![self.lease()?.clone()]),
         }
     }
@@ -141,8 +143,9 @@ impl HeldLease {
         let Guard::Locks(guard, _) = &*self.guard()? else {
             return Err(requires("several locks"));
         };
-        let unknown = |_| Error::new(Kind::Invalid, format!("`{name}` isn't one of these locks"));
-        let view = guard.view_of(name).map_err(unknown)?;
+        let view = guard
+            .view_of(name)
+            .map_err(|_| Error::new(Kind::Invalid, format!("`{name}` isn't one of these locks")))?;
         view.lease().cloned().map_err(|lost| self.lose(lost))
     }
 
@@ -161,7 +164,7 @@ impl HeldLease {
     }
 
     pub(super) fn has_overrun(&self) -> bool {
-        self.error.get().is_some_and(|it| it.is_loss(LostCause::Overran))
+        self.error.get().is_some_and(|error| error.is_loss(LostCause::Overran))
     }
 
     pub(super) fn is_stuck(&self) -> bool {
@@ -190,7 +193,8 @@ impl HeldLease {
         let due = due.unwrap_or_else(|| self.acquired.elapsed());
         let ticked = self.until_drain(sleep_until(self.acquired + due)).await?;
         // A tick that is more than a period late restarts the timer, so that two never coincide.
-        let (now, next) = (self.acquired.elapsed(), due + period);
+        let now = self.acquired.elapsed();
+        let next = due + period;
         let next = if next > now { next } else { now + period };
         Ok(ticked.map(|()| next.as_secs_f64()))
     }
@@ -221,9 +225,8 @@ impl HeldLease {
     }
 
     pub(crate) fn is_draining(&self) -> bool {
-        (self.service_stopping().now_or_never())
-            .or_else(|| self.view.draining().now_or_never())
-            .is_some()
+        self.service_stopping().now_or_never().is_some()
+            || self.view.draining().now_or_never().is_some()
     }
 
     /// The node doesn't know of this signal, so it must be told that a run has seen it.

@@ -35,14 +35,14 @@ impl Leases {
     }
 
     async fn handle_stuck(&self, held: &HeldLease) {
-        let (name, terms) = (held.name(), &held.terms);
+        let name = held.name();
         // Code that has been told of a loss has no reason to release its handle.
-        if terms.is_handle && !held.has_overrun() {
+        if held.terms.is_handle && !held.has_overrun() {
             self.outlast_trust(held).await;
             warn!(name, "the lock wasn't released after it was lost; releasing it now");
             return self.finish(held.handle, None);
         }
-        let Some(patience) = terms.abandon_after else {
+        let Some(patience) = held.terms.abandon_after else {
             return error!(
                 name,
                 "{STUCK}; it won't start again until it returns or this process exits, unless you \
@@ -65,36 +65,38 @@ impl Leases {
     /// Shuts the node down. If work doesn't stop in time, this fails and the shutdown continues.
     pub(crate) async fn close(&self, node: &Node) -> Result<(), Error> {
         let mut held = self.held.values();
-        held.retain(|it| !it.ended.is_cancelled());
+        held.retain(|lease| !lease.ended.is_cancelled());
         tokio::select! {
             biased;
             shutdown = node.shutdown() => shutdown?,
             error = self.overrun(node) => return Err(error),
         }
-        held.retain(|it| it.has_overrun());
+        held.retain(|lease| lease.has_overrun());
         timed_out("work was stopped at its drain timeout", &held).map_or(Ok(()), Err)
     }
 
     async fn overrun(&self, node: &Node) -> Error {
-        let limits = self
+        let limit = self
             .held
             .values()
             .into_iter()
-            .map(|it| (it.terms.drain_timeout).saturating_add(it.terms.finish_timeout));
-        let limit = limits.fold(self.defaults().drain_timeout, Duration::max);
+            .map(|lease| lease.terms.drain_timeout.saturating_add(lease.terms.finish_timeout))
+            .fold(self.defaults().drain_timeout, Duration::max);
         timeout(limit, self.all_stuck()).await.ok();
         for held in self.held.values() {
             held.revoke(LostCause::Overran);
         }
         // This also gives the store time to confirm the other releases.
         sleep(CLEANUP_TIME).await;
+
         let mut running = self.held.values();
-        running.retain(|it| it.is_kept());
+        running.retain(|lease| lease.is_kept());
         let problem = "work is still running after its drain timeout, and keeps its leases until \
                        it stops or this process exits";
         if let Some(error) = timed_out(problem, &running) {
             return error;
         }
+
         // The node may be retrying a request of its own, such as saving a schedule's record.
         sleep(LEAVE_TIME).await;
         let work = node.health().work.join(", ");
@@ -111,7 +113,7 @@ impl Leases {
             if held.is_empty() {
                 return pending().await;
             }
-            if held.iter().all(|it| it.is_stuck()) {
+            if held.iter().all(|lease| lease.is_stuck()) {
                 return;
             }
             for lease in held {
@@ -151,8 +153,11 @@ async fn end_when_due(held: &HeldLease) {
 
 fn timed_out(problem: &str, leases: &[Arc<HeldLease>]) -> Option<Error> {
     const LISTED: usize = 10;
-    let names: Vec<_> = leases.iter().take(LISTED).map(|it| it.name()).collect();
+    if leases.is_empty() {
+        return None;
+    }
+    let names: Vec<_> = leases.iter().take(LISTED).map(|lease| lease.name()).collect();
     let more = if leases.len() > LISTED { ", …" } else { "" };
     let message = format!("{problem}: {}{more}", names.join(", "));
-    (!leases.is_empty()).then(|| Error::new(Kind::Timeout, message))
+    Some(Error::new(Kind::Timeout, message))
 }

@@ -49,8 +49,9 @@ pub(super) async fn run_set(
     let service = worker.service.id;
     let source = move || async move {
         let rows: Vec<Row> = callbacks.ask(service, "a list of schedules").await?;
-        let rows = rows.into_iter().map(|row| (row.name, row.cron, row.time_zone));
-        Ok::<Vec<_>, BoxError>(rows.collect())
+        let schedules: Vec<_> =
+            rows.into_iter().map(|row| (row.name, row.cron, row.time_zone)).collect();
+        Ok::<_, BoxError>(schedules)
     };
     let mut set =
         configure!(node.schedules(options.name, source), options, refresh_every, keep_removed);

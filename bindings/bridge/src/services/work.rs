@@ -59,11 +59,14 @@ impl Worker {
         if self.service.stopping.is_cancelled() && !matches!(guard, Guard::Run(_)) {
             return pending().await;
         }
-        let (canceled, started) = (CancellationToken::new(), Instant::now());
+
+        let canceled = CancellationToken::new();
+        let started = Instant::now();
         let terms = Terms { canceled: canceled.clone(), ..self.terms.clone() };
         let (held, finished) = self.leases.start_work(self.service.id, guard, terms);
         let _cancel_on_drop = canceled.drop_guard();
         self.registry.track(work, self.service.id, held.clone());
+
         let (result, guard) = finished.await?;
         let outcome = if result.is_ok() { "ok" } else { "error" };
         metrics::record_work(&self.service.label, outcome, started.elapsed());
