@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{Incoming, Json, Node, Subscription, Topic};
 use serde::{Deserialize, Serialize};
@@ -21,15 +21,13 @@ struct PriceChanged {
 const PRICES: Topic<Json<PriceChanged>> = Topic::new("prices");
 
 fn price(cents: u64) -> Json<PriceChanged> {
-    let sku = "4711".into();
-    Json(PriceChanged { sku, cents })
+    Json(PriceChanged { sku: "4711".into(), cents })
 }
 
 async fn next(
     prices: &mut Subscription<Json<PriceChanged>>,
 ) -> anyhow::Result<Incoming<Json<PriceChanged>>> {
-    let next = timeout(Duration::from_mins(1), prices.next()).await?;
-    next.ok_or_else(|| anyhow::anyhow!("the node shut down"))
+    timeout(Duration::from_mins(1), prices.next()).await?.context("the node shut down")
 }
 
 // Time is virtual here, so sleeps and timeouts take no real time.
@@ -37,10 +35,10 @@ async fn next(
 async fn main() -> anyhow::Result<()> {
     let store = MemoryStore::new();
     let start = async |name: &str| {
-        let node = Node::builder("shop").member(name);
-        node.backend(store.connect(name)).start().await
+        Node::builder("shop").member(name).backend(store.connect(name)).start().await
     };
-    let (a, b) = (start("a").await?, start("b").await?);
+    let a = start("a").await?;
+    let b = start("b").await?;
 
     // The subscription receives messages published from this point on.
     let mut prices = b.bus().subscribe(&PRICES).await?;
@@ -79,5 +77,6 @@ async fn main() -> anyhow::Result<()> {
     ensure!(!gaps.is_empty(), "the lost messages were not reported");
 
     a.shutdown().await?;
-    Ok(b.shutdown().await?)
+    b.shutdown().await?;
+    Ok(())
 }

@@ -16,10 +16,14 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 /// A toy broker client. It delivers every message to every subscriber, and buffers 100 messages.
 #[derive(Clone)]
-struct Acme(broadcast::Sender<(String, Vec<u8>)>);
+struct Acme {
+    sender: broadcast::Sender<(String, Vec<u8>)>,
+}
 
 /// The adapter to pass to `Backend::from_bus`.
-struct AcmeBus(Acme);
+struct AcmeBus {
+    client: Acme,
+}
 
 struct AcmeFeed {
     topics: BTreeSet<String>,
@@ -33,7 +37,7 @@ impl ClusterBus for AcmeBus {
             let message = (frame.topic.name().to_owned(), frame.to_bytes().to_vec());
             // Sending fails only if there is no subscriber, which is fine. With a real client,
             // return `BusError::indeterminate` if sending fails.
-            self.0.0.send(message).ok();
+            self.client.sender.send(message).ok();
         }
         Ok(())
     }
@@ -41,7 +45,7 @@ impl ClusterBus for AcmeBus {
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
         start.must_be_now()?; // this broker stores no history
         let topics = topics.iter().map(|topic| topic.name().to_owned()).collect();
-        let inbox = self.0.0.subscribe();
+        let inbox = self.client.sender.subscribe();
         Ok(Box::new(AcmeFeed { topics, inbox }))
     }
 }
@@ -75,20 +79,25 @@ async fn wait_for_members(node: &Node, wanted: usize) {
 /// Creates an election that needs two of three votes. The voter list is fixed, so extra processes
 /// can't form a second majority.
 fn router(node: &Node) -> Election {
-    let config = ElectionConfig::new("router").ttl(Duration::from_millis(500));
-    node.election(config.by_vote(Quorum::fixed(["a", "b", "c"])))
+    let config = ElectionConfig::new("router")
+        .ttl(Duration::from_millis(500))
+        .by_vote(Quorum::fixed(["a", "b", "c"]));
+    node.election(config)
 }
 
 const NEWS: Topic<String> = Topic::new("news");
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let acme = Acme(broadcast::channel(100).0);
+    let acme = Acme { sender: broadcast::Sender::new(100) };
     let start = async |name: &str| {
-        let backend = Backend::from_bus(AcmeBus(acme.clone()));
+        let backend = Backend::from_bus(AcmeBus { client: acme.clone() });
         Node::builder("edge").member(name).backend(backend).start().await
     };
-    let (a, b, c) = (start("a").await?, start("b").await?, start("c").await?);
+    let a = start("a").await?;
+    let b = start("b").await?;
+    let c = start("c").await?;
+
     let mut news = b.bus().subscribe(&NEWS).others_only().await?;
     for number in 1..=3 {
         a.bus().publish(&NEWS, &format!("message {number}")).await?;
@@ -105,16 +114,20 @@ async fn main() -> anyhow::Result<()> {
             other => bail!("expected a message, got {other:?}"),
         }
     }
+
     // A node that observes an election also votes in it.
-    let (mut seen, _votes) = (router(&b).observe(), router(&c).observe());
+    let mut observer = router(&b).observe();
+    let _votes = router(&c).observe();
     let term = router(&a).campaign().await?;
-    let leader = seen.leader().await.context("the node shut down")?;
+    let leader = observer.leader().await.context("the node shut down")?;
     println!("b sees {} as leader", leader.leader);
     ensure!(leader == term.term(), "a and b disagree about the term");
     term.resign().await?;
+
     wait_for_members(&a, 3).await;
     b.shutdown().await?; // notifies the other members
     wait_for_members(&a, 2).await;
     c.shutdown().await?;
-    Ok(a.shutdown().await?)
+    a.shutdown().await?;
+    Ok(())
 }

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, anyhow, bail, ensure};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{Node, RunError};
 use tokio::time::{Instant, sleep};
@@ -16,52 +16,59 @@ type Terms = Arc<Mutex<Vec<(String, u64, Instant)>>>;
 
 /// Every node calls this function, but only the leader runs the closure.
 async fn schedule(node: Node, terms: Terms) -> Result<(), RunError> {
-    let work = async |term: coordinator_node::Leadership| {
-        let token = term.token()?.get();
-        println!("{} became leader with token {token}", node.id());
-        terms.lock().map_err(|_| "poisoned")?.push((node.id().to_string(), token, Instant::now()));
-        while term.tick(Duration::from_secs(1)).await {
-            println!("{} is running due jobs", node.id());
-        }
-        println!("{} is stepping down", node.id());
-        Ok(())
-    };
-    node.election("scheduler").run(work).await
+    node.election("scheduler")
+        .run(async |term| {
+            let token = term.token()?.get();
+            println!("{} became leader with token {token}", node.id());
+            let entry = (node.id().to_string(), token, Instant::now());
+            terms.lock().map_err(|_| "poisoned")?.push(entry);
+            while term.tick(Duration::from_secs(1)).await {
+                println!("{} is running due jobs", node.id());
+            }
+            println!("{} is stepping down", node.id());
+            Ok(())
+        })
+        .await
 }
 
 // Time is virtual here, so sleeps take no real time. In a real service, use plain `#[tokio::main]`.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> anyhow::Result<()> {
-    let (store, terms) = (MemoryStore::new(), Terms::default());
+    let store = MemoryStore::new();
+    let terms = Terms::default();
     let mut nodes = Vec::new();
     let mut schedulers = Vec::new();
     for name in ["a", "b", "c"] {
-        let backend = store.connect(name);
-        let node = Node::builder("billing").member(name).backend(backend);
-        let node = node.start().await?;
+        let node =
+            Node::builder("billing").member(name).backend(store.connect(name)).start().await?;
         schedulers.push(tokio::spawn(schedule(node.clone(), terms.clone())));
         nodes.push(node);
     }
+
     // Any node can observe the current leader.
     let observer = nodes[2].election("scheduler").observe();
     sleep(Duration::from_secs(3)).await;
     let first = observer.current().map(|term| term.leader);
     println!("c sees {first:?} as leader");
 
-    let leader = nodes.iter().position(|node| Some(node.id()) == first.as_ref());
-    let leader = leader.ok_or_else(|| anyhow::anyhow!("no leader after three seconds"))?;
+    let leader = nodes
+        .iter()
+        .position(|node| Some(node.id()) == first.as_ref())
+        .context("no leader after three seconds")?;
     println!("shutting down {} gracefully", nodes[leader].id());
     let shutdown_at = Instant::now();
     nodes.remove(leader).shutdown().await?;
     sleep(Duration::from_secs(2)).await;
     {
-        let terms = terms.lock().map_err(|_| anyhow::anyhow!("poisoned"))?;
-        ensure!(terms.len() == 2, "expected two terms: {terms:?}");
-        ensure!(terms[0].0 != terms[1].0, "the leader did not change: {terms:?}");
-        ensure!(terms[0].1 < terms[1].1, "the token did not increase: {terms:?}");
-        let (successor, _, since) = &terms[1];
+        let terms = terms.lock().map_err(|_| anyhow!("poisoned"))?;
+        let [(predecessor, old_token, _), (successor, new_token, since)] = terms.as_slice() else {
+            bail!("expected two terms: {terms:?}");
+        };
+        ensure!(predecessor != successor, "the leader did not change: {terms:?}");
+        ensure!(old_token < new_token, "the token did not increase: {terms:?}");
         println!("{successor} took over after {:?}", *since - shutdown_at);
     }
+
     for node in nodes {
         node.shutdown().await?;
     }

@@ -21,8 +21,7 @@ type Started = (MemberId, String);
 
 /// Every process runs this function.
 async fn handle_orders(node: Node, log: UnboundedSender<Started>) -> Result<(), RunError> {
-    let election = node.election("orders");
-    election
+    node.election("orders")
         .run_cloned(async move |term| {
             // Subscribe inside the term, so that standbys receive nothing.
             let mut orders = node.bus().subscribe(&ORDERS).await?;
@@ -48,9 +47,13 @@ async fn publish_backlog(
     for order in 0..100 {
         shop.bus().publish(&ORDERS, &order.to_string()).await?;
     }
+
     let mut next = async || {
-        let started = timeout(Duration::from_secs(1), log.recv()).await;
-        started.ok().flatten().context("nobody handles orders")
+        timeout(Duration::from_secs(1), log.recv())
+            .await
+            .ok()
+            .flatten()
+            .context("nobody handles orders")
     };
     let (leader, first) = next().await?;
     ensure!(first == "0", "{leader} started the old order {first}");
@@ -68,8 +71,7 @@ async fn publish_backlog(
 async fn main() -> anyhow::Result<()> {
     let store = MemoryStore::new();
     let start = async |name: &str| {
-        let node = Node::builder("shop").member(name);
-        node.backend(store.connect(name)).start().await
+        Node::builder("shop").member(name).backend(store.connect(name)).start().await
     };
     let shop = start("shop").await?;
     let (sender, mut log) = mpsc::unbounded_channel();
@@ -85,9 +87,9 @@ async fn main() -> anyhow::Result<()> {
     let first = publish_backlog(&shop, &mut log).await?;
 
     println!("shutting down {first}, which only finishes its current order");
-    let leaving = workers.iter().find(|node| *node.id() == first);
+    let leaving = workers.iter().find(|node| *node.id() == first).context("unknown leader")?;
     let asked = Instant::now();
-    leaving.context("unknown leader")?.shutdown().await?;
+    leaving.shutdown().await?;
     ensure!(asked.elapsed() <= HANDLING_TIME, "the handoff was slow");
     sleep(Duration::from_millis(100)).await;
     let second = publish_backlog(&shop, &mut log).await?;
@@ -102,5 +104,6 @@ async fn main() -> anyhow::Result<()> {
     for node in workers {
         node.shutdown().await?;
     }
-    Ok(shop.shutdown().await?)
+    shop.shutdown().await?;
+    Ok(())
 }

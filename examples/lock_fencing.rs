@@ -24,7 +24,8 @@ impl Account {
         if self.fence > Some(token) {
             return Err(format!("token {token} is stale; the current fence is {:?}", self.fence));
         }
-        (self.balance, self.fence) = (balance, Some(token));
+        self.balance = balance;
+        self.fence = Some(token);
         Ok(())
     }
 }
@@ -34,10 +35,10 @@ impl Account {
 async fn main() -> anyhow::Result<()> {
     let store = MemoryStore::new();
     let start = async |name: &str| {
-        let node = Node::builder("bank").member(name);
-        node.backend(store.connect(name)).start().await
+        Node::builder("bank").member(name).backend(store.connect(name)).start().await
     };
-    let (a, b) = (start("a").await?, start("b").await?);
+    let a = start("a").await?;
+    let b = start("b").await?;
     let mut account = Account::default();
 
     let held = a.lock("account/42").acquire().await?;

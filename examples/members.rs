@@ -12,20 +12,19 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Returns the names of all live members.
 fn names(members: &Members) -> Vec<String> {
-    let current = members.current().into_iter();
-    current.map(|member| member.id.to_string()).collect()
+    members.current().into_iter().map(|member| member.id.to_string()).collect()
 }
 
 /// Waits until the live members are exactly `wanted`. Uses change notifications instead of polling.
 async fn until(members: &Members, wanted: &[&str]) -> anyhow::Result<()> {
     let mut members = members.clone();
-    let seen = timeout(Duration::from_mins(1), async {
+    timeout(Duration::from_mins(1), async {
         while names(&members) != wanted {
             ensure!(members.changed().await, "the node shut down");
         }
         Ok(())
-    });
-    seen.await??;
+    })
+    .await??;
     println!("members: {wanted:?}");
     Ok(())
 }
@@ -35,16 +34,21 @@ async fn until(members: &Members, wanted: &[&str]) -> anyhow::Result<()> {
 async fn main() -> anyhow::Result<()> {
     let store = MemoryStore::new();
     let start = async |name: &str| {
-        let node = Node::builder("fleet").member(name).zone("eu-1");
-        let node = node.metadata("address", format!("{name}.internal:7000"));
-        let ttl = Duration::from_secs(5);
-        node.ttl(ttl).backend(store.connect(name)).start().await
+        Node::builder("fleet")
+            .member(name)
+            .zone("eu-1")
+            .metadata("address", format!("{name}.internal:7000"))
+            .ttl(Duration::from_secs(5))
+            .backend(store.connect(name))
+            .start()
+            .await
     };
     let a = start("a").await?;
     let members = a.members();
     until(&members, &["a"]).await?;
 
-    let (b, c) = (start("b").await?, start("c").await?);
+    let b = start("b").await?;
+    let c = start("c").await?;
     until(&members, &["a", "b", "c"]).await?;
     for member in members.current() {
         println!(
@@ -71,5 +75,6 @@ async fn main() -> anyhow::Result<()> {
     let c = start("c").await?;
     until(&members, &["a", "c"]).await?;
     c.shutdown().await?;
-    Ok(a.shutdown().await?)
+    a.shutdown().await?;
+    Ok(())
 }

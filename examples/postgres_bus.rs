@@ -20,14 +20,16 @@ const SIZES: [usize; 4] = [100, 20_000, 1_000_000, 200];
 
 /// Returns text that doesn't repeat, so that a misplaced fragment changes it.
 fn report(size: usize) -> String {
-    let numbers = (0..size).flat_map(|number| format!("{number} ").into_bytes());
-    numbers.take(size).map(char::from).collect()
+    (0..size)
+        .flat_map(|number| format!("{number} ").into_bytes())
+        .take(size)
+        .map(char::from)
+        .collect()
 }
 
 async fn start(scratch: &Scratch, name: &str) -> anyhow::Result<Node> {
     let backend = PostgresBackend::connect(scratch.config()?).await?;
-    let builder = Node::builder("shop").member(name);
-    Ok(builder.backend(backend).start().await?)
+    Ok(Node::builder("shop").member(name).backend(backend).start().await?)
 }
 
 async fn demonstrate(scratch: &Scratch) -> anyhow::Result<()> {
@@ -39,8 +41,10 @@ async fn demonstrate(scratch: &Scratch) -> anyhow::Result<()> {
         publisher.bus().publish(&REPORTS, &report(size)).await?;
     }
     for size in SIZES {
-        let next = timeout(Duration::from_secs(30), reports.next()).await;
-        match next.context("a message never arrived")? {
+        let next = timeout(Duration::from_secs(30), reports.next())
+            .await
+            .context("a message never arrived")?;
+        match next {
             Some(Incoming::Message(message)) => {
                 println!("received {} bytes", message.payload.len());
                 ensure!(message.payload == report(size), "wrong content or order");
@@ -50,18 +54,20 @@ async fn demonstrate(scratch: &Scratch) -> anyhow::Result<()> {
     }
 
     // The table is internal. It is only read here to verify the example.
-    let count = sqlx::query_scalar("select count(*) from spill");
-    let spilled: i64 = count.fetch_one(scratch.pool()).await?;
+    let spilled: i64 =
+        sqlx::query_scalar("select count(*) from spill").fetch_one(scratch.pool()).await?;
     ensure!(spilled == 1, "expected 1 spilled message, found {spilled}");
     println!("only the largest message went through the spill table");
 
     publisher.shutdown().await?;
-    Ok(subscriber.shutdown().await?)
+    subscriber.shutdown().await?;
+    Ok(())
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let scratch = Scratch::from_args()?;
     let result = demonstrate(&scratch).await;
-    result.and(scratch.remove().await)
+    let cleanup = scratch.remove().await;
+    result.and(cleanup)
 }

@@ -12,8 +12,7 @@ use coordinator_postgres::{PostgresBackend, PostgresConfig};
 /// Every process runs this function.
 async fn run_jobs(name: &str, config: PostgresConfig) -> anyhow::Result<()> {
     let backend = PostgresBackend::connect(config).await?;
-    let node = Node::builder("billing").member(name).backend(backend);
-    let node = node.start().await?;
+    let node = Node::builder("billing").member(name).backend(backend).start().await?;
     node.election("scheduler")
         .run(async |term| {
             for job in 1..=3 {
@@ -24,12 +23,13 @@ async fn run_jobs(name: &str, config: PostgresConfig) -> anyhow::Result<()> {
             Ok(()) // returning resigns, so a standby takes over immediately
         })
         .await?;
-    Ok(node.shutdown().await?)
+    node.shutdown().await?;
+    Ok(())
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let scratch = Scratch::from_args()?;
-    tokio::try_join!(run_jobs("a", scratch.config()?), run_jobs("b", scratch.config()?),)?;
+    tokio::try_join!(run_jobs("a", scratch.config()?), run_jobs("b", scratch.config()?))?;
     scratch.remove().await
 }

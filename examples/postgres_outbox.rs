@@ -27,24 +27,29 @@ const TABLES: [&str; 3] = [
     "create table followed (one boolean primary key default true, cursor text)",
 ];
 
+const SAVE_CURSOR: &str = "insert into followed (cursor) values ($1) \
+    on conflict (one) do update set cursor = excluded.cursor";
+
 /// A typical web request handler. The order is published only if the transaction commits.
 async fn place_order(pool: &PgPool, outbox: &Outbox, order: i64) -> anyhow::Result<()> {
     let mut tx = pool.begin().await?;
-    let insert = sqlx::query("insert into orders (id) values ($1)").bind(order);
-    insert.execute(&mut *tx).await?;
+    sqlx::query("insert into orders (id) values ($1)").bind(order).execute(&mut *tx).await?;
     outbox.publish(&mut tx, &PLACED, &Json(OrderPlaced { order })).await?;
     ensure!(order % 3 != 0, "order {order} rolled back: payment failed"); // dropping `tx` rolls back
-    Ok(tx.commit().await?)
+    tx.commit().await?;
+    Ok(())
 }
 
 /// Ships published orders, up to order `upto`. It can be stopped and restarted at any point.
 async fn ship(bus: &Bus, pool: &PgPool, upto: i64) -> anyhow::Result<()> {
-    let kept = sqlx::query_scalar::<_, String>("select cursor from followed");
-    let start = match kept.fetch_optional(pool).await? {
+    let saved: Option<String> =
+        sqlx::query_scalar("select cursor from followed").fetch_optional(pool).await?;
+    let start = match saved {
         Some(cursor) => Start::After(cursor.parse::<Cursor>()?),
         None => Start::Oldest,
     };
     println!("consuming from {start:?}");
+
     let mut placed = bus.subscribe(&PLACED).start(start).await?;
     while let Some(incoming) = placed.next().await {
         let message = match incoming {
@@ -54,12 +59,9 @@ async fn ship(bus: &Bus, pool: &PgPool, upto: i64) -> anyhow::Result<()> {
         };
         let order = message.payload.0.order;
         let mut tx = pool.begin().await?;
-        let insert = sqlx::query("insert into shipments (id) values ($1)").bind(order);
-        insert.execute(&mut *tx).await?;
-        let keep = "insert into followed (cursor) values ($1) \
-            on conflict (one) do update set cursor = excluded.cursor";
+        sqlx::query("insert into shipments (id) values ($1)").bind(order).execute(&mut *tx).await?;
         let cursor = message.cursor.map(|cursor| cursor.to_string());
-        sqlx::query(keep).bind(cursor).execute(&mut *tx).await?;
+        sqlx::query(SAVE_CURSOR).bind(cursor).execute(&mut *tx).await?;
         tx.commit().await?;
         println!("shipped order {order}");
         if order >= upto {
@@ -75,14 +77,14 @@ async fn main() -> anyhow::Result<()> {
     let config = scratch.config()?.spill(Spill::Always);
     let backend = PostgresBackend::connect(config).await?;
     let node = Node::builder("shop").backend(backend.clone()).start().await?;
-    let outbox = backend.outbox("shop", node.id().clone());
-    let outbox =
-        outbox.context("the bus requires `Spill::Always` when connecting through a pooler")?;
+    let outbox = backend
+        .outbox("shop", node.id().clone())
+        .context("the bus requires `Spill::Always` when connecting through a pooler")?;
     let pool = scratch.pool();
     for statement in TABLES {
         sqlx::query(statement).execute(pool).await?;
     }
-    let limit = Duration::from_secs(30);
+
     for (orders, last) in [(1..=4, 4), (5..=8, 8)] {
         for order in orders {
             if let Err(error) = place_order(pool, &outbox, order).await {
@@ -90,8 +92,9 @@ async fn main() -> anyhow::Result<()> {
             }
         }
         // The consumer is restarted in each round, but doesn't miss any messages.
-        timeout(limit, ship(&node.bus(), pool, last)).await??;
+        timeout(Duration::from_secs(30), ship(&node.bus(), pool, last)).await??;
     }
+
     let shipped: Vec<i64> =
         sqlx::query_scalar("select id from shipments order by place").fetch_all(pool).await?;
     ensure!(shipped == [1, 2, 4, 5, 7, 8], "shipped: {shipped:?}");

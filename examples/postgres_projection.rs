@@ -86,6 +86,7 @@ async fn main() -> anyhow::Result<()> {
         let task = tokio::spawn(sharding.run(move |shard| project(shard, events, pool)));
         anyhow::Ok((node, task))
     };
+
     let backend = connect().await?; // creates the schema
     sqlx::raw_sql(SETUP).execute(pool).await?;
     let (a, first) = start("a", backend).await?;

@@ -24,14 +24,13 @@ const TTL: Duration = Duration::from_secs(1);
 async fn connect(space: &Space, name: &str) -> anyhow::Result<Node> {
     let redis = Backend::from(RedisBackend::connect(space.config()?).await?);
     let bus_only = Backend { bus: redis.bus, ..Backend::default() };
-    let builder = Node::builder("edge").member(name);
-    Ok(builder.backend(bus_only).start().await?)
+    Ok(Node::builder("edge").member(name).backend(bus_only).start().await?)
 }
 
 /// Every voter runs this function. It reports each term that it wins.
 async fn campaign(node: Node, elected: Sender<Arc<Leadership>>) -> anyhow::Result<()> {
-    let config = ElectionConfig::new("router").ttl(TTL);
-    let election = node.election(config.by_vote(Quorum::fixed(VOTERS)));
+    let config = ElectionConfig::new("router").ttl(TTL).by_vote(Quorum::fixed(VOTERS));
+    let election = node.election(config);
     loop {
         let term = Arc::new(election.campaign().await?);
         println!("{} was elected with token {}", node.id(), term.token()?);
@@ -42,8 +41,7 @@ async fn campaign(node: Node, elected: Sender<Arc<Leadership>>) -> anyhow::Resul
 
 /// Creates a runtime, which stands in for a process. Dropping it is a crash.
 fn process() -> std::io::Result<Runtime> {
-    let mut builder = Builder::new_multi_thread();
-    builder.worker_threads(1).enable_all().build()
+    Builder::new_multi_thread().worker_threads(1).enable_all().build()
 }
 
 fn leaders(terms: &[Arc<Leadership>]) -> usize {
@@ -62,8 +60,10 @@ fn demonstrate(space: &Space) -> anyhow::Result<()> {
 
     let mut terms = Vec::new();
     while processes.len() > 1 {
-        let term = elected.recv_timeout(20 * TTL);
-        terms.push(term.context("a majority is running, but elected no leader")?);
+        let term = elected
+            .recv_timeout(20 * TTL)
+            .context("a majority is running, but elected no leader")?;
+        terms.push(term);
         sleep(2 * TTL); // gives the other candidates time to campaign
         terms.extend(elected.try_iter());
         ensure!(leaders(&terms) <= 1, "there are several leaders");
@@ -85,5 +85,6 @@ fn demonstrate(space: &Space) -> anyhow::Result<()> {
 fn main() -> anyhow::Result<()> {
     let space = Space::from_args()?;
     let result = demonstrate(&space);
-    result.and(process()?.block_on(space.remove()))
+    let cleanup = process()?.block_on(space.remove());
+    result.and(cleanup)
 }

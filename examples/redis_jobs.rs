@@ -43,11 +43,12 @@ impl Feeder {
 
     /// Runs until all jobs are enqueued, campaigning again whenever leadership is lost.
     async fn run(&self) -> anyhow::Result<()> {
-        let node = Node::builder("billing").member(self.name);
-        let node = node.backend(self.redis.clone()).start().await?;
+        let node =
+            Node::builder("billing").member(self.name).backend(self.redis.clone()).start().await?;
         let election = node.election(ElectionConfig::new("feeder").ttl(TTL));
         while !self.feed(&election.campaign().await?).await? {}
-        Ok(node.shutdown().await?)
+        node.shutdown().await?;
+        Ok(())
     }
 
     /// Adds the remaining jobs to the queue. Returns `false` if leadership was lost.
@@ -62,8 +63,8 @@ impl Feeder {
                 return Ok(false);
             };
             let fields = [("job", job.to_string()), ("token", token.to_string())];
-            let writes = self.redis.fenced(term).xadd(&self.queue, fields);
-            let writes = writes.set(&self.last, job.to_string());
+            let writes =
+                self.redis.fenced(term).xadd(&self.queue, fields).set(&self.last, job.to_string());
             if self.name == "a" && job == PAUSE {
                 thread::sleep(4 * TTL); // simulates a suspended machine
             }
@@ -84,8 +85,7 @@ impl Feeder {
 fn start(space: &Space, name: &'static str) -> JoinHandle<anyhow::Result<()>> {
     let space = space.clone();
     thread::spawn(move || {
-        let work = async { Feeder::connect(&space, name).await?.run().await };
-        runtime()?.block_on(work)
+        runtime()?.block_on(async { Feeder::connect(&space, name).await?.run().await })
     })
 }
 
@@ -96,11 +96,13 @@ fn runtime() -> std::io::Result<Runtime> {
 /// Returns the jobs in the queue, each with the token under which it was written.
 async fn queue(space: &Space) -> anyhow::Result<Vec<(u64, u64)>> {
     let mut connection = space.client().get_multiplexed_async_connection().await?;
-    let mut range = redis::cmd("XRANGE");
-    range.arg(format!("{}:jobs", space.name())).arg("-").arg("+");
-    let entries: Vec<(String, [String; 4])> = range.query_async(&mut connection).await?;
-    let jobs = entries.iter().map(|(_, [_, job, _, token])| Ok((job.parse()?, token.parse()?)));
-    jobs.collect()
+    let entries: Vec<(String, [String; 4])> = redis::cmd("XRANGE")
+        .arg(format!("{}:jobs", space.name()))
+        .arg("-")
+        .arg("+")
+        .query_async(&mut connection)
+        .await?;
+    entries.iter().map(|(_, [_, job, _, token])| Ok((job.parse()?, token.parse()?))).collect()
 }
 
 /// Runs two feeders, the first of which gets suspended, and then checks the queue.
@@ -116,6 +118,7 @@ pub(crate) fn demonstrate(space: &Space) -> anyhow::Result<()> {
     for feeder in [first, start(space, "b")] {
         feeder.join().map_err(|_| anyhow::anyhow!("a feeder panicked"))??;
     }
+
     let fed = runtime.block_on(queue(space))?;
     let jobs = fed.iter().map(|(job, _)| *job);
     ensure!(jobs.eq(1..=JOBS), "jobs are missing, duplicated or out of order: {fed:?}");

@@ -26,7 +26,10 @@ fn running() -> MutexGuard<'static, Numbering> {
 async fn work(name: &'static str, shard: DenseShard) -> WorkResult {
     let index = shard.index();
     let count = shard.count().get();
-    if running().values().any(|it| it.0 == index || it.1 != count) {
+    let conflicts = running()
+        .values()
+        .any(|&(other_index, other_count)| other_index == index || other_count != count);
+    if conflicts {
         return Err(format!("{name} is {index} of {count}, beside {:?}", running()).into());
     }
     running().insert(name, (index, count));
@@ -42,12 +45,10 @@ async fn start(
     store: &MemoryStore,
     name: &'static str,
 ) -> anyhow::Result<(Node, JoinHandle<Result<(), RunError>>)> {
-    let builder = Node::builder("shop").member(name);
-    let node = builder.backend(store.connect(name)).start().await?;
+    let node = Node::builder("shop").member(name).backend(store.connect(name)).start().await?;
     // Stop the example if a worker fails, instead of retrying.
     let config = ShardConfig::from("workers").on_error(OnError::Stop);
-    let sharding = node.sharding(config);
-    let worker = tokio::spawn(sharding.run_dense(move |shard| work(name, shard)));
+    let worker = tokio::spawn(node.sharding(config).run_dense(move |shard| work(name, shard)));
     Ok((node, worker))
 }
 
@@ -84,5 +85,6 @@ async fn main() -> anyhow::Result<()> {
     expect_workers(1, "b left").await?;
 
     c.shutdown().await?;
-    Ok(c_worker.await??)
+    c_worker.await??;
+    Ok(())
 }

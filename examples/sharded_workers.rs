@@ -51,22 +51,20 @@ fn show(when: &str, seen: &Seen) -> BTreeMap<String, Vec<u16>> {
 // Time is virtual here, so sleeps take no real time.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> anyhow::Result<()> {
-    let (store, seen) = (MemoryStore::new(), Seen::default());
+    let store = MemoryStore::new();
+    let seen = Seen::default();
     let mut nodes = Vec::new();
     let mut workers = Vec::new();
     for name in ["a", "b", "c"] {
-        let backend = store.connect(name);
-        let node = Node::builder("shop").member(name).backend(backend);
-        let node = node.start().await?;
-        let (worker, seen) = (node.clone(), seen.clone());
-        workers.push(tokio::spawn(async move {
-            // Stop the example if a worker fails, instead of retrying.
-            let config = ShardConfig::new("orders", SHARDS).on_error(OnError::Stop);
-            let work = move |shard| count(shard, name.to_owned(), seen.clone());
-            worker.run_shards(config, work).await
-        }));
+        let node = Node::builder("shop").member(name).backend(store.connect(name)).start().await?;
+        // Stop the example if a worker fails, instead of retrying.
+        let config = ShardConfig::new("orders", SHARDS).on_error(OnError::Stop);
+        let seen = seen.clone();
+        let worker = node.sharding(config).run(move |shard| count(shard, name.to_owned(), seen));
+        workers.push(tokio::spawn(worker));
         nodes.push(node);
     }
+
     sleep(Duration::from_secs(10)).await;
     let shards = show("after 10 s", &seen);
     ensure!(

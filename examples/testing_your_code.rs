@@ -29,19 +29,19 @@ async fn schedule(node: &Node, jobs: &Jobs) -> Result<(), RunError> {
 }
 
 fn last(jobs: &Jobs) -> Option<String> {
-    let jobs = jobs.lock().unwrap_or_else(PoisonError::into_inner);
-    jobs.last().cloned()
+    jobs.lock().unwrap_or_else(PoisonError::into_inner).last().cloned()
 }
 
 /// Runs two nodes for two virtual minutes, which take about a millisecond of real time.
 async fn disconnect_the_leader() -> anyhow::Result<(String, String)> {
     let store = MemoryStore::new();
     let start = async |name: &str| {
-        let node = Node::builder("test").member(name);
-        node.backend(store.connect(name)).start().await
+        Node::builder("test").member(name).backend(store.connect(name)).start().await
     };
-    let (a, b) = (start("a").await?, start("b").await?);
+    let a = start("a").await?;
+    let b = start("b").await?;
     let jobs = Jobs::default();
+
     let script = async {
         sleep(Duration::from_mins(1)).await;
         let first = last(&jobs).context("no jobs ran")?;

@@ -53,9 +53,10 @@ pub fn generate_name() -> Result<MemberId, impl std::error::Error> {
     use rand::TryRng as _;
 
     let mut bytes = [0; 16];
-    let filled = rand::rngs::SysRng.try_fill_bytes(&mut bytes);
-    let instance = Instance::from_random(u128::from_le_bytes(bytes));
-    filled.map(|()| format!("member-{instance}").into())
+    rand::rngs::SysRng.try_fill_bytes(&mut bytes).map(|()| {
+        let instance = Instance::from_random(u128::from_le_bytes(bytes));
+        format!("member-{instance}").into()
+    })
 }
 
 /// Sets the name that the node has if it has no static one.
@@ -67,11 +68,16 @@ pub fn with_generated_name(mut builder: NodeBuilder, name: MemberId) -> NodeBuil
 /// Returns the error if an open transaction blocks this node from acquiring the named lock.
 pub fn blockage(node: &Node, lock: &str) -> Option<String> {
     let lock = excerpt(lock);
-    let failures = node.inner.context.recoveries.current(usize::MAX);
-    let found = failures.into_iter().find(|it| {
-        it.name.split_once('/').is_some_and(|(_, name)| name == lock) && it.error.contains(BLOCKED)
-    });
-    found.map(|it| it.error)
+    node.inner
+        .context
+        .recoveries
+        .current(usize::MAX)
+        .into_iter()
+        .find(|failure| {
+            failure.name.split_once('/').is_some_and(|(_, name)| name == lock)
+                && failure.error.contains(BLOCKED)
+        })
+        .map(|failure| failure.error)
 }
 
 /// Returns what [`Operator::schedule`] would, using the node's connections.
@@ -116,8 +122,8 @@ pub const CRONTAB_PROBLEM: &str = "coordinator:crontab-";
 
 /// Returns a handle for reporting a problem with one stage of applying the crontab.
 pub fn crontab_problem(node: &Node, stage: &str) -> Problem {
-    let (node, name) = (&node.inner, format!("{CRONTAB_PROBLEM}{stage}"));
-    Problem(FailingWork::new(&node.context, &node.membership, &name.into()))
+    let name = format!("{CRONTAB_PROBLEM}{stage}");
+    Problem(FailingWork::new(&node.inner.context, &node.inner.membership, &name.into()))
 }
 
 /// Describes a failure to start a schedule as if it were a run.

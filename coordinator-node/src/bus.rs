@@ -191,8 +191,7 @@ impl Bus {
         topic: &Topic,
         payload: Bytes,
     ) -> impl Future<Output = Result<(), BusError>> + Send + use<> {
-        let pending = self.open();
-        let pending = pending.and_then(|shared| shared.begin(topic.clone(), payload));
+        let pending = self.open().and_then(|shared| shared.begin(topic.clone(), payload));
         finish(pending, topic.clone())
     }
 
@@ -232,8 +231,10 @@ async fn finish(pending: Result<PendingPublish, BoxError>, topic: Topic) -> Resu
         Ok(PendingPublish::Queued(receipt)) => receipt,
         Ok(PendingPublish::Waiting(shared, entry)) => {
             shared.outgoing.reserve(&entry).await.map_err(failed)?;
-            let queued = shared.outgoing.push(|| shared.context.steady(), entry);
-            queued.map_err(|error| BusError::rejected("publish to", &topic, error))?
+            shared
+                .outgoing
+                .push(|| shared.context.steady(), entry)
+                .map_err(|error| BusError::rejected("publish to", &topic, error))?
         }
         Err(error) => return Err(BusError::rejected("publish to", topic, error)),
     };
@@ -290,7 +291,9 @@ impl Inner {
 
     fn begin(self: &Arc<Self>, topic: Topic, payload: Bytes) -> Result<PendingPublish, BoxError> {
         let given = payload.len();
-        if let Some(allowed) = self.payload_limit.filter(|limit| given > *limit) {
+        if let Some(allowed) = self.payload_limit
+            && given > allowed
+        {
             return Err(PayloadTooLarge { given, allowed }.into());
         }
         let entry = Entry { topic, payload };
@@ -319,6 +322,7 @@ impl Inner {
             feed.attach(queue);
             return Ok(feed.clone());
         }
+
         let feed = TopicFeed::new(wire, start);
         feed.attach(queue);
         if feed.is_shared() {
@@ -339,9 +343,8 @@ impl Inner {
         }
         feed.end();
         feeds.dedicated.retain(|other| !Arc::ptr_eq(other, feed));
-        let ours = feeds.shared.get(&feed.topic);
         // If this feed was rejected, a newer one may have replaced it.
-        if ours.is_some_and(|ours| Arc::ptr_eq(ours, feed)) {
+        if feeds.shared.get(&feed.topic).is_some_and(|ours| Arc::ptr_eq(ours, feed)) {
             feeds.shared.remove(&feed.topic);
         }
     }
@@ -349,8 +352,7 @@ impl Inner {
     fn close_feeds(&self) {
         let ended = {
             let mut feeds = self.feeds.lock();
-            let closed = Feeds { closed: true, ..Feeds::default() };
-            std::mem::replace(&mut *feeds, closed)
+            std::mem::replace(&mut *feeds, Feeds { closed: true, ..Feeds::default() })
         };
         for feed in ended.shared.into_values().chain(ended.dedicated) {
             feed.close();

@@ -39,8 +39,8 @@ use crate::work_error::{WorkError, boxed, unwrapped, wrapped};
 /// # Example
 /// The closure is called once per term, so it should borrow its captures: write `async |term|`,
 /// without `move`. Keep mutable state inside the closure, or behind an atomic or a mutex. Use
-/// [`Election::run_cloned`] for an `async move` closure, and [`Election::run_with_error`] for work
-/// that returns `anyhow::Result`.
+/// [`Election::run_cloned`] for an `async move` closure, and [`Election::run_typed`] for work that
+/// returns `anyhow::Result`.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -151,8 +151,7 @@ impl Election {
         // Return an owned future because the temporary `node.election(…)` doesn't live long enough
         // in `try_join!` or `select!`.
         let terms = self.clone().run_terms(work);
-        let failures = &self.node.context.failures;
-        failures.supervise(self.name(), listed, terms)
+        self.node.context.failures.supervise(self.name(), listed, terms)
     }
 
     /// Like [`Self::run`], but clones `work` for each term. This lets you pass an `async move`
@@ -186,24 +185,8 @@ impl Election {
         self.run(move |term| work.clone()(term))
     }
 
-    /// Like [`Self::run_cloned`], for work with its own error type, which is boxed as the source of
-    /// [`RunError::Work`]. If the work is a closure that ends in `Ok(())`, annotate its return type.
-    ///
-    /// Boxing an `anyhow::Error` hides the type inside it. To downcast one, use
-    /// [`Self::run_typed`].
-    ///
-    /// ```
-    /// # use coordinator_node::{Leadership, Node};
-    /// async fn compact(term: Leadership) -> anyhow::Result<()> {
-    ///     anyhow::ensure!(term.token().is_ok(), "no longer the leader");
-    ///     Ok(())
-    /// }
-    ///
-    /// async fn serve(node: &Node) -> anyhow::Result<()> {
-    ///     Ok(node.election("compactor").run_with_error(compact).await?)
-    /// }
-    /// ```
-    // With a generic error type in `run`, a plain `Ok(())` would need a type annotation.
+    /// Superseded by [`Self::run_typed`], or [`Self::run_cloned`] with `?` in the work.
+    #[doc(hidden)]
     pub fn run_with_error<E, F, Fut>(
         &self,
         work: F,
@@ -218,6 +201,19 @@ impl Election {
 
     /// Like [`Self::run_cloned`], but returns the work's own error, as
     /// [`Lock::run_typed`](crate::Lock::run_typed) does.
+    ///
+    /// ```
+    /// # use coordinator_node::{Leadership, Node};
+    /// async fn compact(term: Leadership) -> anyhow::Result<()> {
+    ///     anyhow::ensure!(term.token().is_ok(), "no longer the leader");
+    ///     Ok(())
+    /// }
+    ///
+    /// async fn serve(node: &Node) -> anyhow::Result<()> {
+    ///     node.election("compactor").run_typed(compact).await
+    /// }
+    /// ```
+    // With a generic error type in `run`, a plain `Ok(())` would need a type annotation.
     pub fn run_typed<E, F, Fut>(
         &self,
         work: F,
@@ -254,16 +250,21 @@ impl Election {
         work: impl FnOnce(Leadership) -> Fut,
     ) -> Result<ControlFlow<()>, RunError> {
         let Leadership { held, node } = leadership;
-        let (lease, handle) = (held.state.clone(), held.handle.clone());
+        let lease = held.state.clone();
+        let handle = held.handle.clone();
         let work = |held| work(Leadership { held, node });
-        let ended = held.run(spans::election, work).await;
-        let ended = ended.and_then(|result| lease.unless_stopped_by_pause(result));
+        let ended = held
+            .run(spans::election, work)
+            .await
+            .and_then(|result| lease.unless_stopped_by_pause(result));
+
         // `tick` returns `false` both when draining and when the lease is lost, and the work
         // may notice the loss before we do.
         let is_loss = |lost: &Lost| lost.cause != LostCause::Released;
         let lost = ended.as_ref().is_err_and(is_loss) || lease.token().as_ref().is_err_and(is_loss);
         let asked_to_finish = lost || lease.is_draining();
         self.finish_term(handle, lost).await;
+
         let shutting_down = self.node.context.draining.is_cancelled();
         match ended {
             Ok(Err(source)) => Err(RunError::Work { name: self.name(), source }),
@@ -292,8 +293,9 @@ impl Election {
 
     async fn until_elected(self) -> Result<Leadership, AcquireError> {
         // With `Patience::Wait`, the result is never `None`.
-        let elected = self.acquire(Patience::Wait).await?;
-        elected.ok_or_else(|| AcquireError::ShuttingDown { name: self.name() })
+        self.acquire(Patience::Wait)
+            .await?
+            .ok_or_else(|| AcquireError::ShuttingDown { name: self.name() })
     }
 
     /// Makes one attempt to become the leader. Returns `None` if the lease is already held.
@@ -319,6 +321,7 @@ impl Election {
                 return Err(AcquireError::missing_part(self.name(), "bus"));
             }
             context.failures.restarted(&self.name());
+
             let candidate = (patience == Patience::Wait).then(|| self.accept_transfers());
             match &candidate {
                 Some(candidate) => tokio::select! {
@@ -328,6 +331,7 @@ impl Election {
                 },
                 None => self.cool_down().await?,
             }
+
             let config = CampaignConfig {
                 key: self.inner.key.clone(),
                 kind: WorkKind::Ownership,
@@ -352,14 +356,18 @@ impl Election {
                 () = self.announce_candidacy() => None,
             };
             let Some(held) = elected else { return Ok(None) };
-            let (handovers, priority) = (&self.node.handovers, self.inner.config.priority);
+
             let token = held.state.lease_info().token;
-            handovers.register(&self.inner.key, token, held.handle.clone(), priority);
+            self.node.handovers.register(
+                &self.inner.key,
+                token,
+                held.handle.clone(),
+                self.inner.config.priority,
+            );
             let mut history = self.inner.history.lock();
             history.floor = history.floor.max(Some(token));
             history.last_term = self.inner.config.stall_limit.map(|_| held.state.clone());
-            let node = self.node.clone();
-            Ok(Some(Leadership { held, node }))
+            Ok(Some(Leadership { held, node: self.node.clone() }))
         })
     }
 
@@ -368,11 +376,17 @@ impl Election {
     pub fn observe(&self) -> Observer {
         // Ignore configuration errors here, since `campaign` reports them. With an invalid
         // configuration, the observer never reports a leader.
-        let timing = self.check(self.node.context.lease_ttl_limit());
-        let source = timing.and_then(|timing| self.source(&timing));
-        let locks = source.ok().map(|source| source.locks);
-        let Inner { key, changed, .. } = &*self.inner;
-        Observer::start(&self.node.context, locks, (key, &self.name()), changed)
+        let locks = self
+            .check(self.node.context.lease_ttl_limit())
+            .and_then(|timing| self.source(&timing))
+            .ok()
+            .map(|source| source.locks);
+        Observer::start(
+            &self.node.context,
+            locks,
+            (&self.inner.key, &self.name()),
+            &self.inner.changed,
+        )
     }
 
     /// Waits before campaigning again after losing the lease or being asked to resign.
@@ -384,8 +398,12 @@ impl Election {
         if lost.is_some_and(|lost| lost.cause == LostCause::Stalled) {
             self.start_cool_down();
         }
-        let delay = self.node.handovers.take_resign_delay(&self.inner.key);
-        let delay_ends = delay.map(|delay| context.now() + delay);
+
+        let delay_ends = self
+            .node
+            .handovers
+            .take_resign_delay(&self.inner.key)
+            .map(|delay| context.now() + delay);
         let Some(not_before) = self.inner.history.lock().not_before.max(delay_ends) else {
             return Ok(());
         };
@@ -403,10 +421,8 @@ impl Election {
     fn finish_term(&self, mut handle: LeaseHandle, lost: bool) -> Precompiled<'_, ()> {
         Precompiled::new(async move {
             handle.drain(None);
-            let max_wait =
-                (self.drain_timeout()).saturating_add(LeaseTiming::with_drift(self.ttl()));
-            let finished = timeout(max_wait, handle.finished()).await;
-            if finished.is_err() {
+            let max_wait = self.drain_timeout().saturating_add(LeaseTiming::with_drift(self.ttl()));
+            if timeout(max_wait, handle.finished()).await.is_err() {
                 warn!(key = %self.inner.key, "leadership guard outlived its term; leaving the lease to expire");
             }
             if lost {
@@ -422,22 +438,24 @@ impl Election {
     }
 
     fn check(&self, ttl_limit: Duration) -> Result<LeaseTiming, AcquireError> {
-        let timing = self.inner.config.check(&self.node.context, ttl_limit);
-        timing.map_err(|source| AcquireError::rejected(self.name(), source))
+        self.inner
+            .config
+            .check(&self.node.context, ttl_limit)
+            .map_err(|source| AcquireError::rejected(self.name(), source))
     }
 
     /// Selects the source of the lease: the store, a vote, or both.
     fn source(&self, timing: &LeaseTiming) -> Result<LeaseSource, AcquireError> {
-        let (node, context) = (&self.node, &self.node.context);
+        let context = &self.node.context;
         let missing = |part| AcquireError::missing_part(self.name(), part);
-        let store = context.backend.locks.clone();
-        let store = store.ok_or_else(|| missing("locks"));
+        let store = context.backend.locks.clone().ok_or_else(|| missing("locks"));
         let Some(quorum) = &self.inner.config.by_vote else {
             return store.map(|locks| LeaseSource { locks, votes: None });
         };
         if context.backend.bus.is_none() {
             return Err(missing("bus"));
         }
+
         let store = (*quorum == Quorum::Live).then_some(store).transpose()?;
         let vote = VoteConfig {
             key: self.inner.key.clone(),
@@ -445,14 +463,16 @@ impl Election {
             quorum: quorum.clone(),
             timing: *timing,
         };
-        let votes = node.voters.votes(context, &node.membership, vote);
-        let votes = votes.map_err(|source| AcquireError::rejected(self.name(), source))?;
+        let votes = self
+            .node
+            .voters
+            .votes(context, &self.node.membership, vote)
+            .map_err(|source| AcquireError::rejected(self.name(), source))?;
         let locks: Arc<dyn LockBackend> = match store {
             Some(store) => Arc::new(LiveLocks::new(context, votes.clone(), store)),
             None => votes.clone(),
         };
-        let votes = Some(votes);
-        Ok(LeaseSource { locks, votes })
+        Ok(LeaseSource { locks, votes: Some(votes) })
     }
 
     fn ttl(&self) -> Duration {

@@ -158,13 +158,11 @@ fn lease_failure(operation: &str, name: &str, cause: &(dyn Error + 'static)) -> 
 
 impl AcquireError {
     pub(crate) fn rejected(name: impl AsRef<str>, source: impl Into<BoxError>) -> Self {
-        let (name, source) = (excerpt(name.as_ref()).into_owned(), source.into());
-        Self::Rejected { name, source }
+        Self::Rejected { name: excerpt(name.as_ref()).into_owned(), source: source.into() }
     }
 
     pub(crate) fn missing_part(name: impl Into<String>, part: &'static str) -> Self {
-        let name = name.into();
-        Self::MissingPart { name, part }
+        Self::MissingPart { name: name.into(), part }
     }
 }
 
@@ -184,8 +182,7 @@ pub(crate) struct NoRuntime;
 
 impl NoRuntime {
     pub(crate) fn check() -> Result<(), Self> {
-        let runtime = tokio::runtime::Handle::try_current();
-        runtime.map(drop).map_err(|_| Self)
+        tokio::runtime::Handle::try_current().map(drop).map_err(|_| Self)
     }
 }
 

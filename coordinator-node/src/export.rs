@@ -161,14 +161,18 @@ impl GroupState {
         let Some(bus) = &self.context.backend.bus else {
             return Ok(Some(Vec::new()));
         };
-        let (store, prefix) =
-            (self.store()?, Topic::named(scoped(&self.context.group, "topic", "")));
+        let store = self.store()?;
+        let prefix = Topic::named(scoped(&self.context.group, "topic", ""));
         let Some(topics) = store.call(|| bus.__stored_topics(&prefix), BusError::kind).await?
         else {
             return Ok((!bus.capabilities().durable).then(Vec::new));
         };
-        let names = topics.iter().filter_map(|it| it.name().strip_prefix(prefix.name()));
-        Ok(Some(names.map(str::to_owned).collect()))
+        let names = topics
+            .iter()
+            .filter_map(|topic| topic.name().strip_prefix(prefix.name()))
+            .map(str::to_owned)
+            .collect();
+        Ok(Some(names))
     }
 
     /// Returns why processes refuse to work in the group, if a move or an import has marked it.
@@ -189,7 +193,8 @@ impl GroupState {
     /// group's data is then outdated or incomplete.
     pub async fn unmark(&self) -> Result<bool> {
         let store = self.store()?;
-        let (group, mark) = (store.group, store.mark().await?);
+        let group = store.group;
+        let mark = store.mark().await?;
         let risk = match mark.phase {
             Phase::Open | Phase::Imported => return Ok(false),
             Phase::Moving => None,
@@ -203,11 +208,12 @@ impl GroupState {
             )),
             Phase::Unknown => Some(format!("a newer version has marked group `{group}`")),
         };
-        if let Some(risk) = risk.filter(|_| !self.is_forced) {
+        if let Some(risk) = risk
+            && !self.is_forced
+        {
             return Err(StateError::NeedsForce { risk });
         }
-        let phase = Phase::Open;
-        store.swap_mark(Mark { phase, ..mark }).await?;
+        store.swap_mark(Mark { phase: Phase::Open, ..mark }).await?;
         Ok(true)
     }
 

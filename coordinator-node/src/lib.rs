@@ -74,8 +74,10 @@
 //! more than once if an error reporter prints the whole chain. To print a chain without repetition,
 //! use [`with_causes`](coordinator_core::with_causes).
 //!
-//! To get your work's own error back, for example to downcast an `anyhow::Error`, use
-//! [`Lock::run_typed`] or its equivalent on the other handles.
+//! The `run` methods take work that fails with a [`BoxError`]. If your function returns another
+//! error type, convert it with `?`, as in `lock.run(async |held| Ok(ship(held).await?))`. To get your
+//! work's own error back, for example to downcast an `anyhow::Error`, use [`Lock::run_typed`] or its
+//! equivalent on elections, shards and items.
 //!
 //! # Features
 //!

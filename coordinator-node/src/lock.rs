@@ -214,8 +214,9 @@ impl Lock {
     pub fn acquire(&self) -> impl Future<Output = Result<LockGuard, AcquireError>> + use<> {
         let lock = self.clone();
         async move {
-            let held = lock.campaign(Patience::Wait).await?;
-            held.ok_or_else(|| AcquireError::ShuttingDown { name: lock.name() })
+            lock.campaign(Patience::Wait)
+                .await?
+                .ok_or_else(|| AcquireError::ShuttingDown { name: lock.name() })
         }
     }
 
@@ -333,11 +334,8 @@ impl Lock {
         })
     }
 
-    /// Like [`Self::run`], for work with its own error type, which is boxed as the source of
-    /// [`RunError::Work`]. If the work is a closure that ends in `Ok(())`, annotate its return type.
-    ///
-    /// Boxing an `anyhow::Error` hides the type inside it. To downcast one, use
-    /// [`Self::run_typed`].
+    /// Superseded by [`Self::run_typed`], or [`Self::run`] with `?` in the work.
+    #[doc(hidden)]
     pub fn run_with_error<T, E, F, Fut>(
         &self,
         work: F,
@@ -350,11 +348,8 @@ impl Lock {
         self.run(|held| boxed(work(held)))
     }
 
-    /// Like [`Self::try_run`], for work with its own error type, which is boxed as the source of
-    /// [`RunError::Work`]. If the work is a closure that ends in `Ok(())`, annotate its return type.
-    ///
-    /// Boxing an `anyhow::Error` hides the type inside it. To downcast one, use
-    /// [`Self::try_run_typed`].
+    /// Superseded by [`Self::try_run_typed`], or [`Self::try_run`] with `?` in the work.
+    #[doc(hidden)]
     pub fn try_run_with_error<T, E, F, Fut>(
         &self,
         work: F,
@@ -368,7 +363,7 @@ impl Lock {
     }
 
     /// Like [`Self::run`], but returns the work's own error unchanged. Any other failure is converted
-    /// from a [`RunError`].
+    /// from a [`RunError`]. If the work is a closure that ends in `Ok(())`, annotate its return type.
     ///
     /// # Example
     /// ```
@@ -416,8 +411,7 @@ impl Lock {
     where
         F: Future<Output = Result<T, RunError>>,
     {
-        let failures = &self.node.context.failures;
-        failures.supervise(self.name(), Listed::Briefly, run)
+        self.node.context.failures.supervise(self.name(), Listed::Briefly, run)
     }
 
     async fn run_locked<T, F, Fut>(&self, guard: LockGuard, work: F) -> Result<T, RunError>
@@ -426,9 +420,10 @@ impl Lock {
         Fut: Future<Output = Result<T, BoxError>>,
     {
         let LockGuard { held, node } = guard;
-        let handles: Vec<_> = held.each().map(|it| it.handle.clone()).collect();
+        let handles: Vec<_> = held.each().map(|lease| lease.handle.clone()).collect();
         let work = |held| work(LockGuard { held, node });
         let result = held.run(spans::lock, work).await?;
+
         // The lock should be free when we return. If the work moved the guard elsewhere, wait up to
         // the drain timeout for the guard to be dropped.
         for handle in &handles {
@@ -441,8 +436,7 @@ impl Lock {
         };
         let max_wait = self.drain_timeout().saturating_add(self.ttl());
         drop(timeout(max_wait, released).await);
-        let name = self.name();
-        result.map_err(|source| RunError::Work { name, source })
+        result.map_err(|source| RunError::Work { name: self.name(), source })
     }
 
     async fn campaign(&self, patience: Patience) -> Result<Option<LockGuard>, AcquireError> {
@@ -465,8 +459,7 @@ impl Lock {
 
     fn slots(&self, kind: &str, count: u16) -> Vec<Key> {
         let prefix = self.key(kind);
-        let key = |slot| Key::new(format!("{}/{slot}", prefix.as_str()));
-        (0..count).map(key).collect()
+        (0..count).map(|slot| Key::new(format!("{}/{slot}", prefix.as_str()))).collect()
     }
 
     fn ttl(&self) -> Duration {

@@ -352,16 +352,15 @@ impl PendingRequests {
 
     /// Returns this incarnation's report for each keyspace.
     fn report_of(&self, incarnation: Incarnation) -> Report {
-        let keyspaces = self.keyspaces.iter();
-        keyspaces
+        self.keyspaces
+            .iter()
             .filter(|(_, status)| status.incarnation == Some(incarnation))
             .map(|(keyspace, status)| (keyspace.clone(), status.report.clone()))
             .collect()
     }
 
     fn all_verified(&self, identity: &MemoryId) -> bool {
-        let mut keyspaces = self.keyspaces.values();
-        keyspaces.all(|status| status.verified.as_ref() == Some(identity))
+        self.keyspaces.values().all(|status| status.verified.as_ref() == Some(identity))
     }
 
     fn all_idle(&self) -> bool {

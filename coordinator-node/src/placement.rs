@@ -77,8 +77,7 @@ impl Operator {
 
 impl Placement {
     fn new(context: &Arc<Context>) -> Self {
-        let store = Store::new(context);
-        Self { store }
+        Self { store: Store::new(context) }
     }
 
     /// Reads the group's cordons, pins and freezes.
@@ -98,12 +97,13 @@ impl Placement {
     fn update(&self, change: Change) -> Precompiled<'_, Result<bool>> {
         Precompiled::new(async move {
             change.check(&self.store).await?;
-            let update = self.store.update_record(|stored| {
-                let mut record = change.base(stored)?;
-                change.apply_to(&mut record)?;
-                Ok(record)
-            });
-            update.await
+            self.store
+                .update_record(|stored| {
+                    let mut record = change.base(stored)?;
+                    change.apply_to(&mut record)?;
+                    Ok(record)
+                })
+                .await
         })
     }
 
@@ -132,8 +132,7 @@ impl Placement {
         work: impl Into<Work>,
         target: PinTarget,
     ) -> Result<bool> {
-        let (keyspace, work) = (keyspace.into(), work.into());
-        self.apply(Change::Pin { keyspace, work, target }).await
+        self.apply(Change::Pin { keyspace: keyspace.into(), work: work.into(), target }).await
     }
 
     /// Removes a pin. The work only moves if the keyspace needs rebalancing.
@@ -142,8 +141,7 @@ impl Placement {
         keyspace: impl Into<Keyspace>,
         work: impl Into<Work>,
     ) -> Result<bool> {
-        let (keyspace, work) = (keyspace.into(), work.into());
-        self.apply(Change::Unpin { keyspace, work }).await
+        self.apply(Change::Unpin { keyspace: keyspace.into(), work: work.into() }).await
     }
 
     /// Stops rebalancing a keyspace. Work still moves if its owner dies, leaves or gives it up, and
@@ -171,8 +169,11 @@ impl Placement {
     /// A keyspace ignores all controls while one of these members is its planner.
     pub async fn ignored_by(&self) -> Result<Vec<MemberId>> {
         let snapshot = self.store.snapshot().await?;
-        let serving = snapshot.live().filter(|it| !it.profile.keyspaces.is_empty());
-        let older = serving.filter(|member| !obeys_controls(member));
-        Ok(older.map(|member| member.id.clone()).collect())
+        let older = snapshot
+            .live()
+            .filter(|member| !member.profile.keyspaces.is_empty() && !obeys_controls(member))
+            .map(|member| member.id.clone())
+            .collect();
+        Ok(older)
     }
 }

@@ -282,10 +282,11 @@ impl Schedule {
     {
         let name = format!("{}{}", record::PREFIX, self.name);
         let context = self.node.context.clone();
-        let drain_timeout = (context.drain_timeout).saturating_add(self.settings.finish_timeout);
+        let drain_timeout = context.drain_timeout.saturating_add(self.settings.finish_timeout);
         let mut config = ElectionConfig::new(&name).drain_timeout(drain_timeout);
         config.survive_restarts = self.settings.survive_restarts;
         let election = Election::new(&self.node, config);
+
         let label = election.name();
         let terms = Box::pin(async move {
             let scheduler = self.into_scheduler(name, election)?;
@@ -304,8 +305,8 @@ impl Schedule {
         self.run(move |run| work.clone()(run)).await
     }
 
-    /// Like [`Self::run_cloned`], for work with its own error type, such as `anyhow::Error`. If the work is
-    /// a closure that ends in `Ok(())`, annotate its return type.
+    /// Superseded by [`Self::run_cloned`] with `?` in the work.
+    #[doc(hidden)]
     pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
     where
         F: FnOnce(ScheduledRun) -> Fut + Clone,
@@ -327,13 +328,14 @@ impl Schedule {
         check_name("schedule", &self.name).map_err(|error| rejected(error.into()))?;
         check_name("election", &name).map_err(|error| rejected(error.into()))?;
         self.settings.check().map_err(|error| rejected(error.into()))?;
-        let calendar = Calendar::new(&self.cron, &self.time_zone);
-        let calendar = calendar.map_err(|error| rejected(error.into()))?;
+        let calendar =
+            Calendar::new(&self.cron, &self.time_zone).map_err(|error| rejected(error.into()))?;
         let Some(store) = context.backend.checkpoints.clone() else {
             return Err(AcquireError::missing_part(name, "checkpoints"));
         };
-        let first = calendar.next_after(Timestamp::UNIX_EPOCH);
-        let interval = first.and_then(|at| Some(calendar.next_after(at)?.duration_since(at)));
+        let interval = calendar
+            .next_after(Timestamp::UNIX_EPOCH)
+            .and_then(|first| Some(calendar.next_after(first)?.duration_since(first)));
         Ok(Scheduler {
             interval: interval.map_or(Duration::MAX, jiff::SignedDuration::unsigned_abs),
             busy_until: Mutex::default(),
@@ -366,8 +368,10 @@ async fn run_terms<Fut: Future<Output = WorkResult>>(
     scheduler: &Scheduler,
     work: impl FnMut(ScheduledRun) -> Fut,
 ) -> Result<(), RunError> {
-    let (context, election) = (&scheduler.node.context, &scheduler.election);
-    let (mut standby, work) = (Standby::new(scheduler), &Mutex::new(work));
+    let context = &scheduler.node.context;
+    let election = &scheduler.election;
+    let mut standby = Standby::new(scheduler);
+    let work = &Mutex::new(work);
     loop {
         let (leadership, tenure) = tokio::select! {
             biased;

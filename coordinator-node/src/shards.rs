@@ -40,42 +40,8 @@ impl Node {
         Sharding { node: self.inner.clone(), config: config.into() }
     }
 
-    /// Serves a sharded keyspace, running `work` for each shard this member owns.
-    ///
-    /// Each shard runs in its own task, which starts when the shard is granted and is asked to
-    /// drain when the shard is revoked. The task is canceled if it exceeds the drain timeout or the
-    /// lease is lost. The shard is only handed off once both the work and its guard have been
-    /// dropped.
-    ///
-    /// `work` must be a function, or a closure that returns a `'static` future. For an `async move`
-    /// closure with captures, use [`Node::sharding`].
-    ///
-    /// If the work returns `Ok` without being asked to drain, it doesn't run again until the shard
-    /// is granted again. If it fails or panics, it is restarted according to
-    /// [`ShardConfig::on_error`], and the error is logged as a warning and listed in
-    /// [`Health::failing`](crate::Health::failing). The start of the error is also stored, so that
-    /// `coordinator status` can show it. A shard that keeps failing moves to a healthy member, if
-    /// there is one.
-    ///
-    /// Move CPU-heavy or blocking code to `spawn_blocking`. Blocking the runtime lets leases
-    /// expire, which causes a restart loop. A blocking task can't be canceled, so move the guard
-    /// into it and check `token()` between steps.
-    ///
-    /// If the work fails after moving its guard to another task, the guard signals that task to
-    /// drain. The work doesn't restart until the guard is dropped, after which the guard's views
-    /// report the lease as lost.
-    ///
-    /// Returns once the node is shutting down and all shard work has stopped. Dropping this future
-    /// cancels the work without draining. The node then stops serving the keyspace and hands off
-    /// its shards in the background.
-    ///
-    /// # Errors
-    /// - [`AcquireError::Rejected`] if a setting is invalid, this node already serves the keyspace,
-    ///   or the stored keyspace has a different shard count, layout or routing.
-    /// - [`AcquireError::MissingPart`] if the backend lacks `locks`, `members` or `assignments`.
-    /// - [`RunError::Work`] if the work fails with [`OnError::Stop`](crate::OnError::Stop) set. The
-    ///   other shards drain first.
-    /// - [`RunError::Lost`] if the work exceeds its drain timeout during shutdown.
+    /// Superseded by [`Sharding::run`].
+    #[doc(hidden)]
     pub async fn run_shards<F, Fut>(
         &self,
         config: impl Into<ShardConfig>,
@@ -90,11 +56,8 @@ impl Node {
         run::run::<OwnedShard, F, Fut>(&self.inner, config, layout, work).await
     }
 
-    /// Like [`Node::run_shards`], but with exactly one shard per member. Any membership change
-    /// repartitions the keyspace, unless a statically named member rejoins within the grace period.
-    ///
-    /// # Errors
-    /// See [`Node::run_shards`].
+    /// Superseded by [`Sharding::run_dense`].
+    #[doc(hidden)]
     pub async fn run_dense<F, Fut>(
         &self,
         config: impl Into<ShardConfig>,
@@ -111,7 +74,7 @@ impl Node {
     /// through outages. The node stops serving the keyspace when you drop the returned value.
     ///
     /// # Errors
-    /// See [`Node::run_shards`].
+    /// See [`Sharding::run`].
     pub async fn shards(&self, config: impl Into<ShardConfig>) -> Result<Shards, AcquireError> {
         Shards::begin(&self.inner, config.into()).await
     }

@@ -51,16 +51,6 @@ async fn schedules_take_async_move_closures_and_anyhow() {
     assert_eq!(a.health().failures[0].error, "disk full");
 }
 
-#[cfg(feature = "schedule")]
-#[tokio::test(start_paused = true)]
-async fn schedule_sets_take_anyhow() {
-    let a = node(&MemoryStore::new(), "a").await;
-    let rows = async || anyhow::Ok(vec![(7, "* * * * *")]);
-    tokio::spawn(a.schedules("reports", rows).run_with_error(fails));
-    within(121.0, until(|| !a.health().failures.is_empty())).await;
-    assert_eq!(a.health().failures[0].error, "disk full");
-}
-
 async fn fails<G>(_guard: G) -> anyhow::Result<()> {
     pass(0.1).await;
     bail!("disk full")

@@ -31,8 +31,7 @@ impl Scratch {
     /// # Errors
     /// Fails if the URL is missing or invalid.
     pub fn from_args() -> anyhow::Result<Self> {
-        let named = env::args().nth(1).or_else(|| env::var("COORDINATOR_URL").ok());
-        let Some(url) = named else {
+        let Some(url) = env::args().nth(1).or_else(|| env::var("COORDINATOR_URL").ok()) else {
             bail!(
                 "missing Postgres URL; pass postgres://user:password@host/database as an \
                  argument or set COORDINATOR_URL"
@@ -58,10 +57,13 @@ impl Scratch {
         let schema = schema.into();
         // Ignore any schema specified in the URL because other applications may be using it.
         let config = PostgresConfig::from_url(url)?;
-        let options: PgConnectOptions = config.url.parse().context("invalid Postgres URL")?;
-        let options = options.options([("search_path", &schema)]);
-        let pool = PgPoolOptions::new().max_connections(CONNECTIONS);
-        Ok(Self { url: url.to_owned(), schema, pool: pool.connect_lazy_with(options) })
+        let options = config
+            .url
+            .parse::<PgConnectOptions>()
+            .context("invalid Postgres URL")?
+            .options([("search_path", &schema)]);
+        let pool = PgPoolOptions::new().max_connections(CONNECTIONS).connect_lazy_with(options);
+        Ok(Self { url: url.to_owned(), schema, pool })
     }
 
     /// Returns the backend configuration for this schema.
@@ -69,8 +71,7 @@ impl Scratch {
     /// # Errors
     /// Fails if a URL parameter has an invalid value.
     pub fn config(&self) -> anyhow::Result<PostgresConfig> {
-        let config = PostgresConfig::from_url(&self.url)?;
-        Ok(config.schema(&self.schema).pool(self.pool.clone()))
+        Ok(PostgresConfig::from_url(&self.url)?.schema(&self.schema).pool(self.pool.clone()))
     }
 
     /// Returns the schema name.
@@ -93,17 +94,15 @@ impl Scratch {
             loop {
                 // The name is safe to interpolate because we generated it from letters, digits and
                 // `_`.
-                let query = sqlx::query(AssertSqlSafe(statement.clone()));
-                match query.execute(&self.pool).await {
+                match sqlx::query(AssertSqlSafe(statement.clone())).execute(&self.pool).await {
                     // A request that is still in flight can lock the tables in a different order.
                     Err(error) if is_deadlock(&error) => {}
                     result => return result,
                 }
             }
         };
-        let dropped = async { anyhow::Ok(timeout(DROP_TIMEOUT, dropping).await??) };
-        let left = || format!("cannot drop the schema (run `{statement}` manually)");
-        dropped.await.with_context(left)?;
+        let context = || format!("cannot drop the schema (run `{statement}` manually)");
+        timeout(DROP_TIMEOUT, dropping).await.with_context(context)?.with_context(context)?;
         self.pool.close().await;
         Ok(())
     }

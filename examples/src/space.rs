@@ -28,8 +28,7 @@ impl Space {
     /// # Errors
     /// Fails if the URL is missing or invalid.
     pub fn from_args() -> anyhow::Result<Self> {
-        let named = env::args().nth(1).or_else(|| env::var("COORDINATOR_URL").ok());
-        let Some(url) = named else {
+        let Some(url) = env::args().nth(1).or_else(|| env::var("COORDINATOR_URL").ok()) else {
             bail!(
                 "missing Redis URL; pass redis://user:password@host:port as an argument or \
                  set COORDINATOR_URL"
@@ -62,8 +61,7 @@ impl Space {
     /// # Errors
     /// Fails if a URL parameter has an invalid value.
     pub fn config(&self) -> anyhow::Result<RedisConfig> {
-        let config = RedisConfig::from_url(&self.url)?;
-        Ok(config.namespace(&self.name).trust_empty_store(true))
+        Ok(RedisConfig::from_url(&self.url)?.namespace(&self.name).trust_empty_store(true))
     }
 
     /// Returns the namespace name.
@@ -81,19 +79,25 @@ impl Space {
     /// # Errors
     /// Fails if the keys cannot be removed. The error includes a pattern that matches them.
     pub async fn remove(self) -> anyhow::Result<()> {
-        let left = || format!("cannot remove the keys matching `*{}*`", self.name);
-        let removed = async { anyhow::Ok(timeout(REMOVE_TIMEOUT, self.remove_all()).await??) };
-        removed.await.with_context(left)
+        let context = || format!("cannot remove the keys matching `*{}*`", self.name);
+        timeout(REMOVE_TIMEOUT, self.remove_all())
+            .await
+            .with_context(context)?
+            .with_context(context)
     }
 
     async fn remove_all(&self) -> anyhow::Result<()> {
         let mut connection = self.client.get_multiplexed_async_connection().await?;
         let mut cursor = 0_u64;
         loop {
-            let mut scan = redis::cmd("SCAN");
-            scan.arg(cursor).arg("MATCH").arg(format!("*{}*", self.name));
-            scan.arg("COUNT").arg(STEP);
-            let (next, keys): (u64, Vec<String>) = scan.query_async(&mut connection).await?;
+            let (next, keys): (u64, Vec<String>) = redis::cmd("SCAN")
+                .arg(cursor)
+                .arg("MATCH")
+                .arg(format!("*{}*", self.name))
+                .arg("COUNT")
+                .arg(STEP)
+                .query_async(&mut connection)
+                .await?;
             for key in keys {
                 let () = redis::cmd("UNLINK").arg(key).query_async(&mut connection).await?;
             }

@@ -122,7 +122,8 @@ impl TopicFeed {
     fn deliver(&self, events: Vec<Event>) {
         let chunk = Chunk::new(events);
         let mut without_own = None;
-        let (mut queued, mut dropped) = (0, 0);
+        let mut queued = 0;
+        let mut dropped = 0;
         for queue in self.queues.lock().iter() {
             let wanted = if queue.others_only {
                 without_own.get_or_insert_with(|| chunk.without_own())
@@ -133,6 +134,7 @@ impl TopicFeed {
             queued += pushed.queued as u64;
             dropped += pushed.dropped as u64;
         }
+
         telemetry::count(telemetry::BUS_DELIVERED, queued, &[]);
         if dropped > 0 {
             let cause = GapCause::Slow.to_string();
@@ -187,7 +189,7 @@ impl Reader {
                 was_live: false,
             },
             backoff: BACKOFF,
-            recovery: (context.recoveries).starting(format!("subscription/{}", shared.topic)),
+            recovery: context.recoveries.starting(format!("subscription/{}", shared.topic)),
             random: context.fork_random(),
             context,
             bus,
@@ -199,8 +201,7 @@ impl Reader {
     pub(super) async fn run(mut self) {
         let stopping = self.context.stopping.clone();
         let ended = self.shared.ended.clone();
-        let read = ended.run_until_cancelled(stopping.run_until_cancelled(self.read()));
-        read.await;
+        ended.run_until_cancelled(stopping.run_until_cancelled(self.read())).await;
     }
 
     async fn read(&mut self) {
@@ -229,14 +230,15 @@ impl Reader {
             None => self.shared.start.clone(),
         };
         let topics = [self.shared.topic.clone()];
-        let opened = call_within(CALL_TIMEOUT, self.bus.subscribe(&topics, start)).await;
-        let no_response = |why| Err(BusError::unavailable("subscribe to", &topics[0], why));
-        let opened = opened.unwrap_or_else(no_response);
+        let opened = call_within(CALL_TIMEOUT, self.bus.subscribe(&topics, start))
+            .await
+            .unwrap_or_else(|why| Err(BusError::unavailable("subscribe to", &topics[0], why)));
         self.context.logins.observe(Request::Subscribe, &opened);
         let mut feed = match opened {
             Ok(feed) => feed,
             Err(error) => return self.subscribe_failed(error),
         };
+
         self.backoff.reset();
         self.recovery.succeeded();
         self.live();
@@ -273,8 +275,10 @@ impl Reader {
         let room = self.shared.room().await;
         let mut next = feed.next().await;
         let now = self.context.steady();
+
         let mut events = Vec::with_capacity(room.min(8));
-        let (mut counted, mut bytes) = (0, 0);
+        let mut counted = 0;
+        let mut bytes = 0;
         let mut is_open = true;
         loop {
             match next {
@@ -306,6 +310,7 @@ impl Reader {
                 None => break,
             }
         }
+
         self.deliver(events);
         // Yield even if the feed is empty, because another thread may refill it immediately. The
         // subscriber we just woke may be queued on this thread, and would otherwise fall behind.
@@ -385,7 +390,7 @@ impl GapDetector {
             FeedEvent::Frame { frame, cursor: Some(cursor) } => {
                 // A best-effort bus can receive durable messages, but can't resume from their
                 // cursors.
-                let cursor = Some(cursor).filter(|_| self.durable);
+                let cursor = self.durable.then_some(cursor);
                 self.cursor.clone_from(&cursor);
                 to.push(self.message(frame, cursor));
             }
@@ -408,7 +413,9 @@ impl GapDetector {
                 to.push(Event::Gap(Box::new(gap)));
             }
             FeedEvent::Malformed(bad) => {
-                if let Some(cursor) = bad.cursor.as_ref().filter(|_| self.durable) {
+                if self.durable
+                    && let Some(cursor) = &bad.cursor
+                {
                     self.cursor = Some(cursor.clone());
                 }
                 to.push(Event::Malformed(Box::new(bad)));

@@ -109,9 +109,11 @@ impl Outgoing {
 
     /// Waits for capacity, in FIFO order. Cancel safe.
     pub(super) async fn reserve(&self, entry: &Entry) -> Result<(), StoreError> {
-        let room = timeout(QUEUE_TIMEOUT, self.room.acquire_many(entry.cost())).await;
-        let room = room.map_err(|_| StoreError::unavailable(QueueFull))?;
-        room.map_err(|_| StoreError::rejected(ShutDown))?.forget();
+        timeout(QUEUE_TIMEOUT, self.room.acquire_many(entry.cost()))
+            .await
+            .map_err(|_| StoreError::unavailable(QueueFull))?
+            .map_err(|_| StoreError::rejected(ShutDown))?
+            .forget();
         Ok(())
     }
 
@@ -327,7 +329,7 @@ impl Flusher {
     }
 
     fn beacon_deadline(&self) -> Option<Moment> {
-        self.publisher.deadline().filter(|_| self.beacons)
+        if self.beacons { self.publisher.deadline() } else { None }
     }
 
     fn due_beacons(&mut self, now: Moment) -> Vec<Frame> {
@@ -348,9 +350,10 @@ impl Flusher {
         let outcome = if waited > QUEUE_TIMEOUT {
             Outcome::all(count, &StoreError::unavailable(QueueFull))
         } else {
-            let entries = entries.into_iter();
-            let stamp = |entry: Entry| self.publisher.stamp(now, &entry.topic, entry.payload);
-            let mut frames: Vec<_> = entries.map(stamp).collect();
+            let mut frames: Vec<_> = entries
+                .into_iter()
+                .map(|entry| self.publisher.stamp(now, &entry.topic, entry.payload))
+                .collect();
             frames.extend(self.due_beacons(now));
             self.send(&frames, count).await
         };
@@ -364,13 +367,15 @@ impl Flusher {
             Outcome::Mixed(each) => each.iter().filter(|failure| failure.is_some()).count(),
             Outcome::Unknown => count,
         };
-        let (sent, failed) = ((count - failed) as u64, failed as u64);
+        let sent = (count - failed) as u64;
+        let failed = failed as u64;
         if sent > 0 {
             telemetry::count(telemetry::BUS_PUBLISHED, sent, &[("outcome", "sent")]);
         }
         if failed > 0 {
             telemetry::count(telemetry::BUS_PUBLISHED, failed, &[("outcome", "failed")]);
         }
+
         let took = self.context.steady().since(began).as_secs_f64();
         telemetry::observe(telemetry::BUS_PUBLISH_SECONDS, took, &[]);
         self.record_queue_depth(0);
@@ -387,8 +392,7 @@ impl Flusher {
     /// same sequence numbers.
     async fn send(&mut self, frames: &[Frame], messages: usize) -> Outcome {
         let bytes = frames.iter().map(|frame| frame.payload.len()).sum();
-        let retry = Retry::new(self.context.steady(), frames.len());
-        let mut retry = retry.with_bytes(bytes);
+        let mut retry = Retry::new(self.context.steady(), frames.len()).with_bytes(bytes);
         match self.attempts(frames, &mut retry).await {
             Ok(()) => Outcome::Sent,
             Err(Ended::Split) => self.send_one_by_one(frames, messages, &retry).await,
@@ -409,8 +413,7 @@ impl Flusher {
         let mut failures = Vec::with_capacity(messages);
         for (index, frame) in frames.iter().enumerate() {
             let mut retry = batch.split();
-            let sent = self.attempts(std::slice::from_ref(frame), &mut retry).await;
-            let failure = match sent {
+            let failure = match self.attempts(std::slice::from_ref(frame), &mut retry).await {
                 Ok(()) => None,
                 Err(Ended::Failed(failure)) => Some(failure),
                 Err(Ended::Split) => Some(StoreError::indeterminate("cannot split a single frame")),
@@ -462,14 +465,12 @@ impl Flusher {
 
     /// Calls the backend once. A timeout or panic counts as an unknown outcome.
     async fn attempt(&self, frames: &[Frame], deadline: Moment) -> Result<(), BusError> {
-        let unknown = |why: String| {
-            let topic = frames.first().map_or(Topic::new("*"), |frame| frame.topic.clone());
-            BusError::indeterminate("publish to", topic, why)
-        };
         let left = deadline.since(self.context.steady());
         let within = (left / 2).max(MIN_ATTEMPT_TIMEOUT);
-        let response = call_within(within, self.bus.publish(frames)).await;
-        let response = response.unwrap_or_else(|why| Err(unknown(why)));
+        let response = call_within(within, self.bus.publish(frames)).await.unwrap_or_else(|why| {
+            let topic = frames.first().map_or(Topic::new("*"), |frame| frame.topic.clone());
+            Err(BusError::indeterminate("publish to", topic, why))
+        });
         self.context.logins.observe(Request::Publish, &response);
         response
     }

@@ -109,8 +109,7 @@ impl Chunk {
         if !self.has_own {
             return self.clone();
         }
-        let events = self.events.iter().filter(|event| !event.is_own());
-        Self::new(events.cloned().collect())
+        Self::new(self.events.iter().filter(|event| !event.is_own()).cloned().collect())
     }
 
     pub(super) fn event(&self, index: usize) -> Option<&Event> {
@@ -207,11 +206,12 @@ impl Queue {
         if self.is_closed() || chunk.len() == 0 {
             return Pushed::default();
         }
+
         let queued =
             if self.backpressure { chunk.len() } else { state.prefix_that_fits(chunk, self.limit) };
         if self.limit == Limit::Bytes && state.messages >= MAX_UNCOPIED && queued > 0 {
-            let copies = chunk.events.iter().take(queued).map(Event::copied);
-            state.take_prefix(&Chunk::new(copies.collect()), queued);
+            let copies = chunk.events.iter().take(queued).map(Event::copied).collect();
+            state.take_prefix(&Chunk::new(copies), queued);
         } else {
             state.take_prefix(chunk, queued);
         }
@@ -219,6 +219,7 @@ impl Queue {
         if !dropped.is_empty() {
             state.drop_newest(dropped);
         }
+
         let waker = state.waker.take();
         drop(state);
         if let Some(waker) = waker {
@@ -265,7 +266,8 @@ impl Queue {
     pub(super) fn clear(&self) {
         let mut state = self.state.lock();
         state.items.clear();
-        (state.messages, state.bytes) = (0, 0);
+        state.messages = 0;
+        state.bytes = 0;
     }
 
     /// Closes the queue and discards its contents.
@@ -297,7 +299,8 @@ impl State {
         if limit.admits(self.messages + chunk.len(), self.bytes + chunk.bytes) {
             return chunk.len();
         }
-        let (mut count, mut total) = (0, self.bytes);
+        let mut count = 0;
+        let mut total = self.bytes;
         for event in &chunk.events {
             total += event.bytes();
             if !limit.admits(self.messages + count + 1, total) {
@@ -309,8 +312,7 @@ impl State {
     }
 
     fn drop_newest(&mut self, dropped: &[Event]) {
-        let missing = dropped.iter().map(Event::message_count);
-        let missing = missing.fold(Some(0_u64), add);
+        let missing = dropped.iter().map(Event::message_count).fold(Some(0_u64), add);
         match self.items.back_mut() {
             Some(Item::Slow(before)) => *before = add(*before, missing),
             Some(Item::Events(..)) | None if missing != Some(0) => {

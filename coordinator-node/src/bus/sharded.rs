@@ -121,7 +121,7 @@ impl<T: Payload> ShardedTopic<T> {
     ) -> Result<ShardSubscription<T>, BusError> {
         let topic = self.topic.untyped();
         let rejected = |source: BoxError| BusError::rejected("subscribe to", &topic, source);
-        let shared = self.shared(split).map_err(|it| rejected(it.into()))?;
+        let shared = self.shared(split).map_err(|missing| rejected(missing.into()))?;
         let wake = Arc::new(Notify::new());
         // From here on, dropping this future removes the reader.
         let subscription = ShardSubscription {
@@ -132,7 +132,7 @@ impl<T: Payload> ShardedTopic<T> {
             origin: None,
         };
         loop {
-            match subscription.shared.update(|it| it.place(subscription.id)) {
+            match subscription.shared.update(|fanout| fanout.place(subscription.id)) {
                 Ok(_) => return Ok(subscription),
                 Err(Next::Failed(error)) => {
                     return Err(error.into_bus_error("subscribe to", &topic));

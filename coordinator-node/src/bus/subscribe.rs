@@ -97,13 +97,16 @@ impl<T: Payload> Subscribe<T> {
                 return Err(rejected(UnknownSender.into()));
             }
         }
+
         let backpressure = self.start != Start::Now;
         let queue = Arc::new(Queue::new(self.capacity, self.others_only, backpressure));
-        let feed = bus.join_feed(self.wire, self.start, queue.clone());
-        let feed = feed.map_err(|down| rejected(down.into()))?;
+        let feed = bus
+            .join_feed(self.wire, self.start, queue.clone())
+            .map_err(|down| rejected(down.into()))?;
         // From here on, dropping this future detaches the queue.
         let subscription =
             Subscription { bus, feed, queue, current_chunk: None, topic: self.topic, origin: None };
+
         match subscription.feed.live().await {
             Ok(waited) => {
                 if waited && subscription.feed.is_shared() {
@@ -257,8 +260,7 @@ impl<T: Payload> Subscription<T> {
     ) -> Option<R> {
         let (chunk, range) = self.current_chunk.as_mut()?;
         // Advance first, so a panicking decoder doesn't see the same event again.
-        let index = range.next();
-        if let Some(event) = index.and_then(|index| chunk.event(index)) {
+        if let Some(event) = range.next().and_then(|index| chunk.event(index)) {
             return Some(convert(&self.topic, &mut self.origin, event));
         }
         self.current_chunk = None;

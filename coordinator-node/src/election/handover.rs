@@ -105,6 +105,7 @@ impl Handovers {
         );
         let mail = state.mail.clone();
         drop(state);
+
         // A request can arrive before the response to the grant, and isn't stored a second time.
         for message in mail.messages() {
             if let ElectionMessage::Resign { key: asked, .. }
@@ -137,7 +138,7 @@ impl Handovers {
 
     /// Returns the mailbox if this process has to send its requests that way.
     pub(crate) fn mailbox_without_bus(&self) -> Option<&Mailbox> {
-        self.mailbox.as_ref().filter(|_| !self.bus.exists())
+        if self.bus.exists() { None } else { self.mailbox.as_ref() }
     }
 
     /// Sends a message to all listening members, including this node.
@@ -158,8 +159,8 @@ impl Handovers {
             return Readiness::Draining;
         }
         // Requests are repeated, so one may arrive after this node has taken over.
-        let is_current = |term: &LedTerm| !term.handle.is_finished();
-        let leading = self.state.lock().terms.get(key).is_some_and(is_current);
+        let leading =
+            self.state.lock().terms.get(key).is_some_and(|term| !term.handle.is_finished());
         match self.candidacies.nominate(key) {
             Readiness::NotCampaigning if leading => Readiness::Ready,
             readiness => readiness,
@@ -212,7 +213,7 @@ impl Handovers {
             }
             ElectionMessage::HandOver { key, to } => self.hand_over(&mut state, &key, to),
             ElectionMessage::HandOverTerm { key, token, to } => {
-                if state.terms.get(&key).is_some_and(|it| it.token == token) {
+                if state.terms.get(&key).is_some_and(|term| term.token == token) {
                     self.hand_over(&mut state, &key, to);
                 }
             }
@@ -247,7 +248,7 @@ impl Handovers {
         loop {
             let new = Arc::new(mailbox.next(&old).await);
             self.state.lock().mail = new.clone();
-            let added: Vec<_> = new.messages().filter(|it| !old.contains(it)).collect();
+            let added: Vec<_> = new.messages().filter(|message| !old.contains(message)).collect();
             for message in added {
                 match message {
                     ElectionMessage::Probe { key, to, id } => {
@@ -291,7 +292,7 @@ impl LedTerm {
     /// Records a candidate's announcement. Returns `true` if it is time to hand off to that
     /// candidate.
     fn record_candidate(&mut self, now: Moment, member: &MemberId, priority: u32) -> bool {
-        self.candidates.retain(|_, it| now.since(it.last_seen) < CANDIDACY_TIMEOUT);
+        self.candidates.retain(|_, candidate| now.since(candidate.last_seen) < CANDIDACY_TIMEOUT);
         if priority <= self.priority || self.candidates.len() >= MAX_CANDIDATES {
             self.candidates.remove(member);
             return false;

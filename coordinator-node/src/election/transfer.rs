@@ -6,7 +6,7 @@ use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::MemberId;
 use coordinator_core::trust::MAX_TTL;
 
-use super::{Election, Observer, Term};
+use super::{Election, Observer};
 use crate::election::handover::CANDIDACY_INTERVAL;
 use crate::election::handover::candidacies::CandidacyGuard;
 use crate::election::handover::message::ElectionMessage;
@@ -54,8 +54,10 @@ impl Election {
             let ttl = self.ttl();
             let known = timeout(ttl.min(MAX_TTL), observer.leader()).await;
             if context.runtime_ended.is_cancelled() {
-                let (name, source) = (self.name(), RuntimeEnded.into());
-                return Err(TransferError::Unavailable { name, source });
+                return Err(TransferError::Unavailable {
+                    name: self.name(),
+                    source: RuntimeEnded.into(),
+                });
             }
             let Ok(Some(term)) = known else {
                 return Err(TransferError::NoLeader { name: self.name() });
@@ -63,30 +65,32 @@ impl Election {
             if term.leader == *successor {
                 return Ok(());
             }
+
             let leading = term.leader == context.member_id;
             self.prepare_transfer(successor, leading).await?;
+
             let waited = self.drain_timeout().saturating_add(ttl);
-            let handed_over = timeout(waited, async {
+            timeout(waited, async {
                 tokio::select! {
                     biased;
                     () = wait_until_leader(&mut observer, successor) => Ok(()),
                     error = self.ask_to_hand_over(successor, leading) => Err(error),
                 }
-            });
-            let timed_out = |_| TransferError::TimedOut {
+            })
+            .await
+            .map_err(|_| TransferError::TimedOut {
                 name: self.name(),
                 successor: successor.clone(),
                 waited,
-            };
-            handed_over.await.map_err(timed_out)?
+            })?
         })
     }
 
     /// Checks the successor. If the request must go through the store, this also sends it.
     async fn prepare_transfer(&self, id: &MemberId, leading: bool) -> Result<(), TransferError> {
-        let (handovers, key) = (&*self.node.handovers, &self.inner.key);
-        let successor = Successor { handovers, key, id };
-        if let Some(mailbox) = handovers.mailbox_without_bus().filter(|_| !leading) {
+        let handovers = &*self.node.handovers;
+        let successor = Successor { handovers, key: &self.inner.key, id };
+        if !leading && let Some(mailbox) = handovers.mailbox_without_bus() {
             return Box::pin(successor.request_by_mail(mailbox)).await;
         }
         let members = Members::new(&self.node.membership);
@@ -109,6 +113,7 @@ impl Election {
         if !leading && !self.node.bus.exists() {
             return TransferError::MissingPart { name: self.name(), part: "bus" };
         }
+
         let mut failures = 0;
         loop {
             let message =
@@ -143,8 +148,11 @@ impl Election {
             // Priority 0 can't outrank any leader.
             return std::future::pending().await;
         }
-        let (key, member) = (self.inner.key.clone(), self.node.context.member_id.clone());
-        let message = ElectionMessage::Candidate { key, member, priority };
+        let message = ElectionMessage::Candidate {
+            key: self.inner.key.clone(),
+            member: self.node.context.member_id.clone(),
+            priority,
+        };
         loop {
             if self.can_reach_the_store() {
                 // Ignore errors, since we announce again shortly.
@@ -158,15 +166,13 @@ impl Election {
     /// A candidate that can only reach the bus would make the leader step down and then fail to
     /// acquire the lease.
     fn can_reach_the_store(&self) -> bool {
-        let members = self.node.context.backend.members.is_some();
-        !members || self.node.membership.trusted().is_some()
+        self.node.context.backend.members.is_none() || self.node.membership.trusted().is_some()
     }
 }
 
 /// Waits until `successor` is the leader. Never returns if the node shuts down first.
 async fn wait_until_leader(observer: &mut Observer, successor: &MemberId) {
-    let is_successor = |term: Term| term.leader == *successor;
-    while !observer.current().is_some_and(is_successor) {
+    while observer.current().is_none_or(|term| term.leader != *successor) {
         if !observer.changed().await {
             return std::future::pending().await;
         }

@@ -51,8 +51,9 @@ pub(super) async fn users(store: &Store<'_>) -> Result<Users> {
     prefix.pop();
     let prefix = Key::from(prefix);
     let holders = store.call(|| store.locks.holders(&prefix), LockError::kind).await?;
-    let incarnations = snapshot.members.iter().map(|it| it.incarnation.get());
-    let tokens = holders.values().map(|it| it.token.get());
+
+    let incarnations = snapshot.members.iter().map(|member| member.incarnation.get());
+    let tokens = holders.values().map(|holder| holder.token.get());
     let mut users =
         Users { highest_token: tokens.chain(incarnations).max().unwrap_or(0), ..Users::default() };
     for member in snapshot.live() {
@@ -63,7 +64,7 @@ pub(super) async fn users(store: &Store<'_>) -> Result<Users> {
         }
     }
     for (key, holder) in &holders {
-        if snapshot.live().all(|it| it.instance != holder.instance) {
+        if snapshot.live().all(|member| member.instance != holder.instance) {
             let lease = key.as_str().strip_prefix(prefix.as_str()).unwrap_or_default();
             users.names.push(format!("{} holds `{lease}`", holder.owner));
             users.is_confirmed |= !holder.unconfirmed;
@@ -73,7 +74,8 @@ pub(super) async fn users(store: &Store<'_>) -> Result<Users> {
 }
 
 pub(super) async fn ensure_idle(store: &Store<'_>) -> Result<()> {
-    let (began, mut wait) = (Instant::now(), store.wait(Step::Confirming));
+    let began = Instant::now();
+    let mut wait = store.wait(Step::Confirming);
     loop {
         let users = users(store).await?;
         if users.names.is_empty() {
@@ -132,13 +134,16 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
             lag.as_secs()
         )));
     }
+
     let too_much = |problem| {
         StateError::rejected(format!("the group exceeds {}'s limits: {problem}", store.name))
     };
     let limit = store.assignments.max_document_bytes();
     // The traits don't describe these two limits: Postgres can't store NUL, and a store that escapes
     // positions may run out of room.
-    let (mut with_nul, mut widest, mut width) = (None, None, MAX_POSITION_BYTES);
+    let mut with_nul = None;
+    let mut widest = None;
+    let mut width = MAX_POSITION_BYTES;
     for record in file.records()? {
         let record = record?;
         record.document(FencingToken::new(highest), limit).map_err(too_much)?;
@@ -153,7 +158,7 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
                 Position::new("\0"),
             ));
         }
-        let escaped = serde_json::to_string(position).map_or(0, |it| it.len());
+        let escaped = serde_json::to_string(position).map_or(0, |json| json.len());
         if escaped > width {
             width = escaped;
             widest = Some((
@@ -162,6 +167,7 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
             ));
         }
     }
+
     for sample in [with_nul, widest] {
         if let Some((problem, position)) = sample
             && !accepts(store, position).await?

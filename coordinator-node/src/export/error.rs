@@ -85,7 +85,7 @@ impl StateError {
 }
 
 pub(super) fn listed(names: &[String]) -> String {
-    let mut shown: Vec<_> = names.iter().take(LISTED).map(|it| excerpt(it)).collect();
+    let mut shown: Vec<_> = names.iter().take(LISTED).map(|name| excerpt(name)).collect();
     if names.len() > LISTED {
         shown.push(format!("and {} more", names.len() - LISTED).into());
     }

@@ -180,7 +180,8 @@ pub(super) fn check_and_copy(
     output: &mut (dyn Write + Send),
 ) -> Result<Contents> {
     let mut lines = Lines { input: BufReader::new(input), line: Vec::new(), number: 0 };
-    let (mut writer, mut previous) = (Writer::start(output, lines.header()?)?, None::<Record>);
+    let mut writer = Writer::start(output, lines.header()?)?;
+    let mut previous: Option<Record> = None;
     let end = loop {
         lines.advance()?;
         let record: Record = lines.parse()?;
@@ -188,12 +189,13 @@ pub(super) fn check_and_copy(
             break record;
         }
         record.check().map_err(|problem| lines.error(&problem))?;
-        if previous.is_some_and(|it| it.key() >= record.key()) {
+        if previous.is_some_and(|previous| previous.key() >= record.key()) {
             return Err(lines.error("this record is repeated or out of order"));
         }
         writer.write(&record)?;
         previous = Some(record);
     };
+
     let contents = writer.finish()?;
     if end != contents.end() {
         return Err(lines.error("the checksum doesn't match, so the file was damaged or edited"));
@@ -259,7 +261,7 @@ impl Lines<'_> {
             }
             // The parser only saw this line, so its line number would be misleading.
             let text = error.to_string();
-            let problem = text.rsplit_once(" at line ").map_or(&*text, |it| it.0);
+            let problem = text.rsplit_once(" at line ").map_or(&*text, |(problem, _)| problem);
             self.error(&format!("invalid record: {problem}"))
         })
     }

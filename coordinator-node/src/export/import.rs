@@ -22,7 +22,8 @@ use crate::runtime::group_mark::{Mark, Phase};
 use crate::schedule::relocation::Relocation;
 
 pub(super) async fn import_file(store: &Store<'_>, file: &ExportFile) -> Result<Outcome> {
-    let (contents, mark) = (&file.contents, store.mark().await?);
+    let contents = &file.contents;
+    let mark = store.mark().await?;
     if (mark.phase, mark.id) == (Phase::Imported, contents.checksum) {
         return Ok(Outcome::AlreadyDone);
     }
@@ -81,8 +82,7 @@ pub(super) async fn close(store: &Store<'_>, old: Mark, id: u64) -> Result<Mark>
     let mark = store.swap_mark(new).await?;
     // A process may have started just before the mark was written.
     if let Err(error) = checks::ensure_unused(store, &old, id).await {
-        let revision = mark.revision;
-        drop(store.swap_mark(Mark { revision, ..old }).await);
+        drop(store.swap_mark(Mark { revision: mark.revision, ..old }).await);
         return Err(error);
     }
     Ok(mark)
@@ -90,8 +90,8 @@ pub(super) async fn close(store: &Store<'_>, old: Mark, id: u64) -> Result<Mark>
 
 /// Marks the group as holding a finished copy of the file or move `id`.
 pub(super) async fn open(store: &Store<'_>, mark: Mark, id: u64) -> Result<()> {
-    let phase = Phase::Imported;
-    store.swap_mark(Mark { phase, id, ..mark }).await.map(drop)
+    store.swap_mark(Mark { phase: Phase::Imported, id, ..mark }).await?;
+    Ok(())
 }
 
 pub(super) struct Import<'a> {
@@ -118,7 +118,8 @@ impl Import<'_> {
 
     /// A write has no effect if an earlier attempt has made it, because the fence is the same.
     async fn write_checkpoints(&self) -> Result<()> {
-        let (mut records, mut done) = (self.file.records()?.peekable(), 0);
+        let mut records = self.file.records()?.peekable();
+        let mut done = 0;
         let total = self.file.contents.entries;
         self.store.report(Step::Writing, done, total);
         while let Some(batch) = self.next_batch(&mut records, Split::Anywhere)? {
@@ -136,12 +137,14 @@ impl Import<'_> {
 
     /// Writes the assignments and controls that the store doesn't have. Returns whether there were any.
     async fn write_documents(&self) -> Result<bool> {
-        let (store, mut has_written) = (self.store, false);
+        let store = self.store;
+        let mut has_written = false;
         let planner = FencingToken::new(self.file.contents.highest);
         for record in self.file.records()? {
             let record = record?;
-            let document = record.document(planner, store.assignments.max_document_bytes());
-            let Some(document) = document.map_err(StateError::rejected)? else {
+            let limit = store.assignments.max_document_bytes();
+            let Some(document) = record.document(planner, limit).map_err(StateError::rejected)?
+            else {
                 break;
             };
             has_written |= if let Record::Controls(_) = record {
@@ -160,7 +163,7 @@ impl Import<'_> {
     async fn write_document(&self, mut swap: Swap, default: Bytes) -> Result<bool> {
         let store = self.store;
         let stored = store.document(&swap.group, &swap.keyspace).await?;
-        if *stored.as_ref().map_or(&default, |it| &it.document) == swap.document {
+        if *stored.as_ref().map_or(&default, |stored| &stored.document) == swap.document {
             return Ok(false);
         }
         if let Some(stored) = stored {
@@ -188,10 +191,12 @@ impl Import<'_> {
     }
 
     async fn verify_checkpoints(&self) -> Result<()> {
-        let (store, total) = (self.store, self.file.contents.entries);
+        let store = self.store;
+        let total = self.file.contents.entries;
         store.report(Step::Verifying, 0, total);
         let mut unexpected = store.checkpoint_keyspaces().await?.names;
-        let (mut records, mut done) = (self.file.records()?.peekable(), 0);
+        let mut records = self.file.records()?.peekable();
+        let mut done = 0;
         while let Some(batch) = self.next_batch(&mut records, Split::BetweenKeyspaces)? {
             let names: Vec<_> = batch.keys().cloned().collect();
             let lists = store.list_each(&names).await?;
@@ -217,17 +222,19 @@ impl Import<'_> {
         mut wanted: Checkpoints,
         found: Checkpoints,
     ) -> Result<()> {
-        let (store, name) = (self.store, keyspace.as_str());
+        let store = self.store;
+        let name = keyspace.as_str();
         for (shard, found) in found {
             let wanted = wanted.remove(&shard);
-            let position = wanted.as_ref().and_then(|it| it.position.clone());
+            let position = wanted.as_ref().and_then(|wanted| wanted.position.clone());
             let is_correctable = match wanted {
                 Some(wanted) if found.fence < wanted.fence => return Err(self.lost(keyspace)),
                 _ if found.position == position => continue,
                 _ if inventory::is_informational(name) => true,
                 Some(wanted) => {
                     found.fence == wanted.fence
-                        || found.position.map(|it| self.relocation.apply(name, it)) == position
+                        || found.position.map(|stored| self.relocation.apply(name, stored))
+                            == position
                 }
                 // Only these can be deleted from a source.
                 None => {
@@ -238,6 +245,7 @@ impl Import<'_> {
             if !is_correctable {
                 return Err(store.not_empty(vec![format!("{keyspace}/{shard}")]));
             }
+
             // If the group is opened after this check, a new owner's claim makes the write fail.
             store.confirm_mark(self.mark).await?;
             let fence = FencingToken::new(found.fence.get() + 1);
@@ -263,7 +271,8 @@ impl Import<'_> {
         records: &mut Peekable<impl Iterator<Item = Result<Record>>>,
         split: Split,
     ) -> Result<Option<BTreeMap<Keyspace, Checkpoints>>> {
-        let (mut batch, mut count) = (BTreeMap::<_, Checkpoints>::new(), 0);
+        let mut batch = BTreeMap::<_, Checkpoints>::new();
+        let mut count = 0;
         while let Some(record) = records.next() {
             let Record::Checkpoint(entry) = record? else {
                 continue;
@@ -271,7 +280,9 @@ impl Import<'_> {
             let name = entry.keyspace.as_str();
             let stored = StoredCheckpoint {
                 fence: FencingToken::new(entry.fence),
-                position: entry.position.map(|it| self.relocation.apply(name, Position::new(it))),
+                position: entry
+                    .position
+                    .map(|text| self.relocation.apply(name, Position::new(text))),
             };
             batch.entry(name.into()).or_default().insert(ShardId::new(entry.shard), stored);
             count += 1;

@@ -38,6 +38,7 @@ pub(super) async fn describe(store: &Store<'_>) -> Result<Vec<String>> {
             progress.insert(name);
         }
     }
+
     let paused = store
         .call(|| Box::pin(paused_schedules(store.checkpoints, store.group)), CheckpointError::kind)
         .await?;

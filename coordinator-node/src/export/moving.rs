@@ -51,34 +51,41 @@ impl Move<'_> {
 
     pub(super) fn run<'f>(&'f self, location: &'f str) -> Precompiled<'f, Result<Outcome>> {
         Precompiled::new(async move {
-            let (source, target) = (&self.source, &self.target);
-            let (old, found) = (source.mark().await?, target.mark().await?);
+            let source = &self.source;
+            let target = &self.target;
+            let old = source.mark().await?;
+            let found = target.mark().await?;
             // The numbers also match if the target is the source itself, under another URL.
             let is_own_copy = found.phase != Phase::Moved && old.copy == found.copy;
             if old.phase == Phase::Moved && is_own_copy {
                 return self.finish(found, old.id).await;
             }
+
             let id = self.id(&old)?;
             // Check before marking as well, so that a refusal doesn't disturb a running fleet.
             checks::ensure_idle(source).await?;
             self.check_target(&found, id).await?;
-            let (phase, location) = (Phase::Moving, without_passwords(location));
-            let mark = source
-                .swap_mark(Mark { revision: old.revision, phase, id, copy: 0, location })
-                .await?;
+            let moving = Mark {
+                revision: old.revision,
+                phase: Phase::Moving,
+                id,
+                copy: 0,
+                location: without_passwords(location),
+            };
+            let mark = source.swap_mark(moving).await?;
+
             let mode =
                 if self.is_replacing { Mode::Replace { copy: rand::random() } } else { Mode::Fill };
             let (summary, closed) = match self.copy(found, id, mode).await {
                 Ok(copied) => copied,
                 Err(error) => {
                     // The target is still closed, so the fleet may go back to the source.
-                    let phase = Phase::Open;
-                    drop(source.swap_mark(Mark { phase, ..mark }).await);
+                    drop(source.swap_mark(Mark { phase: Phase::Open, ..mark }).await);
                     return Err(error);
                 }
             };
-            let (phase, copy) = (Phase::Moved, closed.copy);
-            source.swap_mark(Mark { phase, copy, ..mark }).await?;
+
+            source.swap_mark(Mark { phase: Phase::Moved, copy: closed.copy, ..mark }).await?;
             import::open(target, closed, id).await?;
             Ok(Outcome::Copied(summary))
         })
@@ -129,12 +136,14 @@ impl Move<'_> {
 
     /// Copies the closed source. `found` is the target's mark, and the result has its new one.
     async fn copy(&self, found: Mark, id: u64, mode: Mode) -> Result<(Summary, Mark)> {
-        let (source, target) = (&self.source, &self.target);
+        let source = &self.source;
+        let target = &self.target;
         checks::ensure_stopped(source).await?;
         let file = self.read().await?;
         if let Mode::Replace { .. } = mode {
             self.prepare_replacement(&found, id, &file).await?;
         }
+
         let relocation = Relocation::Current(target.time().await?.intact_since.map(timestamp));
         let mark = match mode {
             Mode::Fill => import::close(target, found, id).await?,
@@ -145,6 +154,7 @@ impl Move<'_> {
             Mode::Fill => import.run().await?,
             Mode::Replace { .. } => replace::run(&import).await?,
         }
+
         // The mark doesn't stop older versions, operators, or running processes that only use locks.
         let again = reading::read(source, &mut std::io::sink(), Step::Rereading).await?;
         checks::ensure_stopped(source).await?;
@@ -169,7 +179,9 @@ impl Move<'_> {
 
     async fn read(&self) -> Result<ExportFile> {
         let file = reading::read_to_file(&self.source).await?;
-        if let Some(risk) = risk(&file).filter(|_| !self.is_forced) {
+        if !self.is_forced
+            && let Some(risk) = risk(&file)
+        {
             return Err(StateError::NeedsForce { risk });
         }
         checks::ensure_fits(&self.target, &file).await?;
@@ -187,10 +199,11 @@ fn risk(file: &ExportFile) -> Option<String> {
         ));
     }
     let count = file.contents.entries + summary.keyspaces + summary.item_sets + summary.controls;
-    (count == 0).then(|| {
-        format!(
+    if count == 0 {
+        return Some(format!(
             "group `{}` has no data on the source, so its name or URL may be wrong",
             summary.group
-        )
-    })
+        ));
+    }
+    None
 }

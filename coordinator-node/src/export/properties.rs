@@ -18,8 +18,9 @@ pub(crate) fn file(input: &[u8]) -> Option<()> {
     // Hardly any mutation keeps the checksum valid, so also try the same records with a correct one.
     let mut lines = input.split(|byte| *byte == b'\n');
     let header = serde_json::from_slice(lines.next()?).ok()?;
-    let mut records: Vec<Record> = lines.filter_map(|it| serde_json::from_slice(it).ok()).collect();
-    records.retain(|it| !matches!(it, Record::End { .. }));
+    let mut records: Vec<Record> =
+        lines.filter_map(|line| serde_json::from_slice(line).ok()).collect();
+    records.retain(|record| !matches!(record, Record::End { .. }));
     let mut sealed = Vec::new();
     let mut writer = Writer::start(&mut sealed, header).unwrap();
     for record in &records {
@@ -49,7 +50,8 @@ fn can_be_stored(record: &Record) {
         }
         Record::Checkpoint(entry) => {
             // A repeated import relies on this to recognize what it wrote.
-            let adapt = |it| Relocation::StaleUntil(Timestamp::MAX).apply(&entry.keyspace, it);
+            let adapt =
+                |saved| Relocation::StaleUntil(Timestamp::MAX).apply(&entry.keyspace, saved);
             let once = entry.position.as_deref().map(Position::new).map(adapt);
             assert_eq!(once.clone().map(adapt), once);
         }

@@ -18,7 +18,8 @@ use crate::schedule::relocation::{Relocation, listed_keyspaces};
 
 pub(super) async fn export(store: &Store<'_>, output: &mut (dyn Write + Send)) -> Result<Summary> {
     let mark = store.mark().await?;
-    if let (Phase::Importing | Phase::Unknown, Some(why)) = (mark.phase, mark.refusal(store.group))
+    if matches!(mark.phase, Phase::Importing | Phase::Unknown)
+        && let Some(why) = mark.refusal(store.group)
     {
         return Err(StateError::rejected(why));
     }
@@ -44,7 +45,8 @@ pub(super) async fn read(
     step: Step,
 ) -> Result<Contents> {
     store.report(step, 0, 1);
-    let (status, users) = (store.status().await?, checks::users(store).await?);
+    let status = store.status().await?;
+    let users = checks::users(store).await?;
     let (assignments, highest_epoch) = assignments(store).await?;
     let time = store.time().await?;
     let header = Header {
@@ -57,6 +59,7 @@ pub(super) async fn read(
     };
     let found = keyspaces(store, &assignments).await?;
     let controls = ControlList::new(store.controls().await?);
+
     let mut writer = Writer::start(output, header)?;
     for record in assignments {
         writer.write(&record)?;
@@ -65,24 +68,28 @@ pub(super) async fn read(
     for keyspace in found.hashed {
         writer.write(&Record::Omitted { keyspace })?;
     }
+
     let relocation = Relocation::Leaving(time.intact_since.map(timestamp));
-    let (names, mut done) = (Vec::from_iter(found.names), 0);
+    let names = Vec::from_iter(found.names);
+    let mut done = 0;
     for batch in batches(&names) {
         let lists = store.list_each(batch).await?;
         for (keyspace, list) in batch.iter().zip(lists) {
             for (shard, stored) in list {
-                let position = stored.position.map(|it| relocation.apply(keyspace.as_str(), it));
+                let position =
+                    stored.position.map(|position| relocation.apply(keyspace.as_str(), position));
                 writer.write(&Record::Checkpoint(Entry {
                     keyspace: keyspace.to_string(),
                     shard: shard.get(),
                     fence: stored.fence.get(),
-                    position: position.map(|it| it.to_string()),
+                    position: position.map(|position| position.to_string()),
                 }))?;
             }
         }
         done += batch.len() as u64;
         store.report(step, done, names.len() as u64);
     }
+
     let end = store.time().await?;
     let mut is_intact = end.intact_since == time.intact_since;
     if !is_intact && has_unrecorded_loss(time) && has_unrecorded_loss(end) {
@@ -105,13 +112,16 @@ fn has_unrecorded_loss(time: StoreTime) -> bool {
 /// Groups the keyspaces of items, which have one checkpoint each. Any other keyspace can be large.
 pub(super) fn batches(names: &[Keyspace]) -> Vec<&[Keyspace]> {
     let is_item = |name: &Keyspace| checkpoint_item(name.as_str()).is_some();
-    let runs = names.chunk_by(|one, next| is_item(one) && is_item(next));
-    runs.flat_map(|run| run.chunks(CONCURRENCY)).collect()
+    names
+        .chunk_by(|one, next| is_item(one) && is_item(next))
+        .flat_map(|run| run.chunks(CONCURRENCY))
+        .collect()
 }
 
 /// Returns the keyspaces and item sets, and their highest epoch.
 pub(super) async fn assignments(store: &Store<'_>) -> Result<(Vec<Record>, u64)> {
-    let (mut records, mut highest) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut highest = 0;
     for name in store.assigned_keyspaces().await? {
         let Some(stored) = store.document(store.group, &name).await? else {
             continue;

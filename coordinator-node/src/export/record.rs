@@ -128,7 +128,7 @@ impl Record {
 
     /// Checks the limits that apply to every store.
     pub(super) fn check(&self) -> Result<(), String> {
-        check_name("keyspace", self.name()).map_err(|it| it.to_string())?;
+        check_name("keyspace", self.name()).map_err(|error| error.to_string())?;
         match self {
             Self::Checkpoint(entry) => entry.check(),
             other => other.document(FencingToken::new(1), MAX_DOCUMENT_BYTES).map(drop),
@@ -142,13 +142,13 @@ impl Record {
         limit: usize,
     ) -> Result<Option<Bytes>, String> {
         let name = excerpt(self.name());
-        let encode = |it: Document| {
-            it.encode().map_err(|error| format!("keyspace `{name}` is invalid: {error}"))
+        let encode = |document: Document| {
+            document.encode().map_err(|error| format!("keyspace `{name}` is invalid: {error}"))
         };
         let bytes = match self {
             Self::Keyspace(shards) => encode(shards.document(planner))?,
             Self::ItemSet { items, .. } => {
-                let list: ItemList = items.iter().map(|it| it.as_str().into()).collect();
+                let list: ItemList = items.iter().map(|item| item.as_str().into()).collect();
                 encode(unowned_item_set(planner, &list, limit).map_err(|fitting| {
                     format!("item set `{name}` has {} items, but only {fitting} fit", list.len())
                 })?)?

@@ -44,6 +44,7 @@ pub(super) async fn import_file(
     import::announce_quarantine(store, file).await?;
     checks::ensure_stopped(store).await?;
     import::start_quarantine(store, file).await?;
+
     let mark = close(store, old, rand::random()).await?;
     let import = Import {
         store,
@@ -64,7 +65,9 @@ pub(super) async fn announce(
     is_forced: bool,
 ) -> Result<()> {
     let group = store.group.clone();
-    if let (Phase::Unknown, Some(why)) = (mark.phase, mark.refusal(&group)) {
+    if mark.phase == Phase::Unknown
+        && let Some(why) = mark.refusal(&group)
+    {
         return Err(StateError::rejected(why));
     }
     let found = inventory::describe(store).await?;
@@ -94,8 +97,7 @@ pub(super) async fn close(store: &Store<'_>, old: Mark, copy: u64) -> Result<Mar
     let mark = store.swap_mark(new).await?;
     // A process may have started, or been forgotten, just before the mark was written.
     if let Err(error) = checks::ensure_stopped(store).await {
-        let revision = mark.revision;
-        drop(store.swap_mark(Mark { revision, ..old }).await);
+        drop(store.swap_mark(Mark { revision: mark.revision, ..old }).await);
         return Err(error);
     }
     Ok(mark)
@@ -190,6 +192,7 @@ impl Replacement<'_> {
             }
         }
         self.keyspaces.extend(names);
+
         for chunk in writes.chunks(CONCURRENCY) {
             let mut requests = Vec::new();
             for (keyspace, shard, new) in chunk {
@@ -235,10 +238,11 @@ impl Replacement<'_> {
             (self.floor, overdue_members(store).await?)
         };
         store.confirm_mark(self.import.mark).await?;
+
         let limit = store.assignments.max_document_bytes();
         loop {
-            let document = record.document(planner, limit);
-            let document = document.map_err(StateError::rejected)?.unwrap_or_default();
+            let document =
+                record.document(planner, limit).map_err(StateError::rejected)?.unwrap_or_default();
             let mut swap = Swap::new(group.clone(), keyspace.clone(), planner, document);
             swap.expected = stored.as_ref().map(|stored| stored.epoch);
             swap.floor = Some(Epoch::new(self.highest.get()));
@@ -277,6 +281,7 @@ impl Replacement<'_> {
             done += batch.len() as u64;
             store.report(Step::Verifying, done, total);
         }
+
         if digest != self.digest {
             return Err(store.changed());
         }
@@ -292,8 +297,8 @@ impl Replacement<'_> {
 
 /// Returns the members that have expired but have no tombstone yet (Y6).
 async fn overdue_members(store: &Store<'_>) -> Result<Vec<(MemberId, Incarnation)>> {
-    let read = || store.members.snapshot(store.group);
-    let snapshot = store.call(read, MembershipError::kind).await?;
+    let snapshot =
+        store.call(|| store.members.snapshot(store.group), MembershipError::kind).await?;
     Ok(snapshot
         .members
         .into_iter()

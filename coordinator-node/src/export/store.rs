@@ -57,9 +57,9 @@ impl<'a> Store<'a> {
             name,
             group: &context.group,
             locks: backend.locks.as_deref().ok_or_else(|| missing("locks"))?,
-            members: (backend.members.as_deref()).ok_or_else(|| missing("members"))?,
-            assignments: (backend.assignments.as_deref()).ok_or_else(|| missing("assignments"))?,
-            checkpoints: (backend.checkpoints.as_deref()).ok_or_else(|| missing("checkpoints"))?,
+            members: backend.members.as_deref().ok_or_else(|| missing("members"))?,
+            assignments: backend.assignments.as_deref().ok_or_else(|| missing("assignments"))?,
+            checkpoints: backend.checkpoints.as_deref().ok_or_else(|| missing("checkpoints"))?,
             context,
             observer,
         })
@@ -137,12 +137,12 @@ impl<'a> Store<'a> {
         let Some(stored) = self.document(&group, &keyspace).await? else {
             return Ok(Controls::default());
         };
-        let record = ControlRecord::decode(&stored.document);
-        record.map(|it| it.controls).map_err(|error| {
+        let record = ControlRecord::decode(&stored.document).map_err(|error| {
             StateError::rejected(format!(
                 "cannot read the operator controls ({error}); upgrade this program or clear them"
             ))
-        })
+        })?;
+        Ok(record.controls)
     }
 
     /// Lists the keyspaces that have checkpoints, apart from the mark.
@@ -154,18 +154,19 @@ impl<'a> Store<'a> {
     }
 
     pub(super) async fn list(&self, keyspace: &Keyspace) -> Result<Checkpoints> {
-        let (store, kind) = (self.checkpoints, CheckpointError::kind);
+        let store = self.checkpoints;
         if checkpoint_item(keyspace.as_str()).is_none() {
-            return self.call(|| store.list(self.group, keyspace), kind).await;
+            return self.call(|| store.list(self.group, keyspace), CheckpointError::kind).await;
         }
         // An item only has this shard (N3), and on Kubernetes a listing scans every Lease.
         let shard = ShardId::new(0);
-        let stored = self.call(|| store.peek(self.group, keyspace, shard), kind).await?;
-        Ok(stored.map(|it| (shard, it)).into_iter().collect())
+        let stored =
+            self.call(|| store.peek(self.group, keyspace, shard), CheckpointError::kind).await?;
+        Ok(stored.map(|stored| (shard, stored)).into_iter().collect())
     }
 
     pub(super) async fn list_each(&self, keyspaces: &[Keyspace]) -> Result<Vec<Checkpoints>> {
-        let lists: Vec<_> = keyspaces.iter().map(|it| self.list(it)).collect();
+        let lists: Vec<_> = keyspaces.iter().map(|keyspace| self.list(keyspace)).collect();
         try_join_all(lists).await
     }
 
@@ -196,7 +197,7 @@ impl<'a> Store<'a> {
         mark.revision = FencingToken::new(mark.revision.get() + 1);
         let new = StoredCheckpoint { fence: mark.revision, position: Some(mark.encode()) };
         let is_stored = self.replace(&group_mark::KEYSPACE.into(), group_mark::SHARD, &new).await?;
-        is_stored.then_some(mark).ok_or_else(|| self.changed())
+        if is_stored { Ok(mark) } else { Err(self.changed()) }
     }
 
     pub(super) fn changed(&self) -> StateError {

@@ -73,8 +73,7 @@ pub(crate) fn campaign(
     let withdraw = withdraw.drop_guard();
     async move {
         // A driver always responds, unless its task is dropped.
-        let response = elected.await;
-        let response = response.unwrap_or(Err(AcquireError::RuntimeEnded { name }));
+        let response = elected.await.unwrap_or(Err(AcquireError::RuntimeEnded { name }));
         if let Ok(Some(_)) = response {
             withdraw.disarm();
         }
@@ -94,8 +93,7 @@ struct Response {
 
 impl From<Event> for Response {
     fn from(event: Event) -> Self {
-        let identity = None;
-        Self { event, identity }
+        Self { event, identity: None }
     }
 }
 
@@ -172,14 +170,15 @@ impl Driver {
             context.now(),
             context.fork_random(),
         );
-        let interval = config.timing.clock_check_interval();
-        context.clock.check_at_least_every(interval);
+        context.clock.check_at_least_every(config.timing.clock_check_interval());
+
         let (drain_sender, drain) = mpsc::channel(4);
         let earlier_releases = match config.patience {
             Patience::Once => context.claims.being_released(&config.key),
             Patience::Wait => Vec::new(),
         };
-        let (id, work_stopped) = ((config.key.clone(), claim.id), CancellationToken::new());
+        let id = (config.key.clone(), claim.id);
+        let work_stopped = CancellationToken::new();
         Self {
             context: context.clone(),
             config,
@@ -187,7 +186,7 @@ impl Driver {
             wait: LongWait::new(context.now()),
             blockage: None,
             has_blocked_grant: false,
-            local_claim: (context.claims).register(id, withdraw.clone(), work_stopped.clone()),
+            local_claim: context.claims.register(id, withdraw.clone(), work_stopped.clone()),
             earlier_releases,
             locks: locks.clone(),
             claim,
@@ -217,16 +216,21 @@ impl Driver {
     /// response can't extend the lease, because the state machine checks the clock first. Deadlines
     /// are polled before user requests, so a flood of requests can't delay a deadline.
     async fn run(mut self) {
-        let (mut withdrawn, mut stopped, mut draining) = (false, false, false);
         if !self.earlier_releases.is_empty() && !self.wait_for_earlier_releases().await {
             return;
         }
         self.dispatch(Event::Tick);
+
+        let mut withdrawn = false;
+        let mut stopped = false;
+        let mut draining = false;
         while self.finished.borrow().is_none() {
             let waiting = !withdrawn && self.state.is_none();
             let warns = waiting && self.config.role.warns_of_long_wait();
-            let deadlines = [self.machine.deadline(), warns.then_some(self.wait.warn_at)];
-            let deadline = deadlines.into_iter().flatten().min();
+            let deadline = [self.machine.deadline(), warns.then_some(self.wait.warn_at)]
+                .into_iter()
+                .flatten()
+                .min();
             tokio::select! {
                 biased;
                 () = self.context.stopping.cancelled() => self.abandon(),
@@ -263,6 +267,7 @@ impl Driver {
                 }
             }
         }
+
         if self.has_blocked_grant && self.state.is_none() {
             Box::pin(self.outlast_blocked_grant()).await;
         }
@@ -287,6 +292,7 @@ impl Driver {
         }
         self.record_outcome(response.as_ref(), blocked);
         self.renewals.retain(|renewal| *renewal != request);
+
         let Response { event, identity } = match response {
             Some(Ok(response)) => response,
             Some(Err(error)) => self.failed(request, Some(error)).into(),
@@ -297,6 +303,7 @@ impl Driver {
         } else if let Event::Granted { .. } = event {
             self.context.quarantine.record_grant();
         }
+
         let outcome = match event {
             Event::Renewed { .. } => "renewed",
             Event::Gone { .. } => "lost",
@@ -307,6 +314,7 @@ impl Driver {
             let labels = [("key", self.config.label.as_str()), ("outcome", outcome)];
             telemetry::count(telemetry::RENEWALS, 1, &labels);
         }
+
         let is_renewed = matches!(event, Event::Renewed { .. });
         self.dispatch(event);
         // Check the trust window after the response has arrived. If it is open now, then nobody
@@ -363,21 +371,19 @@ impl Driver {
         info!(key = %self.config.key, token = %state.lease_info().token, "work paused until the store confirms the lease");
         for request in std::mem::take(&mut self.renewals) {
             // Ignore the responses to in-flight renewals, and send a new one now.
-            let kind = ErrorKind::Indeterminate;
-            self.dispatch(Event::Failed { request, kind });
+            self.dispatch(Event::Failed { request, kind: ErrorKind::Indeterminate });
         }
-        let at = state.last_progress();
-        self.dispatch(Event::Progress { at });
+        self.dispatch(Event::Progress { at: state.last_progress() });
     }
 
     /// Returns whether the work may use the lease right now.
     fn is_trusted(&self) -> bool {
-        self.state.as_ref().is_some_and(|it| it.token().is_ok())
+        self.state.as_ref().is_some_and(|state| state.token().is_ok())
     }
 
     fn tick(&mut self, warns: bool) {
         if warns && self.context.now() >= self.wait.warn_at {
-            (self.wait).warn(&self.context, self.config.kind, &self.config.key);
+            self.wait.warn(&self.context, self.config.kind, &self.config.key);
         }
         if let Some(state) = &self.state {
             let at = state.last_progress();
@@ -400,8 +406,7 @@ impl Driver {
 
     /// Returns `ShuttingDown` to the caller, if it is still waiting.
     fn report_shutdown(&mut self) {
-        let name = self.config.name.clone();
-        self.respond(Err(AcquireError::ShuttingDown { name }));
+        self.respond(Err(AcquireError::ShuttingDown { name: self.config.name.clone() }));
     }
 
     /// Stops the driver when the node stops. The work may still be running, so the lease is left to
@@ -428,7 +433,7 @@ impl Driver {
             Action::WaitTurn => self.wait_turn(),
             Action::Renew { request, token, deadline } => self.renew(request, token, deadline),
             Action::Release { request, token, next, deadline } => {
-                self.release(request, token, next, deadline)
+                self.release(request, token, next, deadline);
             }
             Action::Elected { token, until } => self.lead(token, until),
             Action::Trust { until } => self.extend_trust(until),
@@ -469,7 +474,7 @@ impl Driver {
     }
 
     fn is_own_unreleased_claim(&self, holder: &Holder) -> bool {
-        let mut releases = self.earlier_releases.iter();
-        holder.instance == self.context.instance && releases.any(|ended| !ended.is_cancelled())
+        holder.instance == self.context.instance
+            && self.earlier_releases.iter().any(|ended| !ended.is_cancelled())
     }
 }

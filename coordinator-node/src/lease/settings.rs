@@ -45,8 +45,7 @@ pub(crate) struct Persistence {
 
 impl Persistence {
     pub(crate) fn new(recovery: Recovery) -> Arc<Self> {
-        let floor = Mutex::default();
-        Arc::new(Self { recovery, floor })
+        Arc::new(Self { recovery, floor: Mutex::default() })
     }
 }
 

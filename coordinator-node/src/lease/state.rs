@@ -59,7 +59,8 @@ impl HeldLease {
     where
         Fut: Future<Output = Result<T, BoxError>>,
     {
-        let (state, context) = (self.state.clone(), self.context.clone());
+        let state = self.state.clone();
+        let context = self.context.clone();
         let work_stopped = self.work_stopped.clone();
         let parts = self.parts.clone();
         let span = span(&state.lease);
@@ -91,8 +92,7 @@ impl HeldLease {
             None => LeaseTiming::with_drift(self.ttl),
             Some(_) => return Ok(()),
         };
-        let key = self.state.lease.key.clone();
-        Err(ReleaseError::Unconfirmed { key, ends_within })
+        Err(ReleaseError::Unconfirmed { key: self.state.lease.key.clone(), ends_within })
     }
 }
 
@@ -312,8 +312,7 @@ impl LeaseState {
         if self.is_paused() {
             return self.clock.now();
         }
-        let linked = self.linked().map(|lease| lease.own_progress());
-        linked.fold(self.own_progress(), Moment::max)
+        self.linked().map(|lease| lease.own_progress()).fold(self.own_progress(), Moment::max)
     }
 
     fn own_progress(&self) -> Moment {
@@ -529,14 +528,14 @@ impl LeaseState {
     pub(crate) async fn tick(&self, period: Duration) -> bool {
         let due = *self.next_tick.lock();
         let due = due.unwrap_or_else(|| self.clock.now());
-        let ticked = self.until_drain(self.clock.sleep_until(Some(due)));
-        if ticked.await.is_none() {
+        if self.until_drain(self.clock.sleep_until(Some(due))).await.is_none() {
             return false;
         }
         // Don't let a tiny period starve other tasks.
         tokio::task::coop::consume_budget().await;
         // If the next tick has been missed too, restart the timer so that the two don't coincide.
-        let (now, next) = (self.clock.now(), due + period);
+        let now = self.clock.now();
+        let next = due + period;
         *self.next_tick.lock() = Some(if next > now { next } else { now + period });
         true
     }
@@ -568,10 +567,13 @@ impl LeaseState {
             return parent.trusted_until();
         }
         if let Some(window) = &self.window {
-            let until = window.state.trusted_until();
-            return until.map_err(|lost| self.lost_by(self.end_trust(lost.cause)));
+            return window
+                .state
+                .trusted_until()
+                .map_err(|lost| self.lost_by(self.end_trust(lost.cause)));
         }
-        let (until, now) = (self.deadline(), self.clock.now());
+        let until = self.deadline();
+        let now = self.clock.now();
         if now < until {
             return Ok(until);
         }
@@ -593,8 +595,7 @@ impl LeaseState {
 
     fn stalled(&self, now: Moment) -> bool {
         let now = self.draining_since.get().copied().unwrap_or(now);
-        let limit = self.stall_limit;
-        limit.is_some_and(|limit| now.since(self.last_progress()) > limit)
+        self.stall_limit.is_some_and(|limit| now.since(self.last_progress()) > limit)
     }
 
     fn lost_by(&self, cause: LostCause) -> Lost {

@@ -41,6 +41,7 @@ impl Gate {
         if request.store.capabilities().fair {
             return campaign(patience).await;
         }
+
         let mut tickets = request.lock.slots(self.ticket_kind, TICKETS);
         // Read the tickets before taking one, so that two callers never wait for each other.
         let mut earlier = request.confirmed_holders(&tickets).await?;
@@ -52,6 +53,7 @@ impl Gate {
         if patience == Patience::Once {
             return Ok(None);
         }
+
         // Start at a random ticket, so that concurrent callers rarely collide.
         let first = request.context.fork_random().random_range(0..TICKETS);
         tickets.rotate_left(first.into());
@@ -60,8 +62,12 @@ impl Gate {
             None => request.campaign(&tickets[0], Role::Queue, patience).await?,
             ticket => ticket,
         };
-        let earlier = tickets.into_iter().zip(earlier);
-        let mut earlier: Vec<_> = earlier.filter_map(|(key, it)| Some((key, it?))).collect();
+
+        let mut earlier: Vec<_> = tickets
+            .into_iter()
+            .zip(earlier)
+            .filter_map(|(key, holder)| Some((key, holder?)))
+            .collect();
         // The newest ticket usually ends last, so watching it first avoids most wakeups.
         earlier.sort_by_key(|(_, holder)| Reverse(holder.token));
         let entered = async {

@@ -111,8 +111,7 @@ impl LockLease {
     pub fn parse(key: &Key, owner: &MemberId) -> Option<Self> {
         let (kind, rest) = key.as_str().split_once('/')?.1.split_once('/')?;
         let lease = |name: &str, member: &str, kind| {
-            let (name, member) = (name.to_owned(), member.into());
-            Some(Self { name, member, kind })
+            Some(Self { name: name.to_owned(), member: member.into(), kind })
         };
         if kind == LOCK {
             return lease(rest, owner.as_str(), LockLeaseKind::Lock);

@@ -61,7 +61,8 @@ macro_rules! impl_lock_methods {
                     self.0.try_run(|held| work($guard(held)))
                 }
 
-                /// Like [`Self::run`], for work with its own error type.
+                /// Superseded by [`Self::run_typed`], or [`Self::run`] with `?` in the work.
+                #[doc(hidden)]
                 pub fn run_with_error<T, E, F, Fut>(
                     &self,
                     work: F,
@@ -74,7 +75,8 @@ macro_rules! impl_lock_methods {
                     self.0.run_with_error(|held| work($guard(held)))
                 }
 
-                /// Like [`Self::try_run`], for work with its own error type.
+                /// Superseded by [`Self::try_run_typed`], or [`Self::try_run`] with `?` in the work.
+                #[doc(hidden)]
                 pub fn try_run_with_error<T, E, F, Fut>(
                     &self,
                     work: F,

@@ -47,12 +47,16 @@ impl MultiLock {
         locks.sort_by(|a, b| a.name.cmp(&b.name));
         locks.dedup_by(|a, b| a.name == b.name);
         let names: Vec<_> = locks.iter().map(|lock| lock.name.as_str()).collect();
-        let (ttl, drain) = (node.context.timing.ttl(), node.context.drain_timeout);
+        let default_ttl = node.context.timing.ttl();
+        let default_drain = node.context.drain_timeout;
         let combined = LockConfig {
-            ttl: locks.iter().map(|it| it.ttl.unwrap_or(ttl)).max(),
-            drain_timeout: locks.iter().map(|it| it.drain_timeout.unwrap_or(drain)).max(),
-            stall_limit: locks.iter().filter_map(|it| it.stall_limit).min(),
-            survive_restarts: locks.iter().any(|it| it.survive_restarts),
+            ttl: locks.iter().map(|lock| lock.ttl.unwrap_or(default_ttl)).max(),
+            drain_timeout: locks
+                .iter()
+                .map(|lock| lock.drain_timeout.unwrap_or(default_drain))
+                .max(),
+            stall_limit: locks.iter().filter_map(|lock| lock.stall_limit).min(),
+            survive_restarts: locks.iter().any(|lock| lock.survive_restarts),
             ..LockConfig::new(names.join(", "))
         };
         Self(Lock::with_mode(node, combined, Mode::All(locks.into())))
@@ -88,16 +92,14 @@ impl MultiLockGuard {
     pub fn view_of(&self, name: &str) -> Result<LeaseView, NotHeldError> {
         let key = Key::scoped(&self.0.node.context.group, LOCK, name);
         let Some(held) = self.0.held.each().find(|held| *held.key() == key) else {
-            let name = excerpt(name).into_owned();
-            return Err(NotHeldError::UnknownName { name });
+            return Err(NotHeldError::UnknownName { name: excerpt(name).into_owned() });
         };
         Ok(LeaseView::new(held.state.clone()))
     }
 }
 
 pub(super) fn keys(lock: &Lock, configs: &[LockConfig]) -> Vec<Key> {
-    let key = |config: &LockConfig| Key::scoped(&lock.node.context.group, LOCK, &config.name);
-    configs.iter().map(key).collect()
+    configs.iter().map(|config| Key::scoped(&lock.node.context.group, LOCK, &config.name)).collect()
 }
 
 pub(super) fn acquire<'f>(
@@ -106,13 +108,17 @@ pub(super) fn acquire<'f>(
     patience: Patience,
 ) -> Precompiled<'f, CampaignResult> {
     Precompiled::new(async move {
-        let (count, max) = (configs.len(), MultiLock::MAX_LOCKS);
+        let count = configs.len();
+        let max = MultiLock::MAX_LOCKS;
         if !(1..=max).contains(&count) {
             let error = format!("expected between 1 and {max} lock names, but got {count}");
             return Err(AcquireError::rejected(lock.name(), error));
         }
-        let requests = configs.iter().map(|config| Request::new(lock, config));
-        let requests = requests.collect::<Result<Vec<_>, _>>()?;
+
+        let requests = configs
+            .iter()
+            .map(|config| Request::new(lock, config))
+            .collect::<Result<Vec<_>, _>>()?;
         let keys = keys(lock, configs);
         let attempt = || async {
             let mut held = Vec::new();

@@ -110,11 +110,12 @@ async fn enter_behind_readers(request: &Request<'_>) -> CampaignResult {
     let gate = gate(request.lock);
     let has_writer = || async {
         let holder = request.holder(&gate.key).await?;
-        let tag = holder.as_ref().and_then(|it| OwnerTag::split(&it.owner));
+        let tag = holder.as_ref().and_then(|holder| OwnerTag::split(&holder.owner));
         Ok::<_, AcquireError>(matches!(tag, Some((_, OwnerTag::Writer))))
     };
     let give_up = async {
-        let (deadline, mut backoff) = (request.context.now() + PASS_TIMEOUT, poll_backoff());
+        let deadline = request.context.now() + PASS_TIMEOUT;
+        let mut backoff = poll_backoff();
         while request.context.now() < deadline && !has_writer().await? {
             request.sleep(&mut backoff).await;
         }
@@ -177,13 +178,18 @@ async fn exclude_readers(
     patience: Patience,
 ) -> CampaignResult {
     let vacated = match request.call(&slots[0], request.store.vacate(slots)).await {
-        Ok(vacated) => Some(vacated).filter(|it| it.len() == slots.len()),
+        Ok(vacated) => (vacated.len() == slots.len()).then_some(vacated),
         // A slow store may only have time for one slot per request.
         Err(AcquireError::Unavailable { .. }) => None,
         Err(error) => return Err(error),
     };
-    let is_left = |at: &usize| vacated.as_ref().is_none_or(|it| !it[*at]);
-    let left: Vec<_> = (0..slots.len()).filter(is_left).map(|at| &slots[at]).collect();
+    let left: Vec<_> = slots
+        .iter()
+        .enumerate()
+        .filter(|&(index, _)| vacated.as_ref().is_none_or(|vacated| !vacated[index]))
+        .map(|(_, slot)| slot)
+        .collect();
+
     let batch = match patience {
         Patience::Once => SINGLE_ATTEMPT_BATCH,
         Patience::Wait => slots.len(),

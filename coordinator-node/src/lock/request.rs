@@ -62,7 +62,7 @@ impl<'a> Request<'a> {
             key: key.clone(),
             kind: WorkKind::Lock,
             role,
-            owner: (lock.mode.tag()).map(|tag| tag.append_to(&self.context.member_id)),
+            owner: lock.mode.tag().map(|tag| tag.append_to(&self.context.member_id)),
             name: lock.name(),
             label: label.into(),
             timing: self.timing,
@@ -84,21 +84,23 @@ impl<'a> Request<'a> {
         key: &Key,
         read: impl Future<Output = Result<T, LockError>>,
     ) -> Result<T, AcquireError> {
-        let (context, name) = (self.context, self.lock.name());
+        let context = self.context;
+        let name = self.lock.name();
         context.check_accepts(WorkKind::Lock, &name)?;
         let read = async {
             let _permit = context.slot_reads.acquire().await;
             read.await
         };
-        let response = call_within(self.timeout(), read).await;
-        let response = response.unwrap_or_else(|why| Err(LockError::unavailable("read", key, why)));
+        let response = call_within(self.timeout(), read)
+            .await
+            .unwrap_or_else(|why| Err(LockError::unavailable("read", key, why)));
         context.logins.observe(logins::Request::Lease, &response);
         response.map_err(|error| {
             if error.kind() == ErrorKind::Rejected {
-                return AcquireError::rejected(name, error);
+                AcquireError::rejected(name, error)
+            } else {
+                AcquireError::Unavailable { name, source: error.into() }
             }
-            let source = error.into();
-            AcquireError::Unavailable { name, source }
         })
     }
 
@@ -159,8 +161,7 @@ impl<'a> Request<'a> {
             },
             (lost, ..) = losses => lost,
         };
-        let (name, source) = (self.lock.name(), lost.into());
-        Err(AcquireError::Unavailable { name, source })
+        Err(AcquireError::Unavailable { name: self.lock.name(), source: lost.into() })
     }
 
     /// Releases leases that no work has used. After one request timeout, the releases continue in

@@ -136,14 +136,15 @@ struct PermitRequest<'a> {
 impl PermitRequest<'_> {
     /// Takes a free slot if there are no waiters, and otherwise queues at the gate (Q3).
     async fn wait(&self) -> CampaignResult {
-        let (request, slots) = (&self.request, &self.slots);
+        let request = &self.request;
         let (first_waiter, holders) = self.read().await?;
         if first_waiter.is_none()
-            && let Some(permit) = request.first_free(slots, &holders, Role::Slot).await?
+            && let Some(permit) = request.first_free(&self.slots, &holders, Role::Slot).await?
         {
             return Ok(Some(permit));
         }
-        let tag = first_waiter.and_then(|it| Some(OwnerTag::split(&it.owner)?.1));
+
+        let tag = first_waiter.and_then(|waiter| Some(OwnerTag::split(&waiter.owner)?.1));
         let limits_may_differ = !self.is_strict() || matches!(tag, Some(OwnerTag::OwnLimit(_)));
         let entered = tokio::select! {
             biased;
@@ -154,10 +155,11 @@ impl PermitRequest<'_> {
         let Some(gate) = entered else {
             return Ok(None);
         };
+
         // Retry while holding the gate, so that a failed request doesn't cost us our place.
         let permit = Box::pin(request.retry(Patience::Wait, || async {
             let (_, holders) = self.read().await?;
-            wait_for_slot(request, slots, holders).await
+            wait_for_slot(request, &self.slots, holders).await
         }));
         request.while_holding(&[gate], permit).await
     }
@@ -170,7 +172,8 @@ impl PermitRequest<'_> {
             if let Some(permit) = self.take_beyond_limit_of(&ahead, &holders).await? {
                 return Ok(Some(permit));
             }
-            let (deadline, mut backoff) = (request.context.now() + PASS_TIMEOUT, poll_backoff());
+            let deadline = request.context.now() + PASS_TIMEOUT;
+            let mut backoff = poll_backoff();
             loop {
                 if holders.iter().all(Option::is_some) || request.context.now() >= deadline {
                     return Ok(None);
@@ -203,7 +206,8 @@ impl PermitRequest<'_> {
     /// Waits for a slot that its holder hands off during a quarantine (I9). Nobody can hand off a gate
     /// that was free, and the limit doesn't depend on the gate (Q1, Q3).
     async fn bypass_quarantined_gate(&self) -> CampaignResult {
-        let (request, mut backoff) = (&self.request, poll_backoff());
+        let request = &self.request;
+        let mut backoff = poll_backoff();
         loop {
             request.context.quarantine.in_effect().await;
             request.sleep(&mut backoff).await;
@@ -228,8 +232,7 @@ impl PermitRequest<'_> {
             return Ok(None);
         };
         let first = usize::from(limit.min(self.limit));
-        let (slots, holders) = (&self.slots[first..], &holders[first..]);
-        self.request.first_free(slots, holders, Role::Slot).await
+        self.request.first_free(&self.slots[first..], &holders[first..], Role::Slot).await
     }
 
     fn is_strict(&self) -> bool {
@@ -243,11 +246,15 @@ impl PermitRequest<'_> {
         let mut slots = request.holders(&keys).await?;
         let mut gate = slots.pop().flatten();
         // A dead process must not keep its place in the queue, or impose its limit (Y8).
-        let may_be_obsolete = |it: &Holder| it.unconfirmed && self.other_limit(it).is_some();
-        if gate.iter().any(|it| it.unconfirmed) || slots.iter().flatten().any(may_be_obsolete) {
+        let may_be_obsolete =
+            |holder: &Holder| holder.unconfirmed && self.other_limit(holder).is_some();
+        if gate.iter().any(|holder| holder.unconfirmed)
+            || slots.iter().flatten().any(may_be_obsolete)
+        {
             slots = request.confirmed_holders(&keys).await?;
             gate = slots.pop().flatten();
         }
+
         for holder in slots.iter().flatten().chain(&gate) {
             if let Some((member, theirs)) = self.other_limit(holder) {
                 let error = format!(

@@ -27,9 +27,10 @@ impl Request<'_> {
         role: Role,
     ) -> CampaignResult {
         let claims = &self.context.claims;
-        let mut free: Vec<_> = (0..keys.len()).filter(|&at| holders[at].is_none()).collect();
-        let (mut failure, mut has_unexplained_failure) = (None, false);
-        while let Some(next) = free.iter().position(|&at| !claims.is_claimed(&keys[at])) {
+        let mut free: Vec<_> = (0..keys.len()).filter(|&index| holders[index].is_none()).collect();
+        let mut failure = None;
+        let mut has_unexplained_failure = false;
+        while let Some(next) = free.iter().position(|&index| !claims.is_claimed(&keys[index])) {
             let key = &keys[free.remove(next)];
             let is_stuck = !claims.being_released(key).is_empty();
             match self.campaign(key, role, Patience::Once).await {
@@ -53,7 +54,7 @@ impl Request<'_> {
     async fn avoid_rivals(&self, keys: &[Key], free: &mut Vec<usize>) -> Result<(), AcquireError> {
         if free.len() > 1 {
             let holders = self.holders(keys).await?;
-            free.retain(|&at| holders[at].is_none());
+            free.retain(|&index| holders[index].is_none());
         }
         if free.len() > 1 {
             let first = self.context.fork_random().random_range(0..free.len());
@@ -94,14 +95,15 @@ impl Request<'_> {
         self.await_releases(keys).await;
         let read = Box::pin(async {
             let batch = self.call(&keys[0], self.store.holders_of(keys)).await?;
-            if let Some(holders) = batch.filter(|it| it.len() == keys.len()) {
+            if let Some(holders) = batch
+                && holders.len() == keys.len()
+            {
                 return Ok(holders);
             }
             let read = |key| self.call(key, self.store.holder(key));
             try_join_all(keys.iter().map(read).collect::<Vec<_>>()).await
         });
-        let reads = &self.context.slot_holders;
-        reads.run(keys.into(), self.timeout(), read).await
+        self.context.slot_holders.run(keys.into(), self.timeout(), read).await
     }
 
     /// Keeps a read from reporting a guard that this node has just dropped.
@@ -110,8 +112,7 @@ impl Request<'_> {
         let deadline = context.now() + self.timeout();
         for key in keys {
             for release in context.claims.being_released(key) {
-                let released = release.cancelled();
-                context.clock.timeout_at(deadline, released).await;
+                context.clock.timeout_at(deadline, release.cancelled()).await;
             }
         }
     }
@@ -145,6 +146,8 @@ fn is_quarantined(error: &AcquireError) -> bool {
 
 /// Returns the keys whose holders are unconfirmed.
 fn unconfirmed<'a>(keys: &'a [Key], holders: &[Option<Holder>]) -> Vec<&'a Key> {
-    let leases = keys.iter().zip(holders);
-    leases.filter_map(|(key, holder)| holder.as_ref()?.unconfirmed.then_some(key)).collect()
+    keys.iter()
+        .zip(holders)
+        .filter_map(|(key, holder)| holder.as_ref()?.unconfirmed.then_some(key))
+        .collect()
 }

@@ -33,7 +33,8 @@ pub(super) async fn wait_for_slot(
         }
         let hinted = watch.wait(&holders).await?;
         // A hint usually means a release, so save a round trip by not reading the slots first.
-        if let Some(slot) = hinted.filter(|_| !watch.was_spurious)
+        if !watch.was_spurious
+            && let Some(slot) = hinted
             && let Some(held) = request.campaign(slot, Role::Slot, Patience::Once).await?
         {
             return Ok(Some(held));
@@ -60,7 +61,7 @@ async fn take_from_crashed(
     }
     let mut tried = BTreeSet::from([request.context.instance]);
     for (slot, holder) in slots.iter().zip(holders) {
-        if holder.as_ref().is_some_and(|it| tried.insert(it.instance))
+        if holder.as_ref().is_some_and(|holder| tried.insert(holder.instance))
             && let Some(held) = request.campaign(slot, Role::Slot, Patience::Once).await?
         {
             return Ok(Some(held));
@@ -77,7 +78,7 @@ pub(super) async fn grant_ended(
 ) -> Result<(), AcquireError> {
     let mut watch = Watch::new(request, slice::from_ref(key));
     let mut holders = vec![request.holder(key).await?];
-    while holders.iter().flatten().any(|it| it.token == grant.token) {
+    while holders.iter().flatten().any(|holder| holder.token == grant.token) {
         let hinted = watch.wait(&holders).await?;
         holders = watch.read(&holders, hinted).await?;
     }
@@ -108,7 +109,8 @@ impl<'a> Watch<'a> {
 
     /// Waits until the holders may differ from `known`. Returns the hinted key, if any.
     async fn wait(&mut self, known: &[Option<Holder>]) -> Result<Option<&'a Key>, AcquireError> {
-        let (request, keys) = (self.request, self.keys);
+        let request = self.request;
+        let keys = self.keys;
         if self.was_spurious {
             request.sleep(&mut self.throttle).await;
         }
@@ -147,6 +149,6 @@ impl<'a> Watch<'a> {
 }
 
 fn same_grants(a: &[Option<Holder>], b: &[Option<Holder>]) -> bool {
-    let token = |holder: &Option<Holder>| holder.as_ref().map(|it| it.token);
+    let token = |holder: &Option<Holder>| holder.as_ref().map(|holder| holder.token);
     a.iter().map(token).eq(b.iter().map(token))
 }

@@ -78,10 +78,15 @@ impl BusMembership {
         let machine = FailureDetector::new(config(&shared), profile, context.fork_random(), now);
         let topic = Topic::named(scoped(&context.group, "members", "beats"));
         let backoff = Backoff::new(context.timing.clock_check_interval(), MAX_BACKOFF);
-        let (topics, random) = (vec![topic.clone()], context.fork_random());
+        let subscription = ResilientSubscription::new(
+            bus.clone(),
+            vec![topic.clone()],
+            backoff,
+            context.fork_random(),
+        );
         let membership = Self {
             machine,
-            subscription: ResilientSubscription::new(bus.clone(), topics, backoff, random),
+            subscription,
             topic,
             // Queue only the latest heartbeat, since it supersedes earlier ones.
             send_queue: SendQueue::new(bus, 1, context.timing.renew_every()),
@@ -102,7 +107,8 @@ impl BusMembership {
     pub(super) async fn run(mut self) {
         self.handle_requests();
         while !self.has_left() {
-            let (context, deadline) = (&self.shared.context, self.machine.deadline());
+            let context = &self.shared.context;
+            let deadline = self.machine.deadline();
             tokio::select! {
                 biased;
                 () = context.stopping.cancelled() => break,
@@ -124,9 +130,8 @@ impl BusMembership {
     }
 
     fn sent(&mut self, sent: Result<(), BoxError>) {
-        let error = sent.as_ref().err();
-        let refusal = error.and_then(|error| LoginRefused::find(&**error));
-        (self.shared.context.logins).record(Request::Heartbeat, refusal);
+        let refusal = sent.as_ref().err().and_then(|error| LoginRefused::find(&**error));
+        self.shared.context.logins.record(Request::Heartbeat, refusal);
         let outcome = if sent.is_ok() { "sent" } else { "failed" };
         telemetry::count(telemetry::HEARTBEATS, 1, &[("outcome", outcome)]);
         if let Err(error) = sent {
@@ -192,6 +197,7 @@ impl BusMembership {
         self.profile_version = pending.profile_version;
         let leave = pending.requests.contains(&MembershipRequest::Leave);
         drop(pending);
+
         if let Some(profile) = profile {
             self.dispatch(Event::Announce(profile));
         }
@@ -236,9 +242,9 @@ impl BusMembership {
 
     fn publish(&mut self, beat: u64, payload: Bytes) {
         let context = &self.shared.context;
-        let topic = self.topic.clone();
-        let (origin, instance) = (context.member_id.clone(), context.instance);
-        let frame = Frame::new(topic, origin, instance, payload).sequence(beat);
+        let frame =
+            Frame::new(self.topic.clone(), context.member_id.clone(), context.instance, payload)
+                .sequence(beat);
         if self.leaving {
             self.send_queue.send_last(frame, LEAVE_TIMEOUT);
         } else {
@@ -247,8 +253,7 @@ impl BusMembership {
     }
 
     fn set_isolated(&self, isolated: bool) {
-        let change = |state: &mut super::MembershipState| state.isolated = isolated;
-        self.shared.state.send_modify(change);
+        self.shared.state.send_modify(|state| state.isolated = isolated);
     }
 
     fn publish_view(&self) {

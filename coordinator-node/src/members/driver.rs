@@ -104,7 +104,8 @@ impl Driver {
     pub(super) async fn run(mut self) {
         self.dispatch(Event::Tick);
         while !self.done {
-            let (context, deadline) = (&self.shared.context, self.deadline());
+            let context = &self.shared.context;
+            let deadline = self.deadline();
             tokio::select! {
                 biased;
                 () = context.stopping.cancelled() => break,
@@ -123,8 +124,7 @@ impl Driver {
     fn deadline(&self) -> Option<Moment> {
         let listen = self.hint.is_idle().then_some(self.listen_at);
         let expiry_check = self.expiry_check_at.filter(|_| !self.reading_snapshot);
-        let deadlines = [self.machine.deadline(), listen, expiry_check];
-        deadlines.into_iter().flatten().min()
+        [self.machine.deadline(), listen, expiry_check].into_iter().flatten().min()
     }
 
     fn tick(&mut self) {
@@ -142,14 +142,17 @@ impl Driver {
     /// Handles all requests since the last wake-up.
     fn handle_requests(&mut self) {
         let mut pending = self.shared.pending.lock();
-        let unverified_identity = self.unverified_identity.as_ref();
-        let verified = unverified_identity.is_some_and(|identity| pending.all_verified(identity));
+        let verified = self
+            .unverified_identity
+            .as_ref()
+            .is_some_and(|identity| pending.all_verified(identity));
         let idle = pending.all_idle();
         let heartbeat_soon = pending.requests.remove(&MembershipRequest::HeartbeatSoon);
         let rejoin = pending.requests.remove(&MembershipRequest::Rejoin);
         let abandon = pending.requests.remove(&MembershipRequest::Abandon);
         let leave = pending.requests.contains(&MembershipRequest::Leave);
         drop(pending);
+
         if verified && let Some(identity) = self.unverified_identity.take() {
             self.dispatch(Event::DocumentsRead(identity));
         }
@@ -196,11 +199,11 @@ impl Driver {
         match action {
             Action::Join { request, floor } => self.join(now, request, floor),
             Action::Beat { request, incarnation, beat } => {
-                self.send_heartbeat(now, request, incarnation, beat)
+                self.send_heartbeat(now, request, incarnation, beat);
             }
             Action::Leave { request, incarnation } => self.leave(now, request, incarnation),
             Action::Entered { incarnation, until, memory: identity } => {
-                self.begin_incarnation(incarnation, until, identity)
+                self.begin_incarnation(incarnation, until, identity);
             }
             Action::Trusted { until } => self.update_state(|state| {
                 if let Some(trusted) = &mut state.incarnation {
@@ -256,15 +259,16 @@ impl Driver {
             }
             Err(error) => (JoinAnswer::Failed(error.kind()), None, Some(error)),
         };
+
         // A quarantine error doesn't count toward the startup timeout, since the store is
         // responding and reports when the quarantine will end (I2, I5).
         if matches!(error, None | Some(MembershipError::Quarantined { .. })) {
             self.last_response_at = self.shared.context.now();
         }
-        if let Some(error) = error.as_ref().filter(|_| self.started.is_none()) {
-            self.recovery.failed(error.kind(), error);
-        } else if error.is_none() {
-            self.recovery.succeeded();
+        match &error {
+            None => self.recovery.succeeded(),
+            Some(error) if self.started.is_none() => self.recovery.failed(error.kind(), error),
+            Some(_) => {}
         }
         self.known = Versions::default();
         self.dispatch(Event::JoinAnswered { request, answer });
@@ -301,9 +305,9 @@ impl Driver {
     /// (G4).
     fn confirm(&mut self) {
         let context = &self.shared.context;
-        let (now, ttl) = (context.now(), context.timing.ttl());
+        let now = context.now();
         let before = std::mem::replace(&mut self.last_confirmed, now);
-        if now.since(before) >= ttl {
+        if now.since(before) >= context.timing.ttl() {
             self.update_state(|state| state.reconnected_at = Some(now));
         }
     }
@@ -321,7 +325,7 @@ impl Driver {
             Ok(HeartbeatOutcome::Alive { memory: identity, news: snapshot }) => {
                 self.confirm();
                 self.record_identity(&identity);
-                if let Some(profile_version) = sent_profile_version.filter(|_| current) {
+                if current && let Some(profile_version) = sent_profile_version {
                     self.record_stored_profile(&identity, profile_version);
                 }
                 (BeatAnswer::Alive { memory: identity }, snapshot, "alive")
@@ -331,16 +335,14 @@ impl Driver {
             Err(error) => (BeatAnswer::Failed(error.kind()), None, "failed"),
         };
         telemetry::count(telemetry::HEARTBEATS, 1, &[("outcome", outcome)]);
+
         let alive = matches!(answer, BeatAnswer::Alive { .. });
         self.dispatch(Event::BeatAnswered { request, answer });
         if alive && current {
             self.check_admission();
-        }
-        if alive
-            && current
-            && let Some(snapshot) = snapshot
-        {
-            self.apply_snapshot(snapshot);
+            if let Some(snapshot) = snapshot {
+                self.apply_snapshot(snapshot);
+            }
         }
     }
 
@@ -430,7 +432,9 @@ impl Driver {
     fn update_state(&self, change: impl FnOnce(&mut MembershipState)) {
         self.shared.state.send_modify(change);
         let current = self.shared.state.borrow().incarnation;
-        let admission = &self.shared.context.admission;
-        admission.set_membership(current.map(|it| (it.incarnation, it.until)));
+        self.shared
+            .context
+            .admission
+            .set_membership(current.map(|trusted| (trusted.incarnation, trusted.until)));
     }
 }

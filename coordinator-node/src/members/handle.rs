@@ -23,14 +23,15 @@ pub struct BadMetadata {
 /// Checks the metadata against the store's size limit.
 pub(crate) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), BadMetadata> {
     let given = metadata_size(metadata);
-    let most = MAX_METADATA_BYTES;
-    if given <= most { Ok(()) } else { Err(BadMetadata { given, most }) }
+    if given > MAX_METADATA_BYTES {
+        return Err(BadMetadata { given, most: MAX_METADATA_BYTES });
+    }
+    Ok(())
 }
 
 /// Returns the total size of all keys and values, in bytes.
 pub(super) fn metadata_size(metadata: &BTreeMap<String, String>) -> usize {
-    let entries = metadata.iter();
-    entries.map(|(key, value)| key.len() + value.len()).sum()
+    metadata.iter().map(|(key, value)| key.len() + value.len()).sum()
 }
 
 /// Where a node gets its member list from.
@@ -134,8 +135,8 @@ impl Members {
         &self,
         metadata: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(), BadMetadata> {
-        let entries = metadata.into_iter();
-        let metadata = entries.map(|(key, value)| (key.into(), value.into())).collect();
+        let metadata =
+            metadata.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
         check_metadata(&metadata)?;
         self.membership.announce(metadata)
     }

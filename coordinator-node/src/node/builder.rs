@@ -241,11 +241,13 @@ impl NodeBuilder {
             let (backend, store) = self.take_backend().await?;
             let timing = self.timing(ttl_limit(&backend))?;
             self.check_parts(&backend)?;
+
             let shutdown_on = self.shutdown_on.take();
             let mut profile = std::mem::take(&mut self.profile);
             profile.format = profile_format::advertised(&backend, self.holds_leases);
             let context = self.into_context(backend, timing)?;
             let inner = Arc::new(NodeInner::start(context, profile, store.clone()).await?);
+
             let node = Node { inner, store };
             if let Some(signal) = shutdown_on {
                 node.shut_down_on(signal);
@@ -311,6 +313,7 @@ impl NodeBuilder {
             );
             return Err(self.rejected("backend", error));
         }
+
         let mut found = guarantees(backend);
         if found.is_empty() {
             found.push(Guarantees::unknown());
@@ -344,13 +347,15 @@ impl NodeBuilder {
         backend: Backend,
         timing: LeaseTiming,
     ) -> Result<Arc<Context>, StartError> {
-        let context = Context::new(self.group.clone(), self.member.clone(), backend, timing);
-        let mut context = context.map_err(|error| self.rejected("randomness", error))?;
+        let mut context = Context::new(self.group.clone(), self.member.clone(), backend, timing)
+            .map_err(|error| self.rejected("randomness", error))?;
         context.drain_timeout = self.drain_timeout;
         context.early_stop = self.early_stop;
         context.starts_in_quarantine = self.starts_in_quarantine;
         context.holds_leases = self.holds_leases;
-        if let Some(name) = self.generated_name.filter(|_| self.member.is_none()) {
+        if self.member.is_none()
+            && let Some(name) = self.generated_name
+        {
             context.member_id = name;
         }
         context.required = self.required;
@@ -373,7 +378,8 @@ impl Node {
 
     /// Waits for the signal without keeping the node alive.
     fn shut_down_on(&self, signal: Shutdown) {
-        let (context, inner) = (self.inner.context.clone(), Arc::downgrade(&self.inner));
+        let context = self.inner.context.clone();
+        let inner = Arc::downgrade(&self.inner);
         self.inner.context.spawn_until_stopped(async move {
             signal.await;
             context.begin_draining();

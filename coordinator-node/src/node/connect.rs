@@ -62,8 +62,7 @@ pub(crate) fn connect_store(
 ) -> Precompiled<'_, Result<(Backend, StoreHandle), ConnectError>> {
     Precompiled::new(async move {
         let Some((feature, scheme)) = required_feature(url) else {
-            let url = only_scheme(url);
-            return Err(ConnectError::BadUrl { url });
+            return Err(ConnectError::BadUrl { url: only_scheme(url) });
         };
         match feature {
             #[cfg(feature = "memory")]

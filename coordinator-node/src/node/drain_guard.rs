@@ -37,9 +37,10 @@ impl Node {
     /// }
     /// ```
     pub fn hold_drain(&self, name: &str) -> Result<DrainGuard, AcquireError> {
-        let (context, name) = (&self.inner.context, format!("{HOLD_PREFIX}{}", excerpt(name)));
+        let context = &self.inner.context;
+        let name = format!("{HOLD_PREFIX}{}", excerpt(name));
         // Register before checking, so draining can't end in between.
-        let ticket = (context.work).begin(WorkKind::Hold, &name, context.drain_timeout);
+        let ticket = context.work.begin(WorkKind::Hold, &name, context.drain_timeout);
         context.check_accepts(WorkKind::Hold, &name)?;
         Ok(DrainGuard { name, _ticket: ticket, _node: self.inner.clone() })
     }

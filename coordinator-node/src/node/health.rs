@@ -174,11 +174,10 @@ impl serde::Serialize for Health {
 
 fn membership_health(node: &NodeInner) -> MembershipHealth {
     let state = node.membership.state().borrow().clone();
-    let isolated = state.isolated;
     match node.membership.source() {
         MemberSource::Nothing => return MembershipHealth::Alone,
         MemberSource::Bus | MemberSource::Store if state.left => return MembershipHealth::Left,
-        MemberSource::Bus => return MembershipHealth::Listening { isolated },
+        MemberSource::Bus => return MembershipHealth::Listening { isolated: state.isolated },
         MemberSource::Store => {}
     }
     match node.membership.trusted() {

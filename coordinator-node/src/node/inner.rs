@@ -76,6 +76,7 @@ impl NodeInner {
         let stop_unless_started = context.stopping.clone().drop_guard();
         let membership = Membership::start(&context, profile).await?;
         check_admission(&context, &membership).await?;
+
         let keyspaces = Keyspaces::new(&context, &membership);
         let bus = Bus::start(&context);
         let handovers = Handovers::new(&context, bus.clone());
@@ -110,8 +111,7 @@ impl NodeInner {
                 // The runtime is gone. Unless shutdown had already finished, the leases are left to
                 // expire.
                 Ended::Cancelled | Ended::Panicked(_) => {
-                    let finished = self.outcome.get().cloned();
-                    finished.unwrap_or_else(|| Err(self.unconfirmed()))
+                    self.outcome.get().cloned().unwrap_or_else(|| Err(self.unconfirmed()))
                 }
             }
         })
@@ -121,10 +121,10 @@ impl NodeInner {
     /// tasks must not await the result, because shutdown waits for them.
     pub(crate) fn begin_shutdown(&self) -> Handle<Result<(), ShutdownError>> {
         let deadline = self.context.begin_draining();
-        let (services, outcome) = (self.services.clone(), self.outcome.clone());
+        let services = self.services.clone();
+        let outcome = self.outcome.clone();
         self.context.tasks.spawn(async move {
-            let shut_down = outcome.get_or_init(|| services.run_shutdown(deadline));
-            shut_down.await.clone()
+            outcome.get_or_init(|| services.run_shutdown(deadline)).await.clone()
         })
     }
 }
@@ -183,6 +183,7 @@ impl NodeServices {
         };
         self.flush_history().await;
         self.bus.close().await;
+
         // Stopping ends the lease drivers, which then no longer count their guards as running work.
         let guards = context.claims.guards();
         context.stopping.cancel();
@@ -200,6 +201,7 @@ impl NodeServices {
             (Some(store), _) => store.close().await,
             (None, _) => {}
         }
+
         match &outcome {
             Ok(()) => info!(group = %context.group, member = %context.member_id, "shut down"),
             Err(error) => {
@@ -211,12 +213,12 @@ impl NodeServices {
 
     /// Waits for all work to stop. Locks remain available until then, or until `deadline` (W8).
     async fn drain(&self, deadline: Moment) -> Result<(), ShutdownError> {
-        let (context, work) = (&self.context, &self.context.work);
+        let context = &self.context;
+        let work = &context.work;
         let max_wait = deadline.since(context.now());
         let max_wait = context.drain_limit(max_wait.max(context.max_drain_timeout()));
         let drained = async {
-            let closed = work.close_when_drained();
-            context.clock.timeout_at(deadline, closed).await;
+            context.clock.timeout_at(deadline, work.close_when_drained()).await;
             for hold in work.close() {
                 context.cut_short(&hold);
             }
@@ -229,8 +231,7 @@ impl NodeServices {
                 never = self.log_slow_drain() => match never {},
             }
         };
-        let drained = timeout(max_wait.saturating_add(LAST_REPLIES_TIMEOUT), drained);
-        drained.await.map_err(|_| {
+        timeout(max_wait.saturating_add(LAST_REPLIES_TIMEOUT), drained).await.map_err(|_| {
             let names = work.names();
             // Close explicitly because this timeout can fire before the node's clock reaches the
             // deadline.
@@ -242,7 +243,8 @@ impl NodeServices {
     /// Logs what the shutdown is waiting for, since a forgotten guard otherwise looks like a hang.
     async fn log_slow_drain(&self) -> Infallible {
         sleep(SLOW_DRAIN).await;
-        let (context, mut names) = (&self.context, self.context.work.names());
+        let context = &self.context;
+        let mut names = context.work.names();
         let count = names.len();
         names.truncate(MAX_LOGGED_NAMES);
         info!(

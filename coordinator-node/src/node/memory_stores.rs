@@ -62,8 +62,7 @@ fn find_or_create(name: &str) -> Arc<Store> {
         Ok(runtime) if name.is_empty() => unnamed(&runtime),
         Ok(_) | Err(_) => {
             let mut stores = NAMED.lock();
-            let entry = stores.entry(name.to_owned());
-            entry.or_insert_with(Store::new).clone()
+            stores.entry(name.to_owned()).or_insert_with(Store::new).clone()
         }
     }
 }
@@ -78,12 +77,12 @@ fn unnamed(runtime: &Handle) -> Arc<Store> {
     let mut entries = UNNAMED.lock();
     entries.retain(|entry| entry.store.strong_count() > 0);
     let find = |matches: &dyn Fn(&RuntimeEntry) -> bool| {
-        let mut found = entries.iter().filter(|entry| matches(entry));
-        found.find_map(|entry| entry.store.upgrade())
+        entries.iter().filter(|entry| matches(entry)).find_map(|entry| entry.store.upgrade())
     };
     if let Some(store) = find(&|entry| entry.runtime == runtime.id()) {
         return store;
     }
+
     let test = test_thread();
     let store = find(&|entry| entry.test == test).unwrap_or_else(Store::new);
     entries.push(RuntimeEntry { runtime: runtime.id(), test, store: Arc::downgrade(&store) });
@@ -107,7 +106,8 @@ fn test_thread() -> Option<ThreadId> {
 fn is_test_binary() -> bool {
     let path = std::env::current_exe().unwrap_or_default();
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
-    let is_hash = |text: &str| text.len() == 16 && text.bytes().all(|it| it.is_ascii_hexdigit());
+    let is_hash =
+        |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     path.parent().is_some_and(|folder| folder.ends_with("deps"))
         && name.rsplit_once('-').is_some_and(|(_, hash)| is_hash(hash))
 }

@@ -147,7 +147,8 @@ impl Drop for Operator {
         if self.clones.take().and_then(Arc::into_inner).is_none() {
             return;
         }
-        let (bus, stopping) = (self.bus.clone(), self.context.stopping.clone());
+        let bus = self.bus.clone();
+        let stopping = self.context.stopping.clone();
         drop(self.context.tasks.spawn(async move {
             bus.close().await;
             stopping.cancel();

@@ -7,7 +7,7 @@ use coordinator_core::without_passwords;
 
 /// Returns `url` without its passwords, or only its scheme if `error` says that it is invalid.
 pub fn shown_url(url: &str, error: &(dyn Error + 'static)) -> String {
-    let mut causes = std::iter::successors(Some(error), |&it| it.source());
+    let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
     if causes.any(is_invalid_url) { only_scheme(url) } else { without_passwords(url) }
 }
 

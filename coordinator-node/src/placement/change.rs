@@ -93,8 +93,12 @@ impl Change {
 
     fn edit(&self, controls: &mut Controls) -> Result<()> {
         match self.clone() {
-            Self::Cordon(member) => _ = controls.cordons.insert(member),
-            Self::Uncordon(member) => _ = controls.cordons.remove(&member),
+            Self::Cordon(member) => {
+                controls.cordons.insert(member);
+            }
+            Self::Uncordon(member) => {
+                controls.cordons.remove(&member);
+            }
             Self::Pin { keyspace, work, target } => {
                 controls.pins.entry(keyspace).or_default().insert(work, target);
             }
@@ -102,7 +106,9 @@ impl Change {
                 controls.pins.entry(keyspace).or_default().remove(&work);
                 controls.pins.retain(|_, pins| !pins.is_empty());
             }
-            Self::Freeze(Some(keyspace)) => _ = controls.frozen.insert(keyspace),
+            Self::Freeze(Some(keyspace)) => {
+                controls.frozen.insert(keyspace);
+            }
             Self::Freeze(None) => controls.all_frozen = true,
             Self::Unfreeze(Some(keyspace)) if controls.all_frozen => {
                 return Err(PlacementError::rejected(format!(
@@ -111,7 +117,9 @@ impl Change {
                     excerpt(keyspace.as_str())
                 )));
             }
-            Self::Unfreeze(Some(keyspace)) => _ = controls.frozen.remove(&keyspace),
+            Self::Unfreeze(Some(keyspace)) => {
+                controls.frozen.remove(&keyspace);
+            }
             Self::Unfreeze(None) => {
                 controls.all_frozen = false;
                 controls.frozen.clear();

@@ -38,7 +38,8 @@ impl Placement {
         keyspace: impl Into<Keyspace>,
         work: impl Into<Work>,
     ) -> Result<Option<StoredCheckpoint>> {
-        let (keyspace, work) = (keyspace.into(), work.into());
+        let keyspace = keyspace.into();
+        let work = work.into();
         check_work(&keyspace, &self.store.document(&keyspace).await?, &work)?;
         Ok(read(&self.store, &keyspace, vec![work]).await?.into_values().next())
     }
@@ -68,8 +69,9 @@ fn delete<'f>(
     item: &'f str,
 ) -> Precompiled<'f, Result<Option<Position>>> {
     Precompiled::new(async move {
-        let (checkpoints, kind) = (store.checkpoints()?, CheckpointError::kind);
-        let (group, (keyspace, shard)) = (store.group(), item_checkpoint(set, item));
+        let checkpoints = store.checkpoints()?;
+        let group = store.group();
+        let (keyspace, shard) = item_checkpoint(set, item);
         let mut retries = store.retries();
         loop {
             let document = store.document(set).await?;
@@ -81,24 +83,28 @@ fn delete<'f>(
                     excerpt(item)
                 )));
             }
-            let stored = call(checkpoints.peek(group, &keyspace, shard), kind).await?;
+
+            let stored =
+                call(checkpoints.peek(group, &keyspace, shard), CheckpointError::kind).await?;
             let delete = checkpoints.delete(group, &keyspace, shard, document.epoch.into());
             let cleared = StoredCheckpoint {
                 fence: FencingToken::new(document.epoch.get() + 1),
                 position: None,
             };
-            let is_clear = (stored.as_ref())
-                .is_some_and(|it| it.position.is_none() && it.fence >= cleared.fence);
-            let is_done = match call(delete, kind).await {
+            let is_clear = stored
+                .as_ref()
+                .is_some_and(|stored| stored.position.is_none() && stored.fence >= cleared.fence);
+            let is_done = match call(delete, CheckpointError::kind).await {
                 Err(PlacementError::Rejected { .. }) if is_clear => true,
                 // Even an empty checkpoint needs the fence, which stops a former owner's first save.
                 Err(PlacementError::Rejected { .. }) => {
-                    call(checkpoints.replace(group, &keyspace, shard, &cleared), kind).await?
+                    let replace = checkpoints.replace(group, &keyspace, shard, &cleared);
+                    call(replace, CheckpointError::kind).await?
                 }
                 deleted => deleted?,
             };
             if is_done {
-                return Ok(stored.and_then(|it| it.position));
+                return Ok(stored.and_then(|stored| stored.position));
             }
             retries.wait().await?;
         }
@@ -119,12 +125,15 @@ fn read<'f>(
 ) -> Precompiled<'f, Result<BTreeMap<Work, StoredCheckpoint>>> {
     Precompiled::new(async move {
         let names: BTreeSet<_> = wanted.iter().map(|work| location(keyspace, work).0).collect();
-        let lists = stream::iter(names).map(|name| async move {
-            let list = store.checkpoints()?.list(store.group(), &name);
-            let list = call(list, CheckpointError::kind).await;
-            list.map(|list| (name, list))
-        });
-        let mut lists: BTreeMap<_, _> = lists.buffered(CONCURRENCY).try_collect().await?;
+        let mut lists: BTreeMap<_, _> = stream::iter(names)
+            .map(|name| async move {
+                let request = store.checkpoints()?.list(store.group(), &name);
+                let list = call(request, CheckpointError::kind).await?;
+                Ok::<_, PlacementError>((name, list))
+            })
+            .buffered(CONCURRENCY)
+            .try_collect()
+            .await?;
         let found = wanted.into_iter().filter_map(|work| {
             let (name, shard) = location(keyspace, &work);
             Some((work, lists.get_mut(&name)?.remove(&shard)?))
@@ -180,11 +189,12 @@ impl Overwrite {
         keyspace: &Keyspace,
         fence: Epoch,
     ) -> Result<()> {
-        let writes = stream::iter(self.pending.clone()).map(|(work, edit)| async move {
-            let outcome = write(store, location(keyspace, &work), fence.into(), edit).await;
-            outcome.map(|outcome| (work, outcome))
-        });
-        let mut writes = writes.buffer_unordered(CONCURRENCY);
+        let mut writes = stream::iter(self.pending.clone())
+            .map(|(work, edit)| async move {
+                let outcome = write(store, location(keyspace, &work), fence.into(), edit).await?;
+                Ok::<_, PlacementError>((work, outcome))
+            })
+            .buffer_unordered(CONCURRENCY);
         while let Some((work, outcome)) = writes.try_next().await? {
             match outcome {
                 Outcome::Replaced(previous) => {
@@ -206,10 +216,12 @@ async fn write(
     fence: FencingToken,
     edit: Edit,
 ) -> Result<Outcome> {
-    let (checkpoints, group, kind) = (store.checkpoints()?, store.group(), CheckpointError::kind);
+    let checkpoints = store.checkpoints()?;
+    let group = store.group();
     // `replace` needs a higher token than the claim.
     let claim = FencingToken::new(fence.get().saturating_sub(1));
-    let previous = match call(checkpoints.load(group, &keyspace, shard, claim), kind).await? {
+    let load = checkpoints.load(group, &keyspace, shard, claim);
+    let previous = match call(load, CheckpointError::kind).await? {
         Load::Loaded(previous) => previous,
         Load::Fenced { by } => return Ok(Outcome::Blocked(by)),
     };
@@ -218,11 +230,12 @@ async fn write(
         Edit::Clear if previous.is_none() => true,
         Edit::Clear => {
             let cleared = StoredCheckpoint { fence, position: None };
-            call(checkpoints.replace(group, &keyspace, shard, &cleared), kind).await?
+            let replace = checkpoints.replace(group, &keyspace, shard, &cleared);
+            call(replace, CheckpointError::kind).await?
         }
         Edit::Set(position) => {
             let checkpoint = Checkpoint::new(group.clone(), keyspace, shard, fence, position);
-            call(checkpoints.save(&checkpoint), kind).await? == Save::Saved
+            call(checkpoints.save(&checkpoint), CheckpointError::kind).await? == Save::Saved
         }
     };
     Ok(if is_written { Outcome::Replaced(previous) } else { Outcome::Blocked(fence) })

@@ -55,13 +55,11 @@ pub enum PlacementError {
 
 impl PlacementError {
     pub(super) fn rejected(source: impl Into<BoxError>) -> Self {
-        let source = source.into();
-        Self::Rejected { source }
+        Self::Rejected { source: source.into() }
     }
 
     pub(super) fn unavailable(source: impl Into<BoxError>) -> Self {
-        let source = source.into();
-        Self::Unavailable { source }
+        Self::Unavailable { source: source.into() }
     }
 }
 

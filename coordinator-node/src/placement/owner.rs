@@ -38,14 +38,14 @@ pub struct Owner {
 
 impl Owner {
     fn new(id: MemberId, token: FencingToken, member: Option<&Member>, work: Option<Work>) -> Self {
-        let profile = member.map(|it| it.profile.clone()).unwrap_or_default();
+        let profile = member.map(|member| member.profile.clone()).unwrap_or_default();
         Self {
             id,
             token,
             metadata: profile.metadata,
             zone: profile.zone,
             work,
-            unconfirmed: member.is_some_and(|it| it.unconfirmed),
+            unconfirmed: member.is_some_and(|member| member.unconfirmed),
         }
     }
 }
@@ -87,7 +87,7 @@ impl Node {
         keyspace: impl Into<Keyspace>,
         key: impl AsRef<[u8]>,
     ) -> Result<Option<Owner>> {
-        owner(&self.placement().store, keyspace.into(), move |it| route(it, key)).await
+        owner(&self.placement().store, keyspace.into(), move |document| route(document, key)).await
     }
 }
 
@@ -113,7 +113,7 @@ impl Operator {
         keyspace: impl Into<Keyspace>,
         key: impl AsRef<[u8]>,
     ) -> Result<Option<Owner>> {
-        owner(&self.placement().store, keyspace.into(), move |it| route(it, key)).await
+        owner(&self.placement().store, keyspace.into(), move |document| route(document, key)).await
     }
 }
 
@@ -132,7 +132,9 @@ async fn leader(
         snapshot => snapshot?.members,
     };
     // Match the instance, because a restarted process may have the same name but a new address.
-    let member = members.iter().rfind(|it| it.id == holder.owner && it.instance == holder.instance);
+    let member = members
+        .iter()
+        .rfind(|member| member.id == holder.owner && member.instance == holder.instance);
     Ok(Some(Owner {
         unconfirmed: holder.unconfirmed,
         ..Owner::new(holder.owner, holder.token, member, None)
@@ -144,14 +146,15 @@ async fn owner(
     keyspace: Keyspace,
     select: impl FnOnce(&Document) -> Option<Work>,
 ) -> Result<Option<Owner>> {
-    let document = store.find_document(&keyspace).await?;
-    let Some(document) = document.filter(|it| !it.slots.is_empty()) else {
+    let stored = store.find_document(&keyspace).await?;
+    let Some(document) = stored.filter(|document| !document.slots.is_empty()) else {
         return Ok(None);
     };
     let Some(work) = select(&document) else {
         return Ok(None);
     };
     check_work(&keyspace, &document, &work)?;
+
     // Read the members last, so that they include every owner.
     let snapshot = store.snapshot().await?;
     let slot = match &work {
@@ -160,7 +163,9 @@ async fn owner(
     };
     Ok(slot.and_then(|slot| {
         let (id, incarnation) = document.owner(slot)?;
-        let member = snapshot.live().find(|it| it.id == *id && it.incarnation == *incarnation)?;
+        let member = snapshot
+            .live()
+            .find(|member| member.id == *id && member.incarnation == *incarnation)?;
         let mut token = FencingToken::from(document.slots[usize::from(slot.get())].token()?);
         if document.layout == Layout::Dense {
             // A member that reclaimed its shard uses its incarnation as its token (S5).

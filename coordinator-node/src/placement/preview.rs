@@ -52,9 +52,10 @@ impl Placement {
             let before = self.store.record().await?;
             let mut after = before.clone();
             change.apply_to(&mut after)?;
+
             let snapshot = Arc::new(self.store.snapshot().await?);
             let served: BTreeSet<_> =
-                snapshot.live().flat_map(|it| &it.profile.keyspaces).collect();
+                snapshot.live().flat_map(|member| &member.profile.keyspaces).collect();
             let mut all = BTreeMap::new();
             for keyspace in served {
                 if let Some(document) = &self.store.find_document(keyspace).await? {
@@ -71,7 +72,8 @@ impl Placement {
 /// Compares the plans before and after a change, which excludes moves that would happen anyway.
 fn moves(preview: &Preview<'_>, before: &ControlRecord, after: &ControlRecord) -> Vec<Move> {
     let owners = |record| preview.owners(&Directives::new(record, preview.keyspace));
-    let (before, after, document) = (owners(before), owners(after), preview.document);
+    let (before, after) = (owners(before), owners(after));
+    let document = preview.document;
     let index = |slot: ShardId| usize::from(slot.get());
     let describe = |(slot, work)| Move {
         work,
@@ -87,7 +89,7 @@ fn moves(preview: &Preview<'_>, before: &ControlRecord, after: &ControlRecord) -
         Layout::Fixed { .. } => work_in(document)
             .filter(|(slot, _)| before.get(index(*slot)) != after.get(index(*slot)))
             .map(describe)
-            .filter(|it| it.from != it.to)
+            .filter(|Move { from, to, .. }| from != to)
             .collect(),
     }
 }

@@ -59,18 +59,26 @@ impl Placement {
         Precompiled::new(async move {
             let store = &self.store;
             store.checkpoints()?;
-            position.iter().try_for_each(check_position)?;
+            if let Some(position) = &position {
+                check_position(position)?;
+            }
             let document = store.document(keyspace).await?;
             if document.layout == Layout::Dense {
                 return Err(PlacementError::rejected(format!(
                     "`{keyspace}` has the dense layout, which has no checkpoints"
                 )));
             }
+
             let all = match work {
-                Some(work) => check_work(keyspace, &document, &work).map(|()| vec![work])?,
+                Some(work) => {
+                    check_work(keyspace, &document, &work)?;
+                    vec![work]
+                }
                 None => work_in(&document).map(|(_, work)| work).collect(),
             };
-            let (edit, mut overwrite) = (Edit::from(position), Overwrite::default());
+
+            let edit = Edit::from(position);
+            let mut overwrite = Overwrite::default();
             for batch in all.chunks(BATCH) {
                 overwrite.pending = batch.iter().map(|work| (work.clone(), edit.clone())).collect();
                 let mut retries = store.retries();
@@ -93,6 +101,7 @@ async fn attempt(store: &Store, keyspace: &Keyspace, overwrite: &mut Overwrite) 
     let Swapped::Stored(fence) = store.swap(swap).await? else {
         return Ok(());
     };
+
     let snapshot = store.snapshot().await?;
     let grants = live_grants(&document, &snapshot);
     let slots: BTreeSet<_> = work_in(&document)
@@ -102,6 +111,7 @@ async fn attempt(store: &Store, keyspace: &Keyspace, overwrite: &mut Overwrite) 
     if slots.is_empty() {
         return overwrite.attempt(store, keyspace, fence).await;
     }
+
     check_planner(store, keyspace, &snapshot).await?;
     let mut restart = Restart { keyspace: keyspace.clone(), fence, slots, is_due: false };
     request(store, &restart, &grants).await?;
@@ -114,28 +124,35 @@ async fn attempt(store: &Store, keyspace: &Keyspace, overwrite: &mut Overwrite) 
 /// Returns the token of each slot that has a live owner and isn't being revoked. The planner
 /// regrants all other slots anyway.
 fn live_grants(document: &Document, snapshot: &Snapshot) -> BTreeMap<ShardId, Epoch> {
-    let live: BTreeSet<_> = snapshot.live().map(|it| (it.id.clone(), it.incarnation)).collect();
-    let grants = document.numbered().filter_map(|(shard, slot)| match *slot {
-        Slot::Owned { member, token } => {
-            live.contains(document.member(member)?).then_some((shard, token))
-        }
-        Slot::Free { .. } | Slot::Revoking { .. } => None,
-    });
-    grants.collect()
+    let live: BTreeSet<_> =
+        snapshot.live().map(|member| (member.id.clone(), member.incarnation)).collect();
+    document
+        .numbered()
+        .filter_map(|(shard, slot)| match *slot {
+            Slot::Owned { member, token } => {
+                live.contains(document.member(member)?).then_some((shard, token))
+            }
+            Slot::Free { .. } | Slot::Revoking { .. } => None,
+        })
+        .collect()
 }
 
 /// Fails if the planner would ignore a restart. Between planners, checks every candidate.
 async fn check_planner(store: &Store, keyspace: &Keyspace, snapshot: &Snapshot) -> Result<()> {
     let older: Vec<_> = snapshot
         .live()
-        .filter(|it| it.profile.keyspaces.contains(keyspace) && !obeys_controls(it))
+        .filter(|member| member.profile.keyspaces.contains(keyspace) && !obeys_controls(member))
         .collect();
     if older.is_empty() {
         return Ok(());
     }
     let holder = store.holder("planner", keyspace.as_str()).await?;
-    let planner = holder.filter(|holder| snapshot.live().any(|it| it.instance == holder.instance));
-    match older.iter().find(|member| planner.as_ref().is_none_or(|it| it.owner == member.id)) {
+    let planner =
+        holder.filter(|holder| snapshot.live().any(|member| member.instance == holder.instance));
+    let candidate = older
+        .iter()
+        .find(|member| planner.as_ref().is_none_or(|planner| planner.owner == member.id));
+    match candidate {
         Some(member) => Err(PlacementError::OlderPlanner {
             keyspace: keyspace.clone(),
             member: member.id.clone(),
@@ -156,11 +173,13 @@ async fn request(
             || other.fence > restart.fence
             || other.fence < restart.fence && other.slots.iter().any(is_fenced)
     };
-    let update = store.update_record(|stored| {
-        let mut record = stored?;
-        record.restarts.retain(is_needed);
-        record.restarts.push(restart.clone());
-        Ok(record)
-    });
-    update.await.map(drop)
+    store
+        .update_record(|stored| {
+            let mut record = stored?;
+            record.restarts.retain(is_needed);
+            record.restarts.push(restart.clone());
+            Ok(record)
+        })
+        .await?;
+    Ok(())
 }

@@ -92,14 +92,17 @@ impl Placement {
             let has_checkpoints = match start {
                 StartPositions::Beginning | StartPositions::Keep => store.checkpoints().is_ok(),
                 StartPositions::At(_) | StartPositions::PerShard(_) => {
-                    store.checkpoints().map(|_| true)?
+                    store.checkpoints()?;
+                    true
                 }
             };
+
             let (mut placeholder, old_count) = close(store, keyspace).await?;
             let mut overwrite = Overwrite::default();
             if has_checkpoints {
-                let edits = (0..count.max(old_count)).map(|it| (it.into(), start.edit(it, count)));
-                overwrite.pending = edits.collect();
+                overwrite.pending = (0..count.max(old_count))
+                    .map(|shard| (shard.into(), start.edit(shard, count)))
+                    .collect();
             }
             let mut retries = store.retries();
             loop {
@@ -111,15 +114,11 @@ impl Placement {
                 placeholder.epoch =
                     replace_placeholder(store, keyspace, &placeholder, overwrite.floor).await?;
             }
+
             let layout = Layout::Fixed { shards: count };
-            let resized = Document::new(placeholder.planner, layout, placeholder.routing);
-            replace_placeholder(
-                store,
-                keyspace,
-                &resized.stamped(placeholder.epoch),
-                overwrite.floor,
-            )
-            .await?;
+            let resized = Document::new(placeholder.planner, layout, placeholder.routing)
+                .stamped(placeholder.epoch);
+            replace_placeholder(store, keyspace, &resized, overwrite.floor).await?;
             overwrite.previous.retain(|work, _| *work < old_count.into());
             Ok(overwrite.previous)
         })
@@ -136,8 +135,9 @@ async fn close(store: &Store, keyspace: &Keyspace) -> Result<(Document, u16)> {
         };
         let count = shard_count(keyspace, &current)?;
         let owners: BTreeSet<_> =
-            current.numbered().filter_map(|(it, _)| current.owner(it).cloned()).collect();
+            current.numbered().filter_map(|(shard, _)| current.owner(shard).cloned()).collect();
         check_stopped(store, keyspace, &owners).await?;
+
         let placeholder = resize_placeholder(&current, count);
         let mut swap = store.replacement(keyspace, &placeholder, current.epoch)?;
         swap.ended = owners.into_iter().collect();
@@ -175,17 +175,17 @@ async fn check_stopped(
     keyspace: &Keyspace,
     owners: &BTreeSet<MemberLife>,
 ) -> Result<()> {
-    let is_user = |it: &Member| {
-        it.profile.keyspaces.contains(keyspace) || owners.contains(&(it.id.clone(), it.incarnation))
+    let is_user = |member: &Member| {
+        member.profile.keyspaces.contains(keyspace)
+            || owners.contains(&(member.id.clone(), member.incarnation))
     };
     let snapshot = store.confirmed_snapshot(is_user).await?;
-    let users = snapshot.live().filter(|it| is_user(it));
-    let members: Vec<_> = users.map(|member| member.id.clone()).collect();
+    let members: Vec<_> =
+        snapshot.live().filter(|member| is_user(member)).map(|member| member.id.clone()).collect();
     if members.is_empty() {
         return Ok(());
     }
-    let keyspace = keyspace.clone();
-    Err(PlacementError::InUse { keyspace, members })
+    Err(PlacementError::InUse { keyspace: keyspace.clone(), members })
 }
 
 /// Stores `document`, unless another resize has taken over the placeholder.

@@ -34,8 +34,7 @@ pub(super) struct Store {
 
 impl Store {
     pub(super) fn new(context: &Arc<Context>) -> Self {
-        let context = context.clone();
-        Self { context }
+        Self { context: context.clone() }
     }
 
     pub(super) fn group(&self) -> &Group {
@@ -68,7 +67,8 @@ impl Store {
         let deadline = self.context.now() + self.members()?.ttl_limit() + CALL_TIMEOUT;
         loop {
             let snapshot = self.snapshot().await?;
-            let is_pending = snapshot.live().any(|it| it.unconfirmed && is_relevant(it));
+            let is_pending =
+                snapshot.live().any(|member| member.unconfirmed && is_relevant(member));
             if !is_pending || self.context.now() >= deadline {
                 return Ok(snapshot);
             }
@@ -96,8 +96,10 @@ impl Store {
         Precompiled::new(async move {
             keyspace.check()?;
             let stored = self.load(self.group(), keyspace).await?;
-            let document = stored.map(|it| Document::decode(it.epoch, &it.document));
-            document.transpose().map_err(PlacementError::rejected)
+            stored
+                .map(|stored| Document::decode(stored.epoch, &stored.document))
+                .transpose()
+                .map_err(PlacementError::rejected)
         })
     }
 
@@ -247,8 +249,10 @@ fn part<T>(found: Option<T>, part: &'static str) -> Result<T> {
 }
 
 fn decode(stored: Option<&StoredDocument>) -> Result<ControlRecord> {
-    let record = stored.map(|stored| ControlRecord::decode(&stored.document));
-    record.transpose().map(Option::unwrap_or_default).map_err(|error| {
+    let Some(stored) = stored else {
+        return Ok(ControlRecord::default());
+    };
+    ControlRecord::decode(&stored.document).map_err(|error| {
         PlacementError::rejected(format!(
             "cannot read the operator controls ({error}); upgrade this program or clear them"
         ))

@@ -107,9 +107,9 @@ impl ActiveWork {
         for is_last_round in [false, true] {
             let first_late = self.next.load(Ordering::Relaxed);
             self.wait_until(|entries| {
-                let mut entries = entries.iter();
-                let drained =
-                    entries.all(|(id, entry)| entry.kind == WorkKind::Lock && *id >= first_late);
+                let drained = entries
+                    .iter()
+                    .all(|(id, entry)| entry.kind == WorkKind::Lock && *id >= first_late);
                 if drained && is_last_round {
                     self.closed.cancel();
                 }
@@ -122,9 +122,11 @@ impl ActiveWork {
     /// Ends draining now. Stops waiting for drain guards, and returns their names.
     pub(crate) fn close(&self) -> Vec<String> {
         self.closed.cancel();
-        let mut entries = self.entries.lock();
-        let holds = entries.extract_if(.., |_, entry| entry.kind == WorkKind::Hold);
-        holds.map(|(_, entry)| entry.name).collect()
+        self.entries
+            .lock()
+            .extract_if(.., |_, entry| entry.kind == WorkKind::Hold)
+            .map(|(_, entry)| entry.name)
+            .collect()
     }
 
     /// Waits until no work is in progress.

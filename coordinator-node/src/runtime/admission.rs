@@ -119,7 +119,7 @@ impl Admission {
         token: FencingToken,
     ) -> Result<(), LockError> {
         // A lease must not depend on the availability of a second store.
-        if self.store.as_ref().is_none_or(|it| it.store() != locks.store()) {
+        if self.store.as_ref().is_none_or(|store| store.store() != locks.store()) {
             return Ok(());
         }
         match self.read().await {

@@ -16,8 +16,9 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_mins(1);
 /// Awaits a backend call. Fails if the call times out or panics, in which case its outcome is
 /// unknown.
 pub(crate) async fn call_within<F: Future>(limit: Duration, call: F) -> Result<F::Output, String> {
-    let response = timeout(limit, catch_backend_panic(portable(call))).await;
-    response.unwrap_or_else(|_| Err(format!("timed out after {limit:?}")))
+    timeout(limit, catch_backend_panic(portable(call)))
+        .await
+        .unwrap_or_else(|_| Err(format!("timed out after {limit:?}")))
 }
 
 /// Waits for a change hint from the store. Returns `false` if hints are unavailable and the caller

@@ -63,9 +63,10 @@ impl Clock for SystemClock {
     }
 
     fn wall_millis(&self) -> u64 {
-        let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         // This only fails if the wall clock is set before 1970.
-        wall.map_or(0, |duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+        SystemTime::now()
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .map_or(0, |duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
     }
 }
 

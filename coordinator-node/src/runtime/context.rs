@@ -129,10 +129,11 @@ impl Context {
                 .map_err(|error| format!("the system random number generator failed: {error}"))?,
         };
         let instance = Instance::from_random(random.random());
-        let (clock, executor) = (backend.clock.clone(), backend.executor.clone());
-        let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
-        let executor = executor.unwrap_or_else(|| Arc::new(TokioExecutor::current()));
+        let clock = backend.clock.clone().unwrap_or_else(|| Arc::new(SystemClock::new()));
+        let executor =
+            backend.executor.clone().unwrap_or_else(|| Arc::new(TokioExecutor::current()));
         let failures = Arc::new(Failures::new(clock.clone()));
+
         let context = Self {
             admission: Admission::new(&group, &backend),
             group,
@@ -170,6 +171,7 @@ impl Context {
             random: Mutex::new(random),
             _home: Home::register(),
         };
+
         let clock = context.clock.clone();
         clock.check_at_least_every(timing.clock_check_interval());
         context.spawn_until_stopped(async move { clock.check_for_jumps().await });
@@ -194,10 +196,10 @@ impl Context {
     }
 
     fn watch_runtime(&self) {
-        let (stopping, dropped) = (self.stopping.clone(), self.runtime_ended.clone());
+        let stopping = self.stopping.clone();
         // Create the guard outside the task because the task may be dropped before it is first
         // polled.
-        let dropped = dropped.drop_guard();
+        let dropped = self.runtime_ended.clone().drop_guard();
         drop(self.tasks.spawn(async move {
             stopping.cancelled().await;
             dropped.disarm();
@@ -206,8 +208,7 @@ impl Context {
 
     /// Asks all work to drain, and returns the drain deadline (W8). Idempotent.
     pub(crate) fn begin_draining(&self) -> Moment {
-        let deadline = || self.now() + self.max_drain_timeout();
-        let deadline = *self.drain_deadline.get_or_init(deadline);
+        let deadline = *self.drain_deadline.get_or_init(|| self.now() + self.max_drain_timeout());
         self.draining.cancel();
         deadline
     }
@@ -250,8 +251,7 @@ impl Context {
 
     /// Returns the store's maximum lease TTL (I4).
     pub(crate) fn lease_ttl_limit(&self) -> Duration {
-        let locks = self.backend.locks.as_ref();
-        locks.map_or(MAX_TTL, |locks| locks.ttl_limit())
+        self.backend.locks.as_ref().map_or(MAX_TTL, |locks| locks.ttl_limit())
     }
 
     /// Spawns a task that is dropped when the node stops.
@@ -288,9 +288,10 @@ impl Context {
         call: F,
     ) -> Result<F::Output, String> {
         let deadline = self.timing.until(sent_at);
-        let response = self.clock.timeout_at(deadline, catch_backend_panic(call));
-        let no_response = || Err("the store did not respond in time".to_owned());
-        response.await.unwrap_or_else(no_response)
+        self.clock
+            .timeout_at(deadline, catch_backend_panic(call))
+            .await
+            .unwrap_or_else(|| Err("the store did not respond in time".to_owned()))
     }
 
     /// Loads a keyspace's assignment document, timing out at the end of the trust window.
@@ -300,8 +301,9 @@ impl Context {
         keyspace: &Keyspace,
         sent_at: Moment,
     ) -> Result<Option<StoredDocument>, AssignmentError> {
-        let loaded = self.response(sent_at, portable(store.load(&self.group, keyspace))).await;
-        loaded.unwrap_or_else(|why| Err(AssignmentError::unavailable("load", keyspace, why)))
+        self.response(sent_at, portable(store.load(&self.group, keyspace)))
+            .await
+            .unwrap_or_else(|why| Err(AssignmentError::unavailable("load", keyspace, why)))
     }
 
     /// Records that the named work exceeded its drain timeout, so an ongoing shutdown can report
@@ -344,8 +346,10 @@ impl Context {
             return None;
         }
         let found = guarantees(&self.backend);
-        let given = |guarantee: &Guarantee| found.iter().all(|part| part.has(*guarantee));
-        self.required.iter().find(|guarantee| !given(guarantee)).copied()
+        self.required
+            .iter()
+            .copied()
+            .find(|&guarantee| found.iter().any(|part| !part.has(guarantee)))
     }
 
     /// Returns a new random generator for one state machine or driver.

@@ -90,21 +90,21 @@ impl FailureReport {
 
 /// Hides the passwords in any URLs and connection strings that `text` quotes.
 pub fn redacted(text: &str) -> String {
-    let words = text.split_inclusive(char::is_whitespace).map(|piece| {
-        let word = piece.trim_end();
-        if word.contains("://") || word.to_ascii_lowercase().contains("password=") {
-            without_passwords(word) + &piece[word.len()..]
-        } else {
-            piece.to_owned()
-        }
-    });
-    words.collect()
+    text.split_inclusive(char::is_whitespace)
+        .map(|piece| {
+            let word = piece.trim_end();
+            if word.contains("://") || word.to_ascii_lowercase().contains("password=") {
+                without_passwords(word) + &piece[word.len()..]
+            } else {
+                piece.to_owned()
+            }
+        })
+        .collect()
 }
 
 /// Prepares an error for a report.
 pub(crate) fn summarize(error: &str) -> String {
-    let text = redacted(error).replace('\0', " ");
-    text.chars().take(MAX_ERROR_CHARS).collect()
+    redacted(error).replace('\0', " ").chars().take(MAX_ERROR_CHARS).collect()
 }
 
 /// A snapshot of a group's reports.
@@ -135,16 +135,14 @@ impl FailureReports {
     ) -> Result<bool, CheckpointError> {
         let bucket = Routing::default().shard_of(member.to_string().as_bytes(), BUCKETS);
         let old = self.0.get(&bucket).cloned().unwrap_or_default();
-        let kept = parse(&old).filter(keep).map(|it| it.to_line());
-        let mut lines: Vec<_> = kept.collect();
+        let mut lines: Vec<_> = parse(&old).filter(keep).map(|report| report.to_line()).collect();
         let mut bytes: usize = lines.iter().map(String::len).sum();
         lines.extend(new.iter().map(FailureReport::to_line).take_while(|line| {
             bytes += line.len();
             bytes <= MAX_PAGE_BYTES
         }));
         lines.sort();
-        let pages = Pages::new(store, group, KEYSPACE);
-        pages.swap(bucket, &old, lines.concat()).await
+        Pages::new(store, group, KEYSPACE).swap(bucket, &old, lines.concat()).await
     }
 }
 

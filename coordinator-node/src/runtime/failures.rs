@@ -56,8 +56,7 @@ struct Entry {
 
 impl Failures {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        let entries = Mutex::default();
-        Self { clock, entries }
+        Self { clock, entries: Mutex::default() }
     }
 
     /// Wraps a `run` future to report any error or panic before propagating it.
@@ -97,7 +96,8 @@ impl Failures {
     /// Adds a failure to the health report, replacing any earlier one with the same name.
     pub(crate) fn list(&self, name: &str, error: &str, listed: Listed) {
         let expires_at = (listed == Listed::Briefly).then(|| self.clock.now() + LISTED_FOR);
-        let (name, error) = (name.to_owned(), excerpt(error).into_owned());
+        let name = name.to_owned();
+        let error = excerpt(error).into_owned();
         let mut entries = self.entries.lock();
         entries.retain(|entry| entry.failure.name != name);
         if entries.len() == MAX_LISTED {
@@ -158,6 +158,9 @@ impl std::fmt::Debug for PanicReporter {
 }
 
 pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".into())
+    panic
+        .downcast_ref::<&str>()
+        .map(ToString::to_string)
+        .or_else(|| panic.downcast_ref::<String>().cloned())
+        .unwrap_or_else(|| "no message".into())
 }

@@ -1,7 +1,7 @@
 //! Lines of tab-separated fields, in which the history and failure reports are stored.
 
 pub(crate) fn join(fields: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let fields: Vec<_> = fields.into_iter().map(|it| escape(it.as_ref())).collect();
+    let fields: Vec<_> = fields.into_iter().map(|field| escape(field.as_ref())).collect();
     fields.join("\t") + "\n"
 }
 

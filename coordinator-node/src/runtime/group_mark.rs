@@ -53,13 +53,12 @@ impl Mark {
         store: &dyn CheckpointStore,
         group: &Group,
     ) -> Result<Self, CheckpointError> {
-        let stored = store.peek(group, &KEYSPACE.into(), SHARD).await?;
-        let stored = stored.unwrap_or_default();
+        let stored = store.peek(group, &KEYSPACE.into(), SHARD).await?.unwrap_or_default();
         let text = stored.position.as_ref().map_or("open", Position::as_str);
         let mut words = text.splitn(4, ' ');
         let mut word = || words.next().unwrap_or_default();
         let name = word();
-        let phase = Phase::KNOWN.into_iter().find(|it| it.as_str() == name);
+        let phase = Phase::KNOWN.into_iter().find(|phase| phase.as_str() == name);
         Ok(Self {
             revision: stored.fence,
             phase: phase.unwrap_or(Phase::Unknown),

@@ -125,11 +125,14 @@ async fn append(
     let mut lines: BTreeSet<_> = old.text().split_inclusive('\n').collect();
     lines.extend(new.iter().map(String::as_str));
     let mut bytes = 0;
-    let newest = lines.into_iter().rev().take_while(|line| {
-        bytes += line.len();
-        bytes <= max_bytes
-    });
-    let text = newest.collect();
+    let text = lines
+        .into_iter()
+        .rev()
+        .take_while(|line| {
+            bytes += line.len();
+            bytes <= max_bytes
+        })
+        .collect();
     pages.swap(SHARD, &old, text).await
 }
 
@@ -157,7 +160,7 @@ pub(crate) fn read<'f>(
 /// Fills in each grant's cause from the previous term's last entry, since a new holder can't know
 /// why the lease was free.
 fn explain_grants(entries: &mut [HistoryEntry]) {
-    let mut leases: Vec<_> = entries.iter_mut().filter(|it| it.shards.is_empty()).collect();
+    let mut leases: Vec<_> = entries.iter_mut().filter(|entry| entry.shards.is_empty()).collect();
     leases.sort_by_key(|entry| entry.token);
     let mut ends = BTreeMap::new();
     for entry in leases {

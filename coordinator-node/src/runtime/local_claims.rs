@@ -44,8 +44,7 @@ impl LocalClaims {
             ended: CancellationToken::new(),
         };
         self.0.lock().insert(id.clone(), entry);
-        let entries = self.0.clone();
-        LocalClaim { entries, id }
+        LocalClaim { entries: self.0.clone(), id }
     }
 
     /// Returns `true` if a guard on this node holds the key.
@@ -61,17 +60,22 @@ impl LocalClaims {
 
     /// Returns a token for each granted claim, which fires once its guard is dropped.
     pub(crate) fn guards(&self) -> Vec<CancellationToken> {
-        let entries = self.0.lock();
-        let granted = entries.values().filter(|entry| entry.granted);
-        granted.map(|entry| entry.work_stopped.clone()).collect()
+        self.0
+            .lock()
+            .values()
+            .filter(|entry| entry.granted)
+            .map(|entry| entry.work_stopped.clone())
+            .collect()
     }
 
     /// Returns a token for each abandoned claim that may still hold the key in the store. Each
     /// token fires once its claim has been released.
     pub(crate) fn being_released(&self, key: &Key) -> Vec<CancellationToken> {
         let entries = self.0.lock();
-        let abandoned = claims_on(&entries, key).filter(|entry| entry.is_abandoned());
-        abandoned.map(|entry| entry.ended.clone()).collect()
+        claims_on(&entries, key)
+            .filter(|entry| entry.is_abandoned())
+            .map(|entry| entry.ended.clone())
+            .collect()
     }
 }
 

@@ -34,14 +34,13 @@ pub(crate) struct Logins {
 
 impl Logins {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        let refusals = Mutex::default();
-        Self { clock, refusals }
+        Self { clock, refusals: Mutex::default() }
     }
 
     /// Records the outcome of a request.
     pub(crate) fn observe<T>(&self, request: Request, outcome: &Result<T, impl Error + 'static>) {
-        let error = outcome.as_ref().err();
-        self.record(request, error.and_then(|error| LoginRefused::find(error)));
+        let refusal = outcome.as_ref().err().and_then(|error| LoginRefused::find(error));
+        self.record(request, refusal);
     }
 
     /// Records a login failure, or clears it if `refusal` is `None`.

@@ -38,7 +38,7 @@ impl<'a> Pages<'a> {
     /// Reads every page in one request.
     pub(crate) async fn read_all(&self) -> Result<BTreeMap<ShardId, Page>, CheckpointError> {
         let stored = self.store.list(self.group, &self.keyspace).await?;
-        Ok(stored.into_iter().map(|(id, it)| (id, Page(it))).collect())
+        Ok(stored.into_iter().map(|(id, checkpoint)| (id, Page(checkpoint))).collect())
     }
 
     pub(crate) async fn read(&self, id: ShardId) -> Result<Page, CheckpointError> {

@@ -32,8 +32,8 @@ impl Home {
         let mut homes = HOMES.write().unwrap_or_else(PoisonError::into_inner);
         homes.retain(|(_, home)| home.strong_count() > 0);
         let id = Handle::try_current().ok().map(|runtime| runtime.id());
-        let mut same = homes.iter().filter(|(home, _)| Some(*home) == id);
-        let registered = same.find_map(|(_, home)| home.upgrade());
+        let registered =
+            homes.iter().filter(|(home, _)| Some(*home) == id).find_map(|(_, home)| home.upgrade());
         Self {
             _registered: registered.unwrap_or_else(|| {
                 let home = Arc::new(());
@@ -70,8 +70,7 @@ impl<F: Future> Future for Portable<'_, F> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         let _helper = enter_helper_if_needed();
-        let call = self.0.as_mut().as_pin_mut();
-        call.map_or(Poll::Pending, |call| call.poll(context))
+        self.0.as_mut().as_pin_mut().map_or(Poll::Pending, |call| call.poll(context))
     }
 }
 
@@ -127,7 +126,6 @@ fn start_helper() -> std::io::Result<Handle> {
         }
         Err(error) => drop(send.send(Err(error))),
     };
-    let thread = std::thread::Builder::new().name("coordinator-helper".into());
-    thread.spawn(run)?;
+    std::thread::Builder::new().name("coordinator-helper".into()).spawn(run)?;
     started.recv().map_err(std::io::Error::other)?
 }

@@ -78,7 +78,10 @@ impl Quarantine {
             }
             match call_within(POLL_TIMEOUT, store.store_status()).await {
                 Ok(Ok(status)) => {
-                    self.record(status.quarantine.map_or(Duration::ZERO, |it| it.ends_within));
+                    let ends_within = status
+                        .quarantine
+                        .map_or(Duration::ZERO, |quarantine| quarantine.ends_within);
+                    self.record(ends_within);
                 }
                 Ok(Err(error)) => is_supported = error.kind() != ErrorKind::Rejected,
                 Err(_) => {}

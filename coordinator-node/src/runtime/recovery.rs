@@ -62,8 +62,7 @@ struct Reported {
 
 impl Recoveries {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        let state = Mutex::default();
-        Self { clock, state }
+        Self { clock, state: Mutex::default() }
     }
 
     /// Tracks work that is starting.
@@ -107,15 +106,21 @@ impl Recoveries {
     pub(crate) fn current(&self, limit: usize) -> Vec<FailedWork> {
         let state = self.state.lock();
         let mut names = BTreeSet::new();
-        let failures = state.reported.values().map(|it| &it.failure);
-        let distinct = failures.filter(|failure| names.insert(&failure.name));
-        distinct.take(limit).cloned().collect()
+        state
+            .reported
+            .values()
+            .map(|reported| &reported.failure)
+            .filter(|failure| names.insert(&failure.name))
+            .take(limit)
+            .cloned()
+            .collect()
     }
 
     /// Returns whether a lock that is waiting because of a store error may log that now. A single
     /// write lock waits for dozens of leases, which all fail in the same way.
     pub(crate) fn may_warn_of_wait(&self) -> bool {
-        let (now, warned_at) = (self.clock.now(), &mut self.state.lock().wait_warned_at);
+        let now = self.clock.now();
+        let warned_at = &mut self.state.lock().wait_warned_at;
         let may_warn = warned_at.is_none_or(|at| now.since(at) >= WAIT_WARNING_INTERVAL);
         if may_warn {
             *warned_at = Some(now);
@@ -125,18 +130,21 @@ impl Recoveries {
 
     /// Returns the error that is listed under a name.
     pub(crate) fn error_of(&self, name: &str) -> Option<String> {
-        let state = self.state.lock();
-        let found = state.reported.values().find(|it| it.failure.name == name);
-        found.map(|it| it.failure.error.clone())
+        self.state
+            .lock()
+            .reported
+            .values()
+            .find(|reported| reported.failure.name == name)
+            .map(|reported| reported.failure.error.clone())
     }
 
     /// Lists an error, and returns whether it is news that should be logged.
     fn report(&self, id: u64, new: Reported) -> bool {
         let reported = &mut self.state.lock().reported;
         let is_crowded = reported.len() >= MAX_LOGGED;
-        let is_repeat = reported
-            .values()
-            .any(|it| it.cause == new.cause && (is_crowded || it.failure.name == new.failure.name));
+        let is_repeat = reported.values().any(|old| {
+            old.cause == new.cause && (is_crowded || old.failure.name == new.failure.name)
+        });
         reported.insert(id, new);
         !is_repeat
     }
@@ -217,7 +225,8 @@ impl Recovery {
     }
 
     fn report(&self, error: &(dyn Error + 'static)) {
-        let (name, cause) = (&self.name, cause_of(error));
+        let name = &self.name;
+        let cause = cause_of(error);
         let is_vote = error.source().is_some_and(<dyn Error>::is::<VoteFailed>);
         let error = excerpt(&with_causes(error)).into_owned();
         let failure = FailedWork { name: name.clone(), error: error.clone() };
@@ -254,6 +263,6 @@ impl Drop for Recovery {
 /// such as durations and ports.
 fn cause_of(error: &(dyn Error + 'static)) -> String {
     let mut cause = with_causes(error.source().unwrap_or(error));
-    cause.retain(|it| !it.is_ascii_digit() && it != '.');
+    cause.retain(|c| !c.is_ascii_digit() && c != '.');
     cause
 }

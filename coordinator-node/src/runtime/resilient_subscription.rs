@@ -81,7 +81,8 @@ impl ResilientSubscription {
 fn open_after(delay: Duration, bus: Arc<dyn ClusterBus>, topics: Vec<Topic>) -> State {
     State::Opening(Box::pin(async move {
         sleep(delay).await;
-        let feed = call_within(SUBSCRIBE_TIMEOUT, bus.subscribe(&topics, Start::Now)).await?;
-        feed.map_err(|error| error.to_string())
+        call_within(SUBSCRIBE_TIMEOUT, bus.subscribe(&topics, Start::Now))
+            .await?
+            .map_err(|error| error.to_string())
     }))
 }

@@ -82,7 +82,8 @@ impl SendQueue {
         }
         let batch: Vec<_> = self.waiting.drain(..).collect();
         let sent_waiters = std::mem::take(&mut self.sent_waiters);
-        let (bus, send_timeout) = (self.bus.clone(), self.send_timeout);
+        let bus = self.bus.clone();
+        let send_timeout = self.send_timeout;
         self.sending.start(async move {
             let response = if batch.is_empty() {
                 Ok(Ok(()))

@@ -39,7 +39,9 @@ impl<K: Ord + Clone, T: Clone> SharedReads<K, T> {
         let Ok(mut latest) = timeout(max_wait, subject.latest.lock()).await else {
             return read.await;
         };
-        if let Some((_, value)) = latest.as_ref().filter(|(number, _)| *number > earlier) {
+        if let Some((number, value)) = &*latest
+            && *number > earlier
+        {
             return Ok(value.clone());
         }
         let number = subject.started.fetch_add(1, Ordering::SeqCst) + 1;
@@ -76,7 +78,7 @@ struct Cleanup<'a, K: Ord, T> {
 impl<K: Ord, T> Drop for Cleanup<'_, K, T> {
     fn drop(&mut self) {
         let mut subjects = self.reads.0.lock();
-        if subjects.get(&self.key).is_some_and(|it| it.strong_count() == 0) {
+        if subjects.get(&self.key).is_some_and(|subject| subject.strong_count() == 0) {
             subjects.remove(&self.key);
         }
     }

@@ -26,7 +26,8 @@ pub(crate) fn shard(
     shard: ShardId,
     item: Option<&str>,
 ) -> Span {
-    let (member, token) = (&lease.owner, lease.token.get());
+    let member = &lease.owner;
+    let token = lease.token.get();
     let _parent = parent.enter();
     let span = if let Some(item) = item {
         info_span!("item", %keyspace, %item, %member, token)

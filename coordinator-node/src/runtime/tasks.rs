@@ -51,7 +51,8 @@ impl Tasks {
     {
         let (send, done) = oneshot::channel();
         let cancel = CancellationToken::new();
-        let (cancelled, failures) = (cancel.clone(), self.failures.clone());
+        let cancelled = cancel.clone();
+        let failures = self.failures.clone();
         let task = async move {
             let ended = match catch_panic(cancelled.run_until_cancelled_owned(future)).await {
                 Ok(Some(output)) => Ended::Done(output),
@@ -114,6 +115,5 @@ impl<T> Future for Handle<T> {
 
 /// Awaits `future`, returning the panic message as an error if it panics.
 pub(crate) fn catch_panic<F: Future>(future: F) -> impl Future<Output = Result<F::Output, String>> {
-    let caught = AssertUnwindSafe(future).catch_unwind();
-    caught.map_err(|panic| panic_message(&*panic))
+    AssertUnwindSafe(future).catch_unwind().map_err(|panic| panic_message(&*panic))
 }

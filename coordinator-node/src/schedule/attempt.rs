@@ -90,7 +90,9 @@ impl ScheduledRun {
 pub(super) async fn run<Fut: Future<Output = WorkResult>>(
     scheduler: &Scheduler,
     term: &Arc<LeaseState>,
-    (attempt, began, next): (&Attempt, Timestamp, Option<Timestamp>),
+    attempt: &Attempt,
+    began: Timestamp,
+    next: Option<Timestamp>,
     work: impl FnOnce(ScheduledRun) -> Fut,
 ) -> (Ending, Fitness) {
     let settings = &scheduler.definition.settings;
@@ -105,6 +107,7 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
         manual: attempt.manual,
         flags: flags.clone(),
     };
+
     let background = async {
         let drain = forward_drain(&scheduler.definition, term, &lease);
         tokio::join!(drain, warn_while_blocking(scheduler, attempt.due, next));
@@ -120,6 +123,7 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
         () = stop_early(scheduler, began, &lease, &flags) => None,
         never = background => never,
     };
+
     let flags = flags.lock().clone();
     let mut ending = if let Some(stop) = flags.stopped_by {
         // Stop any helper tasks that still use the lease.
@@ -139,10 +143,10 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
         }
     } else {
         // The work may notice that the lease is lost, and return, before it is canceled.
-        let is_lost = term.token().is_err_and(|it| it.cause != LostCause::Unconfirmed);
+        let is_lost = term.token().is_err_and(|lost| lost.cause != LostCause::Unconfirmed);
         ending_of(error, &flags, is_lost || lease.was_drain_observed())
     };
-    ending.output = (flags.output).filter(|_| ending.outcome != Outcome::Succeeded);
+    ending.output = flags.output.filter(|_| ending.outcome != Outcome::Succeeded);
     (ending, flags.fitness)
 }
 
@@ -172,7 +176,8 @@ fn ending_of(error: Option<String>, flags: &Flags, was_stopped: bool) -> Ending 
 
 /// Passes the term's drain signal to the work once the finish timeout has expired.
 async fn forward_drain(definition: &Definition, term: &LeaseState, lease: &LeaseState) {
-    let (name, limit) = (&definition.name, definition.settings.finish_timeout);
+    let name = &definition.name;
+    let limit = definition.settings.finish_timeout;
     term.draining().await;
     if !limit.is_zero() {
         info!("schedule `{name}`: waiting up to {limit:?} for the current run to finish");

@@ -79,18 +79,16 @@ impl Calendar {
             return Err(invalid(expression, reason.into()));
         }
         let zone = zone::find(jiff::tz::db(), time_zone)?;
-        let rules = expression.split(';').map(|part| match part.trim() {
-            "" if expression.contains(';') => {
-                Err(invalid(expression, "remove the extra `;`".into()))
-            }
-            part => Rule::new(part, &zone),
-        });
-        Ok(Self {
-            expression: expression.into(),
-            zone_name: time_zone.into(),
-            rules: rules.collect::<Result<_, _>>()?,
-            zone,
-        })
+        let rules = expression
+            .split(';')
+            .map(|part| match part.trim() {
+                "" if expression.contains(';') => {
+                    Err(invalid(expression, "remove the extra `;`".into()))
+                }
+                part => Rule::new(part, &zone),
+            })
+            .collect::<Result<_, _>>()?;
+        Ok(Self { expression: expression.into(), zone_name: time_zone.into(), rules, zone })
     }
 
     /// Returns the expression as it was written.
@@ -112,7 +110,8 @@ impl Calendar {
     /// Returns the latest due time in `first..=now`, or `first` if there is none.
     pub(super) fn latest(&self, first: Timestamp, now: Timestamp) -> Timestamp {
         // Bisecting the forward search guarantees that both directions agree.
-        let (mut latest, mut limit) = (first, floor(now));
+        let mut latest = first;
+        let mut limit = floor(now);
         while floor(latest) < limit {
             let middle = floor(latest) + (limit - floor(latest)) / 2;
             match self.next_after_second(middle) {
@@ -129,8 +128,7 @@ impl Calendar {
     }
 
     fn next_after_second(&self, second: i64) -> Option<Timestamp> {
-        let rules = self.rules.iter();
-        rules.filter_map(|rule| rule.next_after(second, &self.zone)).min()
+        self.rules.iter().filter_map(|rule| rule.next_after(second, &self.zone)).min()
     }
 }
 

@@ -36,8 +36,7 @@ pub(crate) struct Listing {
 impl Listing {
     pub(crate) fn removed(at: Timestamp) -> Self {
         // Rounding up never shortens the time for which the schedule is kept.
-        let removed = Some(at.as_second() + 1);
-        Self { removed }
+        Self { removed: Some(at.as_second() + 1) }
     }
 
     pub(crate) fn removed_at(self) -> Option<Timestamp> {
@@ -94,8 +93,7 @@ impl Origin {
 
 /// Returns the versions of the crontab that these members have.
 pub fn crontab_versions<'a, I: Iterator<Item = &'a Member>>(members: I) -> BTreeSet<String> {
-    let versions = members.filter_map(|it| it.profile.metadata.get(CRONTAB_KEY));
-    versions.cloned().collect()
+    members.filter_map(|member| member.profile.metadata.get(CRONTAB_KEY)).cloned().collect()
 }
 
 impl Row for Origin {
@@ -189,7 +187,7 @@ impl<R: Row> Table<R> {
             let shard = ShardId::new(bucket.into());
             let old = self.stored.remove(&shard).unwrap_or_default();
             let rows: BTreeMap<_, _> =
-                (self.rows).extract_if(.., |name, _| bucket_of(name) == bucket).collect();
+                self.rows.extract_if(.., |name, _| bucket_of(name) == bucket).collect();
             if rows == Self::parse(&old) {
                 continue;
             }

@@ -20,8 +20,8 @@ impl Concurrency {
     }
 
     pub(super) fn try_acquire(&self) -> Option<RunPermit> {
-        let permit = self.0.clone().map(Semaphore::try_acquire_owned);
-        Some(RunPermit { _permit: permit.transpose().ok()? })
+        let permit = self.0.clone().map(Semaphore::try_acquire_owned).transpose().ok()?;
+        Some(RunPermit { _permit: permit })
     }
 
     /// Serves its callers in order.

@@ -74,7 +74,7 @@ fn forget_origin(rows: &mut BTreeMap<String, Origin>, name: &str, now: Timestamp
         row.is_removed = true;
     }
     rows.retain(|_, row| {
-        let is_recent = (row.retired).is_some_and(|at| now < later(at, SUCCESSOR_RETENTION));
+        let is_recent = row.retired.is_some_and(|at| now < later(at, SUCCESSOR_RETENTION));
         !row.is_removed || row.successor.is_some() && is_recent
     });
 }
@@ -87,17 +87,17 @@ async fn mark_retired(
     origins: &BTreeMap<String, Origin>,
 ) -> Result<(), ScheduleError> {
     let in_use = match &context.backend.members {
-        Some(members) if origins.values().any(|it| it.retired.is_some()) => {
-            let snapshot = members.snapshot(&context.group).await;
-            crontab_versions(snapshot.map_err(store_error)?.live())
+        Some(members) if origins.values().any(|origin| origin.retired.is_some()) => {
+            let snapshot = members.snapshot(&context.group).await.map_err(store_error)?;
+            crontab_versions(snapshot.live())
         }
         Some(_) | None => BTreeSet::new(),
     };
     for report in reports {
         let origin = origins.get(&report.state.name);
         report.set_line(origin);
-        let unused = origin.filter(|it| !it.is_in(&in_use));
-        report.mark_retired(unused.and_then(|it| it.retired));
+        let unused = origin.filter(|origin| !origin.is_in(&in_use));
+        report.mark_retired(unused.and_then(|origin| origin.retired));
     }
     Ok(())
 }
@@ -120,41 +120,50 @@ impl Operator {
 
     fn report_all(&self) -> Precompiled<'_, Result<Vec<ScheduleReport>, ScheduleError>> {
         Precompiled::new(async move {
-            let (context, group) = (self.context(), self.group());
+            let context = self.context();
+            let group = self.group();
             let (store, locks) = parts(context)?;
             let prefix = Key::scoped(group, "election", PREFIX);
             let mut leaders = BTreeMap::new();
             for (key, holder) in locks.holders(&prefix).await.map_err(store_error)? {
-                let name = key.as_str().strip_prefix(prefix.as_str());
-                leaders.extend(name.map(|name| (name.to_owned(), holder)));
+                if let Some(name) = key.as_str().strip_prefix(prefix.as_str()) {
+                    leaders.insert(name.to_owned(), holder);
+                }
             }
-            let catalog = Table::<Listing>::read(store, group).await;
-            let catalog = catalog.map_err(store_error)?.rows;
+
+            let catalog = Table::<Listing>::read(store, group).await.map_err(store_error)?.rows;
             let mut names: BTreeSet<_> = catalog.keys().cloned().collect();
             // Members running 0.1.1 don't add their schedules to the catalog.
             names.extend(leaders.keys().cloned());
             for entry in self.history().await.map_err(store_error)? {
-                names.extend(entry.name.strip_prefix(PREFIX).map(str::to_owned));
-            }
-            let reading = Reading::read(context, store).await.map_err(store_error)?;
-            let reports = stream::iter(names).map(|name| {
-                let (leader, view) = (leaders.remove(&name), reading.view(&name));
-                async move {
-                    match self.schedule(name).report_with(leader, &view).await {
-                        Err(ScheduleError::NotFound { .. }) => Ok(None),
-                        report => report.map(Some),
-                    }
+                if let Some(name) = entry.name.strip_prefix(PREFIX) {
+                    names.insert(name.to_owned());
                 }
-            });
-            let reports: Vec<_> = reports.buffered(CONCURRENT_READS).try_collect().await?;
+            }
+
+            let reading = Reading::read(context, store).await.map_err(store_error)?;
+            let reports: Vec<_> = stream::iter(names)
+                .map(|name| {
+                    let leader = leaders.remove(&name);
+                    let view = reading.view(&name);
+                    async move {
+                        match self.schedule(name).report_with(leader, &view).await {
+                            Err(ScheduleError::NotFound { .. }) => Ok(None),
+                            report => report.map(Some),
+                        }
+                    }
+                })
+                .buffered(CONCURRENT_READS)
+                .try_collect()
+                .await?;
             let mut reports: Vec<_> = reports.into_iter().flatten().collect();
+
             for report in reports.iter_mut().filter(|report| report.in_set) {
                 report.mark_removed(catalog.get(&report.state.name).copied());
             }
             // Only spread schedules can come from a crontab.
-            if reports.iter().any(|it| it.spread) {
-                let origins = Table::<Origin>::read(store, group).await;
-                let origins = origins.map_err(store_error)?.rows;
+            if reports.iter().any(|report| report.spread) {
+                let origins = Table::<Origin>::read(store, group).await.map_err(store_error)?.rows;
                 mark_retired(context, &mut reports, &origins).await?;
             }
             Ok(reports)
@@ -196,15 +205,15 @@ impl ScheduleControl {
 
     fn read_report(&self) -> Precompiled<'_, Result<ScheduleReport, ScheduleError>> {
         Precompiled::new(async move {
-            let (leader, view) = (self.leader().await?, self.view().await?);
+            let leader = self.leader().await?;
+            let view = self.view().await?;
             let mut report = self.report_with(leader, &view).await?;
             if report.in_set {
                 report.mark_removed(self.row().await?);
             } else if report.spread {
-                let origin = self.origin().await?.map(|it| (self.name.clone(), it));
-                let (reports, origins) =
-                    (std::slice::from_mut(&mut report), origin.into_iter().collect());
-                mark_retired(&self.context, reports, &origins).await?;
+                let origin = self.origin().await?.map(|origin| (self.name.clone(), origin));
+                let origins = origin.into_iter().collect();
+                mark_retired(&self.context, std::slice::from_mut(&mut report), &origins).await?;
             }
             Ok(report)
         })
@@ -217,8 +226,9 @@ impl ScheduleControl {
             return Ok(false);
         };
         let set = StoredSet::new(self.context.clone(), set.to_owned());
-        let assigned = portable(Precompiled::new(set.assigned())).await;
-        Ok(assigned.map_err(ScheduleError::Store)?.contains(&self.name))
+        let assigned =
+            portable(Precompiled::new(set.assigned())).await.map_err(ScheduleError::Store)?;
+        Ok(assigned.contains(&self.name))
     }
 
     /// Queues a manual run, even if the schedule is paused, and returns its
@@ -241,7 +251,7 @@ impl ScheduleControl {
     /// Members that run a version before 0.1.3 ignore this.
     pub async fn cancel(&self) -> Result<Option<Timestamp>, ScheduleError> {
         let last = self.report().await?.runs.pop();
-        let Some(run) = last.filter(|it| it.outcome == RunOutcome::Running) else {
+        let Some(run) = last.filter(|run| run.outcome == RunOutcome::Running) else {
             return Ok(None);
         };
         self.request(|requests, _| requests.cancel = run.began).await?;
@@ -283,20 +293,20 @@ impl ScheduleControl {
     fn clear(&self) -> Precompiled<'_, Result<(), ScheduleError>> {
         Precompiled::new(async move {
             loop {
-                let fence = self.read().await?.1;
+                let (_, fence) = self.read().await?;
                 if let Some(Holder { owner: leader, unconfirmed, .. }) = self.leader().await? {
                     if unconfirmed {
                         // The lease is renewed or expires within one TTL (Y8).
                         sleep(CONFIRM_INTERVAL).await;
                         continue;
                     }
-                    let name = self.name.clone();
-                    return Err(ScheduleError::InUse { name, leader });
+                    return Err(ScheduleError::InUse { name: self.name.clone(), leader });
                 }
                 if self.clear_record(fence).await? {
                     break;
                 }
             }
+
             self.edit::<Listing, _>(|rows| rows.remove(&self.name)).await?;
             let now = self.view().await?.now;
             self.edit::<Origin, _>(|rows| forget_origin(rows, &self.name, now)).await?;
@@ -314,11 +324,13 @@ impl ScheduleControl {
 
     /// Returns `false` if a new leader has loaded the record since it had this fence.
     async fn clear_record(&self, fence: FencingToken) -> Result<bool, ScheduleError> {
-        let (store, group) = (parts(&self.context)?.0, &self.context.group);
+        let (store, _) = parts(&self.context)?;
         let cleared =
             StoredCheckpoint { fence: FencingToken::new(fence.get() + 1), position: None };
-        let replaced = store.replace(group, &self.keyspace(), SHARD, &cleared).await;
-        replaced.map_err(store_error)
+        store
+            .replace(&self.context.group, &self.keyspace(), SHARD, &cleared)
+            .await
+            .map_err(store_error)
     }
 
     fn report_with<'f>(
@@ -327,7 +339,7 @@ impl ScheduleControl {
         view: &'f View,
     ) -> Precompiled<'f, Result<ScheduleReport, ScheduleError>> {
         Precompiled::new(async move {
-            let mut record = self.read().await?.0;
+            let (mut record, _) = self.read().await?;
             // The lease and the record aren't read atomically. An attempt was only abandoned if it is
             // in progress both before and after we see that its term has ended.
             while is_abandoned(&record, leader.as_ref()) {
@@ -345,10 +357,9 @@ impl ScheduleControl {
         &self,
         change: impl Fn(&mut Requests, Timestamp) -> T,
     ) -> Result<T, ScheduleError> {
-        let record = portable(self.read()).await?.0;
+        let (record, _) = portable(self.read()).await?;
         if record.is_legacy() {
-            let name = self.name.clone();
-            return Err(ScheduleError::OlderVersion { name });
+            return Err(ScheduleError::OlderVersion { name: self.name.clone() });
         }
         let now = portable(self.view()).await?.now;
         portable(self.edit::<Requests, _>(|rows| {
@@ -364,7 +375,8 @@ impl ScheduleControl {
         &self,
         change: impl Fn(&mut BTreeMap<String, R>) -> T,
     ) -> Result<T, ScheduleError> {
-        let (store, group) = (parts(&self.context)?.0, &self.context.group);
+        let (store, _) = parts(&self.context)?;
+        let group = &self.context.group;
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
         loop {
             let mut table = Table::read(store, group).await.map_err(store_error)?;
@@ -379,10 +391,12 @@ impl ScheduleControl {
     /// Returns the record and its fence.
     fn read(&self) -> Precompiled<'_, Result<(Record, FencingToken), ScheduleError>> {
         Precompiled::new(async move {
-            let (store, group) = (parts(&self.context)?.0, &self.context.group);
-            let stored = store.peek(group, &self.keyspace(), SHARD).await;
+            let (store, _) = parts(&self.context)?;
+            let stored = store
+                .peek(&self.context.group, &self.keyspace(), SHARD)
+                .await
+                .map_err(store_error)?;
             stored
-                .map_err(store_error)?
                 .and_then(|stored| Some((Record::decode(&stored.position?).ok()?, stored.fence)))
                 .ok_or_else(|| ScheduleError::NotFound { name: excerpt(&self.name).into_owned() })
         })
@@ -394,22 +408,21 @@ impl ScheduleControl {
 
     /// Returns this schedule's row in a table.
     async fn row<R: Row>(&self) -> Result<Option<R>, ScheduleError> {
-        let (store, group) = (parts(&self.context)?.0, &self.context.group);
-        let row = Table::read_row(store, group, &self.name).await;
-        row.map_err(store_error)
+        let (store, _) = parts(&self.context)?;
+        Table::read_row(store, &self.context.group, &self.name).await.map_err(store_error)
     }
 
     async fn leader(&self) -> Result<Option<Holder>, ScheduleError> {
         let key = Key::scoped(&self.context.group, "election", self.keyspace().as_str());
-        let locks = parts(&self.context)?.1;
+        let (_, locks) = parts(&self.context)?;
         locks.holder(&key).await.map_err(store_error)
     }
 
     fn view(&self) -> Precompiled<'_, Result<View, ScheduleError>> {
         Precompiled::new(async move {
-            let store = parts(&self.context)?.0;
-            let reading = Reading::read(&self.context, store).await;
-            Ok(reading.map_err(store_error)?.view(&self.name))
+            let (store, _) = parts(&self.context)?;
+            let reading = Reading::read(&self.context, store).await.map_err(store_error)?;
+            Ok(reading.view(&self.name))
         })
     }
 
@@ -420,8 +433,10 @@ impl ScheduleControl {
 
 fn parts(context: &Context) -> Result<(&dyn CheckpointStore, &dyn LockBackend), ScheduleError> {
     let backend = &context.backend;
-    let parts = backend.checkpoints.as_deref().zip(backend.locks.as_deref());
-    parts.ok_or_else(|| store_error("schedules need a backend with locks and checkpoints"))
+    match (backend.checkpoints.as_deref(), backend.locks.as_deref()) {
+        (Some(checkpoints), Some(locks)) => Ok((checkpoints, locks)),
+        _ => Err(store_error("schedules need a backend with locks and checkpoints")),
+    }
 }
 
 /// Returns the time for a request that supersedes `previous`, even if the clock was set back.

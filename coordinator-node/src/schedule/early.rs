@@ -34,13 +34,15 @@ impl EarlyHold {
         if record.ledger.requests.is_paused() {
             return None;
         }
-        let retry = record.ledger.retry.as_ref().map(|it| it.not_before);
+        let retry = record.ledger.retry.as_ref().map(|retry| retry.not_before);
         let due = record.next.into_iter().chain(retry).min()?;
-        let interval = record.next.and_then(|next| {
-            let following = definition.calendar.next_after(next)?;
-            Some(following.duration_since(next).unsigned_abs())
-        });
-        let interval = interval.unwrap_or(Duration::MAX);
+        let interval = record
+            .next
+            .and_then(|next| {
+                let following = definition.calendar.next_after(next)?;
+                Some(following.duration_since(next).unsigned_abs())
+            })
+            .unwrap_or(Duration::MAX);
         (interval >= MIN_INTERVAL).then(|| Self {
             due,
             // This leaves the lease free for at least half of the interval.

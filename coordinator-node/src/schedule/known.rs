@@ -29,7 +29,7 @@ impl Known {
         };
         // Tokens issued under a wrong clock can exceed those issued after data loss, so a record
         // saved since the latest loss is always newer than one saved before it.
-        let is_current = |it: &Record| it.ledger.intact_since == view.intact_since;
+        let is_current = |record: &Record| record.ledger.intact_since == view.intact_since;
         let is_older = |known: &Record| {
             stored.ledger.revision < known.ledger.revision
                 && (is_current(known) || !is_current(stored))
@@ -50,9 +50,9 @@ impl Known {
                 self.predecessor = Some((created, close_history(name, known, created)));
             }
             // Another member may have continued from a rolled-back copy that predates a pause.
-            let (requests, known) = (&mut newer.ledger.requests, known.ledger.requests);
-            if known.is_paused() {
-                requests.pause = requests.pause.max(known.pause);
+            let requests = &mut newer.ledger.requests;
+            if known.ledger.requests.is_paused() {
+                requests.pause = requests.pause.max(known.ledger.requests.pause);
             }
         }
         if let Some((created, original)) = &self.predecessor
@@ -72,8 +72,8 @@ impl Known {
 pub(super) fn close_history(name: &str, lost: &Record, replaced_at: Timestamp) -> Ledger {
     let mut ledger = lost.ledger.clone();
     if let Some(first) = lost.next.filter(|next| *next <= replaced_at) {
-        let calendar = Calendar::new(&lost.cron, &lost.time_zone);
-        let last = calendar.map_or(first, |it| it.latest(first, replaced_at));
+        let last = Calendar::new(&lost.cron, &lost.time_zone)
+            .map_or(first, |calendar| calendar.latest(first, replaced_at));
         warn!(
             "the store lost schedule `{name}`; it may have missed the runs due from {first} to {last}"
         );
@@ -90,13 +90,13 @@ pub(super) fn close_history(name: &str, lost: &Record, replaced_at: Timestamp) -
 /// Restores history that the store lost, or that a leader running 0.1.1 dropped.
 pub(super) fn prepend_history(old: &Ledger, new: &mut Ledger) {
     new.last_success = new.last_success.or(old.last_success);
-    new.older_failure = (new.older_failure.take()).or_else(|| old.older_failure.clone());
+    new.older_failure = new.older_failure.take().or_else(|| old.older_failure.clone());
     if new.spent.is_empty() {
         new.spent.clone_from(&old.spent);
     }
     let mut runs = old.runs.clone();
     runs.retain(|old| new.runs.iter().all(|new| new.due != old.due));
-    for run in runs.iter_mut().filter(|it| it.outcome == Outcome::Running) {
+    for run in runs.iter_mut().filter(|run| run.outcome == Outcome::Running) {
         run.outcome = Outcome::Unknown;
     }
     runs.append(&mut new.runs);

@@ -138,18 +138,18 @@ impl<'a> Plan<'a> {
 
         let ledger = &self.record.ledger;
         let manual = ledger.requested_run().map(|at| Attempt::first(at, true));
-        let due = (self.record.next).filter(|due| self.definition.start_time(*due) <= now);
+        let due = self.record.next.filter(|due| self.definition.start_time(*due) <= now);
         let first = manual.or_else(|| due.map(|due| Attempt::first(due, false)));
         if first.is_some() {
             self.drop_retry(SUPERSEDED);
         }
-        first.or_else(|| self.record.ledger.retry.clone().filter(|it| it.not_before <= now))
+        first.or_else(|| self.record.ledger.retry.clone().filter(|retry| retry.not_before <= now))
     }
 
     /// Returns when [`Self::advance`] should be called next.
     pub(super) fn deadline(&self) -> Option<Timestamp> {
         let run = self.record.next.map(|due| self.definition.start_time(due));
-        let retry = self.record.ledger.retry.as_ref().map(|it| it.not_before);
+        let retry = self.record.ledger.retry.as_ref().map(|retry| retry.not_before);
         run.into_iter().chain(retry).min()
     }
 
@@ -160,7 +160,8 @@ impl<'a> Plan<'a> {
             (1, false) => self.move_to(attempt.due),
             _ => {}
         }
-        let (member, ledger) = (&self.definition.member, &mut self.record.ledger);
+        let member = &self.definition.member;
+        let ledger = &mut self.record.ledger;
         ledger.retry = None;
         ledger.running = Some(attempt.clone());
         ledger.runs.push(Entry {
@@ -186,12 +187,14 @@ impl<'a> Plan<'a> {
         else {
             return;
         };
-        let detail = ending.detail.as_ref();
-        entry.detail = detail.map(|text| text.chars().take(MAX_DETAIL_CHARS).collect());
-        (entry.outcome, entry.ended) = (ending.outcome, ended);
+        entry.detail =
+            ending.detail.as_ref().map(|text| text.chars().take(MAX_DETAIL_CHARS).collect());
+        entry.outcome = ending.outcome;
+        entry.ended = ended;
         entry.output.clone_from(&ending.output);
         if ending.is_error || ending.outcome == Outcome::Succeeded {
-            (last.ended, last.error) = (ended, entry.detail.clone());
+            last.ended = ended;
+            last.error.clone_from(&entry.detail);
         }
         if ending.outcome == Outcome::Succeeded {
             ledger.last_success = ended;
@@ -226,7 +229,7 @@ impl<'a> Plan<'a> {
         self.record.ledger.requests = new;
         if new.is_paused() {
             self.skip(view.now, PAUSED);
-            if (self.record.ledger.retry.as_ref()).is_some_and(|retry| !retry.manual) {
+            if self.record.ledger.retry.as_ref().is_some_and(|retry| !retry.manual) {
                 self.drop_retry(PAUSED);
             }
         } else if let Some(resumed) = new.resumed_since(&old) {
@@ -249,8 +252,7 @@ impl<'a> Plan<'a> {
             return;
         };
         let due = self.definition.calendar.latest(first, now);
-        let mut runs = self.record.ledger.runs.iter();
-        let reason = if runs.next_back().is_some_and(|run| run.ended > Some(first)) {
+        let reason = if self.record.ledger.runs.last().is_some_and(|run| run.ended > Some(first)) {
             "the previous run was still in progress"
         } else if self.busy_until > Some(first) {
             "the member was busy starting other runs, or waiting for the store"
@@ -260,8 +262,7 @@ impl<'a> Plan<'a> {
         self.skip(earlier(due, SECOND), reason);
 
         let limit = self.definition.settings.skip_after;
-        let mut spent = self.record.ledger.spent.iter();
-        if spent.any(|(start, end)| *start < due && due <= *end) {
+        if self.record.ledger.spent.iter().any(|(start, end)| *start < due && due <= *end) {
             self.skip(due, "it already ran early because of a wrong clock or outdated tzdata");
         } else if self.definition.is_too_late(due, now) {
             let reason = format!("more than {limit:?} overdue; {reason}");
@@ -307,6 +308,7 @@ impl<'a> Plan<'a> {
                 _ => format!("skipped the {runs}: {reason}"),
             });
         }
+
         let runs = &mut self.record.ledger.runs;
         match runs.last_mut() {
             Some(last)
@@ -319,6 +321,7 @@ impl<'a> Plan<'a> {
             }
             _ => runs.push(entry),
         }
+
         let skipped = runs.last().filter(|run| run.outcome == Outcome::Skipped);
         let ranges =
             [self.record.ledger.longest_skip, skipped.map(|run| (run.due, run.last_due()))];

@@ -71,12 +71,16 @@ impl Reading {
     ) -> Result<Self, CheckpointError> {
         let version = store.list_version(&context.group, &Requests::KEYSPACE.into());
         let time = async {
-            let time = store.store_time(&context.group).await?;
-            let local = || StoreTime::new(context.clock.wall_millis());
-            Ok((time.unwrap_or_else(local), Instant::now()))
+            let time = store
+                .store_time(&context.group)
+                .await?
+                .unwrap_or_else(|| StoreTime::new(context.clock.wall_millis()));
+            Ok((time, Instant::now()))
         };
         let requests = async {
-            if let Some(same) = previous.filter(|it| version.is_some() && it.version == version) {
+            if let Some(same) =
+                previous.filter(|reading| version.is_some() && reading.version == version)
+            {
                 return Ok(same.requests.clone());
             }
             match Table::read(store, &context.group).await {
@@ -181,7 +185,8 @@ impl Poller {
     async fn run(self: Arc<Self>, context: Arc<Context>, store: Arc<dyn CheckpointStore>) {
         let mut backoff = context.retry_backoff();
         let recovery = context.recoveries.running("schedules");
-        let (mut is_skewed, mut is_unlisted) = (false, false);
+        let mut is_skewed = false;
+        let mut is_unlisted = false;
         let mut previous = None;
         loop {
             let poll = self.polls_started.fetch_add(1, Ordering::SeqCst) + 1;
@@ -208,14 +213,14 @@ impl Poller {
 
     async fn wait_for_next_poll(&self, change: Option<NextChange>) {
         let started = Instant::now();
-        let change = change.filter(|_| self.is_listed.load(Ordering::SeqCst));
-        let change = change.map(|change| async move {
-            tokio::select! {
-                biased;
-                after = change => after,
-                () = self.subscribed.notified() => started.elapsed(),
-            }
-        });
+        let change =
+            change.filter(|_| self.is_listed.load(Ordering::SeqCst)).map(|change| async move {
+                tokio::select! {
+                    biased;
+                    after = change => after,
+                    () = self.subscribed.notified() => started.elapsed(),
+                }
+            });
         tokio::select! {
             biased;
             () = self.poll_wanted.notified() => {}
@@ -249,7 +254,7 @@ impl Poller {
         let update = async {
             let mut table = Table::read(store, &context.group).await?;
             let names = self.subscribers.lock().names.clone();
-            (table.rows).extend(names.into_iter().map(|name| (name, Listing::default())));
+            table.rows.extend(names.into_iter().map(|name| (name, Listing::default())));
             table.write(store, &context.group).await
         };
         match call_within(request_timeout(context), update).await {
@@ -270,7 +275,8 @@ impl Poller {
 }
 
 fn warn_about_skew(context: &Context, reading: &Reading, is_skewed: &mut bool) {
-    let (local, store) = (timestamp(context.clock.wall_millis()), reading.now());
+    let local = timestamp(context.clock.wall_millis());
+    let store = reading.now();
     let was_skewed = *is_skewed;
     *is_skewed = local.duration_since(store).unsigned_abs() > MAX_SKEW;
     if *is_skewed && !was_skewed {
@@ -298,8 +304,8 @@ impl Subscription {
         if store.list_version(group, &Requests::KEYSPACE.into()).is_some() {
             // The store reports changes, but possibly late. Checking our own row is cheaper than a
             // listing for each run that starts.
-            let row = Table::<Requests>::read_row(store, group, &self.name);
-            let row = Box::pin(call_within(request_timeout(context), row)).await;
+            let read = Table::<Requests>::read_row(store, group, &self.name);
+            let row = Box::pin(call_within(request_timeout(context), read)).await;
             let view = self.poll().await;
             if matches!(row, Ok(Ok(row)) if row.unwrap_or_default() == view.requests) {
                 return view;
@@ -354,9 +360,11 @@ impl Subscription {
             if let Some((poll, reading)) = &*latest.borrow_and_update()
                 && *poll > started
             {
-                let (mut view, mut pauses) = (reading.view(&self.name), self.pauses.lock());
+                let mut view = reading.view(&self.name);
+                let mut pauses = self.pauses.lock();
                 view.requests = view.requests.merge(*pauses);
-                (pauses.pause, pauses.resume) = (view.requests.pause, view.requests.resume);
+                pauses.pause = view.requests.pause;
+                pauses.resume = view.requests.resume;
                 return view;
             }
             if latest.changed().await.is_err() {
@@ -369,7 +377,7 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let mut subscribers = self.poller.subscribers.lock();
-        if let Some(index) = subscribers.names.iter().position(|it| *it == self.name) {
+        if let Some(index) = subscribers.names.iter().position(|name| *name == self.name) {
             subscribers.names.swap_remove(index);
         }
         if subscribers.names.is_empty() {

@@ -146,8 +146,7 @@ impl Record {
 
     /// Encodes the record, first dropping the oldest runs that exceed `keep_runs` or don't fit.
     pub(super) fn encode(&mut self, mut keep_runs: usize) -> serde_json::Result<Position> {
-        let newest_first = self.ledger.runs.iter_mut().rev();
-        let with_output = newest_first.filter(|run| run.output.is_some());
+        let with_output = self.ledger.runs.iter_mut().rev().filter(|run| run.output.is_some());
         for run in with_output.skip(MAX_OUTPUTS) {
             run.output = None;
         }
@@ -173,8 +172,7 @@ impl Record {
 
 impl Ledger {
     pub(super) fn last_failure(&self) -> Option<&Entry> {
-        let recent = self.runs.iter().rfind(|run| run.is_failure());
-        recent.or(self.older_failure.as_deref())
+        self.runs.iter().rfind(|run| run.is_failure()).or(self.older_failure.as_deref())
     }
 
     /// Returns the time of the request for a manual run, if one is waiting to start.

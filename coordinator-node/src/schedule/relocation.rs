@@ -22,8 +22,10 @@ pub(crate) enum Relocation {
 impl Relocation {
     /// Returns the position unchanged unless it is a schedule's record.
     pub(crate) fn apply(self, keyspace: &str, position: Position) -> Position {
-        let decoded = keyspace.starts_with(PREFIX).then(|| Record::decode(&position));
-        let Some(Ok(old)) = decoded else {
+        if !keyspace.starts_with(PREFIX) {
+            return position;
+        }
+        let Ok(old) = Record::decode(&position) else {
             return position;
         };
         let mut record = old.clone();
@@ -124,8 +126,8 @@ pub(crate) async fn listed_keyspaces(
     store: &dyn CheckpointStore,
     group: &Group,
 ) -> Result<Vec<Keyspace>, CheckpointError> {
-    let names = Table::<Listing>::read(store, group).await?.rows.into_keys();
-    Ok(names.map(|name| format!("{PREFIX}{name}").into()).collect())
+    let catalog = Table::<Listing>::read(store, group).await?;
+    Ok(catalog.rows.into_keys().map(|name| format!("{PREFIX}{name}").into()).collect())
 }
 
 /// Returns the names of the schedules that an operator has paused.

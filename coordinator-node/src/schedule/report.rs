@@ -120,13 +120,16 @@ impl ScheduleReport {
         let abandoned = is_abandoned(&record, leader.as_ref());
         let mut ledger = std::mem::take(&mut record.ledger);
         if abandoned && let Some(run) = ledger.runs.last_mut() {
-            (run.outcome, run.detail) = (Outcome::Interrupted, Some(ABANDONED.into()));
+            run.outcome = Outcome::Interrupted;
+            run.detail = Some(ABANDONED.into());
             ledger.last_outcome = Some(run.outcome);
-            let attempt = ledger.running.take();
-            ledger.retry = attempt.filter(|it| it.retries_used < ledger.interrupted_retries);
+            ledger.retry = ledger
+                .running
+                .take()
+                .filter(|attempt| attempt.retries_used < ledger.interrupted_retries);
         }
 
-        let overdue_at = (ledger.overdue_at).or(record.next.map(|due| later(due, DEFAULT_GRACE)));
+        let overdue_at = ledger.overdue_at.or(record.next.map(|due| later(due, DEFAULT_GRACE)));
         let status = match ledger.last_outcome {
             _ if ledger.requests.is_paused() => ScheduleStatus::Paused,
             _ if overdue_at.is_some_and(|at| at < view.now) => ScheduleStatus::Overdue,
@@ -142,7 +145,7 @@ impl ScheduleReport {
             crontab_line: None,
             state: ScheduleState::new(name, record),
             status,
-            leader_unconfirmed: leader.as_ref().is_some_and(|it| it.unconfirmed),
+            leader_unconfirmed: leader.as_ref().is_some_and(|leader| leader.unconfirmed),
             leader: leader.map(|leader| leader.owner),
             spread: ledger.spread,
             in_set: ledger.in_set,
@@ -156,7 +159,8 @@ impl ScheduleReport {
     }
 
     pub(super) fn set_line(&mut self, origin: Option<&Origin>) {
-        self.crontab_line = origin.filter(|it| it.retired.is_none()).map(|it| it.line);
+        self.crontab_line =
+            origin.filter(|origin| origin.retired.is_none()).map(|origin| origin.line);
     }
 
     /// Retires the schedule of a removed row (J9). Its former owner may notice the removal late.
@@ -186,7 +190,9 @@ fn preview_requests(record: &mut Record, view: &View) {
         record.after = record.after.min(from);
         record.next = calendar.next_after(from);
         record.ledger.overdue_at = None;
-        record.ledger.retry.take_if(|_| reset.is_some());
+        if reset.is_some() {
+            record.ledger.retry = None;
+        }
     }
 }
 

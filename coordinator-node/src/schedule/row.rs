@@ -112,11 +112,14 @@ impl CheckedRows {
                 *first = Err(DUPLICATE.into());
             }
         }
+
         let mut checked = Self::default();
         for (name, item) in by_name {
             match item {
                 Ok(item) => checked.items.push(item),
-                Err(error) => drop(checked.invalid.insert(name.clone(), error)),
+                Err(error) => {
+                    checked.invalid.insert(name.clone(), error);
+                }
             }
         }
         checked

@@ -94,8 +94,8 @@ impl Scheduler {
         let mut known = self.known.lock();
         let rolled_back = known.observe(&self.definition.name, stored, view);
         let started = earlier(view.now, self.started.elapsed());
-        let known = (known.record.clone(), rolled_back);
-        let mut plan = Plan::recover(&self.definition, known, view, started);
+        let mut plan =
+            Plan::recover(&self.definition, known.record.clone(), rolled_back, view, started);
         plan.busy_until = self.busy_until(view);
         plan
     }
@@ -118,7 +118,7 @@ impl Scheduler {
     }
 
     pub(super) fn busy_until(&self, view: &View) -> Option<Timestamp> {
-        (*self.busy_until.lock()).map(|at| earlier(view.now, at.elapsed()))
+        self.busy_until.lock().map(|at| earlier(view.now, at.elapsed()))
     }
 
     pub(super) fn decode(&self, position: Option<&Position>) -> Result<Option<Record>, BoxError> {
@@ -141,7 +141,8 @@ impl Scheduler {
     /// Stops a crontab job that was replaced while this member was cut off (J7). Call this with the
     /// lease held, because the successor claims the job first and then waits for its lease to end.
     pub(super) async fn check_for_successor(&self) -> Result<(), CheckpointError> {
-        let (group, definition) = (&self.node.context.group, &self.definition);
+        let group = &self.node.context.group;
+        let definition = &self.definition;
         if definition.settings.is_replaceable {
             let read = || Table::<Origin>::read_bucket(&*self.store, group, &definition.name);
             let rows = self.retry(read).await?;
@@ -152,8 +153,10 @@ impl Scheduler {
                 }
                 // A retired job's row is only deleted after many later retirements. Without those,
                 // the row was lost or isn't written yet, and stopping would discard the record (J3).
-                None => (*self.first_read.lock())
-                    .is_some_and(|since| rows.values().any(|it| it.retired > Some(since))),
+                None => self
+                    .first_read
+                    .lock()
+                    .is_some_and(|since| rows.values().any(|row| row.retired > Some(since))),
             };
             *self.is_replaced.lock() = is_replaced;
         }
@@ -164,7 +167,7 @@ impl Scheduler {
     pub(super) fn peers(&self) -> Vec<Member> {
         let members = Members::new(&self.node.membership).current();
         let own = &self.node.context.member_id;
-        members.iter().filter(|it| it.id != *own).cloned().collect()
+        members.iter().filter(|member| member.id != *own).cloned().collect()
     }
 
     /// Returns whether this is known to be the only member.
@@ -180,7 +183,7 @@ impl Scheduler {
         Precompiled::new(async move {
             let context = &self.node.context;
             let is_candidate =
-                |it: &&Member| !attempt.declined_by.contains(&it.instance.to_string());
+                |member: &&Member| !attempt.declined_by.contains(&member.instance.to_string());
             let Some(store) = &context.backend.members else {
                 return false;
             };
@@ -192,8 +195,11 @@ impl Scheduler {
             let Ok(Ok(snapshot)) = read.await else {
                 return false;
             };
-            let candidates = snapshot.live().filter(is_candidate);
-            candidates.map(|it| it.instance).eq([context.instance])
+            snapshot
+                .live()
+                .filter(is_candidate)
+                .map(|member| member.instance)
+                .eq([context.instance])
         })
     }
 
@@ -209,7 +215,7 @@ impl Scheduler {
         let is_fatal = || !self.views.can_list() || !self.requests.has_started();
         let stored = self.retry_unless(is_fatal, peek).await?;
         self.views.record_listing();
-        self.decode(stored.and_then(|it| it.position).as_ref())
+        self.decode(stored.and_then(|stored| stored.position).as_ref())
     }
 
     /// Retries a leader's idempotent request until it succeeds, or is rejected at startup (T9). A
@@ -236,7 +242,8 @@ impl Scheduler {
     where
         Fut: Future<Output = Result<T, CheckpointError>>,
     {
-        let (context, name) = (&self.node.context, &self.keyspace);
+        let context = &self.node.context;
+        let name = &self.keyspace;
         let mut backoff = context.retry_backoff();
         loop {
             let response = call_within(request_timeout(context), request()).await;

@@ -22,7 +22,6 @@ use crate::errors::{AcquireError, RunError};
 use crate::node::Node;
 use crate::runtime::failures::Listed;
 use crate::shards::{ItemConfig, ItemSource};
-use crate::work_error::boxed;
 
 const DEFAULT_REFRESH: Duration = Duration::from_secs(3);
 
@@ -184,23 +183,11 @@ impl ScheduleSet {
         self.run_boxed(Arc::new(move |run| Box::pin(work.clone()(run)))).await
     }
 
-    /// Like [`Self::run`], for work with its own error type, such as `anyhow::Error`. If the work is a
-    /// closure that ends in `Ok(())`, annotate its return type.
-    pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
-    where
-        F: FnOnce(ScheduledRun) -> Fut + Clone + Send + Sync + 'static,
-        Fut: Future<Output = Result<(), E>> + Send + 'static,
-        E: Into<BoxError> + 'static,
-    {
-        self.run(|run| boxed(work(run))).await
-    }
-
     async fn run_boxed(mut self, work: Arc<runner::Work>) -> Result<(), RunError> {
         let context = &self.node.inner.context;
         let stored = StoredSet::new(context.clone(), self.template.name.clone());
         let checked = std::future::ready(self.check().map_err(RunError::from));
-        let failures = &context.failures;
-        failures.supervise(stored.label(), Listed::UntilRestart, checked).await?;
+        context.failures.supervise(stored.label(), Listed::UntilRestart, checked).await?;
 
         // An idle schedule has no state that would be worth waiting for a member's restart.
         let config = ItemConfig::new(stored.item_set())
@@ -232,8 +219,7 @@ impl ScheduleSet {
             let problem = "concurrency must be at least 1; leave it unset for no limit";
             return Err(rejected(problem.into()));
         }
-        let settings = &template.settings;
-        settings.check().map_err(|error| rejected(error.into()))?;
+        template.settings.check().map_err(|error| rejected(error.into()))?;
         Calendar::new(&template.cron, &template.time_zone)
             .map_err(|error| rejected(error.into()))?;
         if template.node.context.backend.checkpoints.is_none() {

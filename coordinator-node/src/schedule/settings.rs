@@ -79,7 +79,7 @@ impl Settings {
 
     /// Returns the delay before retrying a failure, or `None` if no retries are left.
     pub(super) fn backoff(&self, retries_used: u32) -> Option<Duration> {
-        let delay = (self.retry_delay).saturating_mul(2_u32.saturating_pow(retries_used));
+        let delay = self.retry_delay.saturating_mul(2_u32.saturating_pow(retries_used));
         (retries_used < self.retries).then(|| delay.min(MAX_RETRY_DELAY.max(self.retry_delay)))
     }
 

@@ -204,9 +204,10 @@ impl<'a> Standby<'a> {
         view: &View,
         capacity: Capacity,
     ) -> Outlook {
-        let (scheduler, definition) = (self.scheduler, &self.scheduler.definition);
+        let scheduler = self.scheduler;
+        let definition = &scheduler.definition;
         // Members with different expressions must not keep overwriting each other's (J5).
-        let overdue_at = stored.and_then(|it| it.ledger.overdue_at);
+        let overdue_at = stored.and_then(|stored| stored.ledger.overdue_at);
         let defers = self.has_rival(stored).await && overdue_at.is_some_and(|at| view.now < at);
         let is_contested = self.is_contested(stored);
         let mut plan = scheduler.recover(stored, view);
@@ -235,7 +236,7 @@ impl<'a> Standby<'a> {
     /// stops within a TTL, so the new owner keeps checking until then (J5).
     fn is_contested(&mut self, stored: Option<&Record>) -> bool {
         let definition = &self.scheduler.definition;
-        if definition.settings.in_set && stored.is_some_and(|it| !definition.matches(it)) {
+        if definition.settings.in_set && stored.is_some_and(|stored| !definition.matches(stored)) {
             self.mismatch_seen = Some(Instant::now());
         }
         self.mismatch_seen.is_some_and(|at| at.elapsed() < definition.ttl)
@@ -282,9 +283,9 @@ impl<'a> Standby<'a> {
 
     /// Returns how long other members need to notice that the lease is free.
     fn yield_time(&self) -> Duration {
-        let (definition, context) = (&self.scheduler.definition, &self.scheduler.node.context);
-        let mut locks = context.backend.locks.iter();
-        if definition.settings.spread || locks.any(|it| it.capabilities().wakes) {
+        let definition = &self.scheduler.definition;
+        let locks = self.scheduler.node.context.backend.locks.as_ref();
+        if definition.settings.spread || locks.is_some_and(|locks| locks.capabilities().wakes) {
             definition.ttl.min(DEFAULT_TTL)
         } else {
             // Candidates that aren't woken only poll when the lease would have expired.
@@ -311,10 +312,11 @@ impl<'a> Standby<'a> {
         let interval = self.poll_interval();
         while let Ok((stored, view)) = self.read().await {
             self.has_rival(stored.as_ref()).await;
-            (scheduler.known.lock()).observe(&scheduler.definition.name, stored.as_ref(), &view);
-            let next = stored.and_then(|stored| stored.next);
-            let start = next.map_or(view.now, |due| scheduler.definition.start_time(due));
-            let start = start.clamp(view.now, later(view.now, FOLLOW_INTERVAL));
+            scheduler.known.lock().observe(&scheduler.definition.name, stored.as_ref(), &view);
+            let start = stored
+                .and_then(|stored| stored.next)
+                .map_or(view.now, |due| scheduler.definition.start_time(due))
+                .clamp(view.now, later(view.now, FOLLOW_INTERVAL));
             scheduler.views.wait(Some(later(start, interval)), &view).await;
         }
         pending().await
@@ -328,7 +330,8 @@ impl<'a> Standby<'a> {
     /// Returns `true`, and reports the conflict, if another live member runs the schedule with a
     /// different expression or time zone.
     async fn has_rival(&mut self, stored: Option<&Record>) -> bool {
-        let (scheduler, definition) = (self.scheduler, &self.scheduler.definition);
+        let scheduler = self.scheduler;
+        let definition = &scheduler.definition;
         let Some(stored) = stored.filter(|stored| !definition.matches(stored)) else {
             self.conflict = None;
             return false;
@@ -336,19 +339,19 @@ impl<'a> Standby<'a> {
         let Some(rival) = self.owner_of(stored).await else {
             return false;
         };
-        let (calendar, theirs) =
-            (&definition.calendar, (stored.cron.clone(), stored.time_zone.clone()));
+        let calendar = &definition.calendar;
         let text = format!(
             "schedule `{}` is `{}` ({}) here but `{}` ({}) on {rival}, whose version applies for \
              now; use the same expression on every member, or different names",
             definition.name,
             calendar.expression(),
             calendar.time_zone(),
-            theirs.0,
-            theirs.1,
+            stored.cron,
+            stored.time_zone,
         );
         let failures = &scheduler.node.context.failures;
         failures.list(scheduler.keyspace.as_str(), &text, Listed::Briefly);
+        let theirs = (stored.cron.clone(), stored.time_zone.clone());
         if self.conflict.as_ref() != Some(&theirs) {
             self.conflict = Some(theirs);
             warn!("{text}");
@@ -358,7 +361,8 @@ impl<'a> Standby<'a> {
 
     /// Returns the member that maintains the record, if it is still running.
     async fn owner_of(&self, stored: &Record) -> Option<MemberId> {
-        let (scheduler, context) = (self.scheduler, &self.scheduler.node.context);
+        let scheduler = self.scheduler;
+        let context = &scheduler.node.context;
         // One node can also run two schedules with the same name.
         let is_duplicate = scheduler.views.is_duplicate();
         if stored.ledger.spread {
@@ -366,12 +370,15 @@ impl<'a> Standby<'a> {
             if *writer == scheduler.definition.instance {
                 return is_duplicate.then(|| context.member_id.clone());
             }
-            let mut peers = self.scheduler.peers().into_iter();
-            return Some(peers.find(|it| it.instance.to_string() == *writer)?.id);
+            return scheduler
+                .peers()
+                .into_iter()
+                .find(|peer| peer.instance.to_string() == *writer)
+                .map(|peer| peer.id);
         }
         let key = Key::scoped(&context.group, "election", scheduler.keyspace.as_str());
-        let holder = context.backend.locks.as_ref()?.holder(&key);
-        let holder = call_within(request_timeout(context), holder).await.ok()?.ok()??;
+        let read = context.backend.locks.as_ref()?.holder(&key);
+        let holder = call_within(request_timeout(context), read).await.ok()?.ok()??;
         (is_duplicate || holder.owner != context.member_id).then_some(holder.owner)
     }
 }

@@ -69,7 +69,8 @@ impl<'a> Term<'a> {
         &mut self,
         work: impl Fn(ScheduledRun) -> Fut,
     ) -> WorkResult {
-        let (scheduler, lease) = (self.scheduler, self.lease);
+        let scheduler = self.scheduler;
+        let lease = self.lease;
         let stored = self.writer.load().await?;
         // Read this after the record, so that it reports any data loss that affected the record.
         let Some(view) = lease.until_drain(view_for_attempt(scheduler)).await else {
@@ -77,6 +78,7 @@ impl<'a> Term<'a> {
         };
         let mut view = view?;
         let mut plan = scheduler.recover(stored.as_ref(), &view);
+
         let mut announced = String::new();
         let mut run_permit = match &mut self.tenure {
             Tenure::OneAttempt { run_permit, .. } => run_permit.take(),
@@ -109,6 +111,7 @@ impl<'a> Term<'a> {
             if self.must_stop() || !self.keeps_lease(&plan, view.now) {
                 return Ok(());
             }
+
             let status = status_of(&plan);
             if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
                 *permit = None;
@@ -145,17 +148,18 @@ impl<'a> Term<'a> {
 
     /// Returns whether to wait for the next attempt instead of releasing the lease.
     fn keeps_lease(&self, plan: &Plan<'_>, now: Timestamp) -> bool {
-        let (definition, views) = (&self.scheduler.definition, &self.scheduler.views);
+        let definition = &self.scheduler.definition;
         match &self.tenure {
             // A spread schedule only has a standing leader while its record can't be read otherwise.
             Tenure::Standing => {
-                let can_spread = definition.settings.spread && views.can_list();
-                !can_spread && self.fitness.is_none_or(|it| it == Fitness::Fit)
+                let can_spread = definition.settings.spread && self.scheduler.views.can_list();
+                !can_spread && self.fitness.is_none_or(|fitness| fitness == Fitness::Fit)
             }
             // A pause or a reset can call off the attempt that the lease was acquired for (J6).
             Tenure::OneAttempt { slot, .. } => {
-                let hold = || EarlyHold::new(definition, &plan.record);
-                slot.is_some() && hold().is_some_and(|hold| hold.has_begun(now))
+                slot.is_some()
+                    && EarlyHold::new(definition, &plan.record)
+                        .is_some_and(|hold| hold.has_begun(now))
             }
         }
     }
@@ -166,8 +170,7 @@ impl<'a> Term<'a> {
         seen: View,
     ) -> Precompiled<'_, Result<View, BoxError>> {
         Precompiled::new(async move {
-            let views = &self.scheduler.views;
-            views.wait(deadline, &seen).await;
+            self.scheduler.views.wait(deadline, &seen).await;
             self.prepare_attempt().await
         })
     }
@@ -188,8 +191,8 @@ impl<'a> Term<'a> {
         }
         // The load checks that the store is responding. Otherwise, an unconfirmed save could record
         // a run that never starts.
-        let view = view_for_attempt(self.scheduler);
-        Ok(try_join(self.writer.load(), view).await?.1)
+        let (_, view) = try_join(self.writer.load(), view_for_attempt(self.scheduler)).await?;
+        Ok(view)
     }
 
     async fn run<Fut: Future<Output = WorkResult>>(
@@ -202,7 +205,8 @@ impl<'a> Term<'a> {
         if let Tenure::OneAttempt { slot, .. } = &mut self.tenure {
             *slot = None;
         }
-        let (mut undo, began) = (plan.record.clone(), (now, Instant::now()));
+        let mut undo = plan.record.clone();
+        let began = (now, Instant::now());
         plan.start(attempt, self.writer.token().get(), now);
         // The store must confirm the start before the work begins (J1).
         self.writer.save_start(&mut plan.record, &mut undo).await?;
@@ -212,14 +216,15 @@ impl<'a> Term<'a> {
             plan.record = undo;
             return Ok(());
         }
+
         self.writer.remember(&plan.record);
         let label = label(&self.scheduler.definition.name, attempt);
         info!("{label} started");
         self.running = Some(Running { label, began });
-        let times = (attempt, now, plan.record.next);
+        let next = plan.record.next;
         let (mut ending, fitness) = tokio::select! {
             biased;
-            ended = attempt::run(self.scheduler, self.lease, times, work) => ended,
+            ended = attempt::run(self.scheduler, self.lease, attempt, now, next, work) => ended,
             never = release_permit(&mut self.tenure) => match never {},
         };
         self.fitness = Some(fitness);
@@ -231,16 +236,16 @@ impl<'a> Term<'a> {
     }
 
     fn finish(&mut self, plan: &mut Plan<'_>, ending: &Ending) {
-        let Some(Running { label, began }) = self.running.take() else {
+        let Some(Running { label, began: (began, timer) }) = self.running.take() else {
             return;
         };
-        let took = began.1.elapsed();
+        let took = timer.elapsed();
         let took = Duration::new(took.as_secs(), took.subsec_millis() * 1_000_000);
-        let ended = later(began.0, took);
+        let ended = later(began, took);
         plan.finish(ending, Some(ended));
 
-        let (failures, name) =
-            (&self.scheduler.node.context.failures, self.scheduler.election.name());
+        let failures = &self.scheduler.node.context.failures;
+        let name = self.scheduler.election.name();
         let Some(detail) = &ending.detail else {
             failures.restarted(&name);
             return info!("{label} succeeded in {took:?}");
@@ -288,7 +293,8 @@ impl<'a> Term<'a> {
 /// Reads what a leader must know before it starts an attempt, apart from the record.
 async fn view_for_attempt(scheduler: &Scheduler) -> Result<View, BoxError> {
     let view = async { Ok(scheduler.fresh_view().await) };
-    Ok(try_join(scheduler.check_for_successor(), view).await?.1)
+    let ((), view) = try_join(scheduler.check_for_successor(), view).await?;
+    Ok(view)
 }
 
 async fn release_permit(tenure: &mut Tenure<'_>) -> Infallible {

@@ -36,9 +36,10 @@ impl<'a> Writer<'a> {
     /// Reads the record and fences off earlier leaders.
     pub(super) fn load(&mut self) -> Precompiled<'_, Result<Option<Record>, BoxError>> {
         Precompiled::new(async move {
-            let (scheduler, token) = (self.scheduler, self.token());
+            let scheduler = self.scheduler;
+            let token = self.token();
             let group = &scheduler.node.context.group;
-            let load = || (scheduler.store).load(group, &scheduler.keyspace, SHARD, token);
+            let load = || scheduler.store.load(group, &scheduler.keyspace, SHARD, token);
             self.stored = match scheduler.retry(load).await? {
                 Load::Loaded(position) => scheduler.decode(position.as_ref())?,
                 Load::Fenced { by } => return Err(self.fenced(by)),
@@ -97,7 +98,7 @@ impl<'a> Writer<'a> {
         let definition = &self.scheduler.definition;
         let start = record.next.map(|due| definition.start_time(due));
         record.ledger.overdue_at = start.map(|start| later(start, definition.failover()));
-        (record.ledger.description).clone_from(&definition.settings.description);
+        record.ledger.description.clone_from(&definition.settings.description);
         record.ledger.spread = definition.settings.spread;
         record.ledger.in_set = definition.settings.in_set;
         record.ledger.interrupted_retries = definition.settings.interrupted_retries();
@@ -113,8 +114,9 @@ impl<'a> Writer<'a> {
             record.ledger.writer.push_str(&definition.instance);
         }
         let position = record.encode(definition.settings.keep_runs)?;
-        let (group, keyspace) = (node.context.group.clone(), keyspace.clone());
-        Ok(Checkpoint::new(group, keyspace, SHARD, self.token(), position).number(self.saves))
+        let group = node.context.group.clone();
+        let checkpoint = Checkpoint::new(group, keyspace.clone(), SHARD, self.token(), position);
+        Ok(checkpoint.number(self.saves))
     }
 
     fn next_revision(&mut self) -> Revision {

@@ -48,15 +48,15 @@ impl OwnedShard {
         P::Err: Into<BoxError>,
     {
         let position = outcome(&self.lease, spawn_claim(self.lease.clone()).await)?;
-        let parse = |position: Position| {
-            position.as_str().parse::<P>().map_err(|error| SaveError::Malformed {
-                keyspace: self.lease.checkpoint_keyspace.clone(),
-                shard: self.lease.checkpoint_shard,
-                found: position.as_str().chars().take(120).collect(),
-                source: error.into(),
-            })
+        let Some(position) = position else {
+            return Ok(None);
         };
-        position.map(parse).transpose()
+        position.as_str().parse::<P>().map(Some).map_err(|error| SaveError::Malformed {
+            keyspace: self.lease.checkpoint_keyspace.clone(),
+            shard: self.lease.checkpoint_shard,
+            found: position.as_str().chars().take(120).collect(),
+            source: error.into(),
+        })
     }
 
     /// Saves `position` as the shard's checkpoint. It is stored as text, up to 64 KiB. An earlier
@@ -72,10 +72,11 @@ impl OwnedShard {
         position: P,
     ) -> impl Future<Output = Result<(), SaveError>> + Send + 'static + use<P> {
         let position = Position::new(position.to_string());
-        let (lease, number) = (self.lease.clone(), self.lease.served.next_save());
+        let lease = self.lease.clone();
+        let number = self.lease.served.next_save();
         async move {
-            let saved = spawn_save(lease.clone(), number, position);
-            outcome(&lease, saved.await)
+            let ended = spawn_save(lease.clone(), number, position).await;
+            outcome(&lease, ended)
         }
     }
 }
@@ -188,8 +189,10 @@ fn name_in_health(keyspace: &Keyspace, shard: ShardId) -> String {
 /// Lists a fencing statement in the health report if it takes too long, until the result is dropped.
 /// The statement runs in the application's transaction, so we can't see what it is waiting for (F3).
 pub(super) fn watch_fence(lease: &ShardLease) -> DropGuard {
-    let (served, shard) = (&lease.served, lease.shard);
-    let (keyspace, recoveries) = (served.keyspace.clone(), served.context.recoveries.clone());
+    let served = &lease.served;
+    let shard = lease.shard;
+    let keyspace = served.keyspace.clone();
+    let recoveries = served.context.recoveries.clone();
     let report = async move {
         sleep(SLOW_FENCE).await;
         let error = BoxError::from(
@@ -223,8 +226,9 @@ where
     // An open transaction can block the request indefinitely, so list it in the health report (F3).
     let mut recovery = None;
     let mut on_blocked = |error: Blocked| {
-        let name = || name_in_health(&lease.served.keyspace, lease.shard);
-        let recovery = recovery.get_or_insert_with(|| context.recoveries.running(name()));
+        let recovery = recovery.get_or_insert_with(|| {
+            context.recoveries.running(name_in_health(&lease.served.keyspace, lease.shard))
+        });
         recovery.failed(ErrorKind::Unavailable, &error);
     };
     loop {
@@ -294,7 +298,8 @@ async fn fenced(lease: &ShardLease, operation: &'static str, by: FencingToken) -
 
 /// Returns whether our grant has survived the assignment that the fence came from.
 async fn was_reset(lease: &ShardLease, fence: FencingToken) -> bool {
-    let (served, context) = (&lease.served, &lease.served.context);
+    let served = &lease.served;
+    let context = &served.context;
     let load = context.load_document(&*served.store, &served.keyspace, context.now());
     let Ok(Ok(Some(stored))) = lease.state.run(load).await else {
         return false;
@@ -319,8 +324,10 @@ fn rejected(lease: &ShardLease, source: BoxError) -> SaveError {
 }
 
 fn store(lease: &ShardLease) -> Result<Arc<dyn CheckpointStore>, SaveError> {
-    let checkpoints = lease.served.context.backend.checkpoints.clone();
-    checkpoints.ok_or_else(|| SaveError::MissingPart { keyspace: lease.served.keyspace.clone() })
+    match &lease.served.context.backend.checkpoints {
+        Some(store) => Ok(store.clone()),
+        None => Err(SaveError::MissingPart { keyspace: lease.served.keyspace.clone() }),
+    }
 }
 
 fn count_outcome(lease: &ShardLease, operation: &str, outcome: &str) {

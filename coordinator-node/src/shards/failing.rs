@@ -50,7 +50,8 @@ pub struct Problem(pub(crate) Arc<FailingWork>);
 impl Problem {
     /// Reports `error` until the next call. `None` means that the problem is over.
     pub fn set(&self, error: Option<&str>) {
-        let (failures, name) = (&self.0.context.failures, self.0.keyspace.as_str());
+        let failures = &self.0.context.failures;
+        let name = self.0.keyspace.as_str();
         self.0.clear_source();
         match error {
             Some(error) => {
@@ -97,7 +98,7 @@ struct Failure {
 
 impl Failure {
     fn is_over(&self, now: Moment) -> bool {
-        let is_owned = self.lease.upgrade().is_some_and(|it| it.lease().is_ok());
+        let is_owned = self.lease.upgrade().is_some_and(|state| state.lease().is_ok());
         let kept_for = if is_owned { RECOVERED_AFTER } else { REMEMBERED_FOR };
         now >= self.restart_at + kept_for
     }
@@ -121,7 +122,8 @@ impl FailingWork {
     /// Records a failure of work that restarts after `delay`.
     pub(crate) fn failed(
         self: &Arc<Self>,
-        (work, lease): (Work, &Arc<LeaseState>),
+        work: Work,
+        lease: &Arc<LeaseState>,
         error: &str,
         delay: Duration,
     ) {
@@ -170,7 +172,8 @@ impl FailingWork {
         if !failures.is_empty()
             && let Some(failure) = failures.get_mut(&Some(work()))
         {
-            (failure.lease, failure.restart_at) = (Arc::downgrade(lease), self.context.now());
+            failure.lease = Arc::downgrade(lease);
+            failure.restart_at = self.context.now();
         }
     }
 
@@ -187,20 +190,24 @@ impl FailingWork {
 
     /// Returns whether the work keeps failing, and another member is likely to do better.
     pub(crate) fn should_move(&self, work: &Work) -> bool {
-        let (members, state) = (self.membership.live(), self.state.lock());
+        let members = self.membership.live();
+        let state = self.state.lock();
         let (Some(failure), Some((reports, read_at))) =
             (state.failures.get(&Some(work.clone())), &state.others)
         else {
             return false;
         };
+
         let mut totals = BTreeMap::<Instance, usize>::new();
         let mut tried = Vec::new();
         for report in reports {
             let total = totals.entry(report.instance).or_default();
             *total = total.saturating_add(report.total);
-            let is_listed = report.work.iter().any(|(it, _)| it == work);
-            tried.extend(is_listed.then_some(report.instance));
+            if report.work.iter().any(|(listed, _)| listed == work) {
+                tried.push(report.instance);
+            }
         }
+
         // If a shared dependency is down, moving work would only pile it onto one member.
         let tolerated = (state.failures.len() / 2).max(1);
         let has_candidate = members.iter().any(|member| {
@@ -208,7 +215,7 @@ impl FailingWork {
                 && member.profile.weight > 0
                 && member.profile.keyspaces.contains(&self.keyspace)
                 && !tried.contains(&member.instance)
-                && (totals.get(&member.instance)).is_none_or(|total| *total <= tolerated)
+                && totals.get(&member.instance).is_none_or(|total| *total <= tolerated)
         });
         has_candidate
             && tried.len() < MAX_MEMBERS_TRIED
@@ -224,15 +231,16 @@ impl FailingWork {
         error: &str,
         delay: Duration,
     ) {
-        let (now, mut state) = (self.context.now(), self.state.lock());
-        let earlier = state.failures.remove(&work).filter(|it| !it.is_over(now));
+        let now = self.context.now();
+        let mut state = self.state.lock();
+        let earlier = state.failures.remove(&work).filter(|failure| !failure.is_over(now));
         if earlier.is_none() {
             self.changed.notify_one();
         }
         let failure = Failure {
             lease,
-            count: earlier.as_ref().map_or(0, |it| it.count).saturating_add(1),
-            since: earlier.map_or(now, |it| it.since),
+            count: earlier.as_ref().map_or(0, |failure| failure.count).saturating_add(1),
+            since: earlier.map_or(now, |failure| failure.since),
             restart_at: now + delay,
             unix_millis: self.context.clock.wall_millis(),
             error: summarize(error),
@@ -242,8 +250,7 @@ impl FailingWork {
             && !std::mem::replace(&mut state.is_publishing, true)
         {
             drop(state);
-            let task = self.clone().keep_publishing(store);
-            self.context.spawn_until_stopped(task);
+            self.context.spawn_until_stopped(self.clone().keep_publishing(store));
         }
     }
 
@@ -281,24 +288,28 @@ impl FailingWork {
         store: &dyn CheckpointStore,
         reports: &[FailureReport],
     ) -> Result<bool, CheckpointError> {
-        let (context, asked_at) = (&self.context, self.context.now());
+        let context = &self.context;
+        let asked_at = context.now();
         let stored = FailureReports::read(store, &context.group).await?;
         let members = self.membership.live();
         let keep = |report: &FailureReport| {
-            members.iter().any(|it| it.instance == report.instance)
+            members.iter().any(|member| member.instance == report.instance)
                 && (report.instance, &report.keyspace) != (context.instance, &self.keyspace)
         };
         let mut others = stored.all();
-        others.retain(|it| it.keyspace == self.keyspace && keep(it));
+        others.retain(|report| report.keyspace == self.keyspace && keep(report));
         self.state.lock().others = Some((others, asked_at));
-        (stored.replace((store, &context.group), context.instance, keep, reports)).await
+        stored.replace((store, &context.group), context.instance, keep, reports).await
     }
 
     /// Forgets old failures, and groups the rest by error.
     fn reports(&self) -> Vec<FailureReport> {
-        let (now, failures) = (self.context.now(), &mut self.state.lock().failures);
+        let now = self.context.now();
+        let failures = &mut self.state.lock().failures;
         failures.retain(|_, failure| !failure.is_over(now));
-        let (mut reports, mut bytes) = (BTreeMap::new(), 0);
+
+        let mut reports = BTreeMap::new();
+        let mut bytes = 0;
         for (work, failure) in &*failures {
             let has_room = reports.len() < MAX_ERRORS || reports.contains_key(&*failure.error);
             let error = if has_room { &failure.error } else { OTHER_ERRORS };
@@ -315,8 +326,9 @@ impl FailingWork {
             if let Some(work) = work {
                 report.total += 1;
                 bytes += work.to_string().len() + 4;
-                let entry = (bytes <= MAX_NAME_BYTES).then(|| (work.clone(), failure.count));
-                report.work.extend(entry);
+                if bytes <= MAX_NAME_BYTES {
+                    report.work.push((work.clone(), failure.count));
+                }
             }
         }
         reports.into_values().collect()

@@ -23,7 +23,7 @@ use crate::shards::keyspace::ShardLease;
 /// # async fn order_after(_: u64) -> Order { std::future::pending().await }
 /// # async fn ship(_: &Order) -> WorkResult { Ok(()) }
 ///
-/// /// Run this with `node.run_shards("orders", ship_orders)`.
+/// /// Run this with `node.sharding("orders").run(ship_orders)`.
 /// async fn ship_orders(shard: OwnedShard) -> WorkResult {
 ///     let mut offset: u64 = shard.load().await?.unwrap_or(0);
 ///     // Draining only interrupts the wait, so the current order finishes before the handoff.
@@ -160,7 +160,8 @@ guard!(DenseShard, can_move: false);
 impl OwnedShard {
     /// Creates a guard for work that the application runs itself.
     pub(super) fn unsupervised(lease: Arc<ShardLease>) -> Self {
-        let (served, state) = (&lease.served, lease.state.clone());
+        let served = &lease.served;
+        let state = lease.state.clone();
         let name = served.work_name(lease.shard, None);
         Self {
             _panic_reporter: Some(served.context.failures.on_panic(name, Listed::Briefly)),

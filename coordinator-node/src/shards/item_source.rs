@@ -220,8 +220,7 @@ impl ItemFeed {
                     "the store has no room for {count} of the items, so they aren't running; use \
                      shorter names or several sets"
                 );
-                let failures = &self.context.failures;
-                failures.list(&self.name, &error, Listed::UntilRestart);
+                self.context.failures.list(&self.name, &error, Listed::UntilRestart);
                 if before == 0 {
                     warn!(name = %self.name, %error, "item set is full");
                 }
@@ -297,8 +296,8 @@ impl Reader {
     async fn fetch_once(&self, fetch: &Fetch) -> Result<Vec<String>, String> {
         let limit = self.config.refresh_timeout;
         // Call the closure inside the future to catch panics in the call itself.
-        let names = catch_panic(async { fetch().await });
-        match timeout(limit, names.instrument(self.config.span.clone())).await {
+        let names = catch_panic(async { fetch().await }).instrument(self.config.span.clone());
+        match timeout(limit, names).await {
             Ok(Ok(names)) => names.map_err(|error| with_causes(&*error)),
             Ok(Err(panic)) => Err(format!("panicked: {panic}")),
             Err(_) => Err(format!("timed out after {limit:?}")),
@@ -340,8 +339,11 @@ impl Drop for Reader {
 /// Returns the valid names, and the reason if some items won't run. The planner decides which
 /// names of an oversized list to skip, because it knows which ones are already running.
 fn validate(names: &[String]) -> (ItemList, Option<String>) {
-    let valid = names.iter().filter(|name| check_item(name).is_ok());
-    let list: ItemList = valid.map(|name| name.as_str().into()).collect();
+    let list: ItemList = names
+        .iter()
+        .filter(|name| check_item(name).is_ok())
+        .map(|name| name.as_str().into())
+        .collect();
     let bytes: usize = list.iter().map(|name| item_bytes(name)).sum();
     let problem = if bytes > ITEM_SET_BYTES {
         Some(format!(

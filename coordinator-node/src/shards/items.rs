@@ -55,11 +55,11 @@ pub struct Items {
 impl Items {
     /// Runs a clone of `work` for each item this member owns, until the node shuts down. The work
     /// is asked to drain when its item is removed or moves to another member. Restarts and
-    /// cancellation work as in [`Node::run_shards`].
+    /// cancellation work as in [`Sharding::run`](crate::Sharding::run).
     ///
     /// # Errors
-    /// See [`Node::run_shards`]. The set is also rejected if a sharded keyspace has the same name,
-    /// or if a fixed list exceeds the limits in [`ItemSource`].
+    /// See [`Sharding::run`](crate::Sharding::run). The set is also rejected if a sharded keyspace
+    /// has the same name, or if a fixed list exceeds the limits in [`ItemSource`].
     pub async fn run<F, Fut>(self, work: F) -> Result<(), RunError>
     where
         F: FnOnce(OwnedItem) -> Fut + Clone + Send + Sync + 'static,
@@ -69,11 +69,8 @@ impl Items {
         run(&self.node, self.config, layout, move |item| work.clone()(item)).await
     }
 
-    /// Like [`Self::run`], for work with its own error type, which is boxed as the source of
-    /// [`RunError::Work`]. If the work is a closure that ends in `Ok(())`, annotate its return type.
-    ///
-    /// Boxing an `anyhow::Error` hides the type inside it. To downcast one, use
-    /// [`Self::run_typed`].
+    /// Superseded by [`Self::run_typed`], or [`Self::run`] with `?` in the work.
+    #[doc(hidden)]
     pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
     where
         F: FnOnce(OwnedItem) -> Fut + Clone + Send + Sync + 'static,

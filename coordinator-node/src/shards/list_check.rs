@@ -49,15 +49,16 @@ impl ListCheck {
     pub(crate) fn observe(&self, document: &Document) {
         let mut running = self.running.lock();
         if self.source.is_local() && running.is_none_or(|(epoch, _)| epoch != document.epoch) {
-            let names = document.items().into_iter().flatten();
-            *running = Some((document.epoch, Digest::of(names.map(|(_, name)| name))));
+            let names = document.items().into_iter().flatten().map(|(_, name)| name);
+            *running = Some((document.epoch, Digest::of(names)));
         }
     }
 
     /// Runs while this member isn't the planner. It makes no requests while the lists agree.
     pub(crate) async fn run(self: Arc<Self>, context: Arc<Context>, set: Keyspace) {
         let interval = context.timing.ttl() * INTERVAL_TTLS;
-        let (mut previous, mut has_warned) = (None, false);
+        let mut previous = None;
+        let mut has_warned = false;
         loop {
             sleep(interval.max(self.source.refresh_every)).await;
             let difference = self.difference().await;

@@ -49,8 +49,10 @@ impl Shards {
     ) -> Result<Self, AcquireError> {
         let layout = config.fixed_layout();
         let queue = Arc::new(Queue::default());
-        let (keyspaces, node, handler) = (&node.keyspaces, node.clone(), queue.clone());
-        let service = Service::begin(keyspaces, node, config, layout, handler, Stop::Drain).await?;
+        let handler = queue.clone();
+        let service =
+            Service::begin(&node.keyspaces, node.clone(), config, layout, handler, Stop::Drain)
+                .await?;
         Ok(Self { service, queue })
     }
 
@@ -79,16 +81,19 @@ impl Shards {
     }
 }
 
-/// Passes each granted shard to `forward` until the node shuts down. Unlike [`Node::run_shards`],
-/// this allocates neither a task nor restart state for a shard.
+/// Passes each granted shard to `forward` until the node shuts down. Unlike
+/// [`Sharding::run`](crate::Sharding::run), this allocates neither a task nor restart state for a
+/// shard.
 pub async fn forward_shards(
     node: &Node,
     config: ShardConfig,
     forward: impl Fn(OwnedShard) + Send + Sync + 'static,
 ) -> Result<(), AcquireError> {
-    let (layout, handler) = (config.fixed_layout(), Arc::new(Forwarder(forward)));
-    let (keyspaces, node) = (&node.inner.keyspaces, node.inner.clone());
-    let service = match Service::begin(keyspaces, node, config, layout, handler, Stop::Drop).await {
+    let layout = config.fixed_layout();
+    let handler = Arc::new(Forwarder(forward));
+    let node = &node.inner;
+    let begin = Service::begin(&node.keyspaces, node.clone(), config, layout, handler, Stop::Drop);
+    let service = match begin.await {
         Err(AcquireError::ShuttingDown { .. }) => return Ok(()),
         service => service?,
     };

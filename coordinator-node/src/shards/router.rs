@@ -71,8 +71,8 @@ impl Router {
     /// Returns `None` if the shard is unassigned or no assignment has been read yet. Wait for
     /// [`Self::changed`] and try again.
     pub fn owner_of(&self, key: impl AsRef<[u8]>) -> Option<MemberId> {
-        let routes = self.document.borrow();
-        let routes = routes.as_deref()?;
+        let latest = self.document.borrow();
+        let routes = latest.as_deref()?;
         let (owner, _) = routes.document.owner(routes.shard_of(key.as_ref())?)?;
         Some(owner.clone())
     }
@@ -106,8 +106,9 @@ struct Routes {
 
 impl Routes {
     fn new(document: Document) -> Self {
-        let entry = |(slot, name): (ShardId, &str)| (name.as_bytes().into(), slot);
-        let items = document.items().map(|items| items.map(entry).collect());
+        let items = document
+            .items()
+            .map(|items| items.map(|(slot, name)| (name.as_bytes().into(), slot)).collect());
         Self { document, items }
     }
 
@@ -138,7 +139,8 @@ async fn follow_assignment(
     let mut first = true;
     loop {
         let loaded = context.load_document(&**store, &keyspace, context.now());
-        let (mut delay, mut listening) = (pace, true);
+        let mut delay = pace;
+        let mut listening = true;
         match loaded.await {
             Ok(stored) => {
                 backoff.reset();

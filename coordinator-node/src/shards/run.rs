@@ -1,4 +1,4 @@
-//! Runs one task per owned shard, for `run_shards`, `run_dense` and `items`.
+//! Runs one task per owned shard, for `Sharding` and `Items`.
 
 use std::future::{Future, pending};
 use std::sync::Arc;
@@ -66,9 +66,9 @@ async fn serve<G, F>(
 where
     Arc<Runner<G, F>>: ShardHandler,
 {
-    let (config, handler) = (runner.config.clone(), Arc::new(runner.clone()));
-    let (keyspaces, node) = (&node.keyspaces, node.clone());
-    let begin = Service::begin(keyspaces, node, config, layout, handler, Stop::Drop);
+    let config = runner.config.clone();
+    let handler = Arc::new(runner.clone());
+    let begin = Service::begin(&node.keyspaces, node.clone(), config, layout, handler, Stop::Drop);
     let service = match begin.await {
         Ok(service) => service,
         // As in `Election::run`, shutting down is not an error, even before the work starts.
@@ -107,7 +107,8 @@ where
     Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
 {
     fn start(&self, lease: Arc<ShardLease>) {
-        let (runner, tasks) = (self.clone(), lease.served.context.tasks.clone());
+        let runner = self.clone();
+        let tasks = lease.served.context.tasks.clone();
         // The task exits when the shard is lost or its work finishes.
         let window = lease.window.clone();
         let task = window.timing(async move { runner.run_with_restarts(lease).await });
@@ -129,7 +130,9 @@ where
     async fn run_with_restarts(&self, lease: Arc<ShardLease>) {
         let context = &lease.served.context;
         let new_backoff = || Backoff::new(self.config.restart_after, self.config.restart_at_most);
-        let (mut backoff, mut failures, mut recovered_at) = (new_backoff(), 0_u32, context.now());
+        let mut backoff = new_backoff();
+        let mut failures = 0_u32;
+        let mut recovered_at = context.now();
         let mut random = context.fork_random();
         loop {
             let attempt = lease.state.child();
@@ -140,24 +143,28 @@ where
                 }
                 return;
             };
+
             // The work may have moved its guard or views to other tasks.
             attempt.drain();
-            let (keyspace, shard) = (lease.served.keyspace.as_str(), lease.shard);
+            let keyspace = lease.served.keyspace.as_str();
+            let shard = lease.shard;
             let error = with_causes(&*source);
             if lease.state.lease().is_err() {
                 debug!(%keyspace, %shard, %error, "work failed after losing its shard");
                 return;
             }
             if context.now() >= recovered_at {
-                (backoff, failures) = (new_backoff(), 0);
+                backoff = new_backoff();
+                failures = 0;
             }
             failures = failures.saturating_add(1);
             warn!(%keyspace, %shard, item = lease.item.as_deref(), failures, %error, "shard work failed");
             if self.config.on_error == OnError::Stop {
                 return self.fail(&lease, source);
             }
+
             let delay = backoff.next(&mut random);
-            (lease.served.failing).failed((lease.work(), &lease.state), &error, delay);
+            lease.served.failing.failed(lease.work(), &lease.state, &error, delay);
             let failure = FailingShard {
                 keyspace: keyspace.into(),
                 shard,
@@ -166,6 +173,7 @@ where
                 error,
             };
             lease.ticket.report(failure.clone(), None);
+
             // Attempts must not overlap. They share a token, so fencing can't tell them apart.
             if lease.state.run(dropped.cancelled()).await.is_err() {
                 return;
@@ -177,8 +185,7 @@ where
                 lease.state.until_drain(pending::<()>()).await;
                 return;
             }
-            let delay = sleep(delay);
-            if lease.state.until_drain(delay).await.is_none() {
+            if lease.state.until_drain(sleep(delay)).await.is_none() {
                 return;
             }
             telemetry::count(telemetry::SHARD_RESTARTS, 1, &[("keyspace", keyspace)]);
@@ -187,7 +194,8 @@ where
 
     /// Runs the work once, canceling it if the shard is lost.
     async fn run_once(&self, lease: &ShardLease, guard: G) -> Result<(), BoxError> {
-        let (info, keyspace) = (lease.state.lease_info(), &lease.served.keyspace);
+        let info = lease.state.lease_info();
+        let keyspace = &lease.served.keyspace;
         let span = spans::shard(&self.span, info, keyspace, lease.shard, lease.item.as_deref());
         // Call the closure inside the future to catch panics in the call itself.
         let work = catch_panic(async { (self.work)(guard).await }).instrument(span);
@@ -215,7 +223,6 @@ where
 
     /// Records `error`, unless an earlier failure has been recorded.
     fn record_failure(&self, error: RunError) {
-        let mut failure = self.failure.lock();
-        failure.get_or_insert(error);
+        self.failure.lock().get_or_insert(error);
     }
 }

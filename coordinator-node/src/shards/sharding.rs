@@ -35,8 +35,8 @@ use crate::work_error::{WorkError, boxed, unwrapped, wrapped};
 ///         .await
 /// }
 /// ```
-// Such a closure isn't `Fn`, so `run_shards` can't accept it. Stable Rust can't require an
-// `AsyncFn`'s futures to be `Send`, and adding a `Clone` bound would be a breaking change.
+// The work is cloned because such a closure isn't `Fn`, and stable Rust can't require an
+// `AsyncFn`'s futures to be `Send`.
 #[derive(Debug, Clone)]
 #[must_use = "the keyspace is not served until you call `run`"]
 pub struct Sharding {
@@ -45,8 +45,41 @@ pub struct Sharding {
 }
 
 impl Sharding {
-    /// Runs a clone of `work` for each shard this member owns, until the node shuts down. See
-    /// [`Node::run_shards`](crate::Node::run_shards) for the lifecycle and errors.
+    /// Runs a clone of `work` for each shard this member owns, until the node shuts down.
+    ///
+    /// Each shard runs in its own task, which starts when the shard is granted and is asked to
+    /// drain when the shard is revoked. The task is canceled if it exceeds the drain timeout or the
+    /// lease is lost. The shard is only handed off once both the work and its guard have been
+    /// dropped.
+    ///
+    /// If the work returns `Ok` without being asked to drain, it doesn't run again until the shard
+    /// is granted again. If it fails or panics, it is restarted according to
+    /// [`ShardConfig::on_error`], and the error is logged as a warning and listed in
+    /// [`Health::failing`](crate::Health::failing). The start of the error is also stored, so that
+    /// `coordinator status` can show it. A shard that keeps failing moves to a healthy member, if
+    /// there is one.
+    ///
+    /// Move CPU-heavy or blocking code to `spawn_blocking`. Blocking the runtime lets leases
+    /// expire, which causes a restart loop. A blocking task can't be canceled, so move the guard
+    /// into it and check `token()` between steps.
+    ///
+    /// If the work fails after moving its guard to another task, the guard signals that task to
+    /// drain. The work doesn't restart until the guard is dropped, after which the guard's views
+    /// report the lease as lost.
+    ///
+    /// Returns once the node is shutting down and all shard work has stopped. Dropping this future
+    /// cancels the work without draining. The node then stops serving the keyspace and hands off
+    /// its shards in the background.
+    ///
+    /// # Errors
+    /// - [`AcquireError::Rejected`](crate::AcquireError::Rejected) if a setting is invalid, this
+    ///   node already serves the keyspace, or the stored keyspace has a different shard count,
+    ///   layout or routing.
+    /// - [`AcquireError::MissingPart`](crate::AcquireError::MissingPart) if the backend lacks
+    ///   `locks`, `members` or `assignments`.
+    /// - [`RunError::Work`] if the work fails with [`OnError::Stop`](crate::OnError::Stop) set. The
+    ///   other shards drain first.
+    /// - [`RunError::Lost`] if the work exceeds its drain timeout during shutdown.
     pub async fn run<F, Fut>(self, work: F) -> Result<(), RunError>
     where
         F: FnOnce(OwnedShard) -> Fut + Clone + Send + Sync + 'static,
@@ -56,8 +89,11 @@ impl Sharding {
         self.run_clones(layout, work).await
     }
 
-    /// Like [`Self::run`], but with exactly one shard per member. See
-    /// [`Node::run_dense`](crate::Node::run_dense).
+    /// Like [`Self::run`], but with exactly one shard per member. Any membership change
+    /// repartitions the keyspace, unless a statically named member rejoins within the grace period.
+    ///
+    /// # Errors
+    /// See [`Self::run`].
     pub async fn run_dense<F, Fut>(self, work: F) -> Result<(), RunError>
     where
         F: FnOnce(DenseShard) -> Fut + Clone + Send + Sync + 'static,
@@ -66,11 +102,8 @@ impl Sharding {
         self.run_clones(Layout::Dense, work).await
     }
 
-    /// Like [`Self::run`], for work with its own error type, which is boxed as the source of
-    /// [`RunError::Work`]. If the work is a closure that ends in `Ok(())`, annotate its return type.
-    ///
-    /// Boxing an `anyhow::Error` hides the type inside it. To downcast one, use
-    /// [`Self::run_typed`].
+    /// Superseded by [`Self::run_typed`], or [`Self::run`] with `?` in the work.
+    #[doc(hidden)]
     pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
     where
         F: FnOnce(OwnedShard) -> Fut + Clone + Send + Sync + 'static,
@@ -80,11 +113,8 @@ impl Sharding {
         self.run(|shard| boxed(work(shard))).await
     }
 
-    /// Like [`Self::run_dense`], for work with its own error type, which is boxed as the source of
-    /// [`RunError::Work`]. If the work is a closure that ends in `Ok(())`, annotate its return type.
-    ///
-    /// Boxing an `anyhow::Error` hides the type inside it. To downcast one, use
-    /// [`Self::run_dense_typed`].
+    /// Superseded by [`Self::run_dense_typed`], or [`Self::run_dense`] with `?` in the work.
+    #[doc(hidden)]
     pub async fn run_dense_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
     where
         F: FnOnce(DenseShard) -> Fut + Clone + Send + Sync + 'static,

@@ -31,7 +31,7 @@ const JITTER: u64 = 600;
 async fn a_run_that_is_due_during_a_short_outage_starts_once() {
     let returns: [fn(&MemoryStore); 3] =
         [MemoryStore::start, MemoryStore::forget_everything, |store| {
-            store.fail_over(store.replica())
+            store.fail_over(store.replica());
         }];
     for (down, up) in [(59, 61), (56, 61), (59, 64)] {
         for come_back in returns {

@@ -36,19 +36,20 @@ async fn main() -> anyhow::Result<()> {
         .start()
         .await?;
     println!("campaigning as {}", node.id());
-    let led = node.election("controller").run(|term| lead(term, maps.clone())).await;
+
+    let result = node.election("controller").run(|term| lead(term, maps.clone())).await;
     node.shutdown().await?;
-    Ok(led?)
+    Ok(result?)
 }
 
 /// Runs the controller for one term. Losing the lease cancels this future and its reconcilers.
 async fn lead(term: Leadership, maps: Api<ConfigMap>) -> WorkResult {
     let token = term.token()?.get();
     println!("leading with token {token}");
-    let retry = |_, _: &_, _| Action::requeue(Duration::from_secs(5));
+
     let controller =
         Controller::new(maps.clone(), watcher::Config::default().labels("example.com/count"))
-            .run(reconcile, retry, Arc::new(Context { maps, token }))
+            .run(reconcile, error_policy, Arc::new(Context { maps, token }))
             .for_each(async |outcome| match outcome {
                 Ok((map, _)) => println!("reconciled {}", map.name),
                 Err(error) => println!("cannot reconcile: {:#}", anyhow::Error::new(error)),
@@ -62,10 +63,11 @@ async fn lead(term: Leadership, maps: Api<ConfigMap>) -> WorkResult {
 async fn reconcile(map: Arc<ConfigMap>, context: Arc<Context>) -> kube::Result<Action> {
     // A leader can pause and then resume after its successor has written. It then either sees a
     // higher token here, or its update fails because the `resourceVersion` is stale.
-    let fence = map.annotations().get(FENCE).and_then(|it| it.parse().ok());
+    let fence = map.annotations().get(FENCE).and_then(|value| value.parse().ok());
     if fence > Some(context.token) {
         return Ok(Action::await_change());
     }
+
     let mut wanted = ConfigMap::clone(&map);
     wanted.annotations_mut().extend([
         (KEYS.to_owned(), map.data.iter().flatten().count().to_string()),
@@ -75,4 +77,8 @@ async fn reconcile(map: Arc<ConfigMap>, context: Arc<Context>) -> kube::Result<A
         context.maps.replace(&map.name_any(), &PostParams::default(), &wanted).await?;
     }
     Ok(Action::await_change())
+}
+
+fn error_policy(_map: Arc<ConfigMap>, _error: &kube::Error, _context: Arc<Context>) -> Action {
+    Action::requeue(Duration::from_secs(5))
 }

@@ -52,9 +52,9 @@ impl<F: Fleet> Chaos<F> {
 
     async fn repair_until(&mut self, deadline: Instant) {
         loop {
-            let due = |repair: &Repair| repair.at <= deadline;
-            let next = self.repairs.iter().filter(|repair| due(repair));
-            let Some(at) = next.map(|repair| repair.at).min() else {
+            let next =
+                self.repairs.iter().map(|repair| repair.at).filter(|at| *at <= deadline).min();
+            let Some(at) = next else {
                 return sleep_until(deadline).await;
             };
             sleep_until(at).await;
@@ -73,16 +73,16 @@ impl<F: Fleet> Chaos<F> {
         }
         self.ensure_two_nodes().await;
         let Some(name) = self.find_victim(planned.target).await else {
-            let text = format!("skipped {fault:?} fault: no live nodes");
-            return self.world.log(Tone::Bad, text);
+            self.world.log(Tone::Bad, format!("skipped {fault:?} fault: no live nodes"));
+            return;
         };
         let hit = self.hit(fault, &name);
         self.count(fault, hit);
+
         let (action, needs_repair) = describe(fault);
-        let (shards, events) =
-            (counted(hit.shards, "shard"), counted(hit.unsaved, "unsaved event"));
-        let text = format!("{name} {action}: {shards}, {events}");
-        self.world.log(Tone::Bad, text);
+        let shards = counted(hit.shards, "shard");
+        let events = counted(hit.unsaved, "unsaved event");
+        self.world.log(Tone::Bad, format!("{name} {action}: {shards}, {events}"));
         if needs_repair {
             let at = Instant::now() + planned.outage;
             self.repairs.push(Repair { at, name, fault });
@@ -111,8 +111,7 @@ impl<F: Fleet> Chaos<F> {
                 return Some(name.clone());
             }
             if Instant::now() >= deadline {
-                let owning = owning.choose(&mut self.random);
-                return owning.or(live.choose(&mut self.random)).cloned();
+                return owning.choose(&mut self.random).or(live.choose(&mut self.random)).cloned();
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -127,8 +126,7 @@ impl<F: Fleet> Chaos<F> {
             live.retain(|name| Some(name) == planner);
         }
         let with = |wanted: fn(Hit) -> usize| {
-            let works = |name: &&String| wanted(record.observer.at_work(name)) > 0;
-            live.iter().filter(works).cloned().collect()
+            live.iter().filter(|name| wanted(record.observer.at_work(name)) > 0).cloned().collect()
         };
         (with(|hit| hit.unsaved), with(|hit| hit.shards), live.clone())
     }

@@ -22,8 +22,11 @@ impl Checkpoints {
     }
 
     async fn ledger(&self, shard: ShardId) -> anyhow::Result<Ledger> {
-        let store = self.backend.checkpoints.as_ref();
-        let store = store.context("the backend does not support checkpoints")?;
+        let store = self
+            .backend
+            .checkpoints
+            .as_ref()
+            .context("the backend does not support checkpoints")?;
         // Claim with the highest possible token to fence out any further writes.
         let token = FencingToken::new(NUMBER_LIMIT - 1);
         match store.load(&self.group, &self.keyspace, shard, token).await? {
@@ -40,8 +43,11 @@ impl Store for Checkpoints {
     }
 
     async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<bool> {
-        let store = self.backend.checkpoints.as_ref();
-        let store = store.context("the backend does not support checkpoints")?;
+        let store = self
+            .backend
+            .checkpoints
+            .as_ref()
+            .context("the backend does not support checkpoints")?;
         let late = Checkpoint::new(
             self.group.clone(),
             self.keyspace.clone(),

@@ -34,8 +34,7 @@ impl<F: Fleet, S: Store> Director<F, S> {
             for _ in 0..self.nodes.get() {
                 fleet.start_new();
             }
-            let chaos = Chaos::new(world.clone(), fleet, self.seed);
-            let fleet = chaos.inject(self.faults).await;
+            let fleet = Chaos::new(world.clone(), fleet, self.seed).inject(self.faults).await;
             all_saved(&world, self.deadline).await;
             fleet.end().await;
         };

@@ -71,13 +71,15 @@ pub(crate) fn schedule(
     let slots = u32::try_from(faults.len()).unwrap_or(u32::MAX).max(1);
     let slot = duration.mul_f64(0.75) / slots;
     let begin = duration.mul_f64(0.08);
-    let plan = |(index, fault): (u32, Fault)| Planned {
-        at: begin + slot * index + slot.mul_f64(random.random_range(0.0..0.6)),
-        fault,
-        target: target(fault),
-        outage: ttl.mul_f64(random.random_range(1.3..2.2)),
-    };
-    (0..).zip(faults).map(plan).collect()
+    (0_u32..)
+        .zip(faults)
+        .map(|(index, fault)| Planned {
+            at: begin + slot * index + slot.mul_f64(random.random_range(0.0..0.6)),
+            fault,
+            target: target(fault),
+            outage: ttl.mul_f64(random.random_range(1.3..2.2)),
+        })
+        .collect()
 }
 
 #[cfg(test)]

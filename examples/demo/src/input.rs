@@ -75,8 +75,7 @@ fn number(field: &Field, allowed: RangeInclusive<u64>) -> Result<u64, InputError
         Ok(number) if allowed.contains(&number) => Ok(number),
         Ok(_) | Err(_) => {
             let (least, most) = allowed.into_inner();
-            let allowed = format!("an integer from {least} to {most} (digits only)");
-            Err(invalid(field, allowed))
+            Err(invalid(field, format!("an integer from {least} to {most} (digits only)")))
         }
     }
 }

@@ -63,21 +63,22 @@ impl Ledger {
     pub(crate) fn fold(&mut self, event: &Event) {
         self.folded += 1;
         self.chain_on(event.seq);
-        let totals = self.authors.entry(event.author.clone()).or_default();
-        totals.add(event);
+        self.authors.entry(event.author.clone()).or_default().add(event);
     }
 }
 
 /// Computes the expected ledgers sequentially. The fleet must reach the same result.
 pub(crate) fn reference(shards: &[Vec<Event>]) -> Vec<Ledger> {
-    let fold_all = |events: &Vec<Event>| {
-        let mut ledger = Ledger::new();
-        for event in events {
-            ledger.fold(event);
-        }
-        ledger
-    };
-    shards.iter().map(fold_all).collect()
+    shards
+        .iter()
+        .map(|events| {
+            let mut ledger = Ledger::new();
+            for event in events {
+                ledger.fold(event);
+            }
+            ledger
+        })
+        .collect()
 }
 
 /// Partitions the events by their author's shard, keeping their order.
@@ -169,8 +170,7 @@ impl<'a> Words<'a> {
     }
 
     fn bad(&self, cause: ParseIntError) -> BadLedger {
-        let line = self.line;
-        BadLedger::Number { line, cause }
+        BadLedger::Number { line: self.line, cause }
     }
 }
 

@@ -202,6 +202,7 @@ fn is_live(options: &Options) -> bool {
 
 /// Returns whether stdout was closed early, for example by `head`.
 fn is_closed_pipe(error: &anyhow::Error) -> bool {
-    let source = error.downcast_ref::<io::Error>();
-    source.is_some_and(|source| source.kind() == io::ErrorKind::BrokenPipe)
+    error
+        .downcast_ref::<io::Error>()
+        .is_some_and(|source| source.kind() == io::ErrorKind::BrokenPipe)
 }

@@ -175,15 +175,17 @@ impl Serve {
             .await?;
         self.world.set_phase(&self.name, Phase::Live);
         self.world.log(Tone::Good, format!("{} joined", self.name));
-        self.run_shards(&node).await?;
+        self.serve_shards(&node).await?;
         self.world.set_phase(&self.name, Phase::Leaving);
-        Ok(node.shutdown().await?)
+        node.shutdown().await?;
+        Ok(())
     }
 
     /// Works on this node's shards until the node is asked to leave.
-    async fn run_shards(&self, node: &Node) -> Result<(), RunError> {
-        let (world, name) = (self.world.clone(), self.name.clone());
+    async fn serve_shards(&self, node: &Node) -> Result<(), RunError> {
+        let world = self.world.clone();
+        let name = self.name.clone();
         let config = ShardConfig::new(KEYSPACE, self.shards.get()).drain_timeout(DRAIN);
-        node.run_shards(config, move |shard| work::fold(shard, world.clone(), name.clone())).await
+        node.sharding(config).run(move |shard| work::fold(shard, world, name)).await
     }
 }

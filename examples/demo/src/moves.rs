@@ -33,8 +33,10 @@ impl Moves {
             self.targets = vec![Target::New; document.slots.len()];
         }
         let name = |index: MemberIndex| document.member(index).map(|(id, _)| id.clone());
-        let meant = document.slots.iter().zip(&self.targets);
-        let next: Vec<Target> = meant
+        let next: Vec<Target> = document
+            .slots
+            .iter()
+            .zip(&self.targets)
             .map(|(slot, before)| {
                 let whose = match *slot {
                     Slot::Free { reserved } => reserved.and_then(name),
@@ -48,10 +50,14 @@ impl Moves {
                 }
             })
             .collect();
-        let placed = |target: &&Target| matches!(target, Target::Of(_));
-        let before = self.targets.iter().zip(&next);
-        let moved = before
-            .filter(|(before, next)| **before != Target::New && before != next && placed(next))
+
+        let moved = self
+            .targets
+            .iter()
+            .zip(&next)
+            .filter(|(before, next)| {
+                **before != Target::New && before != next && matches!(next, Target::Of(_))
+            })
             .count();
         if moved > 0 {
             self.moved += moved;
@@ -91,15 +97,21 @@ fn least(before: &[Target], next: &[Target]) -> usize {
             None => {}
         }
     }
-    let (quota, larger) = (next.len() / held.len(), next.len() % held.len());
+
+    let quota = next.len() / held.len();
+    let larger = next.len() % held.len();
     // Giving the larger quotas to the members with the most shards minimizes moves.
     let mut counts: Vec<usize> = held.into_values().collect();
     counts.sort_unstable_by(|a, b| b.cmp(a));
-    let excess = counts.iter().enumerate().map(|(index, held)| {
-        let quota = quota + usize::from(index < larger);
-        held.saturating_sub(quota)
-    });
-    orphaned + excess.sum::<usize>()
+    let excess: usize = counts
+        .iter()
+        .enumerate()
+        .map(|(index, held)| {
+            let quota = quota + usize::from(index < larger);
+            held.saturating_sub(quota)
+        })
+        .sum();
+    orphaned + excess
 }
 
 #[cfg(test)]

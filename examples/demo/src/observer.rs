@@ -155,9 +155,13 @@ impl Observer {
         };
         ownership.trust = Trust::Reported(until.max(before));
         let ownership = &self.ownerships[id];
-        let of_shard = &self.shards[ownership.shard].ownerships;
-        let later = of_shard.iter().skip_while(|other| **other != id).skip(1);
-        for other in later.map(|other| &self.ownerships[*other]) {
+        let later = self.shards[ownership.shard]
+            .ownerships
+            .iter()
+            .skip_while(|other| **other != id)
+            .skip(1)
+            .map(|other| &self.ownerships[*other]);
+        for other in later {
             if !ownership.ended && (before..until).contains(&other.began) {
                 self.stats.overlaps += 1;
                 self.violations.push(format!(
@@ -210,9 +214,11 @@ impl Observer {
         let from = position - ownership.unsaved.min(position);
         ownership.unsaved = 0;
         let shard = &mut self.shards[ownership.shard];
-        let later = shard.ownerships.iter().filter(|other| **other > id);
-        let superseded =
-            later.map(|other| self.ownerships[*other].claimed).any(|claimed| claimed.is_some());
+        let superseded = shard
+            .ownerships
+            .iter()
+            .filter(|other| **other > id)
+            .any(|other| self.ownerships[*other].claimed.is_some());
         let right = if superseded {
             // A save can be applied before the next owner claims the shard, but acknowledged
             // afterward. In that case, the new owner must have loaded the saved position.
@@ -258,18 +264,19 @@ impl Observer {
     }
 
     fn open_ownerships(&mut self, member: &str) -> impl Iterator<Item = &mut Ownership> {
-        let open = move |ownership: &&mut Ownership| ownership.member == member && !ownership.ended;
-        self.ownerships.iter_mut().filter(open)
+        self.ownerships
+            .iter_mut()
+            .filter(move |ownership| ownership.member == member && !ownership.ended)
     }
 
     /// Returns the number of shards and unsaved events that a member currently has.
     pub(crate) fn at_work(&self, member: &str) -> Hit {
-        let works =
-            |ownership: &&Ownership| ownership.member == member && ownership.stopped.is_none();
         let mut hit = Hit::default();
-        for ownership in self.ownerships.iter().filter(works) {
-            hit.shards += 1;
-            hit.unsaved += ownership.unsaved;
+        for ownership in &self.ownerships {
+            if ownership.member == member && ownership.stopped.is_none() {
+                hit.shards += 1;
+                hit.unsaved += ownership.unsaved;
+            }
         }
         hit
     }
@@ -279,8 +286,8 @@ impl Observer {
     pub(crate) fn late_writes(&mut self) -> Vec<LateWrite> {
         let mut late_writes = Vec::new();
         for shard in &self.shards {
-            let claimed = |id: &&usize| self.ownerships[**id].claimed.is_some();
-            let newest = shard.ownerships.iter().rfind(claimed);
+            let newest =
+                shard.ownerships.iter().rfind(|id| self.ownerships[**id].claimed.is_some());
             let Some(fence) = newest.map(|id| self.ownerships[*id].token) else {
                 continue;
             };

@@ -96,7 +96,8 @@ pub(crate) async fn play<G: Sandbox>(
     }
     let removed = sandbox.remove().await;
     let ended = played?;
-    removed.map(|()| ended)
+    removed?;
+    Ok(ended)
 }
 
 async fn play_in<G: Sandbox>(
@@ -109,9 +110,11 @@ async fn play_in<G: Sandbox>(
 ) -> anyhow::Result<Ended> {
     let kinds = run.kinds(&KINDS);
     let faults = run.schedule(kinds, DURATION, TTL);
-    let (began, shown) = (Instant::now(), machine_time());
+    let began = Instant::now();
+    let shown = machine_time();
     let source = Source::new(began, DURATION, run.events);
     let world = World::new(began, source, run.shards.get());
+
     let setup = Setup { began: shown, sandbox: sandbox.name().to_owned(), url: url.to_owned() };
     let recorder = Recorder::new(world.clone(), shown);
     let input = options.input.clone();
@@ -125,6 +128,7 @@ async fn play_in<G: Sandbox>(
         faults,
         deadline: DURATION + MAX_WAIT,
     };
+
     let sampler = Sampler::new(world.clone(), run.seed, format!("on {}", G::STORE), DURATION);
     let stage = Stage { world, sampler, screen, expected: run.expected, kinds };
     stage.play(director, interrupted).await

@@ -99,8 +99,9 @@ impl Picture<'_> {
         let y = lane_top(node) + 29;
         let moves = |shard: usize| self.0.before.shards[shard].owner == Some(self.0.old_leader);
         let owned = |state: &State| {
-            let is_owned = |shard: &usize| state.shards[*shard].owner == Some(node);
-            let mut shards: Vec<usize> = (0..state.shards.len()).filter(is_owned).collect();
+            let mut shards: Vec<usize> = (0..state.shards.len())
+                .filter(|shard| state.shards[*shard].owner == Some(node))
+                .collect();
             shards.sort_by_key(|shard| moves(*shard));
             (state.nodes.get(node)?.phase == Phase::Live).then_some(shards)
         };
@@ -129,7 +130,8 @@ impl Picture<'_> {
     /// Marks the three stages with headings and vertical lines.
     fn events(&self, f: &mut Formatter<'_>, bottom: usize) -> fmt::Result {
         let Failover { before, crash, takeover, old_leader, new_leader, .. } = self.0;
-        let (old, new) = (&crash.nodes[old_leader].name, &takeover.nodes[new_leader].name);
+        let old = &crash.nodes[old_leader].name;
+        let new = &takeover.nodes[new_leader].name;
         let delay = takeover.now.saturating_sub(crash.now).as_secs_f64();
         let sharing = format!("The fleet shares {}", counted(before.shards.len(), "shard"));
         let expiry = format!("Its lease expires within {} s", TTL.as_secs());
@@ -151,8 +153,10 @@ impl Picture<'_> {
 
     /// Points from the old leader's lane to the new leader's.
     fn arrow(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (x0, x1) = (self.x(self.0.crash.now) + 10, self.x(self.0.takeover.now) - 6);
-        let (y0, y1) = (lane_top(self.0.old_leader) + 38, lane_top(self.0.new_leader) + 28);
+        let x0 = self.x(self.0.crash.now) + 10;
+        let x1 = self.x(self.0.takeover.now) - 6;
+        let y0 = lane_top(self.0.old_leader) + 38;
+        let y1 = lane_top(self.0.new_leader) + 28;
         let bend = x0.midpoint(x1);
         writeln!(
             f,
@@ -178,14 +182,21 @@ impl Picture<'_> {
 
     /// Splits the timeline wherever `value` changes, and omits the stretches where it is `None`.
     fn spans<T: PartialEq>(&self, value: impl Fn(&State) -> Option<T>) -> Vec<Span<T>> {
-        let chunks = self.0.states.chunk_by(|a, b| value(a) == value(b));
-        let starts: Vec<&State> = chunks.map(|chunk| &chunk[0]).chain([self.last()]).collect();
-        let span = |pair: &[&State]| {
-            let x = self.x(pair[0].now);
-            let width = self.x(pair[1].now) - x;
-            value(pair[0]).map(|value| Span { x, width, value })
-        };
-        starts.windows(2).filter_map(span).collect()
+        let starts: Vec<&State> = self
+            .0
+            .states
+            .chunk_by(|a, b| value(a) == value(b))
+            .map(|chunk| &chunk[0])
+            .chain([self.last()])
+            .collect();
+        starts
+            .windows(2)
+            .filter_map(|pair| {
+                let x = self.x(pair[0].now);
+                let width = self.x(pair[1].now) - x;
+                value(pair[0]).map(|value| Span { x, width, value })
+            })
+            .collect()
     }
 
     fn x(&self, time: Duration) -> usize {

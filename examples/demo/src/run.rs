@@ -94,6 +94,7 @@ impl Run {
         let began = Instant::now();
         let source = Source::new(began, DURATION, self.events);
         let world = World::new(began, source, self.shards.get());
+
         let store = MemoryStore::builder().seed(self.seed).build();
         let watch =
             Watch::new(world.clone(), Checkpoints::new(store.connect("observer")), POLL_INTERVAL);
@@ -106,6 +107,7 @@ impl Run {
             faults,
             deadline: DURATION + MAX_WAIT,
         };
+
         let sampler = Sampler::new(world.clone(), self.seed, format!("speed {speed}"), DURATION);
         let stage = Stage { world, sampler, screen, expected: self.expected, kinds };
         stage.play(director, interrupted).await
@@ -157,6 +159,7 @@ impl Stage {
             // The task was aborted, so ignore its result.
             playing.await.ok();
         }
+
         let Some(found) = found? else {
             return Ok(Ended::Interrupted);
         };

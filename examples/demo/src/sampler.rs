@@ -34,10 +34,12 @@ impl Sampler {
         let stats = record.observer.stats();
         let saved = record.observer.saved_total();
         let shard = |index: usize| {
-            let owner = record.observer.owner(index);
-            let named = |name: &str| record.nodes.iter().position(|node| node.name == name);
+            let owner = record
+                .observer
+                .owner(index)
+                .and_then(|name| record.nodes.iter().position(|node| node.name == name));
             ShardState {
-                owner: owner.and_then(named),
+                owner,
                 draining: record.draining[index],
                 saved: record.observer.saved_of(index),
                 total: source.len(index),

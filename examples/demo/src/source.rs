@@ -38,11 +38,13 @@ impl Source {
             after: time(order.partition_point(|seq| *seq < event.seq)),
             event,
         };
-        let cut = |events: Vec<Event>| events.into_iter().map(timed).collect();
         Self {
             began,
             times: (0..order.len()).map(time).collect(),
-            shards: shards.into_iter().map(cut).collect(),
+            shards: shards
+                .into_iter()
+                .map(|events| events.into_iter().map(timed).collect())
+                .collect(),
         }
     }
 
@@ -55,8 +57,8 @@ impl Source {
         };
         sleep_until(self.began + first.after).await;
         let passed = self.began.elapsed();
-        let there = left.partition_point(|timed| timed.after <= passed);
-        &left[..there.min(BATCH)]
+        let available = left.partition_point(|timed| timed.after <= passed);
+        &left[..available.min(BATCH)]
     }
 
     /// Returns the number of events released so far.

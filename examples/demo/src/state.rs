@@ -34,8 +34,7 @@ pub(crate) struct State {
 impl State {
     /// Returns the number of shards a node owns.
     pub(crate) fn shards_of(&self, node: usize) -> usize {
-        let owned = |shard: &&ShardState| shard.owner == Some(node);
-        self.shards.iter().filter(owned).count()
+        self.shards.iter().filter(|shard| shard.owner == Some(node)).count()
     }
 }
 

@@ -64,26 +64,27 @@ impl fmt::Display for Verdict {
 }
 
 fn checked(right: bool, text: String) -> Finding {
-    let right = Some(right);
-    Finding { right, text }
+    Finding { right: Some(right), text }
 }
 
 fn totals(evidence: &Evidence<'_>) -> Finding {
     let Evidence { expected, found, .. } = evidence;
     let sums = |ledgers: &[Ledger]| {
-        let authors = ledgers.iter().flat_map(|ledger| ledger.authors.values());
-        let (mut commits, mut lines) = (0, 0);
-        for totals in authors {
+        let mut commits = 0;
+        let mut lines = 0;
+        for totals in ledgers.iter().flat_map(|ledger| ledger.authors.values()) {
             commits += totals.commits;
             lines += totals.insertions + totals.deletions;
         }
         let size = |number| usize::try_from(number).unwrap_or(usize::MAX);
         (size(commits), size(lines))
     };
-    let same = |(a, b): &(&Ledger, &Ledger)| a.authors == b.authors;
-    let equal = expected.len() == found.len() && expected.iter().zip(*found).all(|p| same(&p));
+
+    let equal = expected.len() == found.len()
+        && expected.iter().zip(*found).all(|(a, b)| a.authors == b.authors);
     let authors: usize = expected.iter().map(|ledger| ledger.authors.len()).sum();
-    let ((commits, lines), (found_commits, found_lines)) = (sums(expected), sums(found));
+    let (commits, lines) = sums(expected);
+    let (found_commits, found_lines) = sums(found);
     let text = if equal {
         format!(
             "totals for {} match a single-process run:\n     {}, {}",
@@ -101,17 +102,19 @@ fn totals(evidence: &Evidence<'_>) -> Finding {
 }
 
 fn order(evidence: &Evidence<'_>) -> Finding {
-    let pairs = || evidence.expected.iter().zip(evidence.found);
-    let right = |(a, b): &(&Ledger, &Ledger)| a.folded == b.folded && a.chain == b.chain;
-    let wrong = pairs().filter(|pair| !right(pair)).count();
+    let wrong = evidence
+        .expected
+        .iter()
+        .zip(evidence.found)
+        .filter(|(a, b)| a.folded != b.folded || a.chain != b.chain)
+        .count();
     let events: usize = evidence.found.iter().map(|ledger| ledger.folded).sum();
-    let folded = evidence.record.observer.stats().folded;
-    let again = folded.saturating_sub(events);
+    let reprocessed = evidence.record.observer.stats().folded.saturating_sub(events);
     let text = match wrong {
         0 => format!(
             "{} counted exactly once, in order ({} reprocessed)",
             counted(events, "event"),
-            thousands(again)
+            thousands(reprocessed)
         ),
         wrong => format!(
             "{} out of {} had missing, duplicated or reordered events",
@@ -139,20 +142,19 @@ fn late_writes(evidence: &Evidence<'_>) -> Finding {
 /// node that owned shards.
 fn faults(evidence: &Evidence<'_>) -> Finding {
     let mut right = true;
-    let words = evidence.faults.iter().map(|fault| {
-        let hits = evidence.record.faults.get(fault).copied();
-        let hits = hits.unwrap_or_default();
+    let mut words = Vec::new();
+    for fault in evidence.faults {
+        let hits = evidence.record.faults.get(fault).copied().unwrap_or_default();
         right &= hits.times > 0 && (*fault == Fault::Join || hits.at_work > 0);
-        let word = match fault {
-            Fault::Join => return format!("{} joined", hits.times),
-            Fault::Leave => "leaves",
-            Fault::Crash => "crashes",
-            Fault::Pause => "pauses",
-            Fault::Cut => "disconnects",
+        let (count, word) = match fault {
+            Fault::Join => (hits.times, "joined"),
+            Fault::Leave => (hits.at_work, "leaves"),
+            Fault::Crash => (hits.at_work, "crashes"),
+            Fault::Pause => (hits.at_work, "pauses"),
+            Fault::Cut => (hits.at_work, "disconnects"),
         };
-        format!("{} {word}", hits.at_work)
-    });
-    let words: Vec<String> = words.collect();
+        words.push(format!("{count} {word}"));
+    }
     let text = format!("faults injected under load: {}", words.join(", "));
     checked(right, text)
 }

@@ -42,8 +42,7 @@ fn large(size: Size, state: &State) -> Vec<Line> {
     let [left, right] = size.split_columns(size.width * 64 / 100);
     let [top, bottom] = left.split_rows(map::height(state, left.height.saturating_sub(10)));
     let left = [map::draw(top, state), shard_bars(bottom, state)].concat();
-    let rows = left.into_iter().zip(log(right, state));
-    rows.map(|(left, right)| left.append(right)).collect()
+    left.into_iter().zip(log(right, state)).map(|(left, right)| left.append(right)).collect()
 }
 
 fn medium(size: Size, state: &State) -> Vec<Line> {
@@ -55,7 +54,8 @@ fn medium(size: Size, state: &State) -> Vec<Line> {
 fn small(height: usize, state: &State) -> Vec<Line> {
     let planner = state.planner.as_ref().map_or("none", |(name, _)| name);
     let percent = 100.0 * fraction(state.saved, state.total);
-    let (now, total) = (minutes(state.now), thousands(state.total));
+    let now = minutes(state.now);
+    let total = thousands(state.total);
     let progress = format!("{now} {percent:.0}% of {total}");
     let facts = format!("planner {planner}, overlaps {}", state.overlaps);
     let mut lines = vec![Line(vec![span(progress).bold()]), Line(vec![span(facts)])];
@@ -78,8 +78,7 @@ fn header(width: usize, state: &State) -> Vec<Line> {
         span(format!("  seed {}  {}  q to quit", state.seed, state.pace)).dim(),
     ]);
     let time = format!("{} / {} ", minutes(state.now), minutes(state.duration));
-    let left = left.fit(width.saturating_sub(time.len()));
-    let title = left.append(Line(vec![span(time).bold()]));
+    let title = left.fit(width.saturating_sub(time.len())).append(Line(vec![span(time).bold()]));
     vec![title, progress_line(state, width), facts_line(state)]
 }
 
@@ -131,9 +130,12 @@ fn shard_bars(size: Size, state: &State) -> Vec<Line> {
     let room = (width / columns).saturating_sub(LABEL_WIDTH);
     let rows = state.shards.len().div_ceil(columns);
     let line = |row: usize| {
-        let in_row = (0..columns).map(|column| column * rows + row);
-        let there = in_row.filter(|shard| *shard < state.shards.len());
-        Line(there.flat_map(|shard| bar(state, shard, room)).collect())
+        let spans = (0..columns)
+            .map(|column| column * rows + row)
+            .filter(|shard| *shard < state.shards.len())
+            .flat_map(|shard| bar(state, shard, room))
+            .collect();
+        Line(spans)
     };
     let lines = (0..rows.min(height)).map(line).collect();
     panel(size, " shards ", "", lines)
@@ -143,8 +145,8 @@ fn bar(state: &State, index: usize, room: usize) -> [Span; 4] {
     let shard = &state.shards[index];
     let full = cells(shard.fraction(), room);
     let color = shard.owner.map_or(Color::DarkGrey, map::color);
-    let owner = shard.owner.map_or("-", |owner| &state.nodes[owner].name);
-    let owner: String = owner.chars().take(8).collect();
+    let owner: String =
+        shard.owner.map_or("-", |owner| &state.nodes[owner].name).chars().take(8).collect();
     let percent = 100.0 * shard.fraction();
     [
         span(format!("{index:>4} ")).dim(),
@@ -155,8 +157,8 @@ fn bar(state: &State, index: usize, room: usize) -> [Span; 4] {
 }
 
 fn log(size: Size, state: &State) -> Vec<Line> {
-    let newest = state.log.iter().rev().take(size.inner().height);
-    panel(size, " events ", "", newest.rev().map(log_line).collect())
+    let newest = state.log.iter().rev().take(size.inner().height).rev().map(log_line).collect();
+    panel(size, " events ", "", newest)
 }
 
 fn log_line(line: &LogLine) -> Line {

@@ -49,7 +49,8 @@ impl<S: Store> Watch<S> {
 
     /// Runs until it is canceled or fails.
     pub(crate) async fn run(&self) -> anyhow::Result<()> {
-        tokio::try_join!(self.follow_documents(), self.poll_store()).map(drop)
+        tokio::try_join!(self.follow_documents(), self.poll_store())?;
+        Ok(())
     }
 
     async fn poll_store(&self) -> anyhow::Result<()> {
@@ -62,8 +63,12 @@ impl<S: Store> Watch<S> {
 
     /// Follows the assignment, reloading it on every change notification.
     async fn follow_documents(&self) -> anyhow::Result<()> {
-        let store = self.store.backend().assignments.as_ref();
-        let store = store.context("the backend does not support assignments")?;
+        let store = self
+            .store
+            .backend()
+            .assignments
+            .as_ref()
+            .context("the backend does not support assignments")?;
         let mut known = None;
         loop {
             if let Some(stored) = store.load(&self.group, &self.keyspace).await?
@@ -86,12 +91,11 @@ impl<S: Store> Watch<S> {
         let before = record.moves.moved();
         record.moves.see(&document);
         let moved = record.moves.moved() - before;
-        let draining = |slot: &Slot| matches!(slot, Slot::Revoking { .. });
-        record.draining = document.slots.iter().map(draining).collect();
+        record.draining =
+            document.slots.iter().map(|slot| matches!(slot, Slot::Revoking { .. })).collect();
         drop(record);
         if moved > 0 {
-            let text = format!("new plan: {} to move", counted(moved, "shard"));
-            self.world.log(Tone::Plain, text);
+            self.world.log(Tone::Plain, format!("new plan: {} to move", counted(moved, "shard")));
         }
         Ok(())
     }
@@ -101,8 +105,9 @@ impl<S: Store> Watch<S> {
             return Ok(());
         };
         let key = Key::scoped(&self.group, "planner", KEYSPACE);
-        let holder = locks.holder(&key).await?;
-        let planner = holder.map(|holder| (holder.owner.to_string(), holder.token.get()));
+        let planner =
+            locks.holder(&key).await?.map(|holder| (holder.owner.to_string(), holder.token.get()));
+
         let mut record = self.world.record();
         if record.planner == planner {
             return Ok(());
@@ -123,8 +128,7 @@ impl<S: Store> Watch<S> {
         let late_writes = self.world.record().observer.late_writes();
         for late_write in late_writes {
             let accepted = self.store.write_late(&late_write).await?;
-            let mut record = self.world.record();
-            record.observer.record_late_write(&late_write, !accepted);
+            self.world.record().observer.record_late_write(&late_write, !accepted);
         }
         Ok(())
     }

@@ -23,6 +23,7 @@ pub(crate) async fn fold(shard: OwnedShard, world: World, node: Arc<str>) -> Wor
     let index = usize::from(shard.id().get());
     let mut ledger = shard.load().await?.unwrap_or_else(Ledger::new);
     ownership.claimed(&ledger);
+
     let source = world.source();
     while let Some(batch) = shard.until_drain(source.next_batch(index, ledger.folded)).await {
         for timed in batch {
@@ -64,8 +65,7 @@ impl<'a> Ownership<'a> {
     }
 
     fn saved(&self, ledger: &Ledger) {
-        let mut record = self.world.record();
-        record.saved(self.id, self.node, ledger.folded);
+        self.world.record().saved(self.id, self.node, ledger.folded);
     }
 
     fn drained(&self) {

@@ -125,13 +125,11 @@ impl Record {
 
     /// Returns whether every node has left or crashed.
     pub(crate) fn all_nodes_stopped(&self) -> bool {
-        let ended = |node: &NodeState| matches!(node.phase, Phase::Left | Phase::Crashed);
-        self.nodes.iter().all(ended)
+        self.nodes.iter().all(|node| matches!(node.phase, Phase::Left | Phase::Crashed))
     }
 
     /// Returns the names of the nodes in this phase.
     pub(crate) fn nodes_in(&self, phase: Phase) -> Vec<String> {
-        let there = self.nodes.iter().filter(|node| node.phase == phase);
-        there.map(|node| node.name.clone()).collect()
+        self.nodes.iter().filter(|node| node.phase == phase).map(|node| node.name.clone()).collect()
     }
 }

@@ -30,7 +30,8 @@ impl NatsBus {
             sender.send(event).ok();
             async {}
         });
-        let (client, state) = (Arc::new(options.connect(url).await?), ConnectionState::default());
+        let client = Arc::new(options.connect(url).await?);
+        let state = ConnectionState::default();
         tokio::spawn(report(events, Arc::downgrade(&client), state.clone()));
         let payload_limit = client.server_info().max_payload.saturating_sub(MAX_FRAME_OVERHEAD);
         Ok(Self { client, state, prefix: safe_name(namespace), payload_limit })
@@ -67,8 +68,9 @@ impl ClusterBus for NatsBus {
         let Some(first) = batch.first() else {
             return Ok(());
         };
-        let sent = self.send(batch).await;
-        sent.map_err(|error| BusError::indeterminate("publish", &first.topic, error))
+        self.send(batch)
+            .await
+            .map_err(|error| BusError::indeterminate("publish", &first.topic, error))
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
@@ -83,8 +85,9 @@ impl ClusterBus for NatsBus {
                 "at least one topic is required",
             ));
         };
-        let feed = self.listen(topics).await;
-        feed.map_err(|error| BusError::unavailable("subscribe to", first, error))
+        self.listen(topics)
+            .await
+            .map_err(|error| BusError::unavailable("subscribe to", first, error))
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -110,7 +113,9 @@ async fn report(
         state.set_connected(event != Event::Disconnected);
         // The client reconnects and resubscribes automatically. A round trip confirms that the
         // subscription is active again.
-        while let Some(client) = client.upgrade().filter(|_| !state.is_connected()) {
+        while let Some(client) = client.upgrade()
+            && !state.is_connected()
+        {
             state.set_connected(round_trip(&client).await.is_ok());
         }
     }

@@ -49,8 +49,7 @@ impl NatsStore {
 #[async_trait]
 impl RecordStore for NatsStore {
     async fn load(&self, name: &str) -> Result<Option<Record>, BoxError> {
-        let entry = self.entry(name).await?;
-        let entry = entry.filter(|entry| entry.operation == Operation::Put);
+        let entry = self.entry(name).await?.filter(|entry| entry.operation == Operation::Put);
         Ok(entry.map(|kv::Entry { revision, value, .. }| Record { revision, value }))
     }
 
@@ -79,8 +78,8 @@ impl RecordStore for NatsStore {
     /// NATS has no API for the server time, so this writes a key and reads back its timestamp.
     async fn now(&self) -> Result<SystemTime, BoxError> {
         self.bucket.put("clock", Bytes::new()).await?;
-        let entry = self.entry("clock").await?;
-        Ok(entry.ok_or("the bucket was emptied")?.created.into())
+        let entry = self.entry("clock").await?.ok_or("the bucket was emptied")?;
+        Ok(entry.created.into())
     }
 
     async fn watch(&self, name: &str, known: Option<u64>) -> Result<(), BoxError> {

@@ -36,6 +36,7 @@ async fn main() -> anyhow::Result<()> {
         builder = builder.member(name);
     }
     let node = builder.start().await?;
+
     let served = serve(&node, &url).await;
     // Shut down even after an error, so other nodes don't have to wait for our leases to expire.
     let stopped = node.shutdown().await;
@@ -52,8 +53,7 @@ async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
     node.lock("migration").run(async |_| Ok(tables.execute(&pool).await?)).await?;
 
     let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:8080".into());
-    let listener = TcpListener::bind(&address).await;
-    let listener = listener.with_context(|| {
+    let listener = TcpListener::bind(&address).await.with_context(|| {
         format!("cannot listen on {address} (set LISTEN to change the address)")
     })?;
     info!("listening on {}", listener.local_addr()?);
@@ -64,8 +64,10 @@ async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
         .route("/pay/{account}/{cents}", post(pay).with_state(pool.clone()))
         .route("/refund/{account}", post(refund).with_state((node.clone(), pool.clone())));
     let http = async {
-        let http = axum::serve(listener, routes).with_graceful_shutdown(node.draining());
-        let served = http.await.context("serving HTTP");
+        let served = axum::serve(listener, routes)
+            .with_graceful_shutdown(node.draining())
+            .await
+            .context("serving HTTP");
         drop(requests);
         served
     };
@@ -86,11 +88,13 @@ async fn readiness(State(node): State<Node>) -> (StatusCode, String) {
 }
 
 async fn pay(State(pool): State<PgPool>, Path((account, cents)): Path<(u32, i32)>) -> StatusCode {
-    let insert = sqlx::query("insert into payments (shard, account, cents) values ($1, $2, $3)")
+    let inserted = sqlx::query("insert into payments (shard, account, cents) values ($1, $2, $3)")
         .bind(i64::from(account % u32::from(SHARDS)))
         .bind(i64::from(account))
-        .bind(cents);
-    match insert.execute(&pool).await {
+        .bind(cents)
+        .execute(&pool)
+        .await;
+    match inserted {
         Ok(_) => StatusCode::ACCEPTED,
         Err(error) => {
             warn!(%error, "a payment may not have been stored");
@@ -115,11 +119,13 @@ async fn refund(
     };
     let refunded = node.lock(format!("refund/{account}")).run(async |held| {
         let mut tx = pool.begin().await?;
-        let insert = sqlx::query(REFUND)
+        let inserted = sqlx::query(REFUND)
             .bind(i64::from(account % u32::from(SHARDS)))
             .bind(i64::from(account))
-            .bind(cents);
-        if insert.execute(&mut *tx).await?.rows_affected() == 0 {
+            .bind(cents)
+            .execute(&mut *tx)
+            .await?;
+        if inserted.rows_affected() == 0 {
             return Ok(StatusCode::CONFLICT);
         }
         held.fence(&mut tx).await?;
@@ -153,9 +159,9 @@ async fn book(shard: OwnedShard, pool: &PgPool) -> WorkResult {
 /// Deletes old payments. Transient errors are logged instead of returned, because returning an
 /// error would end `run`.
 async fn clean(term: Leadership, pool: &PgPool) -> WorkResult {
+    const CLEAN: &str = "delete from payments where booked < now() - interval '30 days'";
     while term.tick(Duration::from_secs(60)).await {
-        let old = sqlx::query("delete from payments where booked < now() - interval '30 days'");
-        match old.execute(pool).await {
+        match sqlx::query(CLEAN).execute(pool).await {
             Ok(done) => info!(payments = done.rows_affected(), "cleaned up"),
             Err(error) => warn!(%error, "cannot delete old payments"),
         }

@@ -123,16 +123,21 @@ impl Buffer {
 
     /// Returns the number of the entry that follows `position`, if every event since is here.
     pub(super) fn find(&self, position: &Position) -> Option<u64> {
+        if self.has_rewound {
+            return None;
+        }
         let at_origin = self.starts_at_origin && *position == self.origin;
-        let found = self.by_position.get(position).copied();
-        found.or(at_origin.then_some(self.first)).filter(|_| !self.has_rewound)
+        self.by_position.get(position).copied().or(at_origin.then_some(self.first))
     }
 
     /// Returns the first event for `shard` whose number is at least `from`.
     pub(super) fn next_for(&self, shard: ShardId, from: u64) -> Option<(u64, &Event)> {
         let next = |shard| self.by_shard.range((shard, from)..=(shard, u64::MAX)).next();
-        let found = [next(Some(shard)), next(None)].into_iter().flatten();
-        let number = found.map(|(_, number)| *number).min()?;
+        let number = [next(Some(shard)), next(None)]
+            .into_iter()
+            .flatten()
+            .map(|(_, number)| *number)
+            .min()?;
         let index = usize::try_from(number - self.first).ok()?;
         Some((number, &self.entries.get(index)?.event))
     }

@@ -132,8 +132,10 @@ impl Fanout {
 
     /// Returns the reader's lane, looking for one if it has none.
     pub(super) fn place(&mut self, id: ReaderId) -> Result<LaneId, Next> {
-        let reader = self.readers.get_mut(&id).filter(|_| !self.is_closed);
-        let reader = reader.ok_or(Next::Closed)?;
+        if self.is_closed {
+            return Err(Next::Closed);
+        }
+        let reader = self.readers.get_mut(&id).ok_or(Next::Closed)?;
         let position = match &reader.place {
             Place::In(lane) => return Ok(*lane),
             Place::Waiting(_) => return Err(Next::Wait),
@@ -184,15 +186,14 @@ impl Fanout {
     /// Finds a lane that has what follows `position`, or will read it next.
     fn find(&self, position: &Position, except: Option<LaneId>) -> Option<(LaneId, u64)> {
         let is_lossy = position.0 == Start::Now;
-        let mut lanes = self
-            .lanes
+        self.lanes
             .iter()
-            .filter(|(id, lane)| Some(**id) != except && lane.is_lossy == is_lossy);
-        lanes.find_map(|(id, lane)| {
-            let next = if is_lossy { lane.buffer.end() } else { lane.buffer.find(position)? };
-            let leads_on = lane.is_open || (!is_lossy && *position != lane.buffer.tip);
-            leads_on.then_some((*id, next))
-        })
+            .filter(|(id, lane)| Some(**id) != except && lane.is_lossy == is_lossy)
+            .find_map(|(id, lane)| {
+                let next = if is_lossy { lane.buffer.end() } else { lane.buffer.find(position)? };
+                let leads_on = lane.is_open || (!is_lossy && *position != lane.buffer.tip);
+                leads_on.then_some((*id, next))
+            })
     }
 
     fn attach(&mut self, id: ReaderId, lane_id: LaneId, next: u64) {
@@ -260,7 +261,8 @@ impl Fanout {
 
     /// Fails the readers that are waiting at `position`, or all waiting readers if it is `None`.
     pub(super) fn failed(&mut self, position: Option<&Position>, error: &StoreError) {
-        let failed = self.waiting.extract_if(.., |at, _| position.is_none_or(|it| it == at));
+        let failed =
+            self.waiting.extract_if(.., |key, _| position.is_none_or(|position| position == key));
         for (position, ids) in failed {
             for id in ids {
                 if let Some(reader) = self.readers.get_mut(&id) {
@@ -278,8 +280,7 @@ impl Fanout {
     /// Evicts old events until the lane is within its share of the limits.
     pub(super) fn make_room(&mut self, id: LaneId) -> Room {
         loop {
-            let in_use = self.lanes.values().filter(|lane| !lane.readers.is_empty());
-            let shares = in_use.count().max(1);
+            let shares = self.lanes.values().filter(|lane| !lane.readers.is_empty()).count().max(1);
             let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.is_open) else {
                 return Room::LaneClosed;
             };
@@ -291,7 +292,9 @@ impl Fanout {
             if lane.is_within_share(shares) {
                 return Room::Available;
             }
-            let (behind, origin) = (lane.behind(), lane.buffer.origin.clone());
+
+            let behind = lane.behind();
+            let origin = lane.buffer.origin.clone();
             if lane.is_lossy {
                 for id in &behind {
                     self.readers.entry(*id).and_modify(|reader| {
@@ -300,7 +303,7 @@ impl Fanout {
                 }
             } else if !behind.is_empty() {
                 let is_slow =
-                    |id| self.readers.get(id).is_some_and(|it| it.held_up_for >= PATIENCE);
+                    |id| self.readers.get(id).is_some_and(|reader| reader.held_up_for >= PATIENCE);
                 if behind.len() == lane.readers.len() || !behind.iter().all(is_slow) {
                     lane.is_blocked = true;
                     return Room::BlockedBy(behind);
@@ -325,35 +328,42 @@ impl Fanout {
     /// Appends an event, and closes the lane if another one has what follows.
     pub(super) fn push(&mut self, id: LaneId, mut entry: Entry) {
         let position = entry.event.cursor().map(Position::after);
-        let merges = position.as_ref().is_some_and(|at| self.find(at, Some(id)).is_some());
+        let merges =
+            position.as_ref().is_some_and(|position| self.find(position, Some(id)).is_some());
         let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.is_open) else {
             return;
         };
-        let (is_logged, is_message) =
-            (position.is_some(), matches!(entry.event, Event::Message { .. }));
+
+        let is_logged = position.is_some();
+        let is_message = matches!(entry.event, Event::Message { .. });
         if !self.has_unlogged && !lane.is_lossy && is_message && !is_logged {
             self.has_unlogged = true;
             // The message may have been queued here since before these readers left.
-            for reader in self.readers.values_mut().filter(|it| it.has_left_a_lane) {
+            for reader in self.readers.values_mut().filter(|reader| reader.has_left_a_lane) {
                 reader.missed = Some(Gap::new(GapCause::Lost));
                 reader.wake.notify_one();
             }
         }
+
         lane.is_open = lane.is_lossy || !merges;
         let concerned = lane.readers_of(entry.shard.filter(|_| lane.is_open));
         for reader in concerned.filter_map(|(id, _)| self.readers.get(id)) {
             reader.wake.notify_one();
         }
+
         if lane.is_lossy && lane.buffer.len() >= MAX_UNCOPIED {
             entry.event = entry.event.copied();
         }
         lane.buffer.push(entry);
+
         let next = lane.buffer.end();
-        let reached = position
-            .filter(|_| !lane.is_lossy && !lane.buffer.has_rewound)
-            .and_then(|at| self.waiting.remove(&at));
-        for reader in reached.unwrap_or_default() {
-            self.attach(reader, id, next);
+        if !lane.is_lossy
+            && !lane.buffer.has_rewound
+            && let Some(position) = position
+        {
+            for reader in self.waiting.remove(&position).unwrap_or_default() {
+                self.attach(reader, id, next);
+            }
         }
     }
 
@@ -380,7 +390,8 @@ impl Fanout {
 
     /// Drops the lanes that have no readers, except for as many as fit in the given limits.
     fn trim(&mut self, max_events: usize, max_bytes: usize) {
-        let (mut events, mut bytes) = (0, 0);
+        let mut events = 0;
+        let mut bytes = 0;
         self.lanes.retain(|_, lane| {
             if !lane.readers.is_empty() {
                 return true;
@@ -394,7 +405,8 @@ impl Fanout {
 
 impl Lane {
     fn is_within_share(&self, shares: usize) -> bool {
-        let (events, bytes) = (self.buffer.len(), self.buffer.bytes);
+        let events = self.buffer.len();
+        let bytes = self.buffer.bytes;
         events <= MAX_EVENTS / shares && bytes <= MAX_BYTES / shares
             || self.is_lossy && bytes + events * MESSAGE_OVERHEAD <= MAX_BYTES / shares
     }
@@ -418,10 +430,13 @@ impl Lane {
 
     /// Returns the readers that still need the oldest event.
     fn behind(&self) -> Vec<ReaderId> {
-        let front = self.buffer.front().into_iter();
-        let readers = front.flat_map(|entry| self.readers_of(entry.shard));
-        let behind = readers.filter(|(_, next)| **next <= self.buffer.first);
-        behind.map(|(id, _)| *id).collect()
+        let Some(oldest) = self.buffer.front() else {
+            return Vec::new();
+        };
+        self.readers_of(oldest.shard)
+            .filter(|(_, next)| **next <= self.buffer.first)
+            .map(|(id, _)| *id)
+            .collect()
     }
 }
 
@@ -431,7 +446,8 @@ impl Reader {
         match &tip.0 {
             Start::After(cursor) if self.progress_due && tip != self.reported => {
                 let cursor = cursor.clone();
-                (self.progress_due, self.reported) = (false, tip);
+                self.progress_due = false;
+                self.reported = tip;
                 Next::Progress(cursor)
             }
             Start::After(_) | Start::Now | Start::Oldest => Next::Wait,

@@ -60,12 +60,14 @@ struct LaneTask {
 
 impl LaneTask {
     async fn run(mut self, origin: Position) {
-        let (shared, bus) = (self.shared.clone(), self.shared.bus.clone());
+        let shared = self.shared.clone();
+        let bus = self.shared.bus.clone();
         let wire = bus.wire_topic(&shared.topic);
         let mut subscribe = Subscribe::new(Ok(bus.clone()), shared.topic.clone(), wire);
         if origin.0 != Start::Now {
             subscribe = subscribe.start(origin.0.clone()).capacity(READ_AHEAD);
         }
+
         self.is_bus_open = match subscribe.await {
             Ok(subscription) => {
                 shared.update(|fanout| fanout.opened(self.id, &origin, self.wake.clone()));
@@ -94,6 +96,7 @@ impl LaneTask {
             if progress_at.take_if(|at| now >= *at).is_some() {
                 self.shared.update(|fanout| fanout.announce_progress(self.id));
             }
+
             let deadline = scout_until.into_iter().chain(progress_at).min();
             match self.shared.update(|fanout| fanout.make_room(self.id)) {
                 Room::Available => {}
@@ -107,6 +110,7 @@ impl LaneTask {
                     continue;
                 }
             }
+
             let event = tokio::select! {
                 biased;
                 event = subscription.next_event() => event?,

@@ -53,7 +53,7 @@ impl Candidacies {
         let Some(entry) = entries.get(key) else {
             return Readiness::NotCampaigning;
         };
-        if entry.membership.as_ref().is_some_and(|it| it.trusted().is_none()) {
+        if entry.membership.as_ref().is_some_and(|membership| membership.trusted().is_none()) {
             return Readiness::Disconnected;
         }
         entry.nominated.notify_waiters();
@@ -66,7 +66,9 @@ impl Drop for CandidacyGuard<'_> {
         let mut entries = self.candidacies.entries.lock();
         match entries.get_mut(self.key) {
             Some(entry) if entry.campaigns > 1 => entry.campaigns -= 1,
-            _ => drop(entries.remove(self.key)),
+            _ => {
+                entries.remove(self.key);
+            }
         }
     }
 }

@@ -42,21 +42,22 @@ pub(crate) struct Contents {
 impl Mailbox {
     /// Returns `None` if members would have to poll the store.
     pub(crate) fn of(context: &Arc<Context>) -> Option<Self> {
-        let store = context.backend.assignments.clone();
+        let store = context.backend.assignments.clone().filter(|store| store.__is_mirrored())?;
         Some(Self {
             context: context.clone(),
-            store: store.filter(|it| it.__is_mirrored())?,
+            store,
             group: GROUP.into(),
             keyspace: context.group.as_str().into(),
         })
     }
 
     pub(crate) async fn read(&self) -> Result<Contents, AssignmentError> {
-        let load = self.store.load(&self.group, &self.keyspace);
-        let stored = call_within(CALL_TIMEOUT, load).await;
-        let stored =
-            stored.map_err(|why| AssignmentError::unavailable("load", &self.keyspace, why))??;
-        Ok(stored.map_or_else(Contents::default, |it| Contents::decode(it.epoch, it.document)))
+        let stored = call_within(CALL_TIMEOUT, self.store.load(&self.group, &self.keyspace))
+            .await
+            .map_err(|why| AssignmentError::unavailable("load", &self.keyspace, why))??;
+        Ok(stored.map_or_else(Contents::default, |stored| {
+            Contents::decode(stored.epoch, stored.document)
+        }))
     }
 
     /// Waits until the mailbox may differ from `known`, and reads it. Retries every error.
@@ -77,19 +78,26 @@ impl Mailbox {
 
     /// Adds a message, unless the mailbox already has it.
     pub(crate) async fn post(&self, message: &ElectionMessage) -> Result<(), AssignmentError> {
-        let (mut backoff, mut random) = (self.context.retry_backoff(), self.context.fork_random());
+        let mut backoff = self.context.retry_backoff();
+        let mut random = self.context.fork_random();
         for _ in 0..MAX_ATTEMPTS {
             let mut contents = self.read().await?;
             if contents.contains(message) {
                 return Ok(());
             }
+
             contents.entries.push(message.encode());
-            let (group, keyspace) = (self.group.clone(), self.keyspace.clone());
-            let mut swap = Swap::new(group, keyspace, control_store::TOKEN, contents.encode());
+            let mut swap = Swap::new(
+                self.group.clone(),
+                self.keyspace.clone(),
+                control_store::TOKEN,
+                contents.encode(),
+            );
             swap.expected = contents.epoch;
-            let swapped = call_within(CALL_TIMEOUT, self.store.swap(&swap)).await;
-            let unknown = |why| AssignmentError::indeterminate("update", &self.keyspace, why);
-            if let Swapped::Stored(_) = swapped.map_err(unknown)?? {
+            let swapped = call_within(CALL_TIMEOUT, self.store.swap(&swap))
+                .await
+                .map_err(|why| AssignmentError::indeterminate("update", &self.keyspace, why))??;
+            if let Swapped::Stored(_) = swapped {
                 return Ok(());
             }
             sleep(backoff.next(&mut random)).await;
@@ -105,7 +113,7 @@ impl Contents {
     }
 
     pub(crate) fn messages(&self) -> impl Iterator<Item = ElectionMessage> {
-        self.entries.iter().filter_map(|it| ElectionMessage::decode(it))
+        self.entries.iter().filter_map(|entry| ElectionMessage::decode(entry))
     }
 
     pub(crate) fn reply_to(&self, probe: u32) -> Option<Readiness> {
@@ -125,8 +133,7 @@ impl Contents {
             }
             entries.push(document.split_to(end).slice(2..));
         }
-        let epoch = Some(epoch);
-        Self { epoch, entries }
+        Self { epoch: Some(epoch), entries }
     }
 
     pub(crate) fn encode(&self) -> Bytes {

@@ -35,6 +35,7 @@ impl ElectionMessage {
             Self::ProbeReply { id, readiness } => (6, "", readiness.as_str().into(), *id),
             Self::HandOverTerm { key, token, to } => (7, key.as_str(), format!("{token} {to}"), 0),
         };
+
         let mut bytes = vec![Self::VERSION, kind];
         bytes.extend(number.to_be_bytes());
         // The key is length-prefixed, and the subject fills the rest of the message.
@@ -55,6 +56,7 @@ impl ElectionMessage {
         let (key, subject) = rest.split_at_checked(length)?;
         let key = Key::from(str::from_utf8(key).ok()?);
         let subject = str::from_utf8(subject).ok()?;
+
         let member = MemberId::from(subject);
         match (version, kind) {
             (Self::VERSION, 1) => Some(Self::HandOver { key, to: member }),
@@ -64,12 +66,11 @@ impl ElectionMessage {
             (Self::VERSION, 5) => Some(Self::Probe { key, to: member, id: number }),
             (Self::VERSION, 6) => Some(Self::ProbeReply {
                 id: number,
-                readiness: *Readiness::ALL.iter().find(|it| it.as_str() == subject)?,
+                readiness: Readiness::ALL.into_iter().find(|known| known.as_str() == subject)?,
             }),
             (Self::VERSION, 7) => {
                 let (token, to) = subject.split_once(' ')?;
-                let (token, to) = (token.parse().ok()?, to.into());
-                Some(Self::HandOverTerm { key, token, to })
+                Some(Self::HandOverTerm { key, token: token.parse().ok()?, to: to.into() })
             }
             _ => None,
         }

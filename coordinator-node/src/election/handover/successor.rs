@@ -54,7 +54,8 @@ impl Successor<'_> {
         if *self.id == self.handovers.context.member_id && roster().is_some() {
             return self.verdict(self.handovers.nominate_patiently(self.key).await);
         }
-        let listed = || roster()?.into_iter().find(|it| it.id == *self.id);
+
+        let listed = || roster()?.into_iter().find(|member| member.id == *self.id);
         let is_older = |member: &Member| !replies_to_probes(member);
         // The roster can lag behind the store, but vote-based elections work without the store.
         let member = match self.look_up().await {
@@ -64,12 +65,14 @@ impl Successor<'_> {
         if member.as_ref().is_some_and(is_older) {
             return Ok(());
         }
+
         let Some(messages) = self.subscribe().await? else {
             return Ok(());
         };
-        if let Some(reply) = self.probe(messages).await.map_err(|it| self.unavailable(it))? {
+        if let Some(reply) = self.probe(messages).await.map_err(|error| self.unavailable(error))? {
             return self.verdict(reply);
         }
+
         // Without a store, the successor's first heartbeat may only just have arrived.
         match member.or_else(listed) {
             Some(member) if !is_older(&member) => {
@@ -83,24 +86,30 @@ impl Successor<'_> {
     /// Checks the successor through the mailbox, and then asks the current leader to hand over.
     pub(crate) async fn request_by_mail(&self, mailbox: &Mailbox) -> Result<(), TransferError> {
         let context = &self.handovers.context;
-        let no_leader = || TransferError::NoLeader { name: self.name() };
-        let locks = context.backend.locks.as_ref().ok_or_else(no_leader)?;
-        let holder = call_within(REQUEST_TIMEOUT, locks.holder(self.key)).await;
-        let holder = holder.map_err(|it| self.unavailable(it))?;
-        let holder = holder.map_err(|it| self.unavailable(it))?;
+        let Some(locks) = &context.backend.locks else {
+            return Err(TransferError::NoLeader { name: self.name() });
+        };
+        let holder = call_within(REQUEST_TIMEOUT, locks.holder(self.key))
+            .await
+            .map_err(|error| self.unavailable(error))?
+            .map_err(|error| self.unavailable(error))?;
         // An earlier request may already have taken effect.
-        let Some(token) = holder.filter(|it| it.owner != *self.id).map(|it| it.token) else {
+        let Some(holder) = holder.filter(|holder| holder.owner != *self.id) else {
             return Ok(());
         };
-        let (key, to) = (self.key.clone(), self.id.clone());
-        let request = ElectionMessage::HandOverTerm { key, token, to };
-        let contents = mailbox.read().await.map_err(|it| self.unavailable(it))?;
+
+        let request = ElectionMessage::HandOverTerm {
+            key: self.key.clone(),
+            token: holder.token,
+            to: self.id.clone(),
+        };
+        let contents = mailbox.read().await.map_err(|error| self.unavailable(error))?;
         if contents.contains(&request) {
             return Ok(());
         }
         self.look_up().await?;
         self.probe_by_mail(mailbox, contents).await?;
-        mailbox.post(&request).await.map_err(|it| self.unavailable(it))
+        mailbox.post(&request).await.map_err(|error| self.unavailable(error))
     }
 
     async fn probe_by_mail(
@@ -109,9 +118,8 @@ impl Successor<'_> {
         mut contents: Contents,
     ) -> Result<(), TransferError> {
         let id = self.handovers.context.fork_random().random();
-        let (key, to) = (self.key.clone(), self.id.clone());
-        let probe = ElectionMessage::Probe { key, to, id };
-        mailbox.post(&probe).await.map_err(|it| self.unavailable(it))?;
+        let probe = ElectionMessage::Probe { key: self.key.clone(), to: self.id.clone(), id };
+        mailbox.post(&probe).await.map_err(|error| self.unavailable(error))?;
         let reply = timeout(REQUEST_TIMEOUT, async {
             loop {
                 contents = mailbox.next(&contents).await;
@@ -130,11 +138,13 @@ impl Successor<'_> {
         let Some(store) = &context.backend.members else {
             return Ok(None);
         };
-        let snapshot = call_within(REQUEST_TIMEOUT, store.snapshot(&context.group)).await;
-        let snapshot = snapshot.map_err(|it| self.unavailable(it))?;
-        let snapshot = snapshot.map_err(|it| self.unavailable(it))?;
-        let member = snapshot.live().find(|it| it.id == *self.id).cloned();
-        member.map(Some).ok_or_else(|| self.unknown())
+        let snapshot = call_within(REQUEST_TIMEOUT, store.snapshot(&context.group))
+            .await
+            .map_err(|error| self.unavailable(error))?
+            .map_err(|error| self.unavailable(error))?;
+        let member =
+            snapshot.live().find(|member| member.id == *self.id).ok_or_else(|| self.unknown())?;
+        Ok(Some(member.clone()))
     }
 
     /// Subscribes to replies. Returns `None` if this process has no bus or isn't allowed to read it.
@@ -153,9 +163,9 @@ impl Successor<'_> {
         mut messages: Subscription<Bytes>,
     ) -> Result<Option<Readiness>, BoxError> {
         let id = self.handovers.context.fork_random().random();
-        let (key, to) = (self.key.clone(), self.id.clone());
-        let probe = ElectionMessage::Probe { key, to, id };
-        let (mut received, mut sent) = (Received::default(), Ok(()));
+        let probe = ElectionMessage::Probe { key: self.key.clone(), to: self.id.clone(), id };
+        let mut received = Received::default();
+        let mut sent = Ok(());
         for count in 1..=MAX_PROBES {
             sent = call_within(REQUEST_TIMEOUT, self.handovers.send(probe.clone())).await?;
             let ended = timeout(PROBE_INTERVAL, received.until_ready(&mut messages, id)).await;
@@ -163,6 +173,7 @@ impl Successor<'_> {
                 break;
             }
         }
+
         if received.reply.is_none() && !received.echo {
             sent?;
             return Err("the bus is not delivering messages".into());
@@ -180,18 +191,15 @@ impl Successor<'_> {
     }
 
     fn not_ready(&self, reason: &'static str) -> TransferError {
-        let (name, successor) = (self.name(), self.id.clone());
-        TransferError::NotReady { name, successor, reason }
+        TransferError::NotReady { name: self.name(), successor: self.id.clone(), reason }
     }
 
     fn unknown(&self) -> TransferError {
-        let (name, successor) = (self.name(), self.id.clone());
-        TransferError::UnknownSuccessor { name, successor }
+        TransferError::UnknownSuccessor { name: self.name(), successor: self.id.clone() }
     }
 
     fn unavailable(&self, source: impl Into<BoxError>) -> TransferError {
-        let (name, source) = (self.name(), source.into());
-        TransferError::Unavailable { name, source }
+        TransferError::Unavailable { name: self.name(), source: source.into() }
     }
 
     /// Returns the election's key without its group.

@@ -45,8 +45,8 @@ impl LiveLocks {
 
     /// Returns the voting term won by `claim`.
     fn term_of(&self, claim: &Claim) -> Option<FencingToken> {
-        let term = self.state.lock().term.filter(|(id, _)| *id == claim.id);
-        term.map(|(_, token)| token)
+        let (id, token) = self.state.lock().term?;
+        (id == claim.id).then_some(token)
     }
 
     /// Renews a grant that was reported as lost, so that it can be used again. Reacquiring it
@@ -172,7 +172,9 @@ impl LockBackend for LiveLocks {
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
         let held_until = self.state.lock().held_until;
-        if let Some(until) = held_until.filter(|until| self.context.now() < *until) {
+        if let Some(until) = held_until
+            && self.context.now() < until
+        {
             // There is no point in winning the vote until the lease is free.
             tokio::select! {
                 biased;

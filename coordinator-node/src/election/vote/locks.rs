@@ -86,21 +86,22 @@ impl Votes {
     fn current_claim(&self, view: &ElectionView) -> Option<(ClaimId, FencingToken)> {
         let mut current = self.current.lock();
         // Once a term is over, any claim can take the next one.
-        let over = |(_, token): &mut (_, FencingToken)| {
-            view.status != (VoterStatus::Reigning { term: token.get() })
-        };
-        current.active.take_if(over);
+        current
+            .active
+            .take_if(|(_, token)| view.status != (VoterStatus::Reigning { term: token.get() }));
         current.active
     }
 
     fn check(&self, claim: &Claim) -> Result<(), LockError> {
         let reject = |error: String| Err(LockError::rejected("acquire", &claim.key, error));
-        let (member_id, instance) = (&self.context.member_id, &self.context.instance);
-        let (key, window) = (&self.config.key, self.config.timing.ttl());
-        if (&claim.key, &claim.owner, &claim.instance) != (key, member_id, instance) {
+        let member_id = &self.context.member_id;
+        let key = &self.config.key;
+        if claim.key != *key || claim.owner != *member_id || claim.instance != self.context.instance
+        {
             return reject(format!("this voter only grants `{key}` to `{member_id}`"));
         }
         let ttl = claim.ttl;
+        let window = self.config.timing.ttl();
         if ttl != window {
             return reject(format!("the TTL is {ttl:?}, but the election's window is {window:?}"));
         }
@@ -126,8 +127,8 @@ impl Votes {
     }
 
     fn own_holder(&self, token: FencingToken) -> Holder {
-        let member_id = self.context.member_id.clone();
-        Holder::new(member_id, self.context.instance, token).free_in(self.config.timing.ttl())
+        Holder::new(self.context.member_id.clone(), self.context.instance, token)
+            .free_in(self.config.timing.ttl())
     }
 
     fn leader(&self, view: &ElectionView) -> Option<Holder> {
@@ -162,8 +163,9 @@ impl LockBackend for Votes {
             (VoterStatus::Reigning { .. }, None) => self.take_term(claim).await,
             (VoterStatus::Following | VoterStatus::Campaigning, _) => {
                 let error = VoteFailed::new(view.shortfall.as_deref().unwrap_or(UNDECIDED));
-                let undecided = || LockError::unavailable("acquire", &claim.key, error);
-                self.leader(&view).map(Acquisition::HeldBy).ok_or_else(undecided)
+                self.leader(&view)
+                    .map(Acquisition::HeldBy)
+                    .ok_or_else(|| LockError::unavailable("acquire", &claim.key, error))
             }
         }
     }
@@ -213,16 +215,20 @@ impl LockBackend for Votes {
                 && self.current_claim(view).is_none()
         };
         let mut view = self.voter.view();
-        let ended = |_| LockError::unavailable("wait for", &claim.key, "the node has stopped");
-        view.wait_for(won).await.map(drop).map_err(ended)
+        view.wait_for(won)
+            .await
+            .map(drop)
+            .map_err(|_| LockError::unavailable("wait for", &claim.key, "the node has stopped"))
     }
 
     async fn changed(&self, key: &Key) -> Result<(), LockError> {
         let mut view = self.voter.view();
         let known = view.borrow().leader.as_ref().map(|leader| leader.reign);
         let other = |view: &ElectionView| view.leader.as_ref().map(|leader| leader.reign) != known;
-        let ended = |_| LockError::unavailable("watch", key, "the node has stopped");
-        view.wait_for(other).await.map(drop).map_err(ended)
+        view.wait_for(other)
+            .await
+            .map(drop)
+            .map_err(|_| LockError::unavailable("watch", key, "the node has stopped"))
     }
 
     fn capabilities(&self) -> LockCapabilities {

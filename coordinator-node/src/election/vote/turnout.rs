@@ -58,13 +58,17 @@ impl Turnout {
     pub(super) fn shortfall(&self, quorum: usize) -> Option<String> {
         let previous = self.previous.as_ref()?;
         let current = self.current.as_ref()?;
-        let others = self.electorate.names().iter().filter(|it| **it != self.me);
-        let (answered, silent): (Vec<_>, Vec<_>) =
-            others.partition(|it| previous.contains(*it) || current.contains(*it));
+        let (answered, silent): (Vec<_>, Vec<_>) = self
+            .electorate
+            .names()
+            .iter()
+            .filter(|name| **name != self.me)
+            .partition(|name| previous.contains(*name) || current.contains(*name));
         let voting = answered.len() + 1;
         if voting >= quorum {
             return None;
         }
+
         let total = voting + silent.len();
         let verb = if voting == 1 { "is" } else { "are" };
         let remedy = match self.electorate {
@@ -81,8 +85,8 @@ impl Turnout {
 
 /// Lists the first few names, each shortened so that the health report has room for the remedy.
 fn listed(members: &[&MemberId]) -> String {
-    let named = members.iter().take(MAX_NAMED);
-    let mut names: Vec<_> = named.map(|it| format!("`{:.64}`", it.as_str())).collect();
+    let mut names: Vec<_> =
+        members.iter().take(MAX_NAMED).map(|member| format!("`{:.64}`", member.as_str())).collect();
     if members.len() > MAX_NAMED {
         names.push(format!("and {} more", members.len() - MAX_NAMED));
     }

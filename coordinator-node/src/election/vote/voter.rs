@@ -77,10 +77,14 @@ impl Voter {
         membership: &Arc<Membership>,
         config: &VoteConfig,
     ) -> Result<Self, BoxError> {
-        let bus = context.backend.bus.clone();
-        let bus = bus.ok_or("vote-based elections require a backend that provides `bus`")?;
+        let bus = context
+            .backend
+            .bus
+            .clone()
+            .ok_or("vote-based elections require a backend that provides `bus`")?;
         check_payload_limit(context, config, &*bus)?;
         warn_if_two_voters(config);
+
         let (requests, receiver) = mpsc::channel(REQUESTS);
         let local_campaigns = Arc::new(watch::Sender::default());
         let campaigns = local_campaigns.subscribe();
@@ -114,8 +118,7 @@ impl Voter {
     /// Announces the end of a term, and waits until the message has been sent.
     pub(super) async fn resign(&self, term: u64, next: Option<MemberId>) {
         let (sent, left) = oneshot::channel();
-        let request = VoterRequest::Resign { term, next, sent };
-        if self.requests.send(request).await.is_ok() {
+        if self.requests.send(VoterRequest::Resign { term, next, sent }).await.is_ok() {
             // An error means the node has stopped.
             drop(left.await);
         }
@@ -131,7 +134,8 @@ fn check_payload_limit(
     let Some(limit) = bus.capabilities().payload_limit else {
         return Ok(());
     };
-    let (instance, term) = (context.instance, NUMBER_LIMIT - 1);
+    let instance = context.instance;
+    let term = NUMBER_LIMIT - 1;
     let longest = Message {
         from: context.member_id.clone(),
         instance,
@@ -207,7 +211,9 @@ impl Driver {
         let at = read_clocks(context);
         let machine = Vote::new(config, at, context.fork_random());
         let view = ElectionView { status: machine.status(at), leader: None, shortfall: None };
-        let (group, name) = (&context.group, &vote.name);
+
+        let group = &context.group;
+        let name = &vote.name;
         let broadcast_topic = Topic::named(scoped(group, "votes", name));
         // The length prefix makes the boundary between the election name and the member name
         // unambiguous.
@@ -217,6 +223,7 @@ impl Driver {
         let backoff = Backoff::new(vote.timing.ttl() / 20, vote.timing.max_retry_delay());
         let subscription =
             ResilientSubscription::new(bus.clone(), topics, backoff, context.fork_random());
+
         // The election's window may be shorter than the node's trust window, in which case the
         // clock must be checked more often.
         context.clock.check_at_least_every(vote.timing.clock_check_interval());
@@ -247,7 +254,8 @@ impl Driver {
         loop {
             // Don't let a busy feed starve other tasks.
             tokio::task::coop::consume_budget().await;
-            let (context, deadline) = (&self.context, self.machine.deadline());
+            let context = &self.context;
+            let deadline = self.machine.deadline();
             let members_changed = self.members.as_mut().map(Members::changed);
             tokio::select! {
                 biased;
@@ -326,8 +334,7 @@ impl Driver {
 
     fn update_voters(&mut self) {
         if let Some(members) = &self.members {
-            let seen = members.current().into_iter().map(|member| member.id);
-            let seen: BTreeSet<_> = seen.collect();
+            let seen: BTreeSet<_> = members.current().into_iter().map(|member| member.id).collect();
             self.turnout.set_members(seen.clone());
             self.dispatch(Event::Seen(seen));
         }
@@ -366,6 +373,7 @@ impl Driver {
             trace!(member = %self.context.member_id, ?action, "vote action");
             self.perform(action);
         }
+
         let leader = self.machine.leader(at.now).cloned();
         if leader.is_some() {
             self.turnout.clear();

@@ -48,7 +48,7 @@ impl Driver {
     fn record_blockage(&mut self, error: Blocked) {
         self.has_blocked_grant = true;
         self.wait.blocker = Blocker::Error(error.to_string());
-        let mut recovery = self.blockage.take().and_then(|it| it.recovery);
+        let mut recovery = self.blockage.take().and_then(|blockage| blockage.recovery);
         match &self.config.persistence {
             Some(persistence) => persistence.recovery.blocked(&error),
             None => recovery
@@ -61,7 +61,8 @@ impl Driver {
     /// Keeps the claim and its error listed until the grant that it leaves behind has expired.
     /// Otherwise, this node's next `try_acquire` would mistake that grant for a running holder.
     pub(super) async fn outlast_blocked_grant(&mut self) {
-        let (context, timing) = (&self.context, self.config.timing);
+        let context = &self.context;
+        let timing = self.config.timing;
         let expired_at = context.now() + timing.ttl() + timing.request_timeout();
         tokio::select! {
             biased;

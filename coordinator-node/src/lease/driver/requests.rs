@@ -54,7 +54,8 @@ impl Driver {
         // After data loss, the store may only restore a lease that the work is currently allowed to
         // use (T3, P17).
         let trusted = self.is_trusted();
-        let (context, label) = (self.context.clone(), self.config.label.clone());
+        let context = self.context.clone();
+        let label = self.config.label.clone();
         let renewing = self.renewing.clone();
         let renew = self.call(move |locks, mut claim| async move {
             claim.trusted = trusted;
@@ -84,8 +85,7 @@ impl Driver {
         let release = self.call(move |locks, claim| async move {
             let _no_renewal = renewing.write().await;
             // After either `Released` or `NotHeld`, this claim no longer holds the lease.
-            let response = locks.release(&claim, token, next.as_ref()).await;
-            response.map(|_| Event::Released { request })
+            locks.release(&claim, token, next.as_ref()).await.map(|_| Event::Released { request })
         });
         self.send(request, deadline, release);
     }
@@ -144,8 +144,9 @@ impl Driver {
         let call = call.map(|response| response.map(Into::into));
         let clock = self.context.clock.clone();
         let reply = async move {
-            let (call, mut blocked) = (pin!(call), None);
-            let call = observe_blocked(call, |it| blocked = Some(it));
+            let call = pin!(call);
+            let mut blocked = None;
+            let call = observe_blocked(call, |error| blocked = Some(error));
             let response = clock.timeout_at(deadline, call).await;
             (request, response, blocked)
         };

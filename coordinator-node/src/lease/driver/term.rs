@@ -34,8 +34,11 @@ impl Driver {
             // A lease granted during shutdown must not extend the drain deadline (W8).
             self.config.drain_timeout = self.config.drain_timeout.min(left);
         }
-        let (context, config) = (&self.context, &self.config);
-        let (key, member) = (&config.key, &context.member_id);
+
+        let context = &self.context;
+        let config = &self.config;
+        let key = &config.key;
+        let member = &context.member_id;
         let waited = context.now().since(self.wait.began);
         if config.is_short_term() {
             debug!(group = %context.group, %member, %key, %token, ?waited, "elected");
@@ -46,17 +49,22 @@ impl Driver {
         telemetry::count(telemetry::TERMS, 1, &labels);
         telemetry::gauge(telemetry::LEADING, 1.0, &labels);
         telemetry::observe(telemetry::ACQUIRE_SECONDS, waited.as_secs_f64(), &labels);
-        let (store, clock) = (self.locks.store(), context.clock.clone());
-        let lease = Lease::new(key.clone(), member.clone(), token, store);
-        let state = LeaseState::new(lease, clock, config.stall_limit, until);
-        let state = Arc::new(state.keeping(&context.backend));
+
+        let lease = Lease::new(key.clone(), member.clone(), token, self.locks.store());
+        let state = Arc::new(
+            LeaseState::new(lease, context.clock.clone(), config.stall_limit, until)
+                .keeping(&context.backend),
+        );
         let ttl = config.timing.ttl();
-        let begin = || context.work.begin(config.kind, &config.name, config.drain_timeout);
-        self.work = config.role.is_work().then(begin);
+        self.work = config
+            .role
+            .is_work()
+            .then(|| context.work.begin(config.kind, &config.name, config.drain_timeout));
         self.pending_release = Some(context.pending_releases.begin(config.kind, &config.name, ttl));
         if !config.is_short_term() {
             self.record = TermRecord::begin(context, state.lease_info());
         }
+
         let listed = match config.kind {
             WorkKind::Ownership => Listed::UntilRestart,
             WorkKind::Lock | WorkKind::Hold => Listed::Briefly,
@@ -67,6 +75,7 @@ impl Driver {
             // the lease to be released below.
             self.report_shutdown();
         }
+
         self.local_claim.granted();
         self.state = Some(state.clone());
         self.turn.cancel();
@@ -102,9 +111,11 @@ impl Driver {
         if let Some(record) = self.record.take() {
             record.end(&self.context, cause, state.deadline());
         }
+
         let CampaignConfig { key, label, .. } = &self.config;
         let token = state.lease_info().token;
-        let (group, member) = (&self.context.group, &self.context.member_id);
+        let group = &self.context.group;
+        let member = &self.context.member_id;
         if cause == LostCause::Overran && self.config.role.is_work() {
             warn!(%group, %member, %key, %token, "work exceeded its drain timeout; canceling it");
             self.context.cut_short(&self.config.name);
@@ -113,6 +124,7 @@ impl Driver {
         } else {
             info!(%group, %member, %key, %token, %cause, "lost");
         }
+
         let cause = cause.to_string();
         let labels = [("key", label.as_str()), ("cause", &cause)];
         telemetry::count(telemetry::TERMS_LOST, 1, &labels);

@@ -53,7 +53,7 @@ impl HeldLease {
         std::mem::swap(&mut self, first);
         self.parts = Some(Arc::new(parts));
         let set = Arc::new(LeaseSet {
-            leases: self.each().map(|it| Arc::downgrade(&it.state)).collect(),
+            leases: self.each().map(|lease| Arc::downgrade(&lease.state)).collect(),
             lost: OnceLock::new(),
         });
         for lease in self.each() {

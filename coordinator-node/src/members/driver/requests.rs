@@ -13,8 +13,12 @@ pub(super) type Reply = Box<dyn FnOnce(&mut Driver) + Send>;
 impl Driver {
     pub(super) fn join(&mut self, now: Moment, request: u64, floor: Option<Incarnation>) {
         let context = &self.shared.context;
-        let (group, member_id) = (context.group.clone(), context.member_id.clone());
-        let mut join = Join::new(group, member_id, context.instance, context.timing.ttl());
+        let mut join = Join::new(
+            context.group.clone(),
+            context.member_id.clone(),
+            context.instance,
+            context.timing.ttl(),
+        );
         join.fixed = context.has_static_name;
         join.floor = floor;
         let profile_version = {
@@ -22,7 +26,8 @@ impl Driver {
             join.profile = pending.profile.clone();
             pending.profile_version
         };
-        let (store, context) = (self.store.clone(), context.clone());
+        let store = self.store.clone();
+        let context = context.clone();
         let call = async move {
             match context.admission.lasting_refusal().await {
                 Some(why) => Err(MembershipError::rejected("join", &join.group, why)),
@@ -42,9 +47,13 @@ impl Driver {
         beat: u64,
     ) {
         let context = &self.shared.context;
-        let (group, member_id) = (context.group.clone(), context.member_id.clone());
-        let mut heartbeat =
-            Heartbeat::new(group, member_id, incarnation, beat, context.timing.ttl());
+        let mut heartbeat = Heartbeat::new(
+            context.group.clone(),
+            context.member_id.clone(),
+            incarnation,
+            beat,
+            context.timing.ttl(),
+        );
         heartbeat.known = self.known;
         let identity = self.shared.state.borrow().store_identity.clone();
         let sent_profile_version = {
@@ -65,7 +74,8 @@ impl Driver {
 
     pub(super) fn leave(&mut self, now: Moment, request: u64, incarnation: Incarnation) {
         let context = &self.shared.context;
-        let (group, member_id) = (context.group.clone(), context.member_id.clone());
+        let group = context.group.clone();
+        let member_id = context.member_id.clone();
         let store = self.store.clone();
         let call = async move { store.leave(&group, &member_id, incarnation).await };
         self.request(now, "leave", call, move |driver, response| {
@@ -75,7 +85,8 @@ impl Driver {
 
     pub(super) fn read_snapshot(&mut self) {
         self.reading_snapshot = true;
-        let (group, store) = (self.shared.context.group.clone(), self.store.clone());
+        let group = self.shared.context.group.clone();
+        let store = self.store.clone();
         let now = self.shared.context.now();
         let read = async move { store.snapshot(&group).await };
         self.request(now, "read", read, Self::snapshot_read);
@@ -111,9 +122,9 @@ impl Driver {
     ) {
         let context = self.shared.context.clone();
         self.requests.push(Box::pin(async move {
-            let unknown = |why| Err(MembershipError::indeterminate(operation, &context.group, why));
-            let response = context.response(sent_at, call).await;
-            let response = response.unwrap_or_else(unknown);
+            let response = context.response(sent_at, call).await.unwrap_or_else(|why| {
+                Err(MembershipError::indeterminate(operation, &context.group, why))
+            });
             context.logins.observe(Request::Heartbeat, &response);
             Box::new(move |driver: &mut Self| handle(driver, response)) as Reply
         }));

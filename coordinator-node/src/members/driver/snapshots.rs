@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinator_core::machine::membership::MembershipEvent as Event;
-use coordinator_core::{MembershipError, MemoryId, Snapshot};
+use coordinator_core::{MembershipError, Snapshot};
 use tracing::debug;
 
 use super::Driver;
@@ -39,15 +39,18 @@ impl Driver {
                 self.expiry_check_at.map(|at| at.max(now + self.heartbeat_interval()));
             return;
         }
+
         let is_new = snapshot.versions != self.known;
         self.known = snapshot.versions;
         self.check_own_profile(&snapshot);
+
         // Wait at least 10% of the TTL in case the clocks differ, and stagger the checks across
         // members.
         let soonest = now + self.shared.context.timing.clock_check_interval();
         self.expiry_check_delay = expiry_check_delay(&snapshot);
         self.expiry_check_at =
             self.expiry_check_delay.map(|delay| (now + delay).max(soonest) + self.hint_delay);
+
         let member_id = &self.shared.context.member_id;
         let before = snapshot.live().filter(|member| member.id < *member_id).count();
         let rank = u32::try_from(before).unwrap_or(u32::MAX);
@@ -56,6 +59,7 @@ impl Driver {
         if !is_new {
             return;
         }
+
         self.idle_hints = 0;
         let excess = if self.shared.pending.lock().planners > 0 {
             0
@@ -78,13 +82,13 @@ impl Driver {
     /// timed-out join takes effect after a later, successful one.
     fn check_own_profile(&mut self, snapshot: &Snapshot) {
         let context = &self.shared.context;
-        let incarnation = self.incarnation();
-        let record = incarnation.and_then(|own| snapshot.get(&context.member_id, own));
+        let record = self.incarnation().and_then(|own| snapshot.get(&context.member_id, own));
         let pending = self.shared.pending.lock();
-        let newest =
-            |(_, profile_version): &(MemoryId, u64)| *profile_version == pending.profile_version;
         if record.is_some_and(|record| record.profile != pending.profile)
-            && self.stored_profile.as_ref().is_some_and(newest)
+            && self
+                .stored_profile
+                .as_ref()
+                .is_some_and(|(_, version)| *version == pending.profile_version)
         {
             self.stored_profile = None;
         }
@@ -102,8 +106,10 @@ impl Driver {
 
     /// Starts waiting for a change hint from the store.
     pub(super) fn listen(&mut self) {
-        let (context, store) = (self.shared.context.clone(), self.store.clone());
-        let (known, hint_delay) = (self.known, self.hint_delay);
+        let context = self.shared.context.clone();
+        let store = self.store.clone();
+        let known = self.known;
+        let hint_delay = self.hint_delay;
         self.hint.start(async move {
             let may_have_changed = backend_call::hint(store.changed(&context.group, known)).await;
             if !hint_delay.is_zero() {

@@ -60,7 +60,7 @@ impl Driver {
                 });
             }
             Some(error) if silent => {
-                self.fail_start(StartError::Unavailable { group, waited, source: error.into() })
+                self.fail_start(StartError::Unavailable { group, waited, source: error.into() });
             }
             // Wait for the next request to fail, so we have an error to report.
             Some(_) | None => {}

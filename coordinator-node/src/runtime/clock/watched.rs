@@ -126,7 +126,10 @@ impl WatchedClock {
                      not paused, look for blocking code and move it to `spawn_blocking`"
                 );
             }
-            let (passed, slept) = (now.since(last.0), timers.duration_since(last.1));
+
+            let (last_now, last_timers) = last;
+            let passed = now.since(last_now);
+            let slept = timers.duration_since(last_timers);
             if passed > slept + SLACK {
                 self.jumped.notify_waiters();
             } else if passed >= slept {

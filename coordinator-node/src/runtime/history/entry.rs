@@ -100,7 +100,7 @@ impl HistoryEntry {
             to: member(fields.next()?),
             shards: fields.next()?.split(' ').flat_map(str::parse).collect(),
             cause: fields.next()?,
-            items: (fields.filter_map(|it| it.strip_prefix('=').map(str::to_owned))).collect(),
+            items: fields.filter_map(|field| field.strip_prefix('=').map(str::to_owned)).collect(),
         })
     }
 }

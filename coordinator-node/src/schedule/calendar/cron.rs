@@ -28,8 +28,11 @@ pub(super) fn parse(words: &[&str]) -> Result<Cron, String> {
 
 /// Parses six or seven fields, starting with the seconds.
 fn parse_fields(words: &[&str]) -> Result<Cron, String> {
-    let fields = words.iter().enumerate().map(|(index, text)| normalize(index, text));
-    let fields = fields.collect::<Result<Vec<_>, _>>()?;
+    let fields = words
+        .iter()
+        .enumerate()
+        .map(|(index, text)| normalize(index, text))
+        .collect::<Result<Vec<_>, _>>()?;
     // As in Vixie cron, the day and weekday must both match if either starts with `*`.
     let both = words[3].starts_with('*') || words[5].starts_with('*');
     parser(both).parse(&fields.join(" ")).map_err(|_| EXPECTED_FIELDS.into())

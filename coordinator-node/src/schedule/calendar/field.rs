@@ -52,18 +52,21 @@ impl Field {
 
     /// Rejects a step that is longer than the field's cycle, since it would match once per cycle.
     pub(super) fn check_steps(&self, text: &str) -> Result<(), String> {
-        let (name, Some(cycle)) = (self.name, self.cycle) else {
+        let Some(cycle) = self.cycle else {
             return Ok(());
         };
         // `0 0 */100,1-7 * MON` is a common idiom for the first Monday of the month. The first
         // entry is only there to make the field start with `*`.
         let idiom = self.unit == Some('d') && text.starts_with('*') && text.contains(',');
-        let entries = text.split(',').skip(usize::from(idiom));
-        let mut steps = entries.filter_map(|entry| number(entry.split_once('/')?.1));
-        let Some(step) = steps.find(|step| !(1..=cycle).contains(step)) else {
+        let invalid_step = text
+            .split(',')
+            .skip(usize::from(idiom))
+            .filter_map(|entry| number(entry.split_once('/')?.1))
+            .find(|step| !(1..=cycle).contains(step));
+        let Some(step) = invalid_step else {
             return Ok(());
         };
-        let limit = format!("a step in the {name} field must be between 1 and {cycle}");
+        let limit = format!("a step in the {} field must be between 1 and {cycle}", self.name);
         Err(match (step, self.unit) {
             (0, _) => limit,
             (_, Some(unit)) => format!("{limit}; use `@every {step}{unit}` instead"),
@@ -79,18 +82,22 @@ impl Field {
         let text = self.abbreviate(text);
         // A leading `+` on the weekday requires the day to match too.
         let (prefix, list) = text.split_at(usize::from(text.starts_with('+')));
-        let expand = |entry: &str| {
-            let rewritten = self.expand(entry).or_else(|| self.close_range(entry));
-            rewritten.unwrap_or_else(|| entry.into())
-        };
-        let entries: Vec<_> = list.split(',').map(expand).collect();
+        let entries: Vec<_> = list
+            .split(',')
+            .map(|entry| {
+                self.expand(entry)
+                    .or_else(|| self.close_range(entry))
+                    .unwrap_or_else(|| entry.into())
+            })
+            .collect();
         format!("{prefix}{}", entries.join(","))
     }
 
     fn expand(&self, entry: &str) -> Option<String> {
         let (range, suffix) = entry.split_at(entry.find(['/', '#']).unwrap_or(entry.len()));
         let (start, end) = range.split_once('-')?;
-        let (start, end, cycle) = (self.value(start)?, self.value(end)?, self.cycle?);
+        let (start, end) = (self.value(start)?, self.value(end)?);
+        let cycle = self.cycle?;
         let step = match suffix.strip_prefix('/') {
             Some(step) => step.split('#').next()?.parse().ok()?,
             None => 1,
@@ -98,12 +105,15 @@ impl Field {
         if start <= end || step == 0 {
             return None;
         }
-        let entries = (start..=end + cycle).step_by(step).map(|value| {
-            let value = (value - self.min) % cycle + self.min;
-            // Keep the step, because it determines how daylight saving changes are handled.
-            format!("{value}-{value}{suffix}")
-        });
-        Some(entries.collect::<Vec<_>>().join(","))
+        let entries: Vec<_> = (start..=end + cycle)
+            .step_by(step)
+            .map(|value| {
+                let value = (value - self.min) % cycle + self.min;
+                // Keep the step, because it determines how daylight saving changes are handled.
+                format!("{value}-{value}{suffix}")
+            })
+            .collect();
+        Some(entries.join(","))
     }
 
     /// Describes what to write instead of `text`, which is invalid.
@@ -129,11 +139,11 @@ impl Field {
     fn abbreviate(&self, text: &str) -> String {
         let shorten = |part: &str| {
             let word = part.trim_end_matches([',', '-', '/', '#', '+']);
-            match self
+            let full_name = self
                 .names
                 .iter()
-                .find(|name| word.len() > 3 && name.starts_with(&word.to_ascii_uppercase()))
-            {
+                .find(|name| word.len() > 3 && name.starts_with(&word.to_ascii_uppercase()));
+            match full_name {
                 Some(name) => format!("{}{}", &name[..3], &part[word.len()..]),
                 None => part.into(),
             }
@@ -142,10 +152,11 @@ impl Field {
     }
 
     fn value(&self, text: &str) -> Option<u64> {
-        let mut names = self.names.iter().zip(self.min..);
-        let named =
-            names.find_map(|(name, value)| name[..3].eq_ignore_ascii_case(text).then_some(value));
-        named.or_else(|| number(text).filter(|value| (self.min..=self.max).contains(value)))
+        self.names
+            .iter()
+            .zip(self.min..)
+            .find_map(|(name, value)| name[..3].eq_ignore_ascii_case(text).then_some(value))
+            .or_else(|| number(text).filter(|value| (self.min..=self.max).contains(value)))
     }
 }
 

@@ -37,8 +37,11 @@ pub(super) fn find(database: &TimeZoneDatabase, name: &str) -> Result<TimeZone, 
 fn same_city(database: &TimeZoneDatabase, name: &str) -> Option<String> {
     let city = name.rsplit('/').next()?.trim().replace(' ', "_");
     let suffix = format!("/{}", city.to_lowercase());
-    let zones = database.available().map(|zone| zone.as_str().to_owned());
-    zones.filter(|zone| zone.to_lowercase().ends_with(&suffix)).min_by_key(String::len)
+    database
+        .available()
+        .map(|zone| zone.as_str().to_owned())
+        .filter(|zone| zone.to_lowercase().ends_with(&suffix))
+        .min_by_key(String::len)
 }
 
 /// Returns the first due time at or after `from`, which must be a whole second.
@@ -50,12 +53,16 @@ pub(super) fn first_due(cron: &Cron, zone: &TimeZone, mut from: Timestamp) -> Op
             JobType::FixedTime => first_unreached(zone, from)?,
             JobType::IntervalWildcard => offset.to_datetime(from),
         };
-        let local = cron.find_next_occurrence(&start, true).ok();
         // In its last year, croner finds some matches and misses others.
-        let local = local.filter(|it| i32::from(it.year()) < croner::YEAR_UPPER_LIMIT);
+        let local = cron
+            .find_next_occurrence(&start, true)
+            .ok()
+            .filter(|local| i32::from(local.year()) < croner::YEAR_UPPER_LIMIT);
         // A match before `from` is in the gap that ends there.
         let due = local.and_then(|local| Some(offset.to_timestamp(local).ok()?.max(from)));
-        let Some(end) = zone.following(from).map(|it| it.timestamp()).find(|it| *it > from) else {
+        let end =
+            zone.following(from).map(|transition| transition.timestamp()).find(|time| *time > from);
+        let Some(end) = end else {
             return due;
         };
         if due.is_some_and(|due| due < end) {
@@ -77,8 +84,8 @@ fn first_unreached(zone: &TimeZone, time: Timestamp) -> Option<DateTime> {
         let offset = zone.to_offset(time.checked_sub(SECOND).ok()?);
         Some(offset.to_datetime(time))
     };
-    let transition = zone.preceding(time).next();
-    reached_before(time).max(transition.and_then(|it| reached_before(it.timestamp())))
+    let last_transition = zone.preceding(time).next().map(|transition| transition.timestamp());
+    reached_before(time).max(last_transition.and_then(reached_before))
 }
 
 #[cfg(test)]

@@ -24,7 +24,8 @@ pub struct Crontabs(pub(crate) Arc<Context>);
 impl Crontabs {
     /// Returns the names of all schedules, and the origins of those that have one.
     pub async fn read(&self) -> Result<(BTreeSet<String>, BTreeMap<String, Origin>)> {
-        let (store, group) = (parts(&self.0)?.0, &self.0.group);
+        let (store, _) = parts(&self.0)?;
+        let group = &self.0.group;
         self.within_timeout(async {
             let listed = Table::<Listing>::read(store, group).await;
             let origins = Table::read(store, group).await.map_err(store_error)?;
@@ -36,8 +37,8 @@ impl Crontabs {
 
     /// Returns the origins alone.
     pub async fn origins(&self) -> Result<BTreeMap<String, Origin>> {
-        let read = Table::read(parts(&self.0)?.0, &self.0.group);
-        let read = async { read.await.map_err(store_error) };
+        let (store, _) = parts(&self.0)?;
+        let read = async { Table::read(store, &self.0.group).await.map_err(store_error) };
         Ok(self.within_timeout(read).await?.rows)
     }
 
@@ -52,15 +53,19 @@ impl Crontabs {
             return Ok(BTreeMap::new());
         }
         let reading = &self.reading().await?;
-        let reports = stream::iter(names).map(|name| async move {
-            let (control, view) = (self.control(&name), reading.view(&name));
-            let read = async { control.report_with(control.leader().await?, &view).await };
-            match self.within_timeout(read).await {
-                Err(ScheduleError::NotFound { .. }) => Ok(None),
-                report => report.map(|it| Some((name, it))),
-            }
-        });
-        let reports: Vec<_> = reports.buffered(CONCURRENT_READS).try_collect().await?;
+        let reports: Vec<_> = stream::iter(names)
+            .map(|name| async move {
+                let control = self.control(&name);
+                let view = reading.view(&name);
+                let read = async { control.report_with(control.leader().await?, &view).await };
+                match self.within_timeout(read).await {
+                    Err(ScheduleError::NotFound { .. }) => Ok(None),
+                    report => report.map(|report| Some((name, report))),
+                }
+            })
+            .buffered(CONCURRENT_READS)
+            .try_collect()
+            .await?;
         Ok(reports.into_iter().flatten().collect())
     }
 
@@ -83,7 +88,7 @@ impl Crontabs {
         let control = self.control("");
         self.within_timeout(control.edit::<Requests, _>(|rows| {
             for (name, former) in pairs {
-                let since = rows.get(former).and_then(|it| it.pause);
+                let since = rows.get(former).and_then(|row| row.pause);
                 let requests = rows.entry(name.clone()).or_default();
                 if !requests.is_paused() && requests.resume <= since {
                     requests.pause = Some(stamp(requests.resume, now));
@@ -101,29 +106,37 @@ impl Crontabs {
         jobs: BTreeMap<String, Origin>,
         relink: impl Fn(&mut BTreeMap<String, Origin>),
     ) -> Result<usize> {
-        let (reading, tables) = (&self.reading().await?, self.control(""));
-        let deletions = stream::iter(jobs).map(|(name, origin)| async move {
-            let delete = self.delete_record(&name, origin.retired, reading.view(&name));
-            Result::Ok(self.within_timeout(delete).await?.then_some((name, origin)))
-        });
-        let jobs: Vec<_> = deletions.buffered(CONCURRENT_READS).try_collect().await?;
+        let reading = &self.reading().await?;
+        let tables = self.control("");
+
+        let jobs: Vec<_> = stream::iter(jobs)
+            .map(|(name, origin)| async move {
+                let delete = self.delete_record(&name, origin.retired, reading.view(&name));
+                Result::Ok(self.within_timeout(delete).await?.then_some((name, origin)))
+            })
+            .buffered(CONCURRENT_READS)
+            .try_collect()
+            .await?;
         let mut jobs: BTreeMap<_, _> = jobs.into_iter().flatten().collect();
+
         let unlist =
             tables.edit::<Listing, _>(|rows| rows.retain(|name, _| !jobs.contains_key(name)));
         self.within_timeout(unlist).await?;
-        let forget = self.edit(|rows| {
-            rows.retain(|name, row| jobs.get(name) != Some(row));
-            relink(rows);
-            let restored = jobs.keys().filter(|name| rows.contains_key(*name));
-            restored.cloned().collect()
-        });
-        let restored: BTreeSet<_> = forget.await?;
+
+        let restored: BTreeSet<_> = self
+            .edit(|rows| {
+                rows.retain(|name, row| jobs.get(name) != Some(row));
+                relink(rows);
+                jobs.keys().filter(|name| rows.contains_key(*name)).cloned().collect()
+            })
+            .await?;
         let relist = tables.edit(|rows| {
             for name in &restored {
                 rows.insert(name.clone(), Listing::default());
             }
         });
         self.within_timeout(relist).await?;
+
         jobs.retain(|name, _| !restored.contains(name));
         let clear =
             tables.edit::<Requests, _>(|rows| rows.retain(|name, _| !jobs.contains_key(name)));
@@ -138,7 +151,9 @@ impl Crontabs {
         retired: Option<Timestamp>,
         view: View,
     ) -> Result<bool> {
-        let (store, group, control) = (parts(&self.0)?.0, &self.0.group, self.control(name));
+        let (store, _) = parts(&self.0)?;
+        let group = &self.0.group;
+        let control = self.control(name);
         let keyspace = control.keyspace();
         let Some(stored) = store.peek(group, &keyspace, SHARD).await.map_err(store_error)? else {
             return Ok(true);
@@ -154,6 +169,7 @@ impl Crontabs {
         if !is_unused || control.leader().await?.is_some() {
             return Ok(false);
         }
+
         // Either request fails if a new leader has loaded the record in the meantime.
         let is_gone = match store.delete(group, &keyspace, SHARD, stored.fence).await {
             Err(error) if error.kind() == ErrorKind::Rejected => {
@@ -169,8 +185,9 @@ impl Crontabs {
     }
 
     async fn reading(&self) -> Result<Reading> {
-        let read = Reading::read(&self.0, parts(&self.0)?.0);
-        self.within_timeout(async { read.await.map_err(store_error) }).await
+        let (store, _) = parts(&self.0)?;
+        let read = async { Reading::read(&self.0, store).await.map_err(store_error) };
+        self.within_timeout(read).await
     }
 
     fn control(&self, name: &str) -> ScheduleControl {
@@ -178,7 +195,6 @@ impl Crontabs {
     }
 
     async fn within_timeout<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
-        let response = call_within(request_timeout(&self.0), Box::pin(request)).await;
-        response.map_err(store_error)?
+        call_within(request_timeout(&self.0), Box::pin(request)).await.map_err(store_error)?
     }
 }

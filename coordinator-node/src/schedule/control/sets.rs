@@ -66,9 +66,13 @@ impl StoredSet {
             return Ok(Vec::new());
         };
         let document = Document::decode(stored.epoch, &stored.document)?;
-        let items = document.items().into_iter().flatten();
-        let rows = items.map(|(_, item)| ScheduleRow::name_in(item));
-        Ok(rows.map(|row| self.schedule_name(row)).collect())
+        let names = document
+            .items()
+            .into_iter()
+            .flatten()
+            .map(|(_, item)| self.schedule_name(ScheduleRow::name_in(item)))
+            .collect();
+        Ok(names)
     }
 
     /// Deletes the schedules that have been missing from `rows` for `keep`, and marks the other missing
@@ -94,7 +98,8 @@ impl StoredSet {
             return Ok(());
         }
 
-        let reading = Reading::read(&self.context, parts(&self.context)?.0).await?;
+        let (store, _) = parts(&self.context)?;
+        let reading = Reading::read(&self.context, store).await?;
         let now = reading.now();
         missing
             .retain(|_, removed| keep.is_zero() || removed.is_none_or(|at| later(at, keep) <= now));
@@ -110,9 +115,12 @@ impl StoredSet {
     /// Returns the catalog's schedules that have the set's prefix, and when each was marked as removed.
     async fn listings(&self) -> Result<BTreeMap<String, Option<Timestamp>>, ScheduleError> {
         let prefix = self.schedule_name("");
-        let catalog = Table::<Listing>::read(parts(&self.context)?.0, &self.context.group).await;
-        let rows = catalog.map_err(store_error)?.rows.into_iter();
-        Ok(rows
+        let (store, _) = parts(&self.context)?;
+        let catalog =
+            Table::<Listing>::read(store, &self.context.group).await.map_err(store_error)?;
+        Ok(catalog
+            .rows
+            .into_iter()
             .filter(|(name, _)| name.starts_with(&prefix))
             .map(|(name, listing)| (name, listing.removed_at()))
             .collect())
@@ -125,19 +133,24 @@ impl StoredSet {
         reading: &Reading,
     ) -> Result<(), ScheduleError> {
         let started = Instant::now();
-        let results = stream::iter(schedules)
+        let results: Vec<_> = stream::iter(schedules)
             .take_while(|_| ready(started.elapsed() < REMOVAL_TIME))
             .map(|(name, removed)| async move {
                 let is_kept = removed.is_none() && !keep.is_zero();
                 let removal = self.remove_one(&name, is_kept, reading).await?;
                 Ok::<_, ScheduleError>((name, removal))
             })
-            .buffered(CONCURRENT_READS);
-        let results: Vec<_> = results.collect().await;
+            .buffered(CONCURRENT_READS)
+            .collect()
+            .await;
+
         let with = |wanted: &[Removal]| -> Vec<String> {
-            let removals = results.iter().flatten();
-            let matching = removals.filter(|(_, removal)| wanted.contains(removal));
-            matching.map(|(name, _)| name.clone()).collect()
+            results
+                .iter()
+                .flatten()
+                .filter(|(_, removal)| wanted.contains(removal))
+                .map(|(name, _)| name.clone())
+                .collect()
         };
         let kept = with(&[Removal::Kept]);
         let paused = with(&[Removal::DeletedWhilePaused]);

@@ -24,18 +24,19 @@ impl<'a> Plan<'a> {
     /// and `rolled_back` is whether it has seen the store lose a version of the record.
     pub(in crate::schedule) fn recover(
         definition: &'a Definition,
-        (record, rolled_back): (Option<Record>, bool),
+        record: Option<Record>,
+        rolled_back: bool,
         view: &View,
         started: Timestamp,
     ) -> Self {
         let mut record = record.unwrap_or_else(|| new_record(definition, view, started));
         let doubt = record.ledger.doubt.take();
-        record.after = doubt.map_or(record.after, |it| it.after);
+        record.after = doubt.map_or(record.after, |doubt| doubt.after);
         let mut plan = Self::new(definition, record);
-        let reported =
-            (view.intact_since).filter(|at| Some(*at) != plan.record.ledger.intact_since);
-        let lost_at = reported.or(rolled_back.then_some(view.now));
-        let lost_at = lost_at.max(doubt.map(|it| it.until));
+        let reported = view.intact_since.filter(|at| Some(*at) != plan.record.ledger.intact_since);
+        let lost_at =
+            reported.or(rolled_back.then_some(view.now)).max(doubt.map(|doubt| doubt.until));
+
         plan.close_abandoned_attempt();
         if plan.record.is_legacy() {
             plan.adopt_requests(view);
@@ -80,7 +81,8 @@ impl<'a> Plan<'a> {
     /// Recomputes the next due time. If the previous leader had different time zone rules, that may
     /// be the same local time that just ran.
     fn adopt_local_tzdata(&mut self, now: Timestamp) {
-        let (after, theirs) = (self.record.after, self.record.ledger.offset);
+        let after = self.record.after;
+        let theirs = self.record.ledger.offset;
         self.move_to(after);
         let Some((theirs, ours)) = theirs.zip(self.record.ledger.offset) else {
             return;
@@ -136,8 +138,9 @@ impl<'a> Plan<'a> {
     fn account_for_data_loss(&mut self, lost_at: Timestamp, view: &View) {
         let ledger = &mut self.record.ledger;
         let mut unknown = Vec::new();
-        let retry = ledger.retry.take_if(|retry| retry.not_before <= lost_at);
-        unknown.extend(retry.map(|retry| retry.entry(Outcome::Unknown)));
+        if let Some(retry) = ledger.retry.take_if(|retry| retry.not_before <= lost_at) {
+            unknown.push(retry.entry(Outcome::Unknown));
+        }
         ledger.requests.run = ledger.requests.run.max(view.requests.run);
         // A request's time is in the future if an earlier request was made under a wrong clock.
         let predates_loss = |at: &Timestamp| *at <= lost_at || *at > view.now;
@@ -152,6 +155,7 @@ impl<'a> Plan<'a> {
             self.move_to(entry.last_due());
             unknown.push(entry);
         }
+
         for entry in unknown {
             self.drop_retry(DATA_LOSS);
             self.report(Entry { detail: Some(DATA_LOSS.into()), ..entry.clone() });
@@ -164,13 +168,16 @@ impl<'a> Plan<'a> {
     /// Returns one last attempt, if the work is safe to repeat. Its number is higher than those of
     /// the retries that may have been lost.
     fn retry_after_data_loss(&self, entry: &Entry, now: Timestamp) -> Option<Attempt> {
-        let (settings, due) = (&self.definition.settings, entry.last_due());
+        let settings = &self.definition.settings;
+        if !settings.retry_unknown && !settings.retry_interrupted {
+            return None;
+        }
         let retries = settings.retries.max(settings.interrupted_retries());
-        (settings.retry_unknown || settings.retry_interrupted).then(|| Attempt {
+        Some(Attempt {
             number: retries.saturating_add(1).saturating_add(entry.attempt.max(1)),
             retries_used: retries,
             not_before: now,
-            ..Attempt::first(due, entry.manual)
+            ..Attempt::first(entry.last_due(), entry.manual)
         })
     }
 
@@ -187,7 +194,11 @@ impl<'a> Plan<'a> {
         let ledger = &self.record.ledger;
         let range =
             |run: &Entry| (run.outcome == Outcome::Skipped).then(|| (run.due, run.last_due()));
-        let skipped = (ledger.runs.iter().rev().filter_map(range))
+        let skipped = ledger
+            .runs
+            .iter()
+            .rev()
+            .filter_map(range)
             .chain(ledger.longest_skip)
             .find(|(first, last)| (*first..=*last).contains(&upcoming));
         if let Some((first, last)) = skipped
@@ -216,7 +227,9 @@ impl<'a> Plan<'a> {
             spent.retain(|(_, end)| *end > now);
         }
         let fits = spent.len() < MAX_SPENT;
-        spent.extend(fits.then_some(interval));
+        if fits {
+            spent.push(interval);
+        }
         fits
     }
 }
@@ -225,8 +238,8 @@ fn new_record(definition: &Definition, view: &View, started: Timestamp) -> Recor
     // Catch up on runs that were due while this member waited, unless the store can't tell us
     // whether it has lost the record since then.
     let after = view.intact_since.map_or(view.now, |_| started);
-    let inherited = (definition.settings.starts_after)
-        .filter(|at| *at >= earlier(view.now, MAX_INHERITED_DELAY));
+    let inherited =
+        definition.settings.starts_after.filter(|at| *at >= earlier(view.now, MAX_INHERITED_DELAY));
     let after = inherited.map_or(after, |at| at.min(view.now));
     let mut record = Record {
         cron: definition.calendar.expression().into(),

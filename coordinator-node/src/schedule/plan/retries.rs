@@ -23,7 +23,7 @@ impl Plan<'_> {
 
     /// Queues a failure, in place of any that hasn't been reported yet for the same run.
     pub(super) fn report(&mut self, entry: Entry) {
-        self.failures.retain(|it| it.last_due() != entry.last_due());
+        self.failures.retain(|queued| queued.last_due() != entry.last_due());
         self.failures.push(entry);
     }
 
@@ -60,7 +60,7 @@ impl Plan<'_> {
                 self.give_up(&retry, "no other member took the run");
             }
         }
-        if (self.record.ledger.retry.as_ref()).is_some_and(|retry| self.is_too_late(retry, now)) {
+        if self.record.ledger.retry.as_ref().is_some_and(|retry| self.is_too_late(retry, now)) {
             self.drop_retry(TOO_LATE);
         }
     }
@@ -76,8 +76,13 @@ impl Plan<'_> {
     fn give_up(&mut self, retry: &Attempt, reason: &str) {
         self.warn_given_up(retry, reason);
         let ledger = &self.record.ledger;
-        let mut runs = ledger.runs.iter().rev().chain(ledger.last_failure());
-        let last = runs.find(|run| run.last_due() == retry.due).cloned();
+        let last = ledger
+            .runs
+            .iter()
+            .rev()
+            .chain(ledger.last_failure())
+            .find(|run| run.last_due() == retry.due)
+            .cloned();
         // A short history may have dropped the attempt.
         let mut entry = last.unwrap_or_else(|| retry.entry(Outcome::Unknown));
         let mut details = Vec::from_iter(entry.detail.take());
@@ -87,8 +92,7 @@ impl Plan<'_> {
     }
 
     fn warn_given_up(&mut self, Attempt { due, .. }: &Attempt, reason: &str) {
-        let text = format!("will not retry the run due at {due}, because {reason}");
-        self.warnings.push(text);
+        self.warnings.push(format!("will not retry the run due at {due}, because {reason}"));
     }
 
     fn is_too_late(&self, retry: &Attempt, start: Timestamp) -> bool {
@@ -97,7 +101,8 @@ impl Plan<'_> {
 
     /// Returns when the next scheduled run will start, unless it is going to be skipped.
     fn next_start(&self, now: Timestamp) -> Option<Timestamp> {
-        let (definition, first) = (self.definition, self.record.next?);
+        let definition = self.definition;
+        let first = self.record.next?;
         let due = definition.calendar.latest(first, now);
         let is_skipped =
             self.record.ledger.requests.is_paused() || definition.is_too_late(due, now);

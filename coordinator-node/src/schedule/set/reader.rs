@@ -117,8 +117,7 @@ impl Drop for PlannerTerm {
 
 impl Problems {
     fn first(&self) -> Option<String> {
-        let row = self.rows.first_key_value().map(describe);
-        row.or_else(|| self.removal.clone())
+        self.rows.first_key_value().map(describe).or_else(|| self.removal.clone())
     }
 }
 

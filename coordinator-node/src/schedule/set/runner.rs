@@ -63,6 +63,7 @@ impl RowRunner {
         let schedule = self.schedule_for(row).stop_when(async {
             stop.await;
         });
+
         let work = self.work.clone();
         let running = self.running.subscribe();
         let runs = async move {

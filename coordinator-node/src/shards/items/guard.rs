@@ -60,7 +60,7 @@ impl OwnedItem {
 /// item is moving instead, in which case it is about to be drained or lost.
 pub fn item_failed(item: &OwnedItem, error: &str, delay: Duration) -> bool {
     let lease = &item.0.lease;
-    (lease.served.failing).failed((lease.work(), &lease.state), error, delay);
+    lease.served.failing.failed(lease.work(), &lease.state, error, delay);
     lease.move_if_failing()
 }
 

@@ -24,7 +24,7 @@ pub enum OnError {
 }
 
 /// Settings for a sharded keyspace. To use the defaults, pass just the name:
-/// `node.run_shards("orders", work)`.
+/// `node.sharding("orders")`.
 ///
 /// `shards` and `routing` are stored with the keyspace, and a member with different values is
 /// rejected. For `grace_period`, `strategy` and `reshard_interval`, the current planner's values
@@ -171,8 +171,7 @@ impl ShardConfig {
 
     /// Returns a fixed layout with the configured shard count.
     pub(crate) fn fixed_layout(&self) -> Layout {
-        let shards = self.shards;
-        Layout::Fixed { shards }
+        Layout::Fixed { shards: self.shards }
     }
 
     /// Validates the settings.

@@ -132,7 +132,7 @@ impl Driver {
             read_after_hint: false,
             eager_until: now,
             backoff: context.retry_backoff(),
-            recovery: (context.recoveries).running(format!("assignment/{}", served.keyspace)),
+            recovery: context.recoveries.running(format!("assignment/{}", served.keyspace)),
             random: context.fork_random(),
             shutdown: Shutdown::NotBegun,
             announced_serving: false,
@@ -210,7 +210,8 @@ impl Driver {
     }
 
     fn perform(&mut self, action: Action) {
-        let (membership, keyspace) = (&self.served.membership, &self.served.keyspace);
+        let membership = &self.served.membership;
+        let keyspace = &self.served.keyspace;
         match action {
             Action::Read => self.reload(),
             Action::Start { shard, token, count } => self.queue_start((shard, token), count),
@@ -281,7 +282,8 @@ impl Driver {
     /// Starts a new tenure. The state machine cancels any runs from the previous one.
     fn join(&mut self, incarnation: Incarnation, until: Moment) {
         self.dispatch(Event::Joined { incarnation, until });
-        let (served, context) = (&self.served, &self.served.context);
+        let served = &self.served;
+        let context = &served.context;
         let lease = Lease::new(
             Key::scoped(&context.group, "shard", served.keyspace.as_str()),
             context.member_id.clone(),
@@ -326,8 +328,11 @@ impl Driver {
         } else {
             info!(keyspace = %self.served.keyspace, layout = %request.layout, "serving");
         }
-        let source = request.config.items.clone();
-        self.list = source.map(|it| ListCheck::new(it, self.served.failing.clone()));
+        self.list = request
+            .config
+            .items
+            .clone()
+            .map(|source| ListCheck::new(source, self.served.failing.clone()));
         self.planning = self.plan(&request);
         self.serving = Some(request);
         self.served.state.send_modify(|state| {
@@ -341,8 +346,9 @@ impl Driver {
     }
 
     fn plan(&self, request: &ServeRequest) -> Option<DropGuard> {
-        let (context, membership) = (&self.served.context, &self.served.membership);
-        let (keyspace, served) = (self.served.keyspace.clone(), &request.config);
+        let context = &self.served.context;
+        let keyspace = self.served.keyspace.clone();
+        let served = &request.config;
         let mut config = PlannerConfig::new(keyspace, request.layout, served.routing);
         config.handoff = request.handoff();
         config.reshard_interval = served.reshard_interval;
@@ -353,7 +359,7 @@ impl Driver {
         config.stall_limit = served.stall_limit;
         config.max_document_bytes = self.served.store.max_document_bytes();
         let list = self.list.clone();
-        planner::serve(context, membership, config, served.strategy.clone(), list)
+        planner::serve(context, &self.served.membership, config, served.strategy.clone(), list)
     }
 
     fn stop_serving(&mut self, how: Stop) {
@@ -381,8 +387,8 @@ impl Driver {
     /// profile is left unchanged so that its shards stay reserved (S5). Otherwise the shards are
     /// handed off without waiting for the node's other work.
     fn drain_for_shutdown(&mut self) {
-        let request = self.serving.as_ref();
-        let kept = request.is_some_and(|request| !request.config.grace_period.is_zero());
+        let kept =
+            self.serving.as_ref().is_some_and(|request| !request.config.grace_period.is_zero());
         self.shutdown = if kept && self.served.context.has_static_name {
             let context = &self.served.context;
             let left = context.drain_time_left().filter(|_| context.holds_leases);

@@ -16,7 +16,7 @@ use crate::runtime::context::Context;
 use crate::runtime::watch;
 use crate::shards::failing::FailingWork;
 
-/// Receives granted shards on behalf of `run_shards`, `run_dense` or `Shards`.
+/// Receives granted shards on behalf of `Sharding`, `Items` or `Shards`.
 pub(crate) trait ShardHandler: Send + Sync + 'static {
     /// Starts the work on a granted shard.
     fn start(&self, lease: Arc<ShardLease>);

@@ -39,7 +39,8 @@ impl Keyspaces {
         if let Some(served) = handles.get(keyspace) {
             return served.clone();
         }
-        let (context, membership) = (self.context.clone(), self.membership.clone());
+        let context = self.context.clone();
+        let membership = self.membership.clone();
         let served = Arc::new(ServedKeyspace::new(context, membership, store, keyspace.clone()));
         // The task exits when the node stops.
         drop(self.context.tasks.spawn(Driver::new(served.clone()).run()));
@@ -109,11 +110,11 @@ impl Service {
             match stored {
                 Ok(None) => return Ok(()),
                 Ok(Some(stored)) => {
-                    let document = Document::decode(stored.epoch, &stored.document);
-                    let document = document.map_err(|error| rejected(error.into()))?;
-                    let agreed =
-                        document.agrees_with(layout, config.routing, config.items.is_some());
-                    return agreed.map_err(|mismatch| rejected(mismatch.into()));
+                    let document = Document::decode(stored.epoch, &stored.document)
+                        .map_err(|error| rejected(error.into()))?;
+                    return document
+                        .agrees_with(layout, config.routing, config.items.is_some())
+                        .map_err(|mismatch| rejected(mismatch.into()));
                 }
                 Err(error) if recovery.is_fatal(error.kind()) => {
                     return Err(rejected(error.into()));
@@ -130,7 +131,8 @@ impl Service {
     /// Waits until the node or its runtime shuts down, or the stored keyspace no longer matches the
     /// configuration.
     pub(crate) async fn ended(&self) -> Result<(), AcquireError> {
-        let (context, name) = (&self.served.context, self.served.keyspace.as_str());
+        let context = &self.served.context;
+        let name = self.served.keyspace.as_str();
         let mut state = self.state.clone();
         tokio::select! {
             biased;
@@ -165,8 +167,7 @@ impl Service {
     }
 
     fn runtime_ended(&self) -> AcquireError {
-        let name = self.served.keyspace.to_string();
-        AcquireError::RuntimeEnded { name }
+        AcquireError::RuntimeEnded { name: self.served.keyspace.to_string() }
     }
 }
 

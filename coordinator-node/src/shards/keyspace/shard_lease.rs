@@ -109,11 +109,11 @@ impl ShardLease {
     /// Passes failed work to another member if that is likely to help (N6), and returns whether it
     /// did. The work must have stopped.
     pub(crate) fn move_if_failing(&self) -> bool {
-        let (served, work) = (&self.served, self.work());
-        let should_move = served.failing.should_move(&work);
+        let work = self.work();
+        let should_move = self.served.failing.should_move(&work);
         if should_move {
-            info!(keyspace = %served.keyspace, %work, "work keeps failing; passing it to another member");
-            served.give_up(self.id());
+            info!(keyspace = %self.served.keyspace, %work, "work keeps failing; passing it to another member");
+            self.served.give_up(self.id());
         }
         should_move
     }

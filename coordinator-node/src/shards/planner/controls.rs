@@ -54,7 +54,8 @@ impl ControlWatcher {
     pub(super) async fn next(mut self) -> (Self, Directives) {
         let timing = self.context.timing;
         let give_up_at = self.context.now() + timing.renew_every();
-        let (mut backoff, mut rest) = (FIRST_BACKOFF, Duration::ZERO);
+        let mut backoff = FIRST_BACKOFF;
+        let mut rest = Duration::ZERO;
         let mut is_current = self.reported.is_some();
         let directives = loop {
             if is_current {
@@ -112,8 +113,10 @@ impl ControlWatcher {
         let record = match response {
             Ok(Ok(stored)) => {
                 self.epoch = stored.as_ref().map(|stored| stored.epoch);
-                let record = stored.map(|stored| ControlRecord::decode(&stored.document));
-                record.transpose().map_err(|error| error.to_string())
+                stored
+                    .map(|stored| ControlRecord::decode(&stored.document))
+                    .transpose()
+                    .map_err(|error| error.to_string())
             }
             Ok(Err(error)) if error.kind() == ErrorKind::Rejected => Err(error.to_string()),
             Ok(Err(error)) => {
@@ -136,9 +139,10 @@ impl ControlWatcher {
     /// Extracts the directives. A restart becomes due after a TTL even without its operator, which
     /// may have crashed after fencing off the owners (O4).
     fn directives(&mut self) -> Directives {
-        let (now, ttl) = (self.context.now(), self.context.timing.ttl());
+        let now = self.context.now();
+        let ttl = self.context.timing.ttl();
         let known = std::mem::take(&mut self.abandoned_at);
-        for restart in self.record.restarts.iter_mut().filter(|it| !it.is_due) {
+        for restart in self.record.restarts.iter_mut().filter(|restart| !restart.is_due) {
             let abandoned_at = known.get(&restart.fence).copied().unwrap_or(now + ttl);
             self.abandoned_at.insert(restart.fence, abandoned_at);
             restart.is_due = now >= abandoned_at;

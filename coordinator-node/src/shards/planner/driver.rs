@@ -107,7 +107,6 @@ impl Driver {
         let mut membership_state = membership.state();
         membership_state.mark_changed();
         let keyspace = config.keyspace.clone();
-        let track = |recorder| Box::new(MoveTracker::new(recorder, keyspace.clone()));
         Some(Self {
             locks: context.backend.locks.clone()?,
             members: context.backend.members.clone()?,
@@ -116,11 +115,17 @@ impl Driver {
             hint: CallSlot::new(),
             controls: CallSlot::new(),
             last_known: None,
-            review: Review::new(context.timing.ttl(), list.as_ref().and_then(|it| it.source.key())),
+            review: Review::new(
+                context.timing.ttl(),
+                list.as_ref().and_then(|list| list.source.key()),
+            ),
             list,
             comparison: None,
             items: None,
-            moves: context.history.clone().map(track),
+            moves: context
+                .history
+                .clone()
+                .map(|recorder| Box::new(MoveTracker::new(recorder, keyspace.clone()))),
             machine: Planner::new(config, strategy),
             lease: PlannerLease::CoolingDown(context.now()),
             rounds: Arc::new(context.recoveries.running(format!("planner/{keyspace}"))),
@@ -182,8 +187,7 @@ impl Driver {
     }
 
     fn tick(&mut self) {
-        let campaign_at = self.campaign_at();
-        if campaign_at.is_some_and(|at| self.context.now() >= at) {
+        if self.campaign_at().is_some_and(|at| self.context.now() >= at) {
             self.campaign();
         }
         self.dispatch(Event::Tick);
@@ -210,10 +214,11 @@ impl Driver {
 
     /// Campaigns for this keyspace's planner lease.
     fn campaign(&mut self) {
-        if let Some(list) = self.list.clone().filter(|it| it.source.is_local()) {
+        if let Some(list) = self.list.clone().filter(|list| list.source.is_local()) {
             let compare = list.run(self.context.clone(), self.keyspace.clone());
             self.comparison = Some(self.context.spawn_until_dropped(compare));
         }
+
         let name = format!("planner/{}", self.keyspace);
         let recovery = self.context.recoveries.running(name.clone());
         let config = CampaignConfig {
@@ -232,8 +237,10 @@ impl Driver {
             changed: Arc::default(),
             persistence: Some(Persistence::new(recovery)),
         };
+
         let elected = keep_campaigning(self.context.clone(), self.locks.clone(), config);
-        let (context, rounds) = (self.context.clone(), self.rounds.clone());
+        let context = self.context.clone();
+        let rounds = self.rounds.clone();
         self.lease = PlannerLease::Campaigning(Box::pin(async move {
             let mut elected = pin!(elected);
             if rounds.is_failing() {
@@ -257,9 +264,10 @@ impl Driver {
                 debug!(keyspace = %self.keyspace, member = %self.context.member_id, %token, "planning");
                 self.gauge(1.0);
                 self.comparison = None;
-                let list = self.list.as_ref();
-                self.items =
-                    list.map(|it| it.source.follow(&self.context, &self.keyspace, &it.failing));
+                self.items = self
+                    .list
+                    .as_ref()
+                    .map(|list| list.source.follow(&self.context, &self.keyspace, &list.failing));
                 self.dispatch(Event::Leading { token });
                 self.watch_controls();
             }
@@ -293,7 +301,7 @@ impl Driver {
         let (Some(list), Some(_)) = (&self.list, &self.items) else {
             return false;
         };
-        let verdict = (self.review).step(self.context.now(), self.machine.is_settled());
+        let verdict = self.review.step(self.context.now(), self.machine.is_settled());
         if let Some(error) = self.review.take_problem() {
             let name = format!("item-list/{}", self.keyspace);
             warn!(keyspace = %self.keyspace, "{error}");
@@ -377,7 +385,7 @@ impl Driver {
         }
         if self.items.is_some() {
             // Review the list first, or the first plan could start items that it lacks.
-            (self.review).observe(&event, &self.keyspace, self.context.instance);
+            self.review.observe(&event, &self.keyspace, self.context.instance);
             self.review_list();
         }
         self.dispatch(event);
@@ -423,7 +431,8 @@ impl Driver {
             return;
         }
         self.last_known = Some(known);
-        let (members, context) = (self.members.clone(), self.context.clone());
+        let members = self.members.clone();
+        let context = self.context.clone();
         self.hint.start(async move {
             if nothing_new {
                 let after = context.now() + context.timing.clock_check_interval();
@@ -443,7 +452,8 @@ impl Driver {
     }
 
     fn lead(&self, request: u64, token: FencingToken) {
-        let (store, context) = (self.assignments.clone(), self.context.clone());
+        let store = self.assignments.clone();
+        let context = self.context.clone();
         let keyspace = self.keyspace.clone();
         let call = async move { store.lead(&context.group, &keyspace, token).await };
         let event = move |answer| Event::LeadAnswered { request, answer };
@@ -451,7 +461,8 @@ impl Driver {
     }
 
     fn load(&self, request: u64) {
-        let (store, context) = (self.assignments.clone(), self.context.clone());
+        let store = self.assignments.clone();
+        let context = self.context.clone();
         let keyspace = self.keyspace.clone();
         let call = async move { store.load(&context.group, &keyspace).await };
         let event = move |answer| Event::LoadAnswered { request, answer };
@@ -459,7 +470,8 @@ impl Driver {
     }
 
     fn read_snapshot(&self, request: u64) {
-        let (store, context) = (self.members.clone(), self.context.clone());
+        let store = self.members.clone();
+        let context = self.context.clone();
         let call = async move { store.snapshot(&context.group).await.map(Arc::new) };
         let event = move |answer| Event::SnapshotAnswered { request, answer };
         self.send(call, MembershipError::kind, event);
@@ -476,8 +488,11 @@ impl Driver {
         if let Some(moves) = &mut self.moves {
             moves.planned(&plan);
         }
-        let (store, context) = (self.assignments.clone(), self.context.clone());
-        let (request, group) = (plan.request, context.group.clone());
+
+        let store = self.assignments.clone();
+        let context = self.context.clone();
+        let request = plan.request;
+        let group = context.group.clone();
         let mut swap = Swap::new(group, self.keyspace.clone(), plan.token, plan.document);
         swap.expected = plan.expected;
         swap.floor = plan.floor;
@@ -504,7 +519,9 @@ impl Driver {
         warn!(keyspace = %self.keyspace, %member, %incarnation, cause = why, "evicting");
         let labels = [("keyspace", self.keyspace.as_str()), ("cause", label)];
         telemetry::count(telemetry::EVICTIONS, 1, &labels);
-        let (store, context) = (self.members.clone(), self.context.clone());
+
+        let store = self.members.clone();
+        let context = self.context.clone();
         let id = member.clone();
         let call = async move { store.evict(&context.group, &id, incarnation).await };
         let event = move |answer| Event::EvictAnswered { life: (member, incarnation), answer };
@@ -519,8 +536,10 @@ impl Driver {
         kind_of: fn(&E) -> ErrorKind,
         event: impl FnOnce(Result<T, ErrorKind>) -> Event + Send + 'static,
     ) {
-        let (context, keyspace) = (self.context.clone(), self.keyspace.clone());
-        let (sent_at, rounds) = (context.now(), self.rounds.clone());
+        let context = self.context.clone();
+        let keyspace = self.keyspace.clone();
+        let sent_at = context.now();
+        let rounds = self.rounds.clone();
         let term = match &self.lease {
             PlannerLease::Leading { held, .. } => Some(held.state.clone()),
             PlannerLease::CoolingDown(_) | PlannerLease::Campaigning(_) => None,
@@ -528,7 +547,7 @@ impl Driver {
         self.in_flight.push(Box::pin(async move {
             let answer = context.response(sent_at, call).await;
             // A request that outlives its term isn't retried, so nothing would clear its error.
-            let rounds = term.is_some_and(|it| it.token().is_ok()).then_some(rounds);
+            let rounds = term.is_some_and(|term| term.token().is_ok()).then_some(rounds);
             let answer = match answer {
                 Ok(answer) => answer,
                 Err(why) => {
@@ -550,7 +569,8 @@ impl Driver {
     }
 
     fn log_resignation(&self, cause: &ResignCause) {
-        let (keyspace, member) = (&self.keyspace, &self.context.member_id);
+        let keyspace = &self.keyspace;
+        let member = &self.context.member_id;
         // A rejection has already been logged with its cause.
         if let ResignCause::Superseded { .. } | ResignCause::Rejected = cause {
             info!(%keyspace, %member, %cause, "no longer planning");
@@ -582,8 +602,9 @@ impl Driver {
     }
 
     fn log_stored(&self, epoch: Epoch, summary: Summary) {
-        let (granted, revoked, freed) = (summary.granted, summary.revoked, summary.freed);
-        let (keyspace, member) = (self.keyspace.as_str(), &self.context.member_id);
+        let Summary { granted, revoked, freed, .. } = summary;
+        let keyspace = self.keyspace.as_str();
+        let member = &self.context.member_id;
         info!(keyspace, %member, %epoch, granted, revoked, freed, "assigned");
         for (what, shards) in [("granted", granted), ("revoked", revoked), ("freed", freed)] {
             let labels = [("keyspace", keyspace), ("what", what)];

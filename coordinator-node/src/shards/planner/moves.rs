@@ -59,10 +59,10 @@ impl MoveTracker {
             }
             PlannerEvent::LoadAnswered { answer: Ok(stored), .. } => self.loaded(stored.as_ref()),
             PlannerEvent::SnapshotAnswered { answer: Ok(snapshot), .. } => {
-                self.snapshot = snapshot.clone()
+                self.snapshot = snapshot.clone();
             }
             PlannerEvent::SwapAnswered { request, answer: Ok(Swapped::Stored(epoch)) } => {
-                self.stored(*request, *epoch)
+                self.stored(*request, *epoch);
             }
             PlannerEvent::EvictAnswered { life, answer: Ok(Eviction::Marked) } => {
                 self.evicted.insert(life.clone());
@@ -72,7 +72,7 @@ impl MoveTracker {
     }
 
     fn loaded(&mut self, stored: Option<&StoredDocument>) {
-        match stored.and_then(|it| Document::decode(it.epoch, &it.document).ok()) {
+        match stored.and_then(|stored| Document::decode(stored.epoch, &stored.document).ok()) {
             Some(document) => self.remember(document),
             None => self.document = None,
         }
@@ -95,10 +95,10 @@ impl MoveTracker {
         if self.established.is_empty() || !document.slots.iter().any(is_moving) {
             let owners: BTreeSet<_> = document.slots.iter().filter_map(Slot::owner).collect();
             // A member that has lost all of its shards isn't new when it gets some back.
-            (self.established)
+            self.established
                 .retain(|(id, incarnation)| self.snapshot.get(id, *incarnation).is_some());
-            let owners = owners.iter().filter_map(|at| document.member(*at));
-            self.established.extend(owners.cloned());
+            let members = owners.iter().filter_map(|index| document.member(*index)).cloned();
+            self.established.extend(members);
         }
         self.evicted.retain(|member| document.members.contains(member));
         self.document = Some(document);
@@ -108,9 +108,10 @@ impl MoveTracker {
         let mut known = std::mem::take(&mut self.revocations);
         for (shard, slot) in new.numbered() {
             if let Slot::Revoking { token, .. } = *slot {
-                let cause = known.remove(&(shard, token));
-                let cause = cause.or_else(|| self.revocation_cause(shard));
-                (self.revocations).extend(cause.map(|cause| ((shard, token), cause)));
+                let cause = known.remove(&(shard, token)).or_else(|| self.revocation_cause(shard));
+                if let Some(cause) = cause {
+                    self.revocations.insert((shard, token), cause);
+                }
             }
         }
     }
@@ -122,11 +123,11 @@ impl MoveTracker {
         };
         let (id, incarnation) = old.owner(shard)?;
         let reports = &self.snapshot.get(id, *incarnation)?.report;
-        let report = reports.get(&self.keyspace).filter(|it| it.seen >= token);
-        if report.is_some_and(|it| it.draining.contains(&shard)) {
+        let report = reports.get(&self.keyspace).filter(|report| report.seen >= token);
+        if report.is_some_and(|report| report.draining.contains(&shard)) {
             Some(format!("it kept failing or stalled on {id}"))
         } else {
-            (self.directives.is_cordoned(id)).then(|| format!("{id} was cordoned"))
+            self.directives.is_cordoned(id).then(|| format!("{id} was cordoned"))
         }
     }
 
@@ -142,16 +143,21 @@ impl MoveTracker {
                 moves.entry((old.owner(shard), new.owner(shard), cause)).or_default().push(shard);
             }
         }
+
         for ((from, to, cause), shards) in moves {
             for shards in shards.chunks(MAX_SHARDS_PER_ENTRY) {
-                let names = (shards.iter()).filter_map(|it| old.item(*it).or(new.item(*it)));
                 let mut bytes = 0;
-                let names = names.take_while(|name| {
-                    bytes += name.len() + 2;
-                    bytes <= MAX_NAME_BYTES
-                });
+                let items = shards
+                    .iter()
+                    .filter_map(|shard| old.item(*shard).or(new.item(*shard)))
+                    .take_while(|name| {
+                        bytes += name.len() + 2;
+                        bytes <= MAX_NAME_BYTES
+                    })
+                    .map(str::to_owned)
+                    .collect();
                 self.recorder.record(&HistoryEntry {
-                    items: names.map(str::to_owned).collect(),
+                    items,
                     from: from.map(|(id, _)| id.clone()),
                     to: to.map(|(id, _)| id.clone()),
                     shards: shards.to_vec(),

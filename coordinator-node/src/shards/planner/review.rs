@@ -71,7 +71,9 @@ impl Review {
     }
 
     pub(super) fn end_term(&mut self) {
-        (self.pending, self.stored, self.members) = (None, None, None);
+        self.pending = None;
+        self.stored = None;
+        self.members = None;
         self.phase = Phase::Unreviewed;
     }
 
@@ -96,13 +98,14 @@ impl Review {
         match event {
             _ if self.phase == Phase::Trusted => {}
             PlannerEvent::LeadAnswered { answer: Ok(PlannerFence::Led(stored)), .. } => {
-                let document = stored.as_ref().map(|it| Document::decode(it.epoch, &it.document));
-                let document = document.and_then(Result::ok);
+                let document = stored
+                    .as_ref()
+                    .and_then(|stored| Document::decode(stored.epoch, &stored.document).ok());
                 self.stored = Some(document.map(Stored::new).unwrap_or_default());
                 self.accept_edits();
             }
             PlannerEvent::SnapshotAnswered { answer: Ok(snapshot), .. } => {
-                self.observe_members(snapshot, set, own)
+                self.observe_members(snapshot, set, own);
             }
             _ => {}
         }
@@ -111,15 +114,18 @@ impl Review {
     /// An edited item isn't missing, and keeping its old version would run both.
     fn accept_edits(&mut self) {
         if let (Some(key), Some(list), Some(stored)) = (self.key, &self.pending, &mut self.stored) {
-            let latest: BTreeMap<_, _> = list.iter().map(|it| (key(it), it)).collect();
-            stored.items = (stored.items.iter())
-                .map(|it| latest.get(key(it)).copied().unwrap_or(it).clone())
+            let latest: BTreeMap<_, _> = list.iter().map(|item| (key(item), item)).collect();
+            stored.items = stored
+                .items
+                .iter()
+                .map(|item| latest.get(key(item)).copied().unwrap_or(item).clone())
                 .collect();
         }
     }
 
     fn observe_members(&mut self, snapshot: &Snapshot, set: &Keyspace, own: Instance) {
-        let (mut live, mut peers) = (BTreeSet::new(), BTreeSet::new());
+        let mut live = BTreeSet::new();
+        let mut peers = BTreeSet::new();
         for member in snapshot.live() {
             let key = (member.id.clone(), member.incarnation);
             if member.instance != own && member.profile.keyspaces.contains(set) {
@@ -138,15 +144,18 @@ impl Review {
     /// Call this after each event of an active planner, of which heartbeats provide a steady stream.
     /// `is_settled` says whether it has handled any failover.
     pub(super) fn step(&mut self, now: Moment, is_settled: bool) -> Option<Verdict> {
-        let (list, (live, peers)) = (self.pending.as_ref()?, self.members.as_ref()?);
+        let list = self.pending.as_ref()?;
+        let (live, peers) = self.members.as_ref()?;
         let Stored { items, owners } = self.stored.as_ref()?;
         if self.phase == Phase::Unconfirmed {
             return (is_settled && !peers.is_empty()).then(|| self.pass(now));
         }
+
         let missing: Vec<_> = items.difference(list).collect();
-        let is_running = owners.iter().any(|it| live.contains(it));
-        if let (Phase::Unreviewed, true, Some(example)) =
-            (self.phase, is_running, list.difference(items).next())
+        let is_running = owners.iter().any(|owner| live.contains(owner));
+        if self.phase == Phase::Unreviewed
+            && is_running
+            && let Some(example) = list.difference(items).next()
         {
             warn!(
                 "adding items such as `{example}`, which the previous planner didn't have; if they \
@@ -157,6 +166,7 @@ impl Review {
             self.phase = Phase::Trusted;
             return self.pending.take().map(Verdict::Apply);
         };
+
         let lacks = format!(
             "this member's list lacks {} of the {} items, such as `{example}`",
             missing.len(),
@@ -166,8 +176,7 @@ impl Review {
             Phase::Doubted(since) => since,
             Phase::Unreviewed | Phase::Unconfirmed | Phase::Trusted => now,
         };
-        let mut asked = self.asked.iter();
-        if asked.any(|(asked, until)| asked == peers && now < *until) {
+        if self.asked.as_ref().is_some_and(|(asked, until)| asked == peers && now < *until) {
             self.phase = Phase::Trusted;
             return self.pending.take().map(Verdict::Apply);
         }
@@ -190,7 +199,7 @@ impl Review {
     }
 
     fn pass(&mut self, now: Moment) -> Verdict {
-        let peers = self.members.take().unwrap_or_default().1;
+        let (_, peers) = self.members.take().unwrap_or_default();
         let turns = u32::try_from(peers.len()).unwrap_or(u32::MAX);
         let until = now + (self.ttl * TURN_TTLS).saturating_mul(turns);
         self.asked = Some((peers, until));
@@ -200,11 +209,11 @@ impl Review {
 
 impl Stored {
     fn new(document: Document) -> Self {
-        let slots = document.numbered();
-        let kept = slots.filter(|(_, slot)| !matches!(slot, Slot::Revoking { next: None, .. }));
-        Self {
-            items: (kept.filter_map(|(shard, _)| Some(document.item(shard)?.into()))).collect(),
-            owners: document.members,
-        }
+        let items = document
+            .numbered()
+            .filter(|(_, slot)| !matches!(slot, Slot::Revoking { next: None, .. }))
+            .filter_map(|(shard, _)| Some(document.item(shard)?.into()))
+            .collect();
+        Self { items, owners: document.members }
     }
 }

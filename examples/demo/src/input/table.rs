@@ -40,19 +40,21 @@ pub(super) fn read<const N: usize>(
     columns: [&'static str; N],
 ) -> Result<Vec<[Field; N]>, TableError> {
     let text = decode(bytes);
-    let names = |separator: &u8| {
-        let header = lines(&text, *separator).flatten().find(Line::is_header);
-        header.map_or(0, |header| header.names(&columns))
+    let columns_found = |separator: &u8| {
+        lines(&text, *separator)
+            .flatten()
+            .find(Line::is_header)
+            .map_or(0, |header| header.names(&columns))
     };
-    let separator = SEPARATORS.into_iter().max_by_key(names).unwrap_or(b',');
+    let separator = SEPARATORS.into_iter().max_by_key(columns_found).unwrap_or(b',');
+
     let all: Vec<Line> = lines(&text, separator).collect::<Result<_, _>>()?;
     let titles = all.iter().position(Line::is_header).unwrap_or(0);
     let [header, rows @ ..] = &all[titles..] else {
         return Ok(Vec::new());
     };
     let indices = header.indices(columns)?;
-    let fields = |row: &Line| row.fields(header.values.len(), indices);
-    rows.iter().map(fields).collect()
+    rows.iter().map(|row| row.fields(header.values.len(), indices)).collect()
 }
 
 /// Decodes UTF-8 and UTF-16. Line endings become `\n`, and invalid bytes become U+FFFD.
@@ -79,8 +81,7 @@ fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
 
 /// Truncates text and strips control characters for use in an error message.
 pub(super) fn excerpt(text: &str) -> String {
-    let printable = |char: char| if char.is_control() { ' ' } else { char };
-    text.chars().take(60).map(printable).collect()
+    text.chars().take(60).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 /// A CSV record. It spans several lines if a quoted value contains line breaks.
@@ -101,8 +102,10 @@ impl Line {
 
     /// Counts the values that match one of the given column names.
     fn names(&self, columns: &[&str]) -> usize {
-        let is_name = |value: &&String| columns.iter().any(|name| value.eq_ignore_ascii_case(name));
-        self.values.iter().filter(is_name).count()
+        self.values
+            .iter()
+            .filter(|value| columns.iter().any(|name| value.eq_ignore_ascii_case(name)))
+            .count()
     }
 
     /// Finds each column by its name.
@@ -112,8 +115,8 @@ impl Line {
     ) -> Result<[(&'static str, usize); N], TableError> {
         let mut indices = columns.map(|name| (name, 0));
         for (name, index) in &mut indices {
-            let is_named = |at: &usize| self.values[*at].eq_ignore_ascii_case(name);
-            let mut found = (0..self.values.len()).filter(is_named);
+            let mut found = (0..self.values.len())
+                .filter(|column| self.values[*column].eq_ignore_ascii_case(name));
             let (Some(only), None) = (found.next(), found.next()) else {
                 return Err(TableError::Column { line: self.number, found: self.excerpt(), name });
             };
@@ -155,8 +158,8 @@ fn lines(text: &str, separator: u8) -> impl Iterator<Item = Result<Line, TableEr
         .flexible(true)
         .delimiter(separator)
         .from_reader(text.as_bytes());
-    let lines = iter::from_fn(move || read_line(&mut reader, text).transpose());
-    lines.filter(|line| line.as_ref().map_or(true, |line| line.filled() > 0))
+    iter::from_fn(move || read_line(&mut reader, text).transpose())
+        .filter(|line| line.as_ref().map_or(true, |line| line.filled() > 0))
 }
 
 /// Reads the next line, or returns `None` at EOF.
@@ -177,14 +180,13 @@ fn read_line(reader: &mut csv::Reader<&[u8]>, text: &str) -> Result<Option<Line>
         // An unclosed quote may have swallowed the following rows.
         return Err(TableError::OpenQuote { line: number, found: excerpt(raw) });
     }
-    let values = record.iter().map(|value| unquoted(value).to_owned());
-    Ok(Some(Line { number, values: values.collect() }))
+    let values = record.iter().map(|value| unquoted(value).to_owned()).collect();
+    Ok(Some(Line { number, values }))
 }
 
 /// Trims whitespace and surrounding quotes. The CSV reader treats a quote that follows a space as
 /// literal text.
 fn unquoted(value: &str) -> &str {
     let value = value.trim();
-    let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    inner.map_or(value, str::trim)
+    value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).map_or(value, str::trim)
 }

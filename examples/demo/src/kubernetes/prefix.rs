@@ -24,8 +24,9 @@ impl Sandbox for Prefix {
     async fn create(url: &str) -> anyhow::Result<Self> {
         let name = format!("coordinator-demo-{:08x}", rand::random::<u32>());
         // A random prefix can't have earlier holders, so it needs no quarantine.
-        let config = KubernetesConfig::from_url(url)?.prefix(&name).trust_empty_store(true);
-        let kubernetes = KubernetesBackend::connect(config.migrate(true)).await?;
+        let config =
+            KubernetesConfig::from_url(url)?.prefix(&name).trust_empty_store(true).migrate(true);
+        let kubernetes = KubernetesBackend::connect(config).await?;
         Ok(Self { name, kubernetes })
     }
 

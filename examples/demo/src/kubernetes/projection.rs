@@ -19,8 +19,8 @@ pub(crate) struct Projector {
 
 impl on_store::Projector for Projector {
     async fn open(setup: &Setup, _: &str, tools: Tools) -> anyhow::Result<(Self, Backend)> {
-        let config = KubernetesConfig::from_url(&setup.url)?.prefix(&setup.sandbox);
-        let backend = KubernetesBackend::connect(config.migrate(false)).await?;
+        let config = KubernetesConfig::from_url(&setup.url)?.prefix(&setup.sandbox).migrate(false);
+        let backend = KubernetesBackend::connect(config).await?;
         Ok((Self { tools }, backend.into()))
     }
 

@@ -14,8 +14,8 @@ pub(crate) struct Projector {
 
 impl on_store::Projector for Projector {
     async fn open(setup: &Setup, _: &str, tools: Tools) -> anyhow::Result<(Self, Backend)> {
-        let config = MySqlConfig::from_url(&setup.url)?.prefix(&setup.sandbox);
-        let backend = MySqlBackend::connect(config.migrate(false)).await?;
+        let config = MySqlConfig::from_url(&setup.url)?.prefix(&setup.sandbox).migrate(false);
+        let backend = MySqlBackend::connect(config).await?;
         let commits = Commits::new(&setup.url, &setup.sandbox)?;
         Ok((Self { commits, tools }, backend.into()))
     }
@@ -33,6 +33,7 @@ impl on_store::Projector for Projector {
         let mut position: usize = shard.load_in(&mut tx).await?.unwrap_or(0);
         tx.commit().await?;
         ownership.claimed(position);
+
         while let Some(batch) =
             shard.until_drain(self.tools.source.next_batch(index, position)).await
         {

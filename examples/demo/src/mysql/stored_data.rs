@@ -25,11 +25,11 @@ pub(super) struct Commits {
 
 impl Commits {
     pub(super) fn new(url: &str, prefix: &str) -> anyhow::Result<Self> {
-        let pool = MySqlPoolOptions::new().max_connections(CONNECTIONS);
-        Ok(Self {
-            pool: pool.connect_lazy(url).context("invalid MySQL URL")?,
-            table: format!("{prefix}_commits"),
-        })
+        let pool = MySqlPoolOptions::new()
+            .max_connections(CONNECTIONS)
+            .connect_lazy(url)
+            .context("invalid MySQL URL")?;
+        Ok(Self { pool, table: format!("{prefix}_commits") })
     }
 
     /// There is deliberately no unique constraint on events, so that duplicates would be visible.
@@ -40,7 +40,8 @@ impl Commits {
              deletions bigint unsigned) engine = InnoDB, charset = utf8mb4",
             self.table
         );
-        sqlx::query(AssertSqlSafe(create)).execute(&self.pool).await.map(drop)
+        sqlx::query(AssertSqlSafe(create)).execute(&self.pool).await?;
+        Ok(())
     }
 
     pub(super) async fn insert(

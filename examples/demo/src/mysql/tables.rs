@@ -26,9 +26,10 @@ impl Sandbox for Tables {
     async fn create(url: &str) -> anyhow::Result<Self> {
         let prefix = format!("coordinator_demo_{:08x}", rand::random::<u32>());
         // A random prefix can't have earlier holders, so it needs no quarantine.
-        let config = MySqlConfig::from_url(url)?.prefix(&prefix).trust_empty_store(true);
+        let config =
+            MySqlConfig::from_url(url)?.prefix(&prefix).trust_empty_store(true).migrate(true);
         let commits = Commits::new(url, &prefix)?;
-        let mysql = MySqlBackend::connect(config.migrate(true)).await?;
+        let mysql = MySqlBackend::connect(config).await?;
         let tables = Self { prefix, mysql, commits };
         if let Err(error) = tables.commits.create().await {
             tables.remove().await?;
@@ -48,8 +49,9 @@ impl Sandbox for Tables {
     async fn remove(self) -> anyhow::Result<()> {
         // Stop the backend first because it may still write.
         drop(self.mysql);
-        let dropped = drop_tables(&self.commits.pool, &self.prefix).await;
-        dropped.with_context(|| format!("cannot drop the tables that start with `{}`", self.prefix))
+        drop_tables(&self.commits.pool, &self.prefix)
+            .await
+            .with_context(|| format!("cannot drop the tables that start with `{}`", self.prefix))
     }
 }
 

@@ -176,21 +176,23 @@ async fn serve<D: Projector>(
         .start()
         .await?;
     reporter.send_report(ReportKind::Live);
-    let shards = ShardConfig::new(KEYSPACE, run.shards.get()).drain_timeout(DRAIN);
+
+    let config = ShardConfig::new(KEYSPACE, run.shards.get()).drain_timeout(DRAIN);
     let projector = Arc::new(projector);
-    node.run_shards(shards, move |shard| project_and_report(shard, projector.clone())).await?;
-    Ok(node.shutdown().await?)
+    node.sharding(config).run(move |shard| project_and_report(shard, projector)).await?;
+    node.shutdown().await?;
+    Ok(())
 }
 
 /// Projects a shard, and reports any failure other than losing the shard. Failed work is retried.
 async fn project_and_report<D: Projector>(shard: OwnedShard, projector: Arc<D>) -> WorkResult {
-    let (view, index) = (shard.view(), usize::from(shard.id().get()));
+    let view = shard.view();
+    let index = usize::from(shard.id().get());
     let done = projector.project(shard).await;
     if let Err(error) = &done
         && view.token().is_ok()
     {
-        let why = error.to_string();
-        let failed = ReportKind::WorkFailed { shard: index, why };
+        let failed = ReportKind::WorkFailed { shard: index, why: error.to_string() };
         projector.tools().reporter.send_report(failed);
     }
     done
@@ -207,9 +209,9 @@ fn instant(shown: Duration) -> Instant {
 async fn end_of_input() {
     let (ended, seen) = oneshot::channel::<()>();
     thread::spawn(move || {
-        let read = io::copy(&mut io::stdin(), &mut io::sink());
         // Treat a read error as EOF.
-        drop((read, ended));
+        io::copy(&mut io::stdin(), &mut io::sink()).ok();
+        drop(ended);
     });
     // The error is expected: the thread signals by dropping the sender.
     seen.await.ok();

@@ -85,13 +85,13 @@ impl Processes {
             // Only the parent receives Ctrl-C. It then stops the nodes.
             .process_group(0)
             .spawn()?;
+
         let mut keepalive = child.stdin.take();
         let reported = keepalive.as_mut().map(|keepalive| writeln!(keepalive, "{}", self.setup));
         let id = self.recorder.started(name);
         if let Some(output) = child.stdout.take() {
             let recorder = self.recorder.clone();
-            let read = move || listen(&recorder, id, BufReader::new(output));
-            self.readers.push(thread::spawn(read));
+            self.readers.push(thread::spawn(move || listen(&recorder, id, BufReader::new(output))));
         }
         let process = Process { name: name.to_owned(), id, child, keepalive };
         match reported {
@@ -112,8 +112,7 @@ impl Processes {
 
     /// Returns whether all leaving nodes have exited.
     fn have_left(&mut self) -> bool {
-        let runs = |process: &mut Process| !matches!(process.child.try_wait(), Ok(Some(_)));
-        self.leaving.retain_mut(runs);
+        self.leaving.retain_mut(|process| !matches!(process.child.try_wait(), Ok(Some(_))));
         self.leaving.is_empty()
     }
 }

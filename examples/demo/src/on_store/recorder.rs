@@ -8,7 +8,7 @@ use coordinator_node::FencingToken;
 
 use super::report::{Report, ReportKind, machine_time};
 use crate::observer::{OwnershipId, Trust};
-use crate::state::{NodeState, Phase, Tone};
+use crate::state::{Phase, Tone};
 use crate::world::World;
 
 /// How long to wait for a frozen process, whose earlier reports may still be in flight.
@@ -111,14 +111,16 @@ impl Recorder {
 
     /// Records that a process has been frozen.
     pub(super) fn frozen(&self, id: SourceId) {
-        let (mut received, at) = (self.received(), machine_time());
+        let mut received = self.received();
+        let at = machine_time();
         received.sources[id.0].state = State::Frozen { at };
         received.arrives(at, id, Event::Frozen);
     }
 
     /// Records that a process is about to resume.
     pub(super) fn thawed(&self, id: SourceId) {
-        let (mut received, at) = (self.received(), machine_time());
+        let mut received = self.received();
+        let at = machine_time();
         let source = &mut received.sources[id.0];
         source.state = State::Running;
         source.seen = Some(at);
@@ -126,7 +128,8 @@ impl Recorder {
 
     /// Records that a process is about to be killed. The store may detect its exit before we do.
     pub(super) fn killed(&self, id: SourceId) {
-        let (mut received, at) = (self.received(), machine_time());
+        let mut received = self.received();
+        let at = machine_time();
         let source = &mut received.sources[id.0];
         source.may_end = true;
         if source.state != State::Ended {
@@ -136,7 +139,8 @@ impl Recorder {
 
     /// Records that a process has exited and all its output has been read.
     pub(super) fn ended(&self, id: SourceId) {
-        let (mut received, at) = (self.received(), machine_time());
+        let mut received = self.received();
+        let at = machine_time();
         let source = &mut received.sources[id.0];
         if let State::Dying { since } = std::mem::replace(&mut source.state, State::Ended) {
             // The process was alive at least until its last report.
@@ -153,8 +157,7 @@ impl Recorder {
 
     fn apply_ready(&self, received: &mut Received) {
         let now = machine_time();
-        let seen = received.sources.iter();
-        let horizon = seen.filter_map(|source| source.watermark(now)).min();
+        let horizon = received.sources.iter().filter_map(|source| source.watermark(now)).min();
         while let Some(next) = received.waiting.first_entry()
             && horizon.is_none_or(|horizon| next.key().0 <= horizon)
         {
@@ -179,8 +182,7 @@ impl Recorder {
             Event::Ended => {
                 self.end_ownerships(at, source);
                 if !source.may_end {
-                    let what = format!("process {} exited unexpectedly", source.name);
-                    self.world.violated(what);
+                    self.world.violated(format!("process {} exited unexpectedly", source.name));
                 }
             }
         }
@@ -200,9 +202,11 @@ impl Recorder {
             ReportKind::Live => {
                 let mut record = self.world.record();
                 // A fault may have changed the node's phase in the meantime.
-                let joining =
-                    |node: &&mut NodeState| node.name == name && node.phase == Phase::Joining;
-                if let Some(node) = record.nodes.iter_mut().find(joining) {
+                let joining = record
+                    .nodes
+                    .iter_mut()
+                    .find(|node| node.name == name && node.phase == Phase::Joining);
+                if let Some(node) = joining {
                     node.phase = Phase::Live;
                 }
                 drop(record);
@@ -211,8 +215,7 @@ impl Recorder {
             ReportKind::Left => {
                 source.may_end = true;
                 self.world.set_phase(name, Phase::Left);
-                let text = format!("{name} left");
-                self.world.log_at(at, Tone::Plain, text);
+                self.world.log_at(at, Tone::Plain, format!("{name} left"));
             }
             ReportKind::WorkFailed { shard, why } => {
                 let text = format!("{name} is retrying shard {shard}: {why}");
@@ -238,8 +241,7 @@ impl Recorder {
                 if let Some(id) = source.ownerships.get(&ownership) {
                     self.record_ownership(at, name, *id, &what);
                 } else {
-                    let text = format!("{name} reported unknown ownership {ownership}");
-                    self.world.violated(text);
+                    self.world.violated(format!("{name} reported unknown ownership {ownership}"));
                 }
             }
         }

@@ -48,8 +48,7 @@ impl Reporter {
             let mut reports = self.reports();
             let mut news = Vec::new();
             for (ownership, open) in &mut reports.open {
-                let until = trusted_until(&open.view);
-                if let Some(until) = until
+                if let Some(until) = trusted_until(&open.view)
                     && until > open.reported + WORTH_REPORTING
                 {
                     open.reported = until;
@@ -113,18 +112,15 @@ impl Ownership {
     }
 
     pub(crate) fn claimed(&self, position: usize) {
-        let ownership = self.id;
-        self.reporter.send_report(ReportKind::Claimed { ownership, position });
+        self.reporter.send_report(ReportKind::Claimed { ownership: self.id, position });
     }
 
     pub(super) fn folded(&self) {
-        let ownership = self.id;
-        self.reporter.send_report(ReportKind::Folded { ownership });
+        self.reporter.send_report(ReportKind::Folded { ownership: self.id });
     }
 
     pub(crate) fn saved(&self, position: usize) {
-        let ownership = self.id;
-        self.reporter.send_report(ReportKind::Saved { ownership, position });
+        self.reporter.send_report(ReportKind::Saved { ownership: self.id, position });
     }
 
     pub(crate) fn drained(&self) {
@@ -132,10 +128,9 @@ impl Ownership {
     }
 
     fn end(&self, drained: bool) {
-        let ownership = self.id;
         let mut reports = self.reporter.reports();
-        if reports.open.remove(&ownership).is_some() {
-            write_line(&reports, ReportKind::Ended { ownership, drained });
+        if reports.open.remove(&self.id).is_some() {
+            write_line(&reports, ReportKind::Ended { ownership: self.id, drained });
         }
     }
 }

@@ -37,6 +37,7 @@ impl on_store::Projector for Projector {
         let mut position: usize = shard.load_in(&mut tx).await?.unwrap_or(0);
         tx.commit().await?;
         ownership.claimed(position);
+
         while let Some(batch) =
             shard.until_drain(self.tools.source.next_batch(index, position)).await
         {

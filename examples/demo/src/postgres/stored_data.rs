@@ -158,8 +158,7 @@ impl StoredData {
                 insertions: u64::try_from(insertions)?,
                 deletions: u64::try_from(deletions)?,
             };
-            let authors = shards.entry(usize::try_from(shard)?).or_default();
-            authors.insert(author, totals);
+            shards.entry(usize::try_from(shard)?).or_default().insert(author, totals);
         }
         Ok(shards)
     }

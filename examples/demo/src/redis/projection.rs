@@ -20,8 +20,7 @@ impl on_store::Projector for Projector {
         let redis = RedisBackend::connect(space.config()?).await?;
         let client = space.client().clone();
         let backend = redis.clone().into();
-        let projector = Self { redis, client, tools };
-        Ok((projector, backend))
+        Ok((Self { redis, client, tools }, backend))
     }
 
     fn tools(&self) -> &Tools {
@@ -38,6 +37,7 @@ impl on_store::Projector for Projector {
         let mut position: usize = shard.load().await?.unwrap_or(0);
         let mut totals = keys.totals(&self.client).await?;
         ownership.claimed(position);
+
         while let Some(batch) =
             shard.until_drain(self.tools.source.next_batch(index, position)).await
         {

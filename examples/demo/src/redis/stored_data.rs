@@ -40,8 +40,7 @@ impl Keys {
     pub(super) async fn totals(&self, client: &redis::Client) -> anyhow::Result<Authors> {
         let mut connection = client.get_multiplexed_async_connection().await?;
         let found: BTreeMap<String, String> = connection.hgetall(&self.totals).await?;
-        let read = found.into_iter().map(|(author, text)| Ok((author, sums(&text)?)));
-        read.collect()
+        found.into_iter().map(|(author, text)| Ok((author, sums(&text)?))).collect()
     }
 
     /// Adds the writes for a batch of the shard's events.
@@ -96,10 +95,14 @@ impl StoredData {
 
     /// Returns a shard's checkpoint position and fences out any further writes.
     async fn position(&self, shard: usize) -> anyhow::Result<usize> {
-        let store = self.backend.checkpoints.as_ref();
-        let store = store.context("the backend does not support checkpoints")?;
+        let store = self
+            .backend
+            .checkpoints
+            .as_ref()
+            .context("the backend does not support checkpoints")?;
         let token = FencingToken::new(NUMBER_LIMIT - 1);
-        let (group, keyspace) = (GROUP.into(), KEYSPACE.into());
+        let group = GROUP.into();
+        let keyspace = KEYSPACE.into();
         match store.load(&group, &keyspace, shard_id(shard)?, token).await? {
             Load::Loaded(None) => Ok(0),
             Load::Loaded(Some(position)) => Ok(position.as_str().parse()?),
@@ -112,9 +115,12 @@ impl StoredData {
         ledger.folded = self.position(shard).await?;
         let keys = Keys::of(&self.redis, shard);
         let mut connection = self.client.get_multiplexed_async_connection().await?;
-        let mut range = redis::cmd("XRANGE");
-        range.arg(&keys.folded).arg("-").arg("+");
-        let entries: Vec<(String, [String; 2])> = range.query_async(&mut connection).await?;
+        let entries: Vec<(String, [String; 2])> = redis::cmd("XRANGE")
+            .arg(&keys.folded)
+            .arg("-")
+            .arg("+")
+            .query_async(&mut connection)
+            .await?;
         for (_, [_, seqs]) in entries {
             for seq in seqs.split(' ') {
                 ledger.chain_on(seq.parse()?);
@@ -135,8 +141,8 @@ impl Store for StoredData {
     async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<bool> {
         let late = FakeGuard::late(late_write, &self.store)?;
         let keys = Keys::of(&self.redis, late_write.shard);
-        let writes = self.redis.fenced_with_position(&late, 0);
-        match writes.xadd(&keys.folded, [(SEQS, "0")]).apply().await {
+        let writes = self.redis.fenced_with_position(&late, 0).xadd(&keys.folded, [(SEQS, "0")]);
+        match writes.apply().await {
             Ok(_) => Ok(true),
             Err(FenceError::Refused { higher, .. }) if higher > late_write.token => Ok(false),
             Err(error) => Err(error.into()),

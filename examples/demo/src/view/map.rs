@@ -121,8 +121,7 @@ fn node_lines(state: &State, scale: Scale, room: usize) -> Vec<Line> {
 
 fn node_line(state: &State, scale: Scale, index: usize) -> Line {
     let node = &state.nodes[index];
-    let planner = state.planner.as_ref();
-    let plans = planner.is_some_and(|(name, _)| *name == node.name);
+    let plans = state.planner.as_ref().is_some_and(|(name, _)| *name == node.name);
     let name: String = node.name.chars().take(9).collect();
     let mut spans = vec![
         span(if plans { "★" } else { " " }).dark_yellow(),

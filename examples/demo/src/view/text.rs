@@ -47,10 +47,15 @@ pub(crate) struct Line(pub(super) Vec<Span>);
 impl Line {
     /// Truncates or pads the line to exactly `width` columns. Control characters become spaces.
     pub(super) fn fit(self, width: usize) -> Self {
-        let printable = |char: char| if char.is_control() { ' ' } else { char };
-        let (mut spans, mut room) = (Vec::new(), width);
+        let mut spans = Vec::new();
+        let mut room = width;
         for whole in self.0 {
-            let text: String = whole.content().chars().take(room).map(printable).collect();
+            let text: String = whole
+                .content()
+                .chars()
+                .take(room)
+                .map(|c| if c.is_control() { ' ' } else { c })
+                .collect();
             room -= text.chars().count();
             spans.push(whole.style().apply(text));
         }
@@ -66,7 +71,10 @@ impl Line {
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|span| span.fmt(f))
+        for span in &self.0 {
+            span.fmt(f)?;
+        }
+        Ok(())
     }
 }
 
@@ -84,12 +92,10 @@ pub(super) fn panel(size: Size, title: &str, legend: &str, content: Vec<Line>) -
     let top = Line(vec![span(title).bold().white(), rule(title)]);
     let bottom = Line(vec![rule(legend), span(legend).dim()]);
     let between = |left, line: Line, right| {
-        let line = Line(vec![border(left)]).append(line.fit(inner.width));
-        line.append(Line(vec![border(right)]))
+        Line(vec![border(left)]).append(line.fit(inner.width)).append(Line(vec![border(right)]))
     };
     let mut lines = vec![between("╭", top, "╮")];
-    let content = fill(inner, content).into_iter();
-    lines.extend(content.map(|line| between("│", line, "│")));
+    lines.extend(fill(inner, content).into_iter().map(|line| between("│", line, "│")));
     lines.push(between("╰", bottom, "╯"));
     fill(size, lines)
 }

@@ -52,8 +52,7 @@ impl Backlog {
         if !self.is_empty() {
             return std::future::pending().await;
         }
-        let clock = &served.context.clock;
-        clock.sleep_until(Some(self.collect_at)).await;
+        served.context.clock.sleep_until(Some(self.collect_at)).await;
         served.leases_dropped.notified().await;
     }
 }
@@ -108,7 +107,8 @@ impl Driver {
         if !self.backlog.dropped.is_empty() || self.backlog.ended.is_empty() {
             return;
         }
-        let (now, ended) = (self.now(), std::mem::take(&mut self.backlog.ended));
+        let now = self.now();
+        let ended = std::mem::take(&mut self.backlog.ended);
         trace!(keyspace = %self.served.keyspace, ?ended, "shard runs ended");
         let actions = self.machine.step_ended(now, &ended);
         self.perform_all(actions);

@@ -95,8 +95,9 @@ impl Driver {
     }
 
     fn act_on(&mut self, under: MemoryId, stored: Option<StoredDocument>) {
-        let document = stored.map(|stored| Document::decode(stored.epoch, &stored.document));
-        let document = match document.transpose() {
+        let decoded =
+            stored.map(|stored| Document::decode(stored.epoch, &stored.document)).transpose();
+        let document = match decoded {
             Ok(document) => document,
             // Don't acknowledge a document in `seen` if we can't decode it (S10).
             Err(error) => {
@@ -118,16 +119,16 @@ impl Driver {
         if let (Some(document), Some(list)) = (&document, &self.list) {
             list.observe(document);
         }
-        let document = document.map(Box::new);
-        self.dispatch(Event::Read { document, under });
+        self.dispatch(Event::Read { document: document.map(Box::new), under });
     }
 
     /// Starts waiting for a hint that the document may have changed.
     fn listen(&mut self) {
-        let (served, known) = (self.served.clone(), self.known_epoch);
+        let served = self.served.clone();
+        let known = self.known_epoch;
         self.hint.start(async move {
-            let (group, keyspace) = (&served.context.group, &served.keyspace);
-            backend_call::hint(served.store.changed(group, keyspace, known)).await
+            let changed = served.store.changed(&served.context.group, &served.keyspace, known);
+            backend_call::hint(changed).await
         });
     }
 

@@ -20,11 +20,13 @@ impl Driver {
         // The grant is only valid for the incarnation that the state machine knows about. The node
         // may have rejoined since then.
         let trusted = self.served.membership.trusted();
-        let is_current =
-            |tenure: &&Tenure| trusted.is_some_and(|it| it.incarnation == tenure.incarnation);
+        let is_current = |tenure: &&Tenure| {
+            trusted.is_some_and(|trusted| trusted.incarnation == tenure.incarnation)
+        };
         let Some(tenure) = self.tenure.as_ref().filter(is_current) else {
             return self.served.lease_dropped((shard, token));
         };
+
         let item = self.machine.item(shard);
         let lease = ShardLease::new(&self.served, request, (shard, token), count, item, tenure);
         info!(keyspace = %self.served.keyspace, %shard, item = lease.item.as_deref(), %token, "shard owned");
@@ -109,6 +111,7 @@ impl Driver {
                 _ if run.cause.is_some() => failures.restarted(&name()),
                 _ => {}
             }
+
             let cause = run.cause.map_or_else(|| "drained".into(), |cause| cause.to_string());
             let keyspace = self.served.keyspace.as_str();
             let labels = [("keyspace", keyspace), ("cause", &cause)];
@@ -116,6 +119,7 @@ impl Driver {
             let seconds = now.since(end_requested_at).as_secs_f64();
             telemetry::observe(telemetry::DRAIN_SECONDS, seconds, &[("keyspace", keyspace)]);
             info!(%keyspace, %shard, item = run.item.as_deref(), %token, %cause, "shard released");
+
             // Any remaining views and signal futures must report the loss.
             run.state.lose(LostCause::Released);
             self.runs.remove(&id);
@@ -125,8 +129,8 @@ impl Driver {
 
     pub(super) fn publish_state(&mut self) {
         let busy = !self.runs.is_empty() || !self.backlog.starts.is_empty();
-        let state = &self.served.state;
-        let changed = state.send_if_modified(|state| replace(&mut state.busy, busy) != busy);
+        let changed =
+            self.served.state.send_if_modified(|state| replace(&mut state.busy, busy) != busy);
         if changed && !busy {
             self.served.membership.busy(&self.served.keyspace, false);
         }

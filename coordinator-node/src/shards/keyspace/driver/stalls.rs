@@ -37,7 +37,7 @@ impl Driver {
             warn!(%name, %error, "work stalled");
             context.failures.list(&name, &error, Listed::UntilRestart);
             let work = run.item.as_deref().map_or(shard.into(), Work::from);
-            (self.served.failing).failed((work, &run.state), &error, context.timing.ttl());
+            self.served.failing.failed(work, &run.state, &error, context.timing.ttl());
             stalled.insert((shard, token));
         }
         self.ask_to_move(&stalled);
@@ -46,7 +46,8 @@ impl Driver {
     /// Cancels runs, which restart here after a TTL unless the planner has moved them.
     pub(super) fn ask_to_move(&mut self, runs: &BTreeSet<GrantId>) {
         if !runs.is_empty() {
-            let (now, ttl) = (self.now(), self.served.context.timing.ttl());
+            let now = self.now();
+            let ttl = self.served.context.timing.ttl();
             let actions = self.machine.step_stalled(now, runs, now + ttl);
             self.perform_all(actions);
         }
