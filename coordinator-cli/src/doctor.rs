@@ -102,8 +102,10 @@ pub(crate) struct Doctor {
 
 impl Doctor {
     pub(crate) async fn run(self, target: &Target) -> anyhow::Result<ExitCode> {
-        let (url, group) = (target.url()?, Group::from(target.group.as_str()));
+        let url = target.url()?;
+        let group = Group::from(target.group.as_str());
         group.check().context("invalid --group")?;
+
         let mut report = Report::new(&without_passwords(&url));
         let checks = async {
             examine(&mut report, &url, &group).await?;
@@ -116,6 +118,7 @@ impl Doctor {
             Ok(Err(error)) => report.set_store(&shown_url(&url, error.as_ref())),
             Ok(Ok(())) | Err(_) => {}
         }
+
         let check = if report.reached { "store" } else { "connection" };
         match outcome {
             Ok(Ok(())) => {}
@@ -143,6 +146,7 @@ impl Doctor {
                     );
             }
         }
+
         security::examine(&mut report, &url);
         let text =
             if self.json { serde_json::to_string_pretty(&report)? } else { report.to_text() };

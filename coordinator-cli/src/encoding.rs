@@ -10,15 +10,18 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String> {
         _ => String::from_utf8_lossy(bytes).into_owned(),
     };
     ensure!(!text.contains('\0'), "the file contains NUL bytes; save it as UTF-8 text");
-    // Some DOS tools append Ctrl-Z.
-    let lines = text.trim_end_matches('\x1a').split('\n');
-    let lines = lines.flat_map(|line| line.trim_end_matches('\r').split('\r'));
-    // Concatenating files can leave a byte order mark at the start of any line.
-    let lines: Vec<_> = lines.map(|line| line.trim_start_matches('\u{feff}')).collect();
+    let lines: Vec<_> = text
+        // Some DOS tools append Ctrl-Z.
+        .trim_end_matches('\x1a')
+        .split('\n')
+        .flat_map(|line| line.trim_end_matches('\r').split('\r'))
+        // Concatenating files can leave a byte order mark at the start of any line.
+        .map(|line| line.trim_start_matches('\u{feff}'))
+        .collect();
     Ok(lines.join("\n"))
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let units = bytes.chunks(2).map(|pair| pair.try_into().map_or(0xfffd, unit));
-    String::from_utf16_lossy(&units.collect::<Vec<_>>())
+    let units: Vec<_> = bytes.chunks(2).map(|pair| pair.try_into().map_or(0xfffd, unit)).collect();
+    String::from_utf16_lossy(&units)
 }

@@ -11,9 +11,12 @@ const SEE_MORE: &str = "This is a summary. Use --help for all options and detail
 
 /// Applies the layout to the top level, `exec` and `cron`.
 pub(crate) fn arrange(program: Command) -> Command {
-    let globals = program.get_arguments().filter(|it| it.is_global_set());
-    // `exec` and `cron` leave the details of these to the top level.
-    let globals: Vec<_> = globals.map(|it| it.clone().long_help(None)).collect();
+    // `exec` and `cron` leave the details of the global options to the top level.
+    let globals: Vec<_> = program
+        .get_arguments()
+        .filter(|option| option.is_global_set())
+        .map(|option| option.clone().long_help(None))
+        .collect();
     examples_first(program, &[])
         .mut_subcommand("exec", |exec| examples_first(exec, &globals))
         .mut_subcommand("cron", |cron| examples_first(cron, &globals))
@@ -37,9 +40,13 @@ fn examples_first(command: Command, globals: &[Arg]) -> Command {
 
 /// Puts an option's full description in clap's compact layout, which has no blank lines.
 fn in_one_paragraph(option: Arg) -> Arg {
-    let text = option.get_long_help().or(option.get_help());
-    let text = text.unwrap_or_default().to_string();
-    let text = text.replacen("\n\n", ". ", 1).replace("\n\n", " ");
+    let text = option
+        .get_long_help()
+        .or(option.get_help())
+        .unwrap_or_default()
+        .to_string()
+        .replacen("\n\n", ". ", 1)
+        .replace("\n\n", " ");
     option.help(text).long_help(None).hide_short_help(false)
 }
 
@@ -49,7 +56,10 @@ fn render(mut command: Command) -> String {
 }
 
 fn paragraphs(parts: &[&str]) -> String {
-    let parts = parts.iter().map(|part| part.trim_matches('\n'));
-    let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
-    parts.join("\n\n")
+    parts
+        .iter()
+        .map(|part| part.trim_matches('\n'))
+        .filter(|part| !part.is_empty())
+        .collect::<Vec<_>>()
+        .join("\n\n")
 }

@@ -46,7 +46,7 @@ pub(crate) async fn serve(mut listener: TcpListener, routes: Router) -> Infallib
     loop {
         // Unlike tokio's method, axum's retries after an error.
         let (stream, _) = Listener::accept(&mut listener).await;
-        open.retain(|it| !it.task.is_finished());
+        open.retain(|connection| !connection.task.is_finished());
         if open.len() >= limit {
             // Spare the newer half, whose requests may still be on their way.
             let idle = open[..limit / 2].iter().position(Connection::is_idle);
@@ -78,7 +78,8 @@ struct Connection {
 impl Connection {
     fn start(stream: TcpStream, routes: Router) -> Self {
         let has_request = Arc::<AtomicBool>::default();
-        let (flag, routes) = (has_request.clone(), TowerToHyperService::new(routes));
+        let flag = has_request.clone();
+        let routes = TowerToHyperService::new(routes);
         let service = service_fn(move |request| {
             flag.store(true, Ordering::Relaxed);
             routes.call(request)

@@ -251,21 +251,27 @@ Endpoints:
 impl Command {
     pub(crate) async fn run(self, target: &Target) -> anyhow::Result<ExitCode> {
         if let Self::Checkpoint(checkpoint::Command::Program(command)) = self {
-            return command.run().await.map(|()| ExitCode::SUCCESS);
+            command.run().await?;
+            return Ok(ExitCode::SUCCESS);
         }
         if let Some(message) = self.usage_error() {
             output::note(&message);
             return Ok(ExitCode::from(2));
         }
+
         let outcome = if let Self::Schedule(schedule::Command::Next(command)) = &self {
             command.run()
         } else {
-            let builder = Node::builder(target.group.as_str()).member("operator");
             let backend = target.connect_as(self.access(), self.writes()).await?;
-            let operator = builder.backend(backend).operator().await?;
+            let operator = Node::builder(target.group.as_str())
+                .member("operator")
+                .backend(backend)
+                .operator()
+                .await?;
             state::warn_if_marked(&operator).await;
             self.run_as(&operator).await
         };
+
         let is_closed_pipe = |error: &std::io::Error| error.kind() == ErrorKind::BrokenPipe;
         match outcome {
             Err(error) if !error.downcast_ref().is_some_and(is_closed_pipe) => Err(error),
@@ -286,7 +292,9 @@ impl Command {
         match self {
             Self::Watch(_) | Self::Serve(_) | Self::Bus(bus::Command::Tail(_)) => Access::Follow,
             // The store may be as new as the keyspace.
-            Self::Checkpoint(checkpoint::Command::Reset(it)) if it.is_seeding() => Access::Own,
+            Self::Checkpoint(checkpoint::Command::Reset(reset)) if reset.is_seeding() => {
+                Access::Own
+            }
             Self::Resize(_)
             | Self::Checkpoint(checkpoint::Command::Reset(_) | checkpoint::Command::Delete(_)) => {
                 Access::Intervene

@@ -39,9 +39,11 @@ static UNWRITTEN_LINES: AtomicUsize = AtomicUsize::new(0);
 /// Starts logging with the filter in `COORDINATOR_LOG`, falling back to `default`.
 pub(crate) fn start(default: &str) {
     // Treat an empty variable as unset because an empty filter would also hide warnings.
-    let chosen = std::env::var("COORDINATOR_LOG").ok().filter(|text| !text.is_empty());
-    let chosen = chosen.and_then(|text| EnvFilter::try_new(text).ok());
-    let filter = chosen.unwrap_or_else(|| default.into());
+    let filter = std::env::var("COORDINATOR_LOG")
+        .ok()
+        .filter(|text| !text.is_empty())
+        .and_then(|text| EnvFilter::try_new(text).ok())
+        .unwrap_or_else(|| default.into());
     tracing_subscriber::registry().with(filter).with(Lines::start()).init();
 }
 
@@ -84,21 +86,26 @@ fn text_line(text: &str) -> String {
 /// Redacts passwords from any command-line arguments quoted in `text`, in case a URL was passed
 /// where a name was expected.
 pub(crate) fn without_secrets(text: &str) -> String {
-    let arguments = std::env::args_os().flat_map(OsString::into_string);
-    let urls = arguments.filter(|it| it.contains("://") || it.contains("password="));
-    urls.fold(text.to_owned(), |text, url| {
+    let urls = std::env::args_os()
+        .flat_map(OsString::into_string)
+        .filter(|argument| argument.contains("://") || argument.contains("password="));
+    let mut text = text.to_owned();
+    for url in urls {
         // Also match just the credentials, since the URL's path may have been parsed as a shard
         // number.
         let login = url.rfind('@').map_or(&*url, |end| &url[..=end]);
         let hidden = without_passwords(&url);
-        let text = text.replace(&url, &hidden).replace(login, &without_passwords(login));
+        text = text.replace(&url, &hidden).replace(login, &without_passwords(login));
+
         // Errors truncate long names, possibly in the middle of the password.
-        let ends = url.char_indices().take(MAX_QUOTED_CHARS + 1).skip(1);
-        let starts = ends.map(|(end, _)| &url[..end]);
-        starts
-            .filter(|start| !hidden.starts_with(start))
-            .fold(text, |text, start| text.replace(&format!("{start}…"), &hidden))
-    })
+        for (end, _) in url.char_indices().take(MAX_QUOTED_CHARS + 1).skip(1) {
+            let start = &url[..end];
+            if !hidden.starts_with(start) {
+                text = text.replace(&format!("{start}…"), &hidden);
+            }
+        }
+    }
+    text
 }
 
 /// Removes the middle of a huge message, preserving the failure at the start and the advice at the
@@ -161,7 +168,8 @@ impl Lines {
             let (since, total) = &mut *waited;
             let now = Instant::now();
             if now - *since > Duration::from_secs(1) {
-                (*since, *total) = (now, Duration::ZERO);
+                *since = now;
+                *total = Duration::ZERO;
             }
             wait.recv_timeout(MAX_WAIT.saturating_sub(*total)).ok();
             *total += now.elapsed();
@@ -180,21 +188,24 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         if Format::current() == Format::Text {
-            return self.write(text_line(&text_of(event)));
+            self.write(text_line(&text_of(event)));
+            return;
         }
-        let (mut fields, metadata) = (Fields::default(), event.metadata());
+        let mut fields = Fields::default();
         for span in context.event_scope(event).into_iter().flat_map(Scope::from_root) {
             if let Some(inherited) = span.extensions().get() {
                 fields.inherit(inherited);
             }
         }
         event.record(&mut fields);
+        let metadata = event.metadata();
         self.write(fields.into_line(*metadata.level(), metadata.target()));
     }
 }
 
 fn text_of(event: &Event<'_>) -> String {
-    let (mut text, mut fields) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut fields = Vec::new();
     event.record(&mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
         "message" => text = format!("{value:?}"),
         name => fields.push(format!("{name}: {value:?}")),

@@ -87,8 +87,8 @@ fn main() -> ExitCode {
 
 #[tokio::main(flavor = "current_thread")]
 async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
-    arguments.logging.apply();
-    let (target, command) = (arguments.target, arguments.command);
+    let Arguments { target, logging, command } = arguments;
+    logging.apply();
     log::start(match &command {
         Command::Exec(options) => options.log_filter(),
         Command::Cron(options) => options.log_filter(),

@@ -85,7 +85,8 @@ async fn apply(target: &Target) -> anyhow::Result<String> {
         StoreKind::Postgres => Box::pin(apply_to_postgres(&url)).await.map_err(explain),
         StoreKind::Redis => Ok("Redis has no schema; nothing to do".into()),
         StoreKind::Sqlite => {
-            target.connect(Access::Own).await.map(|_| "the database is up to date".into())
+            target.connect(Access::Own).await?;
+            Ok("the database is up to date".into())
         }
     }
 }
@@ -95,7 +96,8 @@ async fn apply_to_postgres(url: &str) -> Result<String, ConnectError> {
     let config = cleanup::postgres_config(url)?.migrate(true);
     let found = Probe::connect(config.clone()).await?.schema_version().await?;
     PostgresBackend::connect(config.clone()).await?;
-    let (schema, needed) = (config.schema, Probe::SCHEMA_VERSION);
+    let schema = config.schema;
+    let needed = Probe::SCHEMA_VERSION;
     Ok(match found {
         0 => format!("created schema `{schema}` at version {needed}"),
         _ if found < needed => {

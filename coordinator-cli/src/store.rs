@@ -101,12 +101,13 @@ impl Restored {
         store.warn_if_empty().await?;
         store.change("start a quarantine", StoreChange::Restored).await?;
         let status = store.status().await?;
-        let quarantine = status.quarantine.map(|it| it.ends_within);
+        let longest_wait =
+            status.quarantine.map_or(status.max_ttl, |quarantine| quarantine.ends_within);
         let text = format!(
             "started a quarantine: the store grants no new leases or shards for up to {}s\n\
              You can start your processes now; they will wait. `coordinator store` shows the time \
              left.",
-            store_status::seconds(quarantine.unwrap_or(status.max_ttl))
+            store_status::seconds(longest_wait)
         );
         store.print(&text, self.json).await
     }
@@ -123,23 +124,23 @@ impl Connection {
         let group = Group::from(target.group.as_str());
         group.check().context("invalid --group")?;
         let backend = target.connect_as(access, writes).await?;
-        let locks = backend.locks.clone();
-        Ok(Self { locks: locks.context("the store does not support leases")?, backend, group })
+        let locks = backend.locks.clone().context("the store does not support leases")?;
+        Ok(Self { backend, locks, group })
     }
 
     async fn status(&self) -> Result<StoreStatus> {
-        let status = store_status::read(&*self.locks).await?;
-        status.context("this store doesn't report its status; use `coordinator doctor`")
+        store_status::read(&*self.locks)
+            .await?
+            .context("this store doesn't report its status; use `coordinator doctor`")
     }
 
     async fn change(&self, action: &str, change: StoreChange) -> Result<()> {
-        let changed = self.locks.change_store(change).await;
-        changed.map_err(|error| explain(action, error))
+        self.locks.change_store(change).await.map_err(|error| explain(action, error))
     }
 
     /// Connecting to Redis creates the namespace, so a mistyped one is only recognizable as empty.
     async fn warn_if_empty(&self) -> Result<()> {
-        let cause = self.status().await?.quarantine.map(|it| it.cause);
+        let cause = self.status().await?.quarantine.map(|quarantine| quarantine.cause);
         if cause == Some(QuarantineCause::Empty) {
             print_line(&format!(
                 "warning: {} is new or was emptied; if you expected it to have data, check the URL \
@@ -257,9 +258,12 @@ fn max_ttl(text: &str) -> Result<Duration, &'static str> {
 }
 
 fn describe(status: &StoreStatus) -> String {
-    let quarantine = Quarantine::of(status).map_or("none".to_owned(), |it| {
-        format!("no new leases or shards for up to {}s, because {}", it.seconds_left, it.reason)
-    });
+    let quarantine = match Quarantine::of(status) {
+        Some(Quarantine { seconds_left, reason, .. }) => {
+            format!("no new leases or shards for up to {seconds_left}s, because {reason}")
+        }
+        None => "none".to_owned(),
+    };
     let lossless = if status.lossless {
         format!("on ({})", promise::EFFECT)
     } else {

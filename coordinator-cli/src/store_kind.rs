@@ -18,8 +18,8 @@ pub(crate) enum StoreKind {
 impl StoreKind {
     /// Uses the same rules as `coordinator_node::connect`.
     pub(crate) fn of(url: &str) -> anyhow::Result<Self> {
-        let is_keyword = |name: &str| name.trim().chars().all(|it| matches!(it, 'a'..='z' | '_'));
-        let scheme = url.split_once(':').unwrap_or_default().0;
+        let is_keyword = |name: &str| name.trim().chars().all(|c| matches!(c, 'a'..='z' | '_'));
+        let (scheme, _) = url.split_once(':').unwrap_or_default();
         Ok(match scheme {
             #[cfg(feature = "kubernetes")]
             "kubernetes" => Self::Kubernetes,

@@ -22,10 +22,10 @@ pub(crate) struct Quarantine {
 
 impl Quarantine {
     pub(crate) fn of(status: &StoreStatus) -> Option<Self> {
-        status.quarantine.as_ref().map(|it| Self {
-            cause: it.cause.as_str(),
-            reason: it.cause.to_string(),
-            seconds_left: seconds(it.ends_within),
+        status.quarantine.as_ref().map(|quarantine| Self {
+            cause: quarantine.cause.as_str(),
+            reason: quarantine.cause.to_string(),
+            seconds_left: seconds(quarantine.ends_within),
         })
     }
 }

@@ -112,8 +112,7 @@ impl Target {
 
     /// Returns what is left of `--wait-for-store`.
     pub(crate) fn wait_left(&self) -> Duration {
-        let limit = self.wait_for_store.unwrap_or_default();
-        limit.saturating_sub(self.started.elapsed())
+        self.wait_for_store.unwrap_or_default().saturating_sub(self.started.elapsed())
     }
 
     /// Repeats a startup step after transient errors, until `--wait-for-store` has elapsed.
@@ -394,8 +393,10 @@ fn local_url() -> anyhow::Result<String> {
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    let created = builder.recursive(true).create(&folder);
-    created.map_err(|error| anyhow!("cannot create {}: {error}; {ADVICE}", folder.display()))?;
+    builder
+        .recursive(true)
+        .create(&folder)
+        .map_err(|error| anyhow!("cannot create {}: {error}; {ADVICE}", folder.display()))?;
     let file = folder.join("coordinator.db").display().to_string();
     let url = format!("sqlite:{}", file.replace('%', "%25").replace('?', "%3F"));
     // Log this even with --quiet, or a server with a missing URL would silently elect itself leader.

@@ -43,9 +43,10 @@ pub(crate) fn expression(text: &str) -> String {
 
 /// Parses IP:PORT, or a port on localhost.
 pub(crate) fn address(text: &str) -> Result<std::net::SocketAddr, &'static str> {
-    let port = text.strip_prefix("localhost:").unwrap_or(text).parse();
-    let address = port.map(|port| ([127, 0, 0, 1], port).into()).or_else(|_| text.parse());
-    address.map_err(|_| "expected a port or IP:PORT, such as 0.0.0.0:9466")
+    if let Ok(port) = text.strip_prefix("localhost:").unwrap_or(text).parse::<u16>() {
+        return Ok(([127, 0, 0, 1], port).into());
+    }
+    text.parse().map_err(|_| "expected a port or IP:PORT, such as 0.0.0.0:9466")
 }
 
 #[cfg(test)]

@@ -30,7 +30,8 @@ pub(super) async fn run(supervisor: Supervisor, mut rollouts: watch::Receiver<Ar
     let mut members = supervisor.node().members();
     let mut bookkeeper =
         Bookkeeper { supervisor, transition: None, wait: Wait::Reload, must_prune: false };
-    let (mut delay, mut reported) = (None, None);
+    let mut delay = None;
+    let mut reported = None;
     loop {
         tokio::select! {
             biased;
@@ -45,7 +46,7 @@ pub(super) async fn run(supervisor: Supervisor, mut rollouts: watch::Receiver<Ar
             }
             Err(error) => {
                 let error = format!("cannot record the crontab's jobs: {error:#}");
-                let delay = delay.insert(delay.map_or(POLL_INTERVAL, |it| it * 2));
+                let delay = delay.insert(delay.map_or(POLL_INTERVAL, |previous| previous * 2));
                 if *delay < RETRY_DELAY {
                     debug!("{error}");
                     continue;
@@ -75,22 +76,26 @@ struct Bookkeeper {
 
 impl Bookkeeper {
     async fn step(&mut self, rollout: &Arc<Rollout>) -> Result<()> {
-        let is_current =
-            |it: &Transition| Arc::ptr_eq(&it.rollout, rollout) && self.wait != Wait::Survey;
+        let is_current = |transition: &Transition| {
+            Arc::ptr_eq(&transition.rollout, rollout) && self.wait != Wait::Survey
+        };
         let transition = match &mut self.transition {
             Some(transition) if is_current(transition) => transition,
             previous => {
                 let new =
                     Transition::begin(&self.supervisor, rollout.clone(), previous.as_ref()).await?;
-                (self.wait, self.must_prune) = (Wait::Poll, true);
+                self.wait = Wait::Poll;
+                self.must_prune = true;
                 previous.insert(new)
             }
         };
+
         let before = transition.departures().count();
         let advanced = transition.advance().await.map(|wait| self.wait = wait);
         self.must_prune |= advanced.is_err() || transition.departures().count() < before;
         if self.must_prune {
-            let leaving: BTreeSet<_> = transition.departures().map(|it| it.name.as_str()).collect();
+            let leaving: BTreeSet<_> =
+                transition.departures().map(|departure| departure.name.as_str()).collect();
             match retention::prune(&self.supervisor, &rollout.version, &leaving).await {
                 Ok(0) => self.must_prune = false,
                 // If a write failed because the table was full, there may be room now.

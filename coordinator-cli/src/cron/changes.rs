@@ -41,10 +41,11 @@ impl Changes {
         loop {
             self.polls.tick().await;
             // Reading a pipe would block.
-            let text = file.is_file().then(|| crontab::read(file).ok()).flatten();
+            let text = if file.is_file() { crontab::read(file).ok() } else { None };
             let is_settled = std::mem::replace(&mut self.previous, text) == self.previous;
             if is_settled && self.previous != self.reported {
-                return self.reported.clone_from(&self.previous);
+                self.reported.clone_from(&self.previous);
+                return;
             }
         }
     }

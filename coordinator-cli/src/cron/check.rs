@@ -36,18 +36,17 @@ fn recommend_names(jobs: &[Job]) {
 
 fn print_aligned(rows: &[[String; 4]]) -> io::Result<()> {
     let [names, lines, times] = [0, 1, 2].map(|column| {
-        let widths = rows.iter().map(|row| row[column].chars().count());
-        widths.max().unwrap_or(0).min(MAX_PADDING)
+        rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0).min(MAX_PADDING)
     });
-    rows.iter().try_for_each(|[name, line, time, next]| {
-        writeln!(io::stdout(), "{name:names$}  {line:lines$}  {time:times$}  {next}")
-    })
+    for [name, line, time, next] in rows {
+        writeln!(io::stdout(), "{name:names$}  {line:lines$}  {time:times$}  {next}")?;
+    }
+    Ok(())
 }
 
 fn row(job: &Job, now: Timestamp) -> anyhow::Result<[String; 4]> {
     let zone_name = &job.settings.time_zone;
-    let next = Calendar::new(&job.expression(), zone_name)?.next_after(now);
-    let next = next.map(|next| {
+    let next = Calendar::new(&job.expression(), zone_name)?.next_after(now).map(|next| {
         let (zone, label) = match TimeZone::get(zone_name) {
             Ok(zone) => (zone, zone_name.as_str()),
             Err(_) => (TimeZone::UTC, "UTC"),

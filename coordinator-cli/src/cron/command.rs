@@ -58,8 +58,7 @@ impl Command {
 
     /// Returns the main program's file name. Arguments are never used, since they may be secret.
     pub(super) fn label(&self) -> String {
-        let label = self.program_label().unwrap_or("job");
-        label.chars().take(MAX_LABEL_CHARS).collect()
+        self.program_label().unwrap_or("job").chars().take(MAX_LABEL_CHARS).collect()
     }
 
     fn program_label(&self) -> Option<&str> {
@@ -102,21 +101,28 @@ impl Command {
     /// unknown.
     pub(super) fn wrapped_label(&self) -> Option<String> {
         let words = self.words();
-        let is_wrapper = |word: &&str| file_name(word).is_some_and(|it| WRAPPERS.contains(&it));
-        let mut rest = words.clone();
-        if let Some(at) = words.iter().rposition(is_wrapper) {
-            let is_option = |it: &&str| it.starts_with(|it: char| it == '-' || it.is_ascii_digit());
-            let operands = words[at + 1..].iter().copied().skip_while(is_option);
-            let lock_files = usize::from(words[at].ends_with("flock"));
-            rest = operands.skip(lock_files).collect();
-        }
-        let (script, input) = (rest.join(" "), String::new());
-        Self { script, input }.program_label().map(Into::into)
+        let is_wrapper = |word: &&str| file_name(word).is_some_and(|name| WRAPPERS.contains(&name));
+        let is_option = |word: &&str| word.starts_with(|c: char| c == '-' || c.is_ascii_digit());
+        let rest: Vec<&str> = match words.iter().rposition(is_wrapper) {
+            Some(wrapper) => {
+                let lock_files = usize::from(words[wrapper].ends_with("flock"));
+                words[wrapper + 1..]
+                    .iter()
+                    .copied()
+                    .skip_while(is_option)
+                    .skip(lock_files)
+                    .collect()
+            }
+            None => words,
+        };
+        let wrapped = Self { script: rest.join(" "), input: String::new() };
+        wrapped.program_label().map(Into::into)
     }
 
     /// Splits the script at unquoted blanks, keeping the quotes and dropping a trailing comment.
     pub(super) fn words(&self) -> Vec<&str> {
-        let (mut quote, mut is_escaped) = (None, false);
+        let mut quote = None;
+        let mut is_escaped = false;
         let is_separator = |character| {
             match (quote, character) {
                 _ if is_escaped => is_escaped = false,
@@ -128,10 +134,13 @@ impl Command {
             }
             false
         };
-        let words = self.script.split(is_separator).filter(|word| !word.is_empty());
         // Inside a substitution, `#` doesn't necessarily end the command.
-        let has_substitution = ["$(", "${", "`"].iter().any(|it| self.script.contains(it));
-        words.take_while(|word| has_substitution || !word.starts_with('#')).collect()
+        let has_substitution = ["$(", "${", "`"].iter().any(|opener| self.script.contains(opener));
+        self.script
+            .split(is_separator)
+            .filter(|word| !word.is_empty())
+            .take_while(|word| has_substitution || !word.starts_with('#'))
+            .collect()
     }
 }
 
@@ -148,7 +157,7 @@ fn file_name(word: &str) -> Option<&str> {
 }
 
 fn is_literal(word: &str) -> bool {
-    word.chars().all(|it| it.is_alphanumeric() || "/._-+".contains(it))
+    word.chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c))
 }
 
 #[cfg(test)]

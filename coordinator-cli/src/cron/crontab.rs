@@ -35,7 +35,9 @@ pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<(V
             Severity::Warning => "warning",
         };
         report(&format!("{file}:{line}: {label}: {message}"));
-        errors.extend((*severity == Severity::Error).then_some(line));
+        if *severity == Severity::Error {
+            errors.push(*line);
+        }
     }
     // A failed reload stores this error, so it must not quote the file.
     match errors[..] {

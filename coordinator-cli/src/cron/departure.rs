@@ -29,10 +29,11 @@ fn version_of(member: &Member) -> Option<&String> {
 /// Reads the members from the store. Returns `None` if this member isn't among them, because the
 /// others may not have rejoined after an outage either.
 pub(super) async fn snapshot(supervisor: &Supervisor) -> Result<Option<Snapshot>> {
-    let (node, store) = (supervisor.node(), supervisor.backend().members.as_ref());
-    let read = store.context("the store has no members")?.snapshot(node.group());
-    let snapshot = timeout(supervisor.ttl(), read).await.context("timed out")??;
-    let is_member = snapshot.live().any(|it| it.instance == instance(node));
+    let node = supervisor.node();
+    let store = supervisor.backend().members.as_ref().context("the store has no members")?;
+    let snapshot =
+        timeout(supervisor.ttl(), store.snapshot(node.group())).await.context("timed out")??;
+    let is_member = snapshot.live().any(|member| member.instance == instance(node));
     Ok(is_member.then_some(snapshot))
 }
 
@@ -43,16 +44,19 @@ pub(super) async fn check(
     mut departures: Vec<&mut Departure>,
 ) -> Result<()> {
     let node = supervisor.node();
-    let (store, own, known) = (crontabs(node), instance(node), node.members().current());
-    departures.retain_mut(|it| it.needs_read(&known, own));
+    let store = crontabs(node);
+    let own = instance(node);
+    let known = node.members().current();
+    departures.retain_mut(|departure| departure.needs_read(&known, own));
     if departures.is_empty() {
         return Ok(());
     }
+
     let origins = store.origins().await?;
     let Some(snapshot) = snapshot(supervisor).await? else {
         return Ok(());
     };
-    let names = departures.iter().map(|it| it.name.clone()).collect();
+    let names = departures.iter().map(|departure| departure.name.clone()).collect();
     let reports = store.reports(names).await?;
     for departure in departures {
         departure.observe_origin(origins.get(&departure.name));
@@ -134,7 +138,8 @@ impl Departure {
 
     /// Updates the progress from the known members, and returns whether that isn't enough.
     fn needs_read(&mut self, known: &[Member], own: Instance) -> bool {
-        let (seen, is_due) = (self.holders.len(), Instant::now() >= self.check_at);
+        let seen = self.holders.len();
+        let is_due = Instant::now() >= self.check_at;
         self.progress = Progress::Ending;
         match self.holder(known.iter(), own) {
             // The job may have been replaced while this holder was away.
@@ -153,14 +158,17 @@ impl Departure {
             (None, Row::Unseen) => Row::Unseen,
             (None, Row::Stored | Row::Deleted) => Row::Deleted,
         };
-        let must_give_way = self.successor.is_some() && origin.is_some_and(|it| it.is_fallback);
-        let replaced_after = self.successor.as_ref().and_then(|it| it.retired);
-        self.is_replaced = origin.is_some_and(|it| match it.retired {
+        let must_give_way =
+            self.successor.is_some() && origin.is_some_and(|origin| origin.is_fallback);
+        let replaced_after = self.successor.as_ref().and_then(|successor| successor.retired);
+        self.is_replaced = origin.is_some_and(|origin| match origin.retired {
             None => must_give_way,
-            Some(_) => it.successor.is_some() && it.retired > replaced_after,
+            Some(_) => origin.successor.is_some() && origin.retired > replaced_after,
         });
         self.is_returning = must_give_way && !self.is_replaced;
-        (self.versions).extend(origin.into_iter().flat_map(|it| it.versions.clone()));
+        if let Some(origin) = origin {
+            self.versions.extend(origin.versions.iter().cloned());
+        }
     }
 
     fn assess(
@@ -171,16 +179,17 @@ impl Departure {
         ttl: Duration,
     ) -> Progress {
         let holder = self.holder(snapshot.live(), own);
-        let is_leading = |it: &ScheduleReport| {
-            it.leader.is_some() || it.runs.iter().any(|run| run.outcome == RunOutcome::Running)
-        };
-        let is_active = report.is_some_and(is_leading);
+        let is_active = report.is_some_and(|report| {
+            report.leader.is_some()
+                || report.runs.iter().any(|run| run.outcome == RunOutcome::Running)
+        });
         if let Some(member) = holder {
             // An older member doesn't say which jobs it has, but it would have started this one.
             let is_overdue = !is_active
                 && version_of(member).is_none()
-                && report.is_some_and(|it| it.status == ScheduleStatus::Overdue);
-            if !(std::mem::replace(&mut self.was_overdue, is_overdue) && is_overdue) {
+                && report.is_some_and(|report| report.status == ScheduleStatus::Overdue);
+            let was_overdue = std::mem::replace(&mut self.was_overdue, is_overdue);
+            if !(was_overdue && is_overdue) {
                 if version_of(member).is_none() {
                     self.check_at = Instant::now() + ttl;
                 }
@@ -190,8 +199,9 @@ impl Departure {
                 return Progress::HeldBy(member.id.clone());
             }
         }
+
         let mut unexplained = std::mem::take(&mut self.holders);
-        for member in snapshot.members.iter().filter(|it| is_accounted_for(it)) {
+        for member in snapshot.members.iter().filter(|member| is_accounted_for(member)) {
             unexplained.remove(&member.instance);
         }
         if !unexplained.is_empty() {
@@ -209,14 +219,16 @@ impl Departure {
     ) -> Option<&'a Member> {
         let may_have_job = |member: &&Member| match version_of(member) {
             Some(version) => !self.is_replaced && self.versions.contains(version),
-            None => {
-                (member.profile.metadata.get("version")).is_some_and(|it| it.starts_with("cron "))
-            }
+            None => member
+                .profile
+                .metadata
+                .get("version")
+                .is_some_and(|version| version.starts_with("cron ")),
         };
-        let others = members.filter(|it| it.instance != own);
-        let holders: Vec<_> = others.filter(may_have_job).collect();
-        self.holders.extend(holders.iter().map(|it| it.instance));
-        (holders.into_iter()).max_by_key(|it| version_of(it).is_some())
+        let holders: Vec<_> =
+            members.filter(|member| member.instance != own).filter(may_have_job).collect();
+        self.holders.extend(holders.iter().map(|member| member.instance));
+        holders.into_iter().max_by_key(|member| version_of(member).is_some())
     }
 }
 

@@ -12,23 +12,24 @@ const TASK_RUNNERS: &[&str] =
 
 /// Returns the task that a command runs, such as `send_invoices` for `./manage.py send_invoices`.
 pub(super) fn task_of(command: &Command) -> Option<String> {
-    let (words, program) = (command.words(), command.wrapped_label());
-    let at = words.iter().enumerate().find_map(|(at, word)| {
-        let runner = TASK_RUNNERS.iter().find(|it| Path::new(word).ends_with(it))?;
-        let previous = words[..at].last().copied().unwrap_or_default();
+    let words = command.words();
+    let program = command.wrapped_label();
+    let runner_index = words.iter().enumerate().find_map(|(index, word)| {
+        let runner = TASK_RUNNERS.iter().find(|runner| Path::new(word).ends_with(runner))?;
+        let previous = words[..index].last().copied().unwrap_or_default();
         let is_program = program.as_deref() == Some(file_name(runner)) || is_interpreter(previous);
         // In `cd /srv/rails && rails …`, the first match is only a directory.
-        (is_program && previous != "cd").then_some(at)
+        (is_program && previous != "cd").then_some(index)
     })?;
-    let task = words.get(at + 1)?.split([';', '|', '&', '>', '[']).next()?;
-    let is_name = task.starts_with(|it: char| it.is_ascii_lowercase())
-        && task.chars().all(|it| it.is_ascii_alphanumeric() || "_:-".contains(it));
+    let task = words.get(runner_index + 1)?.split([';', '|', '&', '>', '[']).next()?;
+    let is_name = task.starts_with(|c: char| c.is_ascii_lowercase())
+        && task.chars().all(|c| c.is_ascii_alphanumeric() || "_:-".contains(c));
     is_name.then(|| task.to_owned())
 }
 
 /// Also accepts the last word of `bundle exec` and `uv run`.
 fn is_interpreter(word: &str) -> bool {
-    let name = file_name(word).trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
+    let name = file_name(word).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
     ["exec", "php", "python", "run"].contains(&name.trim_start_matches('$').to_lowercase().as_str())
 }
 

@@ -29,25 +29,30 @@ pub(super) fn ignores_a_status(script: &str) -> bool {
     let outline = outline(script).replace("&>", ">");
     let words: Vec<_> = words(&outline).collect();
     let forks = |pair: &[&str]| matches!(pair, ["exec", "setsid"] | ["setsid", "-f" | "--fork"]);
-    let is_managed = words.iter().any(|it| matches!(*it, "wait" | "kill"));
+    let is_managed = words.iter().any(|word| matches!(*word, "wait" | "kill"));
     !is_managed && (outline.trim_end_matches('&').contains('&') || words.windows(2).any(forks))
 }
 
 fn words(outline: &str) -> impl Iterator<Item = &str> {
-    let words = outline.split([' ', '\t', ';', '|', '&', '(', ')']);
-    words.filter_map(|word| word.rsplit('/').next().filter(|it| !it.is_empty()))
+    outline
+        .split([' ', '\t', ';', '|', '&', '(', ')'])
+        .filter_map(|word| word.rsplit('/').next().filter(|name| !name.is_empty()))
 }
 
 /// Returns the script up to the end of its last command, with the same byte offsets. Quoted text and
 /// substitutions are blanked out, and `&` only remains where it can start a background command.
 fn outline(script: &str) -> String {
-    let (mut outline, mut closers) = (String::new(), Vec::new());
-    let (mut previous, mut is_escaped) = (' ', false);
+    let mut outline = String::new();
+    let mut closers = Vec::new();
+    let mut previous = ' ';
+    let mut is_escaped = false;
     for character in script.chars() {
         let is_hidden = is_escaped || !closers.is_empty();
         match (closers.last().copied(), character) {
             _ if is_escaped => is_escaped = false,
-            (Some(closer), _) if closer == character => _ = closers.pop(),
+            (Some(closer), _) if closer == character => {
+                closers.pop();
+            }
             (Some('\''), _) | (Some('"'), '\'') => {}
             (_, '\\') => is_escaped = true,
             (_, '\'' | '"' | '`') => closers.push(character),
@@ -65,7 +70,7 @@ fn outline(script: &str) -> String {
     }
     let outline = outline.trim_end_matches([' ', '\t', ';']).to_owned();
     let operators = [("&&", "||"), (">&", ">_"), ("<&", "<_"), ("|&", "| ")];
-    (operators.iter()).fold(outline, |text, (from, to)| text.replace(from, to))
+    operators.iter().fold(outline, |text, (from, to)| text.replace(from, to))
 }
 
 #[cfg(test)]

@@ -15,20 +15,18 @@ pub(super) async fn report(supervisor: &Supervisor, progress: &Progress, time: T
     let Progress::Gone(Some(report)) = progress else {
         return;
     };
-    let (name, last) = (
-        &report.state.name,
-        report.runs.iter().rfind(|it| Some(it.outcome) == report.last_outcome),
-    );
+    let name = &report.state.name;
+    let last = report.runs.iter().rfind(|run| Some(run.outcome) == report.last_outcome);
     let Some(mut run) = report.retry_at.and(last).cloned() else {
         return;
     };
     // If the read fails, a repeated alert is better than none.
     if let Ok(origins) = crontabs(supervisor.node()).origins().await
-        && origins.get(name).is_some_and(|it| it.retired != Some(time))
+        && origins.get(name).is_some_and(|origin| origin.retired != Some(time))
     {
         return;
     }
     warn!("schedule `{name}` will not retry the run due at {}, because {REASON}", run.due);
-    run.detail = (run.detail).map(|detail| format!("{detail}; not retried because {REASON}"));
+    run.detail = run.detail.map(|detail| format!("{detail}; not retried because {REASON}"));
     supervisor.report_given_up(name, &run);
 }

@@ -32,8 +32,7 @@ pub(super) struct Job {
 
 impl Job {
     pub(super) fn expression(&self) -> String {
-        let times: Vec<_> = self.times.iter().map(String::as_str).collect();
-        times.join("; ")
+        self.times.iter().map(String::as_str).collect::<Vec<_>>().join("; ")
     }
 
     /// Compares everything except the name and the position in the file.
@@ -53,8 +52,7 @@ impl Job {
     }
 
     pub(super) fn invocation(&self) -> Invocation {
-        let variables = self.variables.all().into_iter();
-        let variables = variables.chain([("SHELL".into(), self.shell())]);
+        let variables = self.variables.all().into_iter().chain([("SHELL".into(), self.shell())]);
         Invocation {
             argv: [&*self.shell(), "-c", &self.script()].map(OsString::from).into(),
             env: variables.map(|(name, value)| (name.into(), value.into())).collect(),
@@ -86,7 +84,7 @@ impl Job {
 
     fn has_posix_shell(&self) -> bool {
         let shell = PathBuf::from(self.shell());
-        (["sh", "ash", "bash", "dash"].iter()).any(|name| shell.ends_with(name))
+        ["sh", "ash", "bash", "dash"].iter().any(|name| shell.ends_with(name))
     }
 
     /// Looks for an executable using the job's `PATH` and working directory.
@@ -98,9 +96,9 @@ impl Job {
         if program.contains('/') {
             return is_executable(Path::new(program));
         }
-        let path = self.variable("PATH").map(OsString::from);
+        let path = self.variable("PATH").map(OsString::from).or_else(|| env::var_os("PATH"));
         // Without `PATH`, the shell uses a built-in default, so assume that it finds the program.
-        path.or_else(|| env::var_os("PATH")).is_none_or(|path| {
+        path.is_none_or(|path| {
             env::split_paths(&path).any(|folder| is_executable(&folder.join(program)))
         })
     }

@@ -74,18 +74,25 @@ impl Predecessor {
 impl Version {
     /// Returns the version that follows this one.
     pub(super) fn reload(&self, path: &Path, jobs: Vec<Job>) -> Self {
-        let jobs: BTreeMap<_, _> = jobs.into_iter().map(|it| (it.name.clone(), it)).collect();
+        let jobs: BTreeMap<_, _> = jobs.into_iter().map(|job| (job.name.clone(), job)).collect();
         let names: Vec<_> = jobs.keys().map(String::as_str).collect();
-        let deleted = self.jobs.values().filter(|it| !jobs.contains_key(&it.name));
-        let deleted: Vec<_> = deleted.map(Former::deleted_here).collect();
-        let added = jobs.values().filter(|it| !self.jobs.contains_key(&it.name));
+        let deleted: Vec<_> = self
+            .jobs
+            .values()
+            .filter(|job| !jobs.contains_key(&job.name))
+            .map(Former::deleted_here)
+            .collect();
+        let added: Vec<_> =
+            jobs.values().filter(|job| !self.jobs.contains_key(&job.name)).collect();
+
         let mut renames = self.renames.clone();
         renames.retain(|name, _| jobs.contains_key(name));
-        for (name, found) in pair(&added.collect::<Vec<_>>(), &deleted) {
+        for (name, found) in pair(&added, &deleted) {
             let mut predecessor = Predecessor::new(found.name, found.is_certain);
             predecessor.versions.insert(self.id.clone());
             renames.insert(name, predecessor);
         }
+
         let mut earlier = self.earlier.clone();
         earlier.retain(|id| *id != self.id);
         earlier.push(self.id.clone());
@@ -101,10 +108,11 @@ impl Version {
 
     /// Returns the origin that describes `job` in this version alone.
     pub(super) fn origin(&self, job: &Job) -> Origin {
+        let default_name = job.command.default_name();
         Origin {
             versions: vec![self.id.clone()],
             path: self.path.clone(),
-            command: Some(job.command.default_name()).filter(|it| *it != job.name),
+            command: if default_name == job.name { None } else { Some(default_name) },
             line: job.lines[0],
             times: job.expression(),
             ..Origin::default()
@@ -122,13 +130,15 @@ impl Version {
     /// as a job in common. A file without jobs can only have the path in common.
     pub(super) fn deleted<'a>(&self, origins: &'a Origins) -> BTreeSet<&'a str> {
         let related = self.related_versions(origins);
-        let deleted = self.others(origins).filter(|(_, origin)| {
-            origin.versions.iter().any(|id| {
-                let is_related = related.contains(id) || self.jobs.is_empty();
-                self.earlier.contains(id) || is_related && self.has_path_of(origin)
+        self.others(origins)
+            .filter(|(_, origin)| {
+                origin.versions.iter().any(|id| {
+                    let is_related = related.contains(id) || self.jobs.is_empty();
+                    self.earlier.contains(id) || is_related && self.has_path_of(origin)
+                })
             })
-        });
-        deleted.map(|(name, _)| name).collect()
+            .map(|(name, _)| name)
+            .collect()
     }
 
     /// Returns the predecessor of each job in `new` that has one. `in_use` holds the members' versions.
@@ -141,33 +151,43 @@ impl Version {
     ) -> BTreeMap<String, Predecessor> {
         let is_active = |name: &str| Status::of(name, origins) == Status::Active;
         // The job that a reload replaced may itself have been waiting for an earlier one.
-        let renamed = |job: &Job| self.renames.get(&job.name).filter(|it| is_active(&it.name));
+        let renamed = |job: &Job| {
+            self.renames.get(&job.name).filter(|predecessor| is_active(&predecessor.name))
+        };
         let related = self.related_versions(origins);
         // The reload has already compared the jobs that this member had.
-        let formers = (self.others(origins)).filter(|(name, _)| !self.loaded.contains(*name));
-        let formers = formers.map(|(name, origin)| {
-            let evidence = self.evidence(origin, &related, in_use);
-            Former::stored(name, origin, evidence, paused.contains(name))
-        });
-        let unmatched: Vec<_> = new.iter().copied().filter(|it| renamed(it).is_none()).collect();
-        let matches = pair(&unmatched, &formers.collect::<Vec<_>>());
-        let claims = origins.iter();
-        let claims = claims.filter_map(|(name, it)| Some((&it.successor.as_ref()?.0, name)));
-        let claimed: BTreeMap<_, _> = claims.collect();
+        let formers: Vec<_> = self
+            .others(origins)
+            .filter(|(name, _)| !self.loaded.contains(*name))
+            .map(|(name, origin)| {
+                let evidence = self.evidence(origin, &related, in_use);
+                Former::stored(name, origin, evidence, paused.contains(name))
+            })
+            .collect();
+        let unmatched: Vec<_> = new.iter().copied().filter(|job| renamed(job).is_none()).collect();
+        let matches = pair(&unmatched, &formers);
+
+        let claimed: BTreeMap<_, _> = origins
+            .iter()
+            .filter_map(|(name, origin)| Some((&origin.successor.as_ref()?.0, name)))
+            .collect();
         let stored = |job: &Job| match (claimed.get(&job.name), matches.get(&job.name)) {
             // This is a rollback, which leads to the job's successor.
             _ if origins.contains_key(&job.name) => Some(Predecessor::new(&job.name, true)),
             // Another member is in the middle of starting this job.
             (Some(name), _) => Some(Predecessor::new(name, true)),
-            (None, found) => found.map(|it| Predecessor::new(it.name, it.is_certain)),
+            (None, found) => found.map(|found| Predecessor::new(found.name, found.is_certain)),
         };
-        let found = new.iter().filter_map(|job| {
-            let first = (renamed(job).cloned())
-                .or_else(|| self.latest(stored(job)?, origins))
-                .or_else(|| self.renames.get(&job.name).cloned())?;
-            Some((job.name.clone(), self.latest(first, origins)?))
-        });
-        found.collect()
+
+        new.iter()
+            .filter_map(|job| {
+                let first = renamed(job)
+                    .cloned()
+                    .or_else(|| self.latest(stored(job)?, origins))
+                    .or_else(|| self.renames.get(&job.name).cloned())?;
+                Some((job.name.clone(), self.latest(first, origins)?))
+            })
+            .collect()
     }
 
     /// Ends the guess for the jobs that this version could have replaced but didn't, once no member
@@ -178,16 +198,20 @@ impl Version {
         predecessors: &BTreeMap<String, Predecessor>,
         in_use: &BTreeSet<String>,
     ) {
-        let replaced: BTreeSet<_> = predecessors.values().map(|it| &*it.name).collect();
+        let replaced: BTreeSet<_> =
+            predecessors.values().map(|predecessor| &*predecessor.name).collect();
         let related = self.related_versions(origins);
-        let left = self.others(origins).filter(|(name, origin)| {
-            !replaced.contains(name)
-                && !origin.is_in(in_use)
-                && self.evidence(origin, &related, in_use) != Evidence::None
-        });
-        let left: Vec<_> = left.map(|(name, _)| name.to_owned()).collect();
+        let left: Vec<_> = self
+            .others(origins)
+            .filter(|(name, origin)| {
+                !replaced.contains(name)
+                    && !origin.is_in(in_use)
+                    && self.evidence(origin, &related, in_use) != Evidence::None
+            })
+            .map(|(name, _)| name.to_owned())
+            .collect();
         for name in left {
-            origins.entry(name).and_modify(|it| it.path.insert(0, LEFT));
+            origins.entry(name).and_modify(|origin| origin.path.insert(0, LEFT));
         }
     }
 
@@ -195,14 +219,18 @@ impl Version {
     pub(super) fn latest(&self, mut job: Predecessor, origins: &Origins) -> Option<Predecessor> {
         for _ in 0..MAX_SUCCESSORS {
             let origin = origins.get(&job.name);
-            let successor = origin.and_then(|it| it.successor.as_ref());
-            let successor = successor.filter(|(name, _)| !self.jobs.contains_key(name));
+            let successor = origin
+                .and_then(|origin| origin.successor.as_ref())
+                .filter(|(name, _)| !self.jobs.contains_key(name));
             let Some((name, version)) = successor else {
-                (job.versions).extend(origin.into_iter().flat_map(|it| it.versions.clone()));
+                if let Some(origin) = origin {
+                    job.versions.extend(origin.versions.iter().cloned());
+                }
                 break;
             };
-            job.is_certain &= origin.is_some_and(|it| it.is_certain);
-            (job.name, job.versions) = (name.clone(), [version.clone()].into());
+            job.is_certain &= origin.is_some_and(|origin| origin.is_certain);
+            job.name.clone_from(name);
+            job.versions = BTreeSet::from([version.clone()]);
         }
         (!self.jobs.contains_key(&job.name)).then_some(job)
     }
@@ -230,13 +258,19 @@ impl Version {
 
     /// Returns the versions that share a job with this one, or that this member has loaded.
     fn related_versions<'a>(&'a self, origins: &'a Origins) -> BTreeSet<&'a String> {
-        let shared = self.jobs.keys().filter_map(|name| origins.get(name));
-        shared.flat_map(|it| &it.versions).chain(&self.earlier).collect()
+        self.jobs
+            .keys()
+            .filter_map(|name| origins.get(name))
+            .flat_map(|origin| &origin.versions)
+            .chain(&self.earlier)
+            .collect()
     }
 
     fn others<'a>(&self, origins: &'a Origins) -> impl Iterator<Item = (&'a str, &'a Origin)> {
-        let all = origins.iter().map(|(name, it)| (name.as_str(), it));
-        all.filter(|(name, it)| it.retired.is_none() && !self.jobs.contains_key(*name))
+        origins
+            .iter()
+            .map(|(name, origin)| (name.as_str(), origin))
+            .filter(|(name, origin)| origin.retired.is_none() && !self.jobs.contains_key(*name))
     }
 }
 

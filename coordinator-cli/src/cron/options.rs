@@ -1,5 +1,7 @@
 //! Command-line options for `cron`.
 
+pub(super) mod keys;
+
 use std::path::PathBuf;
 
 use clap::ValueHint;
@@ -17,12 +19,8 @@ Example crontab:
   # coordinator: name=backup timeout=2h retries=3 description=\"Nightly dump\"
   0 3 * * *    ./backup.sh";
 
-const DETAILS: &str = "A `# coordinator:` comment overrides the flags for the job below it. It \
-accepts name, description, timeout, retries, retry-delay, retry-interrupted, retry-unknown, jitter, \
-skip-after, keep-runs, keep-output, tag-output, time-zone and leave-daemons. Use `none` to turn off \
-timeout, jitter or skip-after.
-
-A run lasts until all of its processes exit, so set leave-daemons on a job that starts a daemon.
+const DETAILS: &str = "A run lasts until all of its processes exit, so set leave-daemons on a job \
+that starts a daemon.
 
 Signals:
   SIGHUP   Reload the file, or keep the current jobs if it is invalid
@@ -33,7 +31,7 @@ Signals:
 /// Start this command with the same file on every machine. Jobs inherit its user, environment,
 /// working directory and output.
 #[derive(clap::Args)]
-#[command(after_help = EXAMPLES, after_long_help = [EXAMPLES, DETAILS].join("\n\n"))]
+#[command(after_help = EXAMPLES, after_long_help = long_help())]
 #[cfg_attr(not(unix), allow(dead_code, reason = "`cron` is Unix-only"))]
 #[group(id = "cron")]
 pub(crate) struct Options {
@@ -63,4 +61,14 @@ impl Options {
     pub(crate) fn log_filter(&self) -> &'static str {
         self.member.log_filter()
     }
+}
+
+fn long_help() -> String {
+    let settings = format!(
+        "A `# coordinator:` comment overrides the flags for the job below it. It accepts {}. Use \
+         `none` to turn off {}.",
+        keys::list_all("and"),
+        keys::list_accepting_none("or")
+    );
+    [EXAMPLES, settings.as_str(), DETAILS].join("\n\n")
 }

@@ -87,7 +87,8 @@ impl<'a> Former<'a> {
 
     /// `is_only_change` says whether one job was deleted and one added.
     fn likeness(&self, new: &Self, is_only_change: bool) -> Option<Likeness> {
-        let (is_reload, is_related) = (self.words.is_some(), self.evidence == Evidence::SharedJob);
+        let is_reload = self.words.is_some();
+        let is_related = self.evidence == Evidence::SharedJob;
         if self.command == new.command {
             let is_plausible = !self.is_named() || self.evidence > Evidence::None;
             return is_plausible.then_some(Likeness::Command);
@@ -116,7 +117,7 @@ impl<'a> Former<'a> {
             return 0;
         };
         let leading = old.iter().zip(new).filter(|(a, b)| a == b);
-        let trailing = (old.iter().rev().zip(new.iter().rev())).filter(|(a, b)| a == b);
+        let trailing = old.iter().rev().zip(new.iter().rev()).filter(|(a, b)| a == b);
         leading.count() + trailing.count()
     }
 }
@@ -132,25 +133,30 @@ struct Index {
 
 impl Index {
     fn new(new: &[Former<'_>], old: &[Former<'_>]) -> Self {
-        let mut new_lines: Vec<_> = new.iter().map(|it| it.line).collect();
+        let mut new_lines: Vec<_> = new.iter().map(|job| job.line).collect();
         new_lines.sort_unstable();
         let mut ordered: Vec<_> =
-            (0..old.len()).filter(|at| old[*at].evidence > Evidence::None).collect();
-        ordered.sort_by_key(|at| old[*at].line);
-        let paused = ordered.iter().copied().filter(|at| old[*at].is_paused);
+            (0..old.len()).filter(|&position| old[position].evidence > Evidence::None).collect();
+        ordered.sort_by_key(|&position| old[position].line);
+        let paused = ordered
+            .iter()
+            .copied()
+            .filter(|&position| old[position].is_paused)
+            .take(NEIGHBORS)
+            .collect();
         let mut by_command = BTreeMap::<_, Vec<_>>::new();
-        for (at, job) in old.iter().enumerate() {
-            by_command.entry(job.command.clone()).or_default().push(at);
+        for (position, job) in old.iter().enumerate() {
+            by_command.entry(job.command.clone()).or_default().push(position);
         }
-        Self { new_lines, paused: paused.take(NEIGHBORS).collect(), ordered, by_command }
+        Self { new_lines, ordered, paused, by_command }
     }
 
     fn candidates(&self, job: &Former<'_>) -> impl Iterator<Item = usize> {
         let rank = self.new_lines.partition_point(|line| *line < job.line);
         let center = rank * self.ordered.len() / self.new_lines.len();
-        let nearby = self.ordered.iter().skip(center.saturating_sub(NEIGHBORS));
+        let nearby = self.ordered.iter().skip(center.saturating_sub(NEIGHBORS)).take(2 * NEIGHBORS);
         let same = self.by_command.get(&job.command).into_iter().flatten();
-        nearby.take(2 * NEIGHBORS).chain(same).chain(&self.paused).copied()
+        nearby.chain(same).chain(&self.paused).copied()
     }
 }
 
@@ -161,38 +167,41 @@ impl Index {
 pub(super) fn pair<'a>(new: &[&Job], old: &[Former<'a>]) -> BTreeMap<String, Match<'a>> {
     use Likeness::{Command, Program, ProgramAndTimes, Times};
 
-    let related = old.iter().filter(|it| it.evidence == Evidence::SharedJob);
-    let is_only_change = new.len() == 1 && related.count() == 1;
+    let related = old.iter().filter(|former| former.evidence == Evidence::SharedJob).count();
+    let is_only_change = new.len() == 1 && related == 1;
     let mut left: Vec<_> = new.iter().map(|job| Former::deleted_here(job)).collect();
     let index = Index::new(&left, old);
-    let (mut matches, mut taken) = (BTreeMap::new(), vec![false; old.len()]);
+    let mut matches = BTreeMap::new();
+    let mut taken = vec![false; old.len()];
     for likeness in [Command, ProgramAndTimes, Program, Times] {
         let best = |job: &Former<'_>, taken: &[bool]| {
-            let candidates = index.candidates(job).map(|at| (at, &old[at]));
-            let candidates = candidates.filter(|(at, it)| {
-                (!taken[*at] || it.words.is_none() && likeness == ProgramAndTimes)
-                    && it.likeness(job, is_only_change) == Some(likeness)
-            });
-            candidates.max_by_key(|(at, it)| {
-                (it.shared_words(job), it.is_paused, !taken[*at], Reverse(it.line))
-            })
+            index
+                .candidates(job)
+                .map(|position| (position, &old[position]))
+                .filter(|(position, former)| {
+                    (!taken[*position] || former.words.is_none() && likeness == ProgramAndTimes)
+                        && former.likeness(job, is_only_change) == Some(likeness)
+                })
+                .max_by_key(|(position, former)| {
+                    let is_free = !taken[*position];
+                    (former.shared_words(job), former.is_paused, is_free, Reverse(former.line))
+                })
         };
         left.sort_by_cached_key(|job| {
-            let words = best(job, &taken).map(|(_, it)| it.shared_words(job));
+            let words = best(job, &taken).map(|(_, former)| former.shared_words(job));
             (Reverse(words), job.line)
         });
         left.retain(|job| {
-            let Some((at, former)) = best(job, &taken) else {
+            let Some((position, former)) = best(job, &taken) else {
                 return true;
             };
-            taken[at] = true;
+            taken[position] = true;
             let is_certain = match likeness {
                 Command => former.words.is_some() || !former.is_named(),
                 ProgramAndTimes => former.words.is_some(),
                 Program | Times => false,
             };
-            let name = former.name;
-            matches.insert(job.name.to_owned(), Match { name, is_certain });
+            matches.insert(job.name.to_owned(), Match { name: former.name, is_certain });
             false
         });
     }

@@ -40,15 +40,20 @@ pub(super) async fn prune(
     unused.retain(|name, _| !version.jobs.contains_key(name) && !leaving.contains(name.as_str()));
 
     let mut names = excess_retired(&unused);
-    let abandoned = unused.iter().filter(|(_, it)| it.retired.is_none() && it.command.is_none());
-    let mut abandoned: Vec<_> = abandoned.map(|(name, _)| name.clone()).collect();
+    let mut abandoned: Vec<_> = unused
+        .iter()
+        .filter(|(_, origin)| origin.retired.is_none() && origin.command.is_none())
+        .map(|(name, _)| name.clone())
+        .collect();
     if let excess @ 1.. = abandoned.len().saturating_sub(KEPT_ABANDONED) {
         let reports = store.reports(abandoned.clone()).await?;
-        abandoned
-            .retain(|name| reports.get(name).is_none_or(|it| it.status == ScheduleStatus::Overdue));
-        abandoned.sort_by_key(|name| reports.get(name).map(|it| it.state.next));
+        abandoned.retain(|name| {
+            reports.get(name).is_none_or(|report| report.status == ScheduleStatus::Overdue)
+        });
+        abandoned.sort_by_key(|name| reports.get(name).map(|report| report.state.next));
         names.extend(abandoned.into_iter().take(excess));
     }
+
     let batch: Origins =
         names.iter().take(BATCH).filter_map(|name| unused.remove_entry(name)).collect();
     if batch.is_empty() {
@@ -69,21 +74,25 @@ fn unused(origins: &Origins, in_use: &BTreeSet<String>) -> Origins {
         })
     };
     let mut unused = origins.clone();
-    unused.retain(|_, it| !it.is_in(in_use) && !is_awaited(it));
+    unused.retain(|_, origin| !origin.is_in(in_use) && !is_awaited(origin));
     unused
 }
 
 /// Edits have their own limit, so that routine deploys don't displace named or deleted jobs.
 fn excess_retired(unused: &Origins) -> Vec<String> {
-    let retired = unused.iter().filter(|(_, it)| it.retired.is_some());
-    let (edited, others): (Vec<_>, Vec<_>) =
-        retired.partition(|(_, it)| it.successor.is_some() && it.command.is_none());
-    let excess = [edited, others].into_iter().flat_map(|mut jobs| {
-        jobs.sort_by_key(|(_, it)| it.retired);
-        jobs.truncate(jobs.len().saturating_sub(KEPT_RETIRED));
-        jobs
-    });
-    excess.map(|(name, _)| name.clone()).collect()
+    let (edited, others): (Vec<_>, Vec<_>) = unused
+        .iter()
+        .filter(|(_, origin)| origin.retired.is_some())
+        .partition(|(_, origin)| origin.successor.is_some() && origin.command.is_none());
+    [edited, others]
+        .into_iter()
+        .flat_map(|mut jobs| {
+            jobs.sort_by_key(|(_, origin)| origin.retired);
+            jobs.truncate(jobs.len().saturating_sub(KEPT_RETIRED));
+            jobs
+        })
+        .map(|(name, _)| name.clone())
+        .collect()
 }
 
 /// Makes links skip the deleted jobs, so that a stale member still finds the current one.
@@ -91,8 +100,12 @@ fn relink(origins: &mut Origins, deleted: &Origins) {
     for origin in origins.values_mut() {
         // The limit guards against a cycle.
         for _ in 0..deleted.len() {
-            let next = origin.successor.as_ref().and_then(|(name, _)| deleted.get(name));
-            let Some(next) = next.filter(|it| it.successor.is_some()) else {
+            let next = origin
+                .successor
+                .as_ref()
+                .and_then(|(name, _)| deleted.get(name))
+                .filter(|next| next.successor.is_some());
+            let Some(next) = next else {
                 break;
             };
             origin.successor.clone_from(&next.successor);

@@ -31,8 +31,12 @@ pub(super) enum Admission {
 
 impl Rollout {
     pub(super) fn new(version: Arc<Version>, is_outdated: bool) -> Self {
-        let pending = |name: &String| (name.clone(), watch::Sender::new(Admission::Pending));
-        Self { admissions: version.jobs.keys().map(pending).collect(), version, is_outdated }
+        let admissions = version
+            .jobs
+            .keys()
+            .map(|name| (name.clone(), watch::Sender::new(Admission::Pending)))
+            .collect();
+        Self { version, is_outdated, admissions }
     }
 
     /// Waits until `job` may start. Returns the last due time that belongs to its predecessor, if it
@@ -54,8 +58,9 @@ impl Rollout {
     }
 
     pub(super) fn has_admitted(&self, name: &str) -> bool {
-        let admission = self.admissions.get(name);
-        admission.is_some_and(|it| matches!(*it.borrow(), Admission::Granted { .. }))
+        self.admissions
+            .get(name)
+            .is_some_and(|admission| matches!(*admission.borrow(), Admission::Granted { .. }))
     }
 
     pub(super) fn decide(&self, name: &str, admission: Admission) {

@@ -49,13 +49,16 @@ pub(super) async fn run(
     } else {
         runner.replace_jobs(jobs);
     }
+
     let mut outcome = Ok(());
     loop {
         tokio::select! {
             biased;
             () = node.draining() => break,
             () = supervisor.retirement() => {
-                runner.stops.keys().for_each(|name| runner.stop(name));
+                for name in runner.stops.keys() {
+                    runner.stop(name);
+                }
                 break;
             }
             () = supervisor.hangup() => runner.reload(),
@@ -69,11 +72,13 @@ pub(super) async fn run(
             }
         }
     }
+
     drop(bookkeeping);
     // No more runs start here, so a renamed job doesn't have to wait for this member to exit.
     announce(supervisor, NO_JOBS);
     while let Some(ended) = runner.workers.join_next().await {
-        outcome = outcome.and(ended?.1);
+        let (_, result) = ended?;
+        outcome = outcome.and(result);
     }
     outcome
 }
@@ -98,8 +103,9 @@ struct Runner<'a> {
 
 impl Runner<'_> {
     fn reload(&mut self) {
-        let error = self.try_reload().err();
-        let message = error
+        let message = self
+            .try_reload()
+            .err()
             .map(|error| format!("reload failed, so the current jobs stay in place: {error:#}"));
         self.rejection.set(message.as_deref());
         if let Some(message) = message {
@@ -110,7 +116,7 @@ impl Runner<'_> {
     fn try_reload(&mut self) -> Result<()> {
         let file = self.options.file.display();
         // Reading a pipe again would block, or return nothing and delete every job.
-        let is_special = self.options.file.metadata().is_ok_and(|it| !it.is_file());
+        let is_special = self.options.file.metadata().is_ok_and(|metadata| !metadata.is_file());
         ensure!(!is_special, "`{file}` is not a regular file");
         let (jobs, text) = crontab::load(self.options, |message| warn!("{message}"))?;
         ensure!(
@@ -127,11 +133,13 @@ impl Runner<'_> {
         let previous = self.rollout.borrow().clone();
         let version = previous.version.reload(&self.options.file, jobs);
         // A file that still has every job is as stale as before, so this isn't a rollback.
-        let mut names = previous.version.jobs.keys();
-        let is_outdated = previous.is_outdated && names.all(|it| version.jobs.contains_key(it));
+        let is_outdated = previous.is_outdated
+            && previous.version.jobs.keys().all(|name| version.jobs.contains_key(name));
         let rollout = self.begin_rollout(Arc::new(version), is_outdated);
+
         let (old, new) = (&previous.version.jobs, &rollout.version.jobs);
-        let (mut changed, mut deleted) = (0, 0);
+        let mut changed = 0;
+        let mut deleted = 0;
         for (name, before) in old {
             match new.get(name) {
                 Some(job) if job.is_equivalent(before) => continue,
@@ -156,7 +164,7 @@ impl Runner<'_> {
 
     /// Handles the end of a worker. If it wasn't stopped, another job has replaced its job (J7).
     fn restart(&mut self, name: &str) {
-        let was_replaced = self.stops.remove(name).is_some_and(|it| !*it.borrow());
+        let was_replaced = self.stops.remove(name).is_some_and(|stop| !*stop.borrow());
         let rollout = self.rollout.borrow().clone();
         if was_replaced && rollout.has_admitted(name) {
             // What the rollout has read from the store is out of date.
@@ -174,9 +182,12 @@ impl Runner<'_> {
     /// Starts a worker, unless the job was deleted or its previous worker is still finishing.
     fn start(&mut self, name: &str) {
         let rollout = self.rollout.borrow().clone();
-        let (Some(job), None) = (rollout.version.jobs.get(name), self.stops.get(name)) else {
+        let Some(job) = rollout.version.jobs.get(name) else {
             return;
         };
+        if self.stops.contains_key(name) {
+            return;
+        }
         let (sender, stop) = watch::channel(false);
         let worker = Worker {
             supervisor: self.supervisor.clone(),

@@ -52,10 +52,11 @@ impl Succession {
         retired: Option<Timestamp>,
         since: Instant,
     ) -> Self {
-        let departure = Departure::new(predecessor.name.clone(), predecessor.versions.clone());
+        let departure = Departure::new(predecessor.name.clone(), predecessor.versions.clone())
+            .for_successor(retired);
         Self {
-            departure: departure.for_successor(retired),
             predecessor,
+            departure,
             since,
             retired,
             is_outdated: false,
@@ -96,13 +97,13 @@ impl Succession {
     /// Explains why a job that used to run doesn't, if that is the case.
     pub(super) fn displacement(&self, name: &str) -> Option<String> {
         let was_replaced = self.retired.is_some() || self.is_outdated;
-        let (Progress::HeldBy(member), true) = (&self.departure.progress, was_replaced) else {
-            return None;
-        };
-        Some(format!(
-            "job `{name}` was replaced by `{}`, which {member} has",
-            self.predecessor.name
-        ))
+        match &self.departure.progress {
+            Progress::HeldBy(member) if was_replaced => Some(format!(
+                "job `{name}` was replaced by `{}`, which {member} has",
+                self.predecessor.name
+            )),
+            _ => None,
+        }
     }
 
     pub(super) fn final_report(&self) -> Option<&ScheduleReport> {
@@ -118,10 +119,13 @@ impl Succession {
             return now - self.since.elapsed();
         }
         // A run that the predecessor missed is only caught up if it is due in both versions (J5).
-        let state = self.final_report().map(|it| &it.state).filter(|state| {
-            state.cron == job.expression() && state.time_zone == job.settings.time_zone
-        });
-        let missed = state.and_then(|it| it.next);
+        let missed = self
+            .final_report()
+            .map(|report| &report.state)
+            .filter(|state| {
+                state.cron == job.expression() && state.time_zone == job.settings.time_zone
+            })
+            .and_then(|state| state.next);
         let handled = missed.map_or(now, |due| due - Duration::from_secs(1));
         handled.clamp(now - MAX_ROLLOUT, now)
     }

@@ -30,7 +30,8 @@ impl Survey {
         in_use: &BTreeSet<String>,
     ) -> Result<Self> {
         let ((listed, mut origins), paused) = tokio::try_join!(store.read(), store.paused())?;
-        let (version, is_outdated) = (rollout.version.clone(), rollout.is_outdated);
+        let version = rollout.version.clone();
+        let is_outdated = rollout.is_outdated;
         let is_new = |job: &&Job| match Status::of(&job.name, &origins) {
             // An outdated member may have listed a job again after its origin was deleted.
             Status::Unknown => job.was_misnamed || is_outdated || !listed.contains(&job.name),
@@ -38,6 +39,7 @@ impl Survey {
             Status::Deleted | Status::Replaced => true,
         };
         let new: Vec<_> = version.jobs.values().filter(is_new).collect();
+
         let labels: BTreeSet<_> = new.iter().map(|job| job.command.label()).collect();
         let unrecorded = listed.into_iter().filter(|name| {
             !version.jobs.contains_key(name)
@@ -47,6 +49,7 @@ impl Survey {
         for (name, report) in store.reports(unrecorded.collect()).await? {
             origins.insert(name, version.unrecorded_origin(report.state.cron));
         }
+
         Ok(Self {
             predecessors: version.predecessors(&new, &origins, &paused, in_use),
             version,
@@ -65,7 +68,7 @@ impl Survey {
 
     /// Returns the jobs that have no predecessor.
     pub(super) fn independent(&self) -> impl Iterator<Item = &Job> {
-        (self.version.jobs.values()).filter(|job| !self.predecessors.contains_key(&job.name))
+        self.version.jobs.values().filter(|job| !self.predecessors.contains_key(&job.name))
     }
 
     /// Records that this version has its jobs. Those with a predecessor don't become active yet.
@@ -86,10 +89,10 @@ impl Survey {
 
     /// Records whether a retired job only returns because the members with its successor are gone.
     pub(super) fn mark_fallback(&self, name: &str, predecessor: &str, origins: &mut Origins) {
-        if let Some(origin) = origins.get_mut(name).filter(|it| it.retired.is_some()) {
+        if let Some(origin) = origins.get_mut(name).filter(|origin| origin.retired.is_some()) {
             origin.is_fallback = self.is_outdated
                 && self.status(name) == Status::Replaced
-                && self.origins.get(predecessor).is_none_or(|it| !it.is_fallback);
+                && self.origins.get(predecessor).is_none_or(|other| !other.is_fallback);
         }
     }
 
@@ -102,12 +105,14 @@ impl Survey {
         now: Timestamp,
         origins: &mut Origins,
     ) -> Option<Predecessor> {
-        let latest = self.version.latest(predecessor.clone(), origins);
-        let winner = latest.filter(|it| it.name != predecessor.name);
+        let winner = self
+            .version
+            .latest(predecessor.clone(), origins)
+            .filter(|latest| latest.name != predecessor.name);
         if winner.is_none() {
             let origin = origins.entry(predecessor.name.clone()).or_default();
             origin.retired.get_or_insert(now);
-            (origin.successor).get_or_insert((name.to_owned(), self.version.id.clone()));
+            origin.successor.get_or_insert((name.to_owned(), self.version.id.clone()));
             origin.is_certain |= predecessor.is_certain;
         }
         winner

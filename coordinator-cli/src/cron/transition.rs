@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use super::departure::{self, Departure, Progress};
 use super::dropped_retry;
-use super::lineage::{Origins, Status};
+use super::lineage::Status;
 use super::rollout::{Admission, Rollout};
 use super::succession::{MAX_ROLLOUT, Step, Succession};
 use super::survey::Survey;
@@ -51,30 +51,39 @@ impl Transition {
         rollout: Arc<Rollout>,
         previous: Option<&Self>,
     ) -> Result<Self> {
-        let (store, began) = (crontabs(supervisor.node()), Instant::now());
+        let store = crontabs(supervisor.node());
+        let began = Instant::now();
         let survey = Survey::read(&store, &rollout, &versions_in_use(supervisor)).await?;
+
         let mut deleted = rollout.version.deleted(&survey.origins);
         let mut successions = BTreeMap::new();
         for (name, predecessor) in &survey.predecessors {
             // Its successor retires it, so that a member that starts meanwhile finds the link.
             deleted.remove(&*predecessor.name);
-            let waiting = previous.and_then(|it| it.successions.get(name));
-            let since = waiting.map_or(began, |it| it.since);
+            let since = previous
+                .and_then(|previous| previous.successions.get(name))
+                .map_or(began, |waiting| waiting.since);
             let mut succession = Succession::new(predecessor.clone(), survey.retired(name), since);
             succession.is_outdated = rollout.is_outdated;
             successions.insert(name.clone(), succession);
         }
-        let versions = |name: &str| survey.origins[name].versions.iter().cloned().collect();
-        let deleted = deleted.into_iter().map(|name| Departure::new(name.into(), versions(name)));
+        let deleted: Vec<_> = deleted
+            .into_iter()
+            .map(|name| {
+                let versions = survey.origins[name].versions.iter().cloned().collect();
+                Departure::new(name.into(), versions)
+            })
+            .collect();
+
         let transition = Self {
             supervisor: supervisor.clone(),
-            deleted: deleted.collect(),
             store,
             rollout,
             survey,
             began,
             is_registered: false,
             successions,
+            deleted,
         };
         transition.admit_independent();
         Ok(transition)
@@ -84,12 +93,14 @@ impl Transition {
     pub(super) async fn advance(&mut self) -> Result<Wait> {
         self.register().await?;
         loop {
-            let renamed = self.successions.values_mut().map(|it| &mut it.departure);
+            let renamed = self.successions.values_mut().map(|succession| &mut succession.departure);
             departure::check(&self.supervisor, renamed.chain(&mut self.deleted).collect()).await?;
-            if self.successions.values().any(|it| it.departure.is_forgotten()) {
+            if self.successions.values().any(|succession| succession.departure.is_forgotten()) {
                 return Ok(Wait::Survey);
             }
-            let (mut claiming, mut starting) = (Vec::new(), Vec::new());
+
+            let mut claiming = Vec::new();
+            let mut starting = Vec::new();
             for (name, succession) in &mut self.successions {
                 let mut admission = Admission::Pending;
                 match succession.next_step(name) {
@@ -109,7 +120,7 @@ impl Transition {
             self.claim(&claiming).await?;
         }
         self.retire().await?;
-        Ok(if self.departures().any(|it| matches!(it.progress, Progress::Ending)) {
+        Ok(if self.departures().any(|departure| matches!(departure.progress, Progress::Ending)) {
             Wait::Poll
         } else if self.departures().next().is_some() {
             Wait::Members
@@ -120,12 +131,12 @@ impl Transition {
 
     /// Returns the old jobs that are still leaving.
     pub(super) fn departures(&self) -> impl Iterator<Item = &Departure> {
-        self.successions.values().map(|it| &it.departure).chain(&self.deleted)
+        self.successions.values().map(|succession| &succession.departure).chain(&self.deleted)
     }
 
     /// Describes a job in this file that another member's job keeps from running again.
     pub(super) fn displacement(&self) -> Option<String> {
-        self.successions.iter().find_map(|(name, it)| it.displacement(name))
+        self.successions.iter().find_map(|(name, succession)| succession.displacement(name))
     }
 
     fn admit_independent(&self) {
@@ -133,7 +144,7 @@ impl Transition {
             // If the file has both a job and its successor, their link must be removed first.
             if self.is_registered || self.survey.status(&job.name) != Status::Replaced {
                 let starts_after =
-                    self.survey.origins.get(&job.name).and_then(|it| it.starts_after);
+                    self.survey.origins.get(&job.name).and_then(|origin| origin.starts_after);
                 self.rollout.decide(&job.name, Admission::Granted { starts_after });
             }
         }
@@ -142,8 +153,7 @@ impl Transition {
     async fn register(&mut self) -> Result<()> {
         if !self.is_registered {
             let in_use = versions_in_use(&self.supervisor);
-            let register = |origins: &mut Origins| self.survey.register(origins, &in_use);
-            self.store.edit(register).await?;
+            self.store.edit(|origins| self.survey.register(origins, &in_use)).await?;
             self.is_registered = true;
             self.admit_independent();
         }
@@ -155,41 +165,55 @@ impl Transition {
         let returning = || names.iter().filter(|name| self.survey.retired(name).is_some());
         if returning().next().is_some() {
             // Store this first, so that a member that sees the claim knows that it can take the job back.
-            let mark = self.store.edit(|origins| {
-                for name in returning() {
-                    self.survey.mark_fallback(name, &predecessor(name).name, origins);
-                }
-            });
-            mark.await?;
+            self.store
+                .edit(|origins| {
+                    for name in returning() {
+                        self.survey.mark_fallback(name, &predecessor(name).name, origins);
+                    }
+                })
+                .await?;
         }
+
         let now = self.store.now().await?;
-        let claims = self.store.edit(|origins| {
-            let claim = |name: &String| self.survey.claim(name, predecessor(name), now, origins);
-            names.iter().map(claim).collect::<Vec<_>>()
-        });
-        for (name, winner) in names.iter().zip(claims.await?) {
+        let claims = self
+            .store
+            .edit(|origins| {
+                names
+                    .iter()
+                    .map(|name| self.survey.claim(name, predecessor(name), now, origins))
+                    .collect::<Vec<_>>()
+            })
+            .await?;
+        for (name, winner) in names.iter().zip(claims) {
             if let Some(succession) = self.successions.get_mut(name) {
                 dropped_retry::report(&self.supervisor, &succession.departure.progress, now).await;
                 succession.claimed(winner);
             }
         }
         // Another edit could replace these jobs before they start.
-        self.inherit_pauses(names).await.map(drop)
+        self.inherit_pauses(names).await?;
+        Ok(())
     }
 
     async fn start(&mut self, names: &[String]) -> Result<()> {
         let heirs = self.inherit_pauses(names).await?;
         let (now, paused) = tokio::try_join!(self.store.now(), self.store.paused())?;
         let in_use = versions_in_use(&self.supervisor);
-        let activations = self.store.edit(|origins| {
-            let activate = |name: &String| {
-                let time =
-                    self.successions[name].starts_after(&self.rollout.version.jobs[name], now);
-                self.survey.activate(name, time, origins, &in_use)
-            };
-            names.iter().map(activate).collect::<Vec<_>>()
-        });
-        for (name, starts_after) in names.iter().zip(activations.await?) {
+        let activations = self
+            .store
+            .edit(|origins| {
+                names
+                    .iter()
+                    .map(|name| {
+                        let job = &self.rollout.version.jobs[name];
+                        let time = self.successions[name].starts_after(job, now);
+                        self.survey.activate(name, time, origins, &in_use)
+                    })
+                    .collect::<Vec<_>>()
+            })
+            .await?;
+
+        for (name, starts_after) in names.iter().zip(activations) {
             if paused.contains(name) {
                 let reason = match heirs.iter().find(|(heir, _)| heir == name) {
                     Some((_, former)) => format!(
@@ -212,7 +236,8 @@ impl Transition {
 
     /// Passes on the pauses of predecessors that are gone. Returns each heir with its predecessor.
     async fn inherit_pauses(&self, names: &[String]) -> Result<Vec<(String, String)>> {
-        let (paused, mut heirs) = (self.store.paused().await?, Vec::new());
+        let paused = self.store.paused().await?;
+        let mut heirs = Vec::new();
         for name in names {
             let succession = &self.successions[name];
             let former = &succession.predecessor.name;
@@ -238,18 +263,23 @@ impl Transition {
     }
 
     async fn retire(&mut self) -> Result<()> {
-        let gone = self.deleted.iter().filter(|it| matches!(it.progress, Progress::Gone(_)));
-        let gone: Vec<_> = gone.map(|it| &it.name).collect();
+        let gone: Vec<_> = self
+            .deleted
+            .iter()
+            .filter(|departure| matches!(departure.progress, Progress::Gone(_)))
+            .map(|departure| &departure.name)
+            .collect();
         if !gone.is_empty() {
             let now = self.store.now().await?;
-            let retire = self.store.edit(|origins| {
-                for name in &gone {
-                    if let Some(origin) = origins.get_mut(*name) {
-                        origin.retired.get_or_insert(now);
+            self.store
+                .edit(|origins| {
+                    for name in &gone {
+                        if let Some(origin) = origins.get_mut(*name) {
+                            origin.retired.get_or_insert(now);
+                        }
                     }
-                }
-            });
-            retire.await?;
+                })
+                .await?;
             for departure in &self.deleted {
                 dropped_retry::report(&self.supervisor, &departure.progress, now).await;
             }
@@ -260,7 +290,7 @@ impl Transition {
                  `coordinator schedule remove {name}`"
             );
         }
-        self.deleted.retain(|it| match it.progress {
+        self.deleted.retain(|departure| match departure.progress {
             Progress::HeldBy(_) => self.began.elapsed() <= MAX_ROLLOUT,
             Progress::Ending => true,
             Progress::Gone(_) => false,

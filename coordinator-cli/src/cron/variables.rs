@@ -32,14 +32,15 @@ impl Variables {
     }
 
     pub(super) fn all(&self) -> Vec<(String, String)> {
-        let entry =
-            |(name, values): (&String, &Vec<_>)| Some((name.clone(), self.current(values)?));
-        self.lock().iter().filter_map(entry).collect()
+        self.lock()
+            .iter()
+            .filter_map(|(name, values)| Some((name.clone(), self.current(values)?)))
+            .collect()
     }
 
     fn current(&self, values: &[(usize, String)]) -> Option<String> {
         let visible = values.partition_point(|(number, _)| *number < self.count);
-        Some(values[..visible].last()?.1.clone())
+        values[..visible].last().map(|(_, value)| value.clone())
     }
 
     fn lock(&self) -> MutexGuard<'_, Assignments> {

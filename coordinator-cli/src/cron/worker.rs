@@ -34,9 +34,11 @@ impl Worker {
     /// Runs until stopped or replaced. Errors are retried unless the node is shutting down, because a
     /// reload can start a job at any time (T9).
     pub(super) async fn run(&self) -> anyhow::Result<()> {
-        let (node, name) = (self.supervisor.node(), &self.job.name);
+        let node = self.supervisor.node();
+        let name = &self.job.name;
         let mut logged = String::new();
-        let (mut failing_since, mut has_alerted) = (None, false);
+        let mut failing_since = None;
+        let mut has_alerted = false;
         // Boxing the futures keeps idle workers small.
         loop {
             let admitted = tokio::select! {
@@ -60,6 +62,7 @@ impl Worker {
                     Err(error) => (restart_delay(&error), with_causes(&error)),
                 },
             };
+
             // A reload during a short outage isn't worth an alert.
             let has_lasted =
                 failing_since.get_or_insert_with(Instant::now).elapsed() >= self.supervisor.ttl();
@@ -95,9 +98,8 @@ impl Worker {
         let job = &self.job;
         let mut settings = job.settings.clone();
         settings.description = settings.description.or_else(|| task_of(&job.command));
-        let schedule = (self.supervisor).schedule(&job.name, job.expression(), &settings);
-        let schedule = crontab_job(schedule, starts_after);
-        schedule.spread().stop_when(stopped(self.stop.clone()))
+        let schedule = self.supervisor.schedule(&job.name, job.expression(), &settings);
+        crontab_job(schedule, starts_after).spread().stop_when(stopped(self.stop.clone()))
     }
 
     async fn execute(&self, run: ScheduledRun) -> Result<(), BoxError> {

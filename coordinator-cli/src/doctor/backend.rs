@@ -26,7 +26,9 @@ pub(super) async fn examine(report: &mut Report, backend: Backend, group: &Group
         common::store_status(report, &status, &locks.guarantees());
     }
     common::guarantees(report, &locks.guarantees());
-    let (key, mut trips) = (Key::scoped(group, "probe", "latency"), Vec::new());
+
+    let key = Key::scoped(group, "probe", "latency");
+    let mut trips = Vec::new();
     for _ in 0..SAMPLES {
         let started = Instant::now();
         locks.holder(&key).await?;
@@ -36,8 +38,11 @@ pub(super) async fn examine(report: &mut Report, backend: Backend, group: &Group
 
     let snapshot = members.snapshot(group).await?;
     common::members(report, group, Member::live_in(&snapshot));
-    let unconfirmed = snapshot.live().filter(|it| it.unconfirmed);
-    let names: Vec<_> = unconfirmed.map(|it| it.id.to_string()).collect();
+    let names: Vec<_> = snapshot
+        .live()
+        .filter(|member| member.unconfirmed)
+        .map(|member| member.id.to_string())
+        .collect();
     if !names.is_empty() {
         report
             .note("members", format!("unconfirmed: {}", common::list(&names)))

@@ -23,9 +23,11 @@ pub(super) async fn timing(
     report: &mut Report,
     clocks: impl AsyncFn() -> anyhow::Result<Vec<SystemTime>>,
 ) -> anyhow::Result<()> {
-    let (mut trips, mut offset) = (Vec::new(), (Duration::ZERO, ""));
+    let mut trips = Vec::new();
+    let mut offset = (Duration::ZERO, "");
     for _ in 0..SAMPLES {
-        let (sent, started) = (SystemTime::now(), Instant::now());
+        let sent = SystemTime::now();
+        let started = Instant::now();
         let clocks = clocks().await?;
         let received = SystemTime::now();
         trips.push(started.elapsed());
@@ -37,6 +39,7 @@ pub(super) async fn timing(
             offset = offset.max((ahead, "ahead of")).max((behind, "behind"));
         }
     }
+
     round_trip(report, &mut trips);
     let (offset, direction) = offset;
     if offset < MAX_OFFSET {
@@ -56,7 +59,8 @@ pub(super) async fn timing(
 /// Sorts and reports [`SAMPLES`] round-trip times.
 pub(super) fn round_trip(report: &mut Report, trips: &mut [Duration]) {
     trips.sort();
-    let (median, slowest) = (trips[SAMPLES / 2], trips[SAMPLES - 1]);
+    let median = trips[SAMPLES / 2];
+    let slowest = trips[SAMPLES - 1];
     let found = format!("median {median:.0?}, max {slowest:.0?} ({SAMPLES} samples)");
     if median < SLOW {
         report.ok("round-trip", found);
@@ -137,8 +141,8 @@ pub(super) fn store_status(report: &mut Report, status: &StoreStatus, guarantees
     match &status.quarantine {
         None => report.ok("quarantine", "none"),
         Some(quarantine) => {
-            let (left, cause) = (seconds(quarantine.ends_within), quarantine.cause);
-            let found = format!("no new leases for up to {left}s, because {cause}");
+            let left = seconds(quarantine.ends_within);
+            let found = format!("no new leases for up to {left}s, because {}", quarantine.cause);
             report
                 .note("quarantine", found)
                 .means("The store waits for any lost leases to expire. Current holders continue.")
@@ -228,7 +232,8 @@ impl Member {
 
 /// Reports members, grouped by their settings.
 pub(super) fn members(report: &mut Report, group: &Group, members: impl Iterator<Item = Member>) {
-    let (mut by_settings, mut formats) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+    let mut by_settings = BTreeMap::<_, Vec<_>>::new();
+    let mut formats = BTreeSet::new();
     for member in members {
         let ttl = Duration::from_micros(member.ttl_micros);
         let mut settings =
@@ -239,6 +244,7 @@ pub(super) fn members(report: &mut Report, group: &Group, members: impl Iterator
         let is_holding = coordinator_core::__private::HOLDING_FORMATS.contains(&member.format);
         formats.insert(member.format - 2 * u16::from(is_holding));
     }
+
     if by_settings.is_empty() {
         report.ok("members", format!("none in group `{group}` (see --group)"));
     }

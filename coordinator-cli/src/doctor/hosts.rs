@@ -19,11 +19,14 @@ pub(super) enum Role {
 /// Checks the hosts' roles. `hosts` is empty for a single-host URL, in which case nothing is
 /// reported.
 pub(super) fn one_primary(report: &mut Report, hosts: Vec<(String, anyhow::Result<Role>)>) {
-    let (count, mut primaries) = (hosts.len(), BTreeMap::new());
+    let count = hosts.len();
+    let mut primaries = BTreeMap::new();
     let mut all_reachable = true;
     for (host, role) in hosts {
         match role {
-            Ok(Role::Primary { run }) => _ = primaries.entry(run).or_insert(host),
+            Ok(Role::Primary { run }) => {
+                primaries.entry(run).or_insert(host);
+            }
             Ok(Role::Standby) => {}
             Err(error) => {
                 all_reachable = false;
@@ -35,13 +38,14 @@ pub(super) fn one_primary(report: &mut Report, hosts: Vec<(String, anyhow::Resul
             }
         }
     }
+
     let mut primaries: Vec<_> = primaries.into_values().collect();
     primaries.sort();
     match primaries.as_slice() {
         [_, _, ..] => {
-            let (count, names) = (primaries.len(), list(&primaries));
+            let found = format!("{} writable primaries: {}", primaries.len(), list(&primaries));
             report
-                .problem("hosts", format!("{count} writable primaries: {names}"))
+                .problem("hosts", found)
                 .means("Processes that connect to different primaries can hold the same lease.")
                 .fix("stop all but one primary or make them standbys, or remove them from the URL");
         }

@@ -14,6 +14,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     if config.trusts_empty_store() {
         common::trusts_empty_store(report);
     }
+
     let mut connected = KubernetesBackend::connect(config.clone()).await;
     if let Err(ConnectError::NotInitialized { .. }) = connected {
         // This checks the rights with dry runs, and then fails in the same way.
@@ -32,11 +33,15 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         store => store?,
     };
     report.reached = true;
+
     match store.server_version().await {
         Ok(version) => report.ok("version", format!("Kubernetes {version}")),
         // Applications don't need permission to read the version.
-        Err(error) => _ = report.note("version", format!("unknown: {error}")),
+        Err(error) => {
+            report.note("version", format!("unknown: {error}"));
+        }
     }
+
     match check_writes(&store, &config).await {
         Ok(()) => {
             let namespace = store.namespace();
@@ -51,6 +56,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
                 .means(common::NO_START);
         }
     }
+
     report
         .note("bus", "Kubernetes has no message bus")
         .means("The `bus` command, priorities and vote-based elections are unavailable.");

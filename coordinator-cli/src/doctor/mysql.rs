@@ -37,6 +37,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         }
         Err(error) => Err(error),
     };
+
     match connected {
         Ok(store) => {
             report.reached = true;

@@ -32,11 +32,13 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     let Some(path) = handshake(report, probe, server).await? else {
         return Ok(());
     };
+
     let pgpool = probe.pgpool_version().await?;
     match &pgpool {
         Some(version) => pgpool::examine(report, version, path, &config.application_name),
         None => pooler(report, path, server),
     }
+
     let is_locked = locks::examine(report, probe, config).await?;
     let is_usable = !is_locked && schema(report, probe, config, server).await?;
     let waits_for_ttl = is_usable && identity(report, probe, config).await?;
@@ -45,6 +47,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     }
     standbys(report, probe).await?;
     common::guarantees(report, &probe.guarantees().await?);
+
     // Don't suggest `direct=true` behind Pgpool-II.
     let liveness_path = match path {
         NetworkPath::Translated if pgpool.is_some() => NetworkPath::Pooled,
@@ -57,13 +60,15 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         Ok(vec![UNIX_EPOCH + Duration::from_micros(value)])
     })
     .await?;
+
     notifications(report, server.queue_usage);
     sessions(report, probe, path).await?;
     vacuum::examine(report, probe, server.autovacuum).await?;
     if is_usable {
         let all: Vec<GroupMember> = rows(probe, include_str!("postgres/members.sql")).await?;
-        let ours = all.into_iter().filter(|it| it.group == group.as_str());
-        common::members(report, group, ours.map(|it| it.member));
+        let members =
+            all.into_iter().filter(|entry| entry.group == group.as_str()).map(|entry| entry.member);
+        common::members(report, group, members);
     }
     hosts::one_primary(report, roles(config).await?);
     Ok(())
@@ -102,7 +107,8 @@ async fn handshake(
     probe: &Probe,
     server: &Server,
 ) -> Result<Option<NetworkPath>> {
-    let (version, path) = (format!("Postgres {}", server.version), probe.handshake().await);
+    let version = format!("Postgres {}", server.version);
+    let path = probe.handshake().await;
     if let Err(ConnectError::TooOld { .. }) = path {
         report.problem("version", version).means(NO_START).fix("upgrade to Postgres 14 or later");
         return Ok(None);
@@ -155,7 +161,9 @@ async fn schema(
     config: &PostgresConfig,
     server: &Server,
 ) -> Result<bool> {
-    let (schema, role, needed) = (&config.schema, &server.role, Probe::SCHEMA_VERSION);
+    let schema = &config.schema;
+    let role = &server.role;
+    let needed = Probe::SCHEMA_VERSION;
     let print = format!("the output of `coordinator migrate --print --role {role}` for this URL");
     let grant = format!("have the schema's owner apply {print}");
     let version = match probe.schema_version().await {
@@ -165,6 +173,7 @@ async fn schema(
         }
         version => version?,
     };
+
     let found = match version {
         0 => format!("`{schema}` is not set up in database {}", server.database),
         _ if version == needed => format!("`{schema}` is at version {version}"),
@@ -192,6 +201,7 @@ async fn schema(
             .means("Processes can't start, because the URL sets migrate=false.")
             .fix("run `coordinator migrate`");
     }
+
     if version == 0 {
         return Ok(false);
     }

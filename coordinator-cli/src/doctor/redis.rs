@@ -25,6 +25,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         probe => probe?,
     };
     report.reached = true;
+
     // Count subscribers before the handshake adds our own subscription.
     let pattern = format!("{}:wake:*", config.namespace);
     let listeners = probe.query(&["PUBSUB", "CHANNELS", &pattern]).await;
@@ -33,6 +34,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     if config.trust_empty_store {
         common::trusts_empty_store(report);
     }
+
     // Redis can't be configured to provide these two guarantees, so the backend doesn't suggest a
     // fix. Add our own advice.
     let guarantees = probe
@@ -48,6 +50,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             "use a short TTL, or use Postgres",
         );
     common::guarantees(report, &guarantees);
+
     common::timing(report, async || clocks(probe).await).await?;
     for (host, info) in probe.query(&["INFO"]).await? {
         capacity(report, &host, &info.concat());
@@ -60,6 +63,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     if is_usable {
         common::members(report, group, Member::live_in(&probe.members(group).await?));
     }
+
     let roles =
         single_host_urls(&config.url).map(async |(host, url)| (host, role(config, url).await));
     hosts::one_primary(report, join_all(roles).await);
@@ -75,8 +79,10 @@ fn single_host_urls(url: &str) -> impl Iterator<Item = (String, String)> {
     let (hosts, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
     let is_list =
         hosts.contains(',') && !scheme.ends_with("sentinel") && !scheme.ends_with("cluster");
-    let hosts = hosts.split(',').filter(move |_| is_list);
-    hosts.map(move |host| (host.to_owned(), format!("{scheme}://{login}{host}{path}")))
+    hosts
+        .split(',')
+        .filter(move |_| is_list)
+        .map(move |host| (host.to_owned(), format!("{scheme}://{login}{host}{path}")))
 }
 
 async fn role(config: &RedisConfig, url: String) -> Result<Role> {
@@ -87,9 +93,13 @@ async fn role(config: &RedisConfig, url: String) -> Result<Role> {
         probe => probe?,
     };
     let responses = probe.query(&["INFO", "server"]).await?;
-    let mut lines = responses.iter().flat_map(|(_, texts)| texts).flat_map(|text| text.lines());
-    let run = lines.find_map(|line| line.strip_prefix("run_id:"));
-    let run = run.context("the server did not report a run_id")?.to_owned();
+    let run = responses
+        .iter()
+        .flat_map(|(_, texts)| texts)
+        .flat_map(|text| text.lines())
+        .find_map(|line| line.strip_prefix("run_id:"))
+        .context("the server did not report a run_id")?
+        .to_owned();
     Ok(Role::Primary { run })
 }
 
@@ -149,8 +159,7 @@ fn primary(report: &mut Report, probe: &Probe) {
 }
 
 fn has_replicas(probe: &Probe) -> bool {
-    let count = probe.setting("connected_slaves");
-    count.is_some_and(|count| count != "0")
+    probe.setting("connected_slaves").is_some_and(|count| count != "0")
 }
 
 /// Reports the settings that contradict the lossless promise but belong to no guarantee (I10).
@@ -214,15 +223,17 @@ async fn handshake(
 
 async fn clocks(probe: &Probe) -> Result<Vec<SystemTime>> {
     let responses = probe.query(&["TIME"]).await?;
-    let clocks = responses.iter().map(|(host, time)| {
-        let [seconds, micros] = time.as_slice() else {
-            bail!("unexpected response to TIME from {host}");
-        };
-        Ok(UNIX_EPOCH
-            + Duration::from_secs(seconds.parse()?)
-            + Duration::from_micros(micros.parse()?))
-    });
-    clocks.collect()
+    responses
+        .iter()
+        .map(|(host, time)| {
+            let [seconds, micros] = time.as_slice() else {
+                bail!("unexpected response to TIME from {host}");
+            };
+            Ok(UNIX_EPOCH
+                + Duration::from_secs(seconds.parse()?)
+                + Duration::from_micros(micros.parse()?))
+        })
+        .collect()
 }
 
 /// Checks memory and connection headroom from a server's `INFO` output.

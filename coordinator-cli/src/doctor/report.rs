@@ -96,9 +96,11 @@ impl Report {
     /// Formats the report, with wrapping and color if stdout is a terminal.
     pub(super) fn to_text(&self) -> String {
         let is_terminal = stdout().is_terminal();
-        let has_colors = is_terminal && env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
+        let has_colors =
+            is_terminal && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
         let size = is_terminal.then(crossterm::terminal::size).and_then(Result::ok);
         let width = size.map_or(usize::MAX, |(columns, _)| columns.max(60).into()) - INDENT;
+
         let mut lines = vec![self.store.clone(), String::new()];
         for finding in &self.findings {
             let fix = finding.fix.as_ref().map(|fix| format!("Fix: {fix}"));
@@ -109,8 +111,10 @@ impl Report {
                 margin = " ".repeat(INDENT);
             }
         }
-        let count = |level| self.findings.iter().filter(|it| it.level == level).count();
-        let (problems, warnings) = (count(Level::Problem), count(Level::Warning));
+
+        let count = |level| self.findings.iter().filter(|finding| finding.level == level).count();
+        let problems = count(Level::Problem);
+        let warnings = count(Level::Warning);
         lines.push(format!("\nproblems: {problems}, warnings: {warnings}"));
         lines.join("\n")
     }
@@ -135,7 +139,8 @@ fn printable(text: &str) -> String {
 
 /// Wraps text without breaking inside backticks, so commands can be copied.
 fn wrap(text: &str, width: usize) -> Vec<String> {
-    let (mut lines, mut is_quoted) = (Vec::<String>::new(), false);
+    let mut lines = Vec::<String>::new();
+    let mut is_quoted = false;
     let words = text.split(|letter| {
         is_quoted ^= letter == '`';
         letter == ' ' && !is_quoted

@@ -20,7 +20,8 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     let config = SqliteConfig::from_url(url)?;
     let file = config.path().canonicalize().or_else(|_| std::path::absolute(config.path()))?;
     let run = with_suffix(&file, "-run");
-    let (path, folder) = (file.display(), file.parent().unwrap_or(Path::new("/")));
+    let path = file.display();
+    let folder = file.parent().unwrap_or(Path::new("/"));
     ensure!(
         folder.is_dir(),
         "directory `{}` does not exist; create it or use a different path",
@@ -30,6 +31,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         file.metadata().ok().is_none_or(|found| found.is_file()),
         "`{path}` is not a file; use a URL such as sqlite:fleet.db"
     );
+
     report.reached = true;
     report.ok("version", format!("SQLite {} (single machine only)", sqlite_version()));
     #[cfg(unix)]
@@ -37,12 +39,19 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         permissions(report, &file, &run, folder);
         disk(report, folder)?;
     }
-    let pipes = run.read_dir().into_iter().flatten().flatten();
-    let processes: Vec<_> = pipes.filter_map(|pipe| reader_of(&pipe.path())).collect();
+
+    let processes: Vec<_> = run
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|pipe| reader_of(&pipe.path()))
+        .collect();
     let names: Vec<_> = processes.iter().map(|id| format!("pid {id}")).collect();
     if cfg!(unix) {
         common::processes(report, &names);
     }
+
     // If processes are using the store, a missing file means that they have lost their data.
     let size = file.metadata().map(|file| file.len()).ok();
     if size.unwrap_or(0) == 0 && names.is_empty() {
@@ -52,10 +61,13 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             .means("The next process to start will create the store.");
         return Ok(());
     }
+
     // Such a file can be read, but no process would start.
     #[cfg(unix)]
     if !run.join("lock").exists()
-        && file.metadata().is_ok_and(|it| std::os::unix::fs::MetadataExt::nlink(&it) > 1)
+        && file
+            .metadata()
+            .is_ok_and(|metadata| std::os::unix::fs::MetadataExt::nlink(&metadata) > 1)
     {
         report
             .problem("file", format!("`{path}` is a hard link, and has no `-run` directory"))
@@ -63,6 +75,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             .fix("use the same path or a symlink in every process, or remove the other links");
         return Ok(());
     }
+
     #[cfg(any(target_os = "linux", target_os = "macos"))]
     if locks::examine(report, &file, &processes).await {
         return Ok(());
@@ -77,7 +90,8 @@ fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
 }
 
 async fn open(report: &mut Report, config: SqliteConfig, file: &Path, group: &Group) -> Result<()> {
-    let (path, started) = (file.display(), Instant::now());
+    let path = file.display();
+    let started = Instant::now();
     match read_only(config).connect().await {
         Ok(backend) => {
             report.ok("file", format!("`{path}`, read in {:.0?}", started.elapsed()));
@@ -110,14 +124,12 @@ async fn fleet(report: &mut Report, backend: Backend, group: &Group) -> Result<(
             ClaimId::new(1),
             MIN_TTL,
         );
-        let rest = match locks
-            .renew(&claim.untrusted(), FencingToken::new(1))
-            .await
-            .map_err(|error| (error.kind(), error))
-        {
+        let rest = match locks.renew(&claim.untrusted(), FencingToken::new(1)).await {
             Ok(_) => Duration::ZERO,
-            Err((ErrorKind::Quarantined { ends_within }, _)) => ends_within,
-            Err((_, error)) => return Err(error.into()),
+            Err(error) => match error.kind() {
+                ErrorKind::Quarantined { ends_within } => ends_within,
+                _ => return Err(error.into()),
+            },
         };
         common::quarantine(report, rest);
     }
@@ -135,23 +147,29 @@ fn permissions(report: &mut Report, file: &Path, run: &Path, folder: &Path) {
 
     let journal = with_suffix(file, "-journal");
     let [lock, users, max_ttl, clock] =
-        ["lock", "users", "max_ttl", "clock"].map(|it| run.join(it));
+        ["lock", "users", "max_ttl", "clock"].map(|name| run.join(name));
     let needed = [file, &journal, run, &lock, &users, &max_ttl, &clock];
     // For a missing file, check the closest existing ancestor.
-    let needed = needed.map(|path| path.ancestors().find(|it| it.exists()).unwrap_or(folder));
+    let needed =
+        needed.map(|path| path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(folder));
     let paths_where = |is_denied: &dyn Fn(&Path) -> bool| {
-        let denied = needed.iter().filter(|path| is_denied(path));
-        let mut names: Vec<_> = denied.map(|path| format!("`{}`", path.display())).collect();
+        let mut names: Vec<_> = needed
+            .iter()
+            .filter(|path| is_denied(path))
+            .map(|path| format!("`{}`", path.display()))
+            .collect();
         names.sort();
         names.dedup();
         names
     };
+
     let denied = paths_where(&|path| access(path, AccessFlags::W_OK).is_err());
     // Root can write to anything, so also check that the file's owner has write access.
     let owner = file.metadata().map_or(0, |found| found.uid());
     let root_only = paths_where(&|path| {
-        path.metadata().is_ok_and(|it| it.uid() == 0 && it.mode() & 0o022 == 0)
+        path.metadata().is_ok_and(|metadata| metadata.uid() == 0 && metadata.mode() & 0o022 == 0)
     });
+
     if denied.is_empty() && owner != 0 && !root_only.is_empty() {
         let names = common::list(&root_only);
         return report

@@ -215,8 +215,11 @@ impl Options {
 }
 
 fn modes_except(allowed: &[&str]) -> impl Iterator<Item = &'static str> {
-    let modes = ["elect", "items", "shards", "dense", "every"].iter().chain(LOCK_MODES);
-    modes.copied().filter(|mode| !allowed.contains(mode))
+    ["elect", "items", "shards", "dense", "every"]
+        .iter()
+        .chain(LOCK_MODES)
+        .copied()
+        .filter(|mode| !allowed.contains(mode))
 }
 
 fn restrict_to_modes(flag: Arg) -> Arg {

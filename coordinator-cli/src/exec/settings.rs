@@ -177,12 +177,12 @@ impl ScheduleOptions {
     /// Validates everything except the time zone, which is checked with the expression.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(
-            self.skip_after.is_none_or(|it| it >= Duration::from_secs(1)),
+            self.skip_after.is_none_or(|limit| limit >= Duration::from_secs(1)),
             "--skip-after must be at least 1s"
         );
         ensure!(self.timeout != Some(Duration::ZERO), "--timeout must be greater than zero");
         ensure!(
-            self.keep_runs.is_none_or(|it| (1..=250).contains(&it)),
+            self.keep_runs.is_none_or(|count| (1..=250).contains(&count)),
             "--keep-runs must be between 1 and 250"
         );
         Ok(())

@@ -65,8 +65,12 @@ impl Task {
 pub(super) fn summary(program: &Command) -> String {
     list(program, |task| {
         let style = program.get_styles().get_literal();
-        let others = task.others.iter().map(|it| format!("{style}{it}{style:#}"));
-        let others = others.collect::<Vec<_>>().join(", ");
+        let others = task
+            .others
+            .iter()
+            .map(|name| format!("{style}{name}{style:#}"))
+            .collect::<Vec<_>>()
+            .join(", ");
         match (task.common, task.others) {
             ([], _) => format!("  {others}\n"),
             (common, []) => describe(program, common),
@@ -88,8 +92,11 @@ fn list(program: &Command, body: impl Fn(&Task) -> String) -> String {
     let section = |heading: &str, text: String| format!("{style}{heading}:{style:#}\n{text}");
     let mut sections: Vec<_> = TASKS.iter().map(|task| section(task.heading, body(task))).collect();
     let grouped: Vec<_> = TASKS.iter().flat_map(Task::names).collect();
-    let names = program.get_subcommands().map(Command::get_name);
-    let rest: Vec<_> = names.filter(|name| !grouped.contains(name)).collect();
+    let rest: Vec<_> = program
+        .get_subcommands()
+        .map(Command::get_name)
+        .filter(|name| !grouped.contains(name))
+        .collect();
     if !rest.is_empty() {
         sections.push(section("Commands", describe(program, &rest)));
     }
@@ -97,14 +104,18 @@ fn list(program: &Command, body: impl Fn(&Task) -> String) -> String {
 }
 
 fn describe(program: &Command, names: &[&str]) -> String {
-    let commands = names.iter().filter_map(|name| program.find_subcommand(name));
-    let commands =
-        commands.enumerate().map(|(index, command)| command.clone().display_order(index));
-    let mut table = Command::new("commands")
+    let commands = names
+        .iter()
+        .filter_map(|name| program.find_subcommand(name))
+        .enumerate()
+        .map(|(index, command)| command.clone().display_order(index));
+    Command::new("commands")
         .subcommands(commands)
         .disable_help_subcommand(!names.contains(&"help"))
-        .help_template("{subcommands}");
-    table.render_help().ansi().to_string()
+        .help_template("{subcommands}")
+        .render_help()
+        .ansi()
+        .to_string()
 }
 
 #[cfg(test)]

@@ -68,7 +68,8 @@ impl Command {
                     Some(text) => text.into(),
                     None => read_payload(operator).await?,
                 };
-                Ok(operator.bus().publish(&topic, &payload).await?)
+                operator.bus().publish(&topic, &payload).await?;
+                Ok(())
             }
         }
     }
@@ -82,8 +83,7 @@ async fn read_payload(operator: &Operator) -> Result<Bytes> {
         note("type the message, then press Ctrl-D");
     }
     let mut payload = Vec::new();
-    let mut input = stdin().take(limit as u64 + 1);
-    input.read_to_end(&mut payload).await?;
+    stdin().take(limit as u64 + 1).read_to_end(&mut payload).await?;
     ensure!(
         payload.len() <= limit,
         "the message exceeds this store's limit of {limit} bytes; store the data elsewhere \
@@ -103,6 +103,7 @@ impl Tail {
         let topic = Topic::named(&self.topic);
         let mut messages = operator.bus().subscribe(&topic).start(start).await?;
         note(&format!("listening to topic `{topic}` in group `{}`", operator.group()));
+
         let mut count = 0;
         while Some(count) != self.limit {
             match messages.next().await.context("the subscription was closed")? {
@@ -118,7 +119,8 @@ impl Tail {
     }
 
     fn print(&self, message: &Message<Bytes>) -> Result<()> {
-        let (origin, payload) = (message.origin.as_str(), &*message.payload);
+        let origin = message.origin.as_str();
+        let payload = &*message.payload;
         if self.output.json {
             return print_json(&match str::from_utf8(payload) {
                 Ok(text) => json!({ "origin": origin, "text": text }),

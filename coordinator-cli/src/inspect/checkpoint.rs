@@ -93,11 +93,14 @@ impl ProgramCommand {
     pub(super) async fn run(self) -> Result<()> {
         match self {
             Self::Load { work, default } => {
-                let position = request_checkpoint(work, None).await?.or(default);
-                position.map_or(Ok(()), |position| print_data(position.as_bytes()))
+                if let Some(position) = request_checkpoint(work, None).await?.or(default) {
+                    print_data(position.as_bytes())?;
+                }
+                Ok(())
             }
             Self::Save { work, position } => {
-                request_checkpoint(work, Some(position)).await.map(drop)
+                request_checkpoint(work, Some(position)).await?;
+                Ok(())
             }
         }
     }
@@ -113,7 +116,11 @@ struct Checkpoint {
 
 impl Checkpoint {
     fn new(work: WorkId, stored: StoredCheckpoint) -> Self {
-        Self { work, token: stored.fence.get(), position: stored.position.map(|it| it.to_string()) }
+        Self {
+            work,
+            token: stored.fence.get(),
+            position: stored.position.map(|position| position.to_string()),
+        }
     }
 }
 
@@ -137,11 +144,12 @@ async fn read(operator: &Operator, keyspace: &Keyspace) -> Result<Vec<Checkpoint
         // Include shards beyond the current count, which a keyspace that shrank leaves behind.
         let store = part(operator.backend().checkpoints.as_ref())?;
         let stored = store.list(operator.group(), &name.into()).await?;
-        stored.into_iter().map(|(shard, it)| (shard.into(), it)).collect()
+        stored.into_iter().map(|(shard, checkpoint)| (shard.into(), checkpoint)).collect()
     };
-    let checkpoints =
-        stored.into_iter().map(|(work, it)| Checkpoint::new(WorkId::new(name, &work), it));
-    Ok(checkpoints.collect())
+    Ok(stored
+        .into_iter()
+        .map(|(work, checkpoint)| Checkpoint::new(WorkId::new(name, &work), checkpoint))
+        .collect())
 }
 
 async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Result<()> {
@@ -150,9 +158,13 @@ async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Re
     for keyspace in &keyspaces {
         all.extend(read(operator, keyspace).await?);
     }
-    let what = if keyspaces.iter().any(|it| it.item_set) { "WORK" } else { "SHARD" };
-    let rows = all.iter().map(|it| {
-        [it.work.to_string(), it.token.to_string(), fit(it.position.as_deref().unwrap_or("-"), 48)]
+    let what = if keyspaces.iter().any(|keyspace| keyspace.item_set) { "WORK" } else { "SHARD" };
+    let rows = all.iter().map(|checkpoint| {
+        [
+            checkpoint.work.to_string(),
+            checkpoint.token.to_string(),
+            fit(checkpoint.position.as_deref().unwrap_or("-"), 48),
+        ]
     });
     let if_empty = match keyspace {
         Some(name) => format!("keyspace `{name}` has no checkpoints"),
@@ -168,12 +180,12 @@ async fn show(operator: &Operator, name: &WorkName, output: Output) -> Result<()
     if stored.is_none() {
         located.current()?;
     }
-    let checkpoint = stored.map(|it| Checkpoint::new(located.id(), it));
+    let checkpoint = stored.map(|stored| Checkpoint::new(located.id(), stored));
     if output.json {
         return print_json(&checkpoint);
     }
     let position = checkpoint
-        .and_then(|it| it.position)
+        .and_then(|checkpoint| checkpoint.position)
         .with_context(|| format!("{} has no saved position", located.id()))?;
     print_data(position.as_bytes())
 }

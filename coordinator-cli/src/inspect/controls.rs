@@ -59,7 +59,7 @@ impl Control {
 
 impl Report {
     pub(super) fn count(&self, kind: Kind) -> usize {
-        self.controls.iter().filter(|it| it.kind == kind).count()
+        self.controls.iter().filter(|control| control.kind == kind).count()
     }
 
     pub(super) fn warning(&self) -> Option<String> {
@@ -68,12 +68,13 @@ impl Report {
 }
 
 pub(super) fn ignored_warning(members: &[String]) -> Option<String> {
-    (!members.is_empty()).then(|| {
-        format!(
-            "controls are ignored while an older version is the planner; upgrade {}",
-            listed(members)
-        )
-    })
+    if members.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "controls are ignored while an older version is the planner; upgrade {}",
+        listed(members)
+    ))
 }
 
 pub(super) async fn ignored_by(operator: &Operator) -> Result<Vec<String>> {
@@ -134,14 +135,17 @@ fn mark(fleet: &mut Fleet, controls: &Controls) {
 
 fn list(fleet: &Fleet, controls: &Controls) -> Vec<Control> {
     let frozen = controls.frozen.iter().map(|name| Some(name.to_string()));
-    let frozen = controls.all_frozen.then_some(None).into_iter().chain(frozen);
-    let freezes =
-        frozen.map(|name| Control { kind: Kind::Freeze, name, target: None, unmet: None });
+    let freezes = controls
+        .all_frozen
+        .then_some(None)
+        .into_iter()
+        .chain(frozen)
+        .map(|name| Control { kind: Kind::Freeze, name, target: None, unmet: None });
     let cordons = controls.cordons.iter().map(|id| Control {
         kind: Kind::Cordon,
         name: Some(id.to_string()),
         target: None,
-        unmet: match fleet.members.iter().find(|it| it.name == id.as_str()) {
+        unmet: match fleet.members.iter().find(|member| member.name == id.as_str()) {
             Some(member) => member.workload().map(|work| format!("still owns {work}")),
             None => Some("not a live member".to_owned()),
         },
@@ -158,13 +162,13 @@ fn list(fleet: &Fleet, controls: &Controls) -> Vec<Control> {
 }
 
 fn unmet_pin(fleet: &Fleet, keyspace: &str, work: &Work, target: &PinTarget) -> Option<String> {
-    let Some(shard) = fleet.keyspace(keyspace).and_then(|it| it.find(work)) else {
+    let Some(shard) = fleet.keyspace(keyspace).and_then(|keyspace| keyspace.find(work)) else {
         return Some("not in the keyspace".to_owned());
     };
-    let mut targets = fleet.snapshot.live().filter(|it| target.matches(it));
+    let mut targets = fleet.snapshot.live().filter(|member| target.matches(member));
     if shard.state != State::Owned {
         Some(shard.describe_state())
-    } else if targets.any(|it| Some(it.id.as_str()) == shard.owner.as_deref()) {
+    } else if targets.any(|member| Some(member.id.as_str()) == shard.owner.as_deref()) {
         None
     } else {
         pin_obstacle(fleet, keyspace, target)
@@ -174,33 +178,35 @@ fn unmet_pin(fleet: &Fleet, keyspace: &str, work: &Work, target: &PinTarget) -> 
 
 /// Explains why work in `keyspace` can't move to `target`.
 pub(super) fn pin_obstacle(fleet: &Fleet, keyspace: &str, target: &PinTarget) -> Option<String> {
-    let targets: Vec<_> = fleet.serving(keyspace).filter(|it| target.matches(it)).collect();
+    let targets: Vec<_> = fleet.serving(keyspace).filter(|member| target.matches(member)).collect();
     if targets.is_empty() {
         Some(format!("no matching member serves `{keyspace}`"))
-    } else if targets.iter().all(|it| fleet.is_cordoned(it.id.as_str())) {
+    } else if targets.iter().all(|member| fleet.is_cordoned(member.id.as_str())) {
         Some("the target is cordoned".to_owned())
+    } else if fleet.keyspace(keyspace)?.frozen {
+        Some(format!("`{keyspace}` is frozen"))
     } else {
-        fleet.keyspace(keyspace)?.frozen.then(|| format!("`{keyspace}` is frozen"))
+        None
     }
 }
 
 /// Explains, for each keyspace, why a cordon can't move `member`'s work.
 pub(super) fn cordon_obstacles(fleet: &Fleet, member: &str) -> Vec<String> {
-    let owned = fleet.keyspaces.iter().filter(|it| it.owned_by(member) > 0);
-    let obstacles = owned.filter_map(|keyspace| {
+    let mut obstacles = Vec::new();
+    for keyspace in fleet.keyspaces.iter().filter(|keyspace| keyspace.owned_by(member) > 0) {
         let name = &keyspace.name;
-        let has_successor = fleet.serving(name).any(|it| {
-            it.id.as_str() != member && it.profile.weight > 0 && !fleet.is_cordoned(it.id.as_str())
+        let has_successor = fleet.serving(name).any(|other| {
+            other.id.as_str() != member
+                && other.profile.weight > 0
+                && !fleet.is_cordoned(other.id.as_str())
         });
         if keyspace.frozen {
-            Some(format!("{member} keeps its work in `{name}` until you unfreeze it"))
-        } else {
-            (!has_successor).then(|| {
-                format!(
-                    "{member} keeps working on `{name}` until an uncordoned member can take over"
-                )
-            })
+            obstacles.push(format!("{member} keeps its work in `{name}` until you unfreeze it"));
+        } else if !has_successor {
+            obstacles.push(format!(
+                "{member} keeps working on `{name}` until an uncordoned member can take over"
+            ));
         }
-    });
-    obstacles.collect()
+    }
+    obstacles
 }

@@ -51,11 +51,15 @@ impl Failure {
     /// Returns a phrase such as `tenants/acme`, `orders/0-3` or `tenants: acme, initech`.
     pub(super) fn subject(&self) -> String {
         let keyspace = &self.keyspace;
-        let shards = self.work.iter().filter_map(|(work, _)| match work {
-            Work::Shard(shard) => Some(shard.get()),
-            Work::Item(_) => None,
-        });
-        match (&self.work[..], ranges(&shards.collect::<Vec<_>>())) {
+        let shards: Vec<_> = self
+            .work
+            .iter()
+            .filter_map(|(work, _)| match work {
+                Work::Shard(shard) => Some(shard.get()),
+                Work::Item(_) => None,
+            })
+            .collect();
+        match (&self.work[..], ranges(&shards)) {
             _ if matches!(self.kind, Kind::List | Kind::Crontab) => keyspace.clone(),
             (work, _) if work.len() < self.count => format!("{} in {keyspace}", self.count),
             ([(work, _)], _) => format!("{keyspace}/{work}"),
@@ -71,17 +75,25 @@ impl Failure {
 
 /// Returns the recent failures, worst first, and marks the failing shards in `fleet`.
 pub(super) async fn read(operator: &Operator, fleet: &mut Fleet) -> Result<Vec<Failure>> {
-    let has_crontab = fleet.members.iter().any(|it| it.metadata.contains_key(CRONTAB_KEY));
+    let has_crontab = fleet.members.iter().any(|member| member.metadata.contains_key(CRONTAB_KEY));
     if fleet.keyspaces.is_empty() && !has_crontab {
         return Ok(Vec::new());
     }
-    let reports = failure_reports(operator).await?.into_iter();
-    let mut failures: Vec<_> = reports.flat_map(|it| classify(it, fleet)).collect();
-    failures.sort_by_key(|it| (it.kind, Reverse(it.at)));
+    let mut failures: Vec<_> = failure_reports(operator)
+        .await?
+        .into_iter()
+        .flat_map(|report| classify(report, fleet))
+        .collect();
+    failures.sort_by_key(|failure| (failure.kind, Reverse(failure.at)));
     // A member that keeps restarting reports the same failure each time.
     let mut seen = BTreeSet::new();
-    failures.retain(|it| {
-        seen.insert((it.kind, it.member.clone(), it.keyspace.clone(), it.error.clone()))
+    failures.retain(|failure| {
+        seen.insert((
+            failure.kind,
+            failure.member.clone(),
+            failure.keyspace.clone(),
+            failure.error.clone(),
+        ))
     });
     Ok(failures)
 }
@@ -95,7 +107,7 @@ pub(super) async fn read_invalid_rows(operator: &Operator) -> Result<Vec<Failure
     }
     let members = part(operator.backend().members.as_ref())?;
     let snapshot = members.snapshot(operator.group()).await?;
-    reports.retain(|report| snapshot.live().any(|it| it.instance == report.instance));
+    reports.retain(|report| snapshot.live().any(|member| member.instance == report.instance));
     Ok(reports.iter().filter_map(invalid_rows).collect())
 }
 
@@ -113,12 +125,14 @@ fn invalid_rows(report: &FailureReport) -> Option<Failure> {
 }
 
 fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
-    let is_live = fleet.snapshot.live().any(|it| it.instance == report.instance);
+    let is_live = fleet.snapshot.live().any(|member| member.instance == report.instance);
     if let Some(failure) = invalid_rows(&report) {
-        return Vec::from_iter(is_live.then_some(failure));
+        return if is_live { vec![failure] } else { Vec::new() };
     }
+
     let is_recent = Timestamp::now().duration_since(time_of(report.at)) < SHOWN_AFTER_EXIT;
-    let (member, is_about_list) = (report.member.to_string(), report.is_about_list());
+    let member = report.member.to_string();
+    let is_about_list = report.is_about_list();
     if let Some(stage) = report.keyspace.as_str().strip_prefix(CRONTAB_PROBLEM) {
         let failure = Failure {
             keyspace: stage.to_owned(),
@@ -129,19 +143,28 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
             at: time_of(report.at),
             error: report.error,
         };
-        return Vec::from_iter(is_live.then_some(failure));
+        return if is_live { vec![failure] } else { Vec::new() };
     }
-    let mut keyspaces = fleet.keyspaces.iter_mut();
-    let keyspace = keyspaces.find(|it| it.name == report.keyspace.as_str());
+
+    let keyspace =
+        fleet.keyspaces.iter_mut().find(|keyspace| keyspace.name == report.keyspace.as_str());
     let Some(keyspace) = keyspace.filter(|_| is_live || is_recent && !is_about_list) else {
         return Vec::new();
     };
+
     let unnamed = report.total.saturating_sub(report.work.len());
-    let (failing, moved): (Vec<_>, Vec<_>) = report.work.into_iter().partition(|(work, _)| {
-        let slot = keyspace.find_mut(work);
-        let slot = slot.filter(|it| is_live && it.owner.as_ref() == Some(&member));
-        slot.map(|it| it.error = Some(report.error.clone())).is_some()
-    });
+    let mut failing = Vec::new();
+    let mut moved = Vec::new();
+    for (work, failures) in report.work {
+        match keyspace.find_mut(&work) {
+            Some(shard) if is_live && shard.owner.as_ref() == Some(&member) => {
+                shard.error = Some(report.error.clone());
+                failing.push((work, failures));
+            }
+            _ => moved.push((work, failures)),
+        }
+    }
+
     // Assume that the unnamed work is still there, as far as the member owns enough of it.
     let owned = if is_live { keyspace.owned_by(&member) } else { 0 };
     let unnamed_failing = unnamed.min(owned - failing.len().min(owned));
@@ -150,21 +173,27 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
         (Kind::Moved, moved.len() + unnamed - unnamed_failing, moved),
         (Kind::List, usize::from(is_about_list), Vec::new()),
     ];
-    let parts = parts.into_iter().filter(|(_, count, _)| *count > 0);
-    let failures = parts.map(|(kind, count, work)| Failure {
-        keyspace: keyspace.name.clone(),
-        member: member.clone(),
-        kind,
-        work,
-        count,
-        at: time_of(report.at),
-        error: report.error.clone(),
-    });
-    failures.collect()
+
+    parts
+        .into_iter()
+        .filter(|(_, count, _)| *count > 0)
+        .map(|(kind, count, work)| Failure {
+            keyspace: keyspace.name.clone(),
+            member: member.clone(),
+            kind,
+            work,
+            count,
+            at: time_of(report.at),
+            error: report.error.clone(),
+        })
+        .collect()
 }
 
 /// Returns how many of a keyspace's shards or items are failing.
 pub(super) fn count(failures: &[Failure], keyspace: &str) -> usize {
-    let failing = failures.iter().filter(|it| it.kind == Kind::Failing);
-    failing.filter(|it| it.keyspace == keyspace).map(|it| it.count).sum()
+    failures
+        .iter()
+        .filter(|failure| failure.kind == Kind::Failing && failure.keyspace == keyspace)
+        .map(|failure| failure.count)
+        .sum()
 }

@@ -53,7 +53,8 @@ pub(super) struct Member {
 impl Member {
     /// Returns a phrase such as `3 shards and 1 item`, or `None` if the member owns nothing.
     pub(super) fn workload(&self) -> Option<String> {
-        let (shards, items) = (counted(self.shards, "shard"), counted(self.items, "item"));
+        let shards = counted(self.shards, "shard");
+        let items = counted(self.items, "item");
         match (self.shards, self.items) {
             (0, 0) => None,
             (_, 0) => Some(shards),
@@ -136,32 +137,39 @@ impl Keyspace {
     /// Treats shards of departed members as unowned, since the document still lists those members
     /// until the planner's next update.
     fn new(name: String, document: &Document, members: &Snapshot) -> Self {
-        let live: BTreeMap<_, _> =
-            members.live().map(|it| ((it.id.clone(), it.incarnation), it)).collect();
-        let shards = document.numbered().map(|(shard, slot)| {
-            let owner = document.owner(shard).filter(|entry| live.contains_key(entry));
-            let (state, next) = match *slot {
-                Slot::Free { reserved } => (State::Unowned, reserved),
-                _ if owner.is_none() => (State::Unowned, None),
-                Slot::Owned { .. } => (State::Owned, None),
-                Slot::Revoking { next, .. } => (State::Moving, next),
-            };
-            Shard {
-                number: shard.get(),
-                state,
-                owner: owner.map(|entry| entry.0.to_string()),
-                unconfirmed: owner.is_some_and(|entry| live[entry].unconfirmed),
-                next: next.and_then(|at| document.member(at)).map(|entry| entry.0.to_string()),
-                token: owner.and(slot.token()).map(u64::from),
-                item: document.item(shard).map(str::to_owned),
-                pin: None,
-                error: None,
-            }
-        });
+        let live: BTreeMap<_, _> = members
+            .live()
+            .map(|member| ((member.id.clone(), member.incarnation), member))
+            .collect();
+        let mut shards: Vec<_> = document
+            .numbered()
+            .map(|(shard, slot)| {
+                let owner = document.owner(shard).filter(|entry| live.contains_key(entry));
+                let (state, next) = match *slot {
+                    Slot::Free { reserved } => (State::Unowned, reserved),
+                    _ if owner.is_none() => (State::Unowned, None),
+                    Slot::Owned { .. } => (State::Owned, None),
+                    Slot::Revoking { next, .. } => (State::Moving, next),
+                };
+                Shard {
+                    number: shard.get(),
+                    state,
+                    owner: owner.map(|entry| entry.0.to_string()),
+                    unconfirmed: owner.is_some_and(|entry| live[entry].unconfirmed),
+                    next: next
+                        .and_then(|index| document.member(index))
+                        .map(|entry| entry.0.to_string()),
+                    token: owner.and(slot.token()).map(u64::from),
+                    item: document.item(shard).map(str::to_owned),
+                    pin: None,
+                    error: None,
+                }
+            })
+            .collect();
+
         let item_set = document.is_item_set();
-        let mut shards: Vec<_> = shards.collect();
         if item_set {
-            shards.retain(|it| it.item.is_some());
+            shards.retain(|shard| shard.item.is_some());
             shards.sort_by(|a, b| a.item.cmp(&b.item));
         }
         Self {
@@ -183,25 +191,25 @@ impl Keyspace {
     }
 
     pub(super) fn find_mut(&mut self, work: &Work) -> Option<&mut Shard> {
-        let at = self.position(work)?;
-        self.shards.get_mut(at)
+        let index = self.position(work)?;
+        self.shards.get_mut(index)
     }
 
     fn position(&self, work: &Work) -> Option<usize> {
         match work {
             Work::Shard(shard) => (!self.item_set).then_some(shard.get().into()),
             Work::Item(item) => {
-                self.shards.binary_search_by_key(&Some(item), |it| it.item.as_ref()).ok()
+                self.shards.binary_search_by_key(&Some(item), |shard| shard.item.as_ref()).ok()
             }
         }
     }
 
     pub(super) fn owned_by(&self, member: &str) -> usize {
-        self.shards.iter().filter(|it| it.owner.as_deref() == Some(member)).count()
+        self.shards.iter().filter(|shard| shard.owner.as_deref() == Some(member)).count()
     }
 
     pub(super) fn count(&self, state: State) -> usize {
-        self.shards.iter().filter(|it| it.state == state).count()
+        self.shards.iter().filter(|shard| shard.state == state).count()
     }
 }
 
@@ -226,10 +234,10 @@ pub(super) fn time_of(number: u64) -> Timestamp {
 pub(super) async fn leaders(operator: &Operator) -> Result<Vec<Lease>> {
     let scope = Key::scoped(operator.group(), "election", "");
     let holders = part(operator.backend().locks.as_ref())?.holders(&scope).await?;
-    let leases = holders
+    Ok(holders
         .iter()
-        .map(|(key, holder)| Lease::new(&key.as_str()[scope.as_str().len()..], holder));
-    Ok(leases.collect())
+        .map(|(key, holder)| Lease::new(&key.as_str()[scope.as_str().len()..], holder))
+        .collect())
 }
 
 pub(super) async fn snapshot(operator: &Operator) -> Result<Snapshot> {
@@ -243,9 +251,11 @@ pub(super) fn live_member<'a>(
     all: &'a Snapshot,
     name: &str,
 ) -> Result<&'a coordinator_core::Member> {
-    let exact = all.live().find(|it| it.id.as_str() == name);
-    let found = exact.or_else(|| all.live().find(|it| readable(it.id.as_str()) == name));
-    let names = all.live().map(|it| it.id.as_str());
+    let found = all
+        .live()
+        .find(|member| member.id.as_str() == name)
+        .or_else(|| all.live().find(|member| readable(member.id.as_str()) == name));
+    let names = all.live().map(|member| member.id.as_str());
     found.ok_or_else(|| unknown(operator, "live member", name, names))
 }
 
@@ -268,13 +278,17 @@ impl Fleet {
                 documents.push((name, document));
             }
         }
+
         // Read members last, so the snapshot includes every owner.
         let snapshot = snapshot(operator).await?;
         let members = snapshot.live().map(|member| {
             let entry = (member.id.clone(), member.incarnation);
             let owned = |item_sets| {
-                let documents = documents.iter().filter(|(_, it)| it.is_item_set() == item_sets);
-                documents.map(|(_, it)| it.shards_of(&entry).count()).sum()
+                documents
+                    .iter()
+                    .filter(|(_, document)| document.is_item_set() == item_sets)
+                    .map(|(_, document)| document.shards_of(&entry).count())
+                    .sum()
             };
             Member {
                 name: member.id.to_string(),
@@ -288,17 +302,18 @@ impl Fleet {
                 metadata: member.profile.metadata.clone(),
             }
         });
-        let keyspaces =
-            documents.iter().map(|(name, it)| Keyspace::new(name.to_string(), it, &snapshot));
+        let keyspaces = documents
+            .iter()
+            .map(|(name, document)| Keyspace::new(name.to_string(), document, &snapshot));
         Ok(Self { members: members.collect(), keyspaces: keyspaces.collect(), snapshot })
     }
 
     pub(super) fn keyspace(&self, name: &str) -> Option<&Keyspace> {
-        self.keyspaces.iter().find(|it| it.name == name)
+        self.keyspaces.iter().find(|keyspace| keyspace.name == name)
     }
 
     pub(super) fn is_cordoned(&self, member: &str) -> bool {
-        self.members.iter().any(|it| it.cordoned && it.name == member)
+        self.members.iter().any(|candidate| candidate.cordoned && candidate.name == member)
     }
 
     /// Returns the live members that serve a keyspace.
@@ -307,16 +322,18 @@ impl Fleet {
         keyspace: &str,
     ) -> impl Iterator<Item = &coordinator_core::Member> {
         let keyspace = coordinator_core::Keyspace::from(keyspace);
-        self.snapshot.live().filter(move |it| it.profile.keyspaces.contains(&keyspace))
+        self.snapshot.live().filter(move |member| member.profile.keyspaces.contains(&keyspace))
     }
 
     /// Returns all keyspaces, or only the named one. Fails if the name is unknown.
     pub(super) fn select(self, operator: &Operator, name: Option<&str>) -> Result<Vec<Keyspace>> {
         let mut all = self.keyspaces;
         let Some(name) = name else { return Ok(all) };
-        match all.iter().position(|it| it.name == name) {
-            Some(at) => Ok(vec![all.swap_remove(at)]),
-            None => Err(unknown(operator, "keyspace", name, all.iter().map(|it| &*it.name))),
+        match all.iter().position(|keyspace| keyspace.name == name) {
+            Some(index) => Ok(vec![all.swap_remove(index)]),
+            None => {
+                Err(unknown(operator, "keyspace", name, all.iter().map(|keyspace| &*keyspace.name)))
+            }
         }
     }
 }
@@ -339,7 +356,7 @@ pub(super) const VOTES_UNLISTED: &str =
 
 /// Builds the error for an election that has no lease in the store.
 pub(super) fn no_leader(operator: &Operator, election: &str, leaders: &[Lease]) -> anyhow::Error {
-    let names = leaders.iter().map(|it| &it.name);
+    let names = leaders.iter().map(|lease| &lease.name);
     let error = unknown(operator, "leader of", election, names);
     anyhow!("{error}; {VOTES_UNLISTED}")
 }
@@ -352,7 +369,7 @@ pub(super) fn unknown(
     known: impl Iterator<Item = impl AsRef<str>>,
 ) -> anyhow::Error {
     let name = excerpt(name);
-    let mut known: Vec<_> = known.take(11).map(|it| readable(it.as_ref())).collect();
+    let mut known: Vec<_> = known.take(11).map(|name| readable(name.as_ref())).collect();
     if known.is_empty() {
         return anyhow!(none(operator, &format!("{what} `{name}`")));
     }

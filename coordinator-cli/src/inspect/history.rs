@@ -57,29 +57,31 @@ impl Change {
     }
 
     fn concerns(&self, member: &str) -> bool {
-        let mut names = self.from.iter().chain(&self.to);
-        names.any(|name| name == member || readable(name) == member)
+        self.from.iter().chain(&self.to).any(|name| name == member || readable(name) == member)
     }
 }
 
 pub(super) fn is_item_set(keyspaces: &[Keyspace], name: &str) -> bool {
-    keyspaces.iter().any(|it| it.item_set && it.name == name)
+    keyspaces.iter().any(|keyspace| keyspace.item_set && keyspace.name == name)
 }
 
 /// Returns the changes, oldest first.
 async fn changes(operator: &Operator) -> Result<Vec<Change>> {
-    let changes = operator.history().await?.into_iter().map(|entry| Change {
-        at: entry.at.try_into().unwrap_or(Timestamp::MAX),
-        kind: entry.kind,
-        name: entry.name,
-        shards: entry.shards.iter().map(|shard| shard.get()).collect(),
-        token: entry.token.get(),
-        from: entry.from.map(|id| id.to_string()),
-        to: entry.to.map(|id| id.to_string()),
-        cause: entry.cause,
-        items: entry.items,
-    });
-    Ok(changes.collect())
+    let entries = operator.history().await?;
+    Ok(entries
+        .into_iter()
+        .map(|entry| Change {
+            at: entry.at.try_into().unwrap_or(Timestamp::MAX),
+            kind: entry.kind,
+            name: entry.name,
+            shards: entry.shards.iter().map(|shard| shard.get()).collect(),
+            token: entry.token.get(),
+            from: entry.from.map(|id| id.to_string()),
+            to: entry.to.map(|id| id.to_string()),
+            cause: entry.cause,
+            items: entry.items,
+        })
+        .collect())
 }
 
 /// One line in the live views. Shard moves are merged so that a single join in a large fleet
@@ -102,7 +104,9 @@ pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<S
     let mut summaries = Vec::<Summary>::new();
     for change in changes(operator).await?.into_iter().rev() {
         let Change { at, kind, name, shards, from, to, cause, .. } = change;
-        let same = summaries.iter_mut().rfind(|it| (&it.name, &it.cause) == (&name, &cause));
+        let same = summaries
+            .iter_mut()
+            .rfind(|summary| (&summary.name, &summary.cause) == (&name, &cause));
         if let Some(same) = same
             && !shards.is_empty()
             && same.at.duration_since(at) <= SAME_CHANGE
@@ -129,7 +133,8 @@ pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<S
 fn table(output: Output, changes: &[Change], keyspaces: &[Keyspace], if_empty: &str) -> Result<()> {
     let rows = changes.iter().map(|change| {
         let time = date_time(change.at);
-        let [from, to] = [&change.from, &change.to].map(|it| it.clone().unwrap_or_default());
+        let [from, to] =
+            [&change.from, &change.to].map(|member| member.clone().unwrap_or_default());
         [time, change.subject(keyspaces), from, to, change.cause.clone(), change.item_names()]
     });
     output.optional(&["ITEMS"]).table(
@@ -164,8 +169,8 @@ impl History {
              changes"
                 .to_owned()
         };
-        changes.retain(|it| self.name.as_ref().is_none_or(|name| it.name == *name));
-        changes.retain(|it| self.member.as_ref().is_none_or(|name| it.concerns(name)));
+        changes.retain(|change| self.name.as_ref().is_none_or(|name| change.name == *name));
+        changes.retain(|change| self.member.as_ref().is_none_or(|name| change.concerns(name)));
         let first = changes.len().saturating_sub(self.limit.get());
         // The keyspaces only affect the wording, so show the history even if they are unreadable.
         let keyspaces = fleet::keyspaces(operator, None).await.unwrap_or_default();
@@ -184,25 +189,31 @@ pub(crate) struct Why {
 impl Why {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let located = self.locate(operator).await?;
-        let (keyspace, mut shard) = (located.keyspace.name.as_str(), located.current()?.clone());
+        let keyspace = located.keyspace.name.as_str();
+        let mut shard = located.current()?.clone();
         let fleet = controls::marked_fleet(operator).await?;
         let marked = fleet.keyspace(keyspace);
-        shard.pin = marked.and_then(|it| it.find(&located.work)?.pin.clone());
+        shard.pin = marked.and_then(|keyspace| keyspace.find(&located.work)?.pin.clone());
+
         let mut moves = changes(operator).await?;
-        moves.retain_mut(|it| {
-            it.shards.retain(|number| *number == shard.number);
-            it.items.retain(|name| Some(name) == shard.item.as_ref());
-            it.name == keyspace && !it.shards.is_empty()
+        moves.retain_mut(|change| {
+            change.shards.retain(|number| *number == shard.number);
+            change.items.retain(|name| Some(name) == shard.item.as_ref());
+            change.name == keyspace && !change.shards.is_empty()
         });
         // Earlier grants of an item's slot may have been for other items.
-        moves.retain(|it| shard.item.is_none() || Some(it.token) == shard.token);
-        let grant = moves.iter().find(|it| Some(it.token) == shard.token);
-        let cause = grant.map(|it| it.cause.as_str());
+        moves.retain(|change| shard.item.is_none() || Some(change.token) == shard.token);
+        let cause = moves
+            .iter()
+            .find(|change| Some(change.token) == shard.token)
+            .map(|change| change.cause.as_str());
+
         if self.output.json {
             return print_json(
                 &json!({ "keyspace": keyspace, "now": shard, "cause": cause, "history": moves }),
             );
         }
+
         let name = located.id();
         if let (Some(owner), Some(token)) = (&shard.owner, shard.token) {
             let since = date_time(time_of(token));
@@ -217,7 +228,7 @@ impl Why {
         if let Some(target) = &shard.pin {
             print(&format!("it is pinned to {target}"))?;
         }
-        if marked.is_some_and(|it| it.frozen) {
+        if marked.is_some_and(|keyspace| keyspace.frozen) {
             print(&format!("`{keyspace}` is frozen"))?;
         }
         if shard.item.is_some() {
@@ -255,7 +266,7 @@ fn parse_work(text: &str) -> Result<WorkName, String> {
 
 fn schedule_history(name: &str) -> String {
     // Other text may need quoting, or contain a password.
-    let is_plain = |it: char| it.is_alphanumeric() || "-_./".contains(it);
+    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./".contains(letter);
     let name = if name.chars().all(is_plain) { name } else { "NAME" };
     format!("`coordinator schedule history {name}`")
 }

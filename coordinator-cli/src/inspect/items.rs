@@ -71,6 +71,7 @@ impl Items {
                 "`{name}` has numbered shards; use `coordinator shards {name}`"
             );
         }
+
         let mut items: Vec<_> = sets
             .iter()
             .flat_map(|set| set.shards.iter().filter_map(|slot| Row::new(&set.name, slot)))
@@ -80,8 +81,8 @@ impl Items {
             Some(name) => format!("item set `{name}` is empty"),
             None => none(operator, "items"),
         };
-        items.retain(|it| it.item.starts_with(self.prefix.as_deref().unwrap_or_default()));
-        items.retain(|it| member.as_ref().is_none_or(|id| it.owner == Some(id.as_str())));
+        items.retain(|row| row.item.starts_with(self.prefix.as_deref().unwrap_or_default()));
+        items.retain(|row| member.as_ref().is_none_or(|id| row.owner == Some(id.as_str())));
         if self.set.is_some() {
             list(self.output, &items, &if_empty)
         } else {
@@ -91,14 +92,14 @@ impl Items {
 }
 
 fn list(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
-    let rows = items.iter().map(|it| {
+    let rows = items.iter().map(|row| {
         [
-            it.item.to_owned(),
-            it.owner.unwrap_or_default().to_owned(),
-            it.description.clone(),
-            it.token.map(time_of).map(age).unwrap_or_default(),
-            it.pin.unwrap_or_default().to_owned(),
-            it.error.unwrap_or_default().to_owned(),
+            row.item.to_owned(),
+            row.owner.unwrap_or_default().to_owned(),
+            row.description.clone(),
+            row.token.map(time_of).map(age).unwrap_or_default(),
+            row.pin.unwrap_or_default().to_owned(),
+            row.error.unwrap_or_default().to_owned(),
         ]
     });
     let header = ["ITEM", "OWNER", "STATE", "AGE", "PIN", "ERROR"];
@@ -107,8 +108,8 @@ fn list(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
 
 fn summarize(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for it in items {
-        groups.entry((it.keyspace, it.owner, &it.description)).or_default().push(it.item);
+    for row in items {
+        groups.entry((row.keyspace, row.owner, &row.description)).or_default().push(row.item);
     }
     let rows = groups.into_iter().map(|((set, owner, state), names)| {
         [

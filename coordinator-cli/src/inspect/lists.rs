@@ -11,8 +11,8 @@ use super::{controls, locks};
 
 pub(super) async fn leaders(operator: &Operator, output: Output) -> Result<()> {
     let leaders = fleet::leaders(operator).await?;
-    let (header, rows) =
-        (["ELECTION", "LEADER", "AGE", "TOKEN", "STATUS"], leaders.iter().map(row));
+    let header = ["ELECTION", "LEADER", "AGE", "TOKEN", "STATUS"];
+    let rows = leaders.iter().map(row);
     let if_empty = format!("{}; {VOTES_UNLISTED}", none(operator, "leaders"));
     output.optional(&["STATUS"]).table(&leaders, header, rows, &if_empty)
 }
@@ -29,7 +29,7 @@ fn row(lease: &Lease) -> [String; 5] {
 
 pub(super) async fn members(operator: &Operator, output: Output) -> Result<()> {
     let members = controls::marked_fleet(operator).await?.members;
-    let has_items = members.iter().any(|it| it.items > 0);
+    let has_items = members.iter().any(|member| member.items > 0);
     let rows = members.iter().map(|member| {
         let status =
             [member.cordoned.then_some("cordoned"), member.unconfirmed.then_some(UNCONFIRMED)];
@@ -86,7 +86,8 @@ impl Shards {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let fleet = controls::marked_fleet(operator).await?;
         let all = fleet.select(operator, self.keyspace.as_deref())?;
-        let (sets, keyspaces): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.item_set);
+        let (sets, keyspaces): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|keyspace| keyspace.item_set);
         if let Some(name) = &self.keyspace {
             ensure!(sets.is_empty(), "`{name}` is an item set; use `coordinator items {name}`");
         }

@@ -63,8 +63,11 @@ pub(super) async fn read(operator: &Operator, prefix: &str) -> Result<Vec<Lock>>
     // A store may scan the whole group for any prefix, so list all kinds in one request.
     let group = &start.as_str()[..start.as_str().len() - "lock/".len() - prefix.len()];
     let holders = part(operator.backend().locks.as_ref())?.holders(&group.into()).await?;
-    let locks = holders.iter().filter_map(|(key, holder)| Lock::parse(key, holder));
-    let mut locks: Vec<_> = locks.filter(|it| it.lease.name.starts_with(prefix)).collect();
+    let mut locks: Vec<_> = holders
+        .iter()
+        .filter_map(|(key, holder)| Lock::parse(key, holder))
+        .filter(|lock| lock.lease.name.starts_with(prefix))
+        .collect();
     locks.sort_by(|a, b| (&a.lease.name, a.kind, a.slot).cmp(&(&b.lease.name, b.kind, b.slot)));
     Ok(locks)
 }

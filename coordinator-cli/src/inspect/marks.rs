@@ -31,8 +31,8 @@ pub(super) struct Marks {
 impl Marks {
     /// Returns the marks of the live members. Marks are only reused after the colors run out.
     pub(super) fn assign(&mut self, live: &BTreeSet<&str>) -> BTreeMap<String, usize> {
-        let owners = self.owners.iter().cloned().zip(0..);
-        let (kept, vacant): (Vec<_>, Vec<_>) = owners.partition(|(name, _)| live.contains(&**name));
+        let (kept, vacant): (Vec<_>, Vec<_>) =
+            self.owners.iter().cloned().zip(0..).partition(|(name, _)| live.contains(&**name));
         let mut marks = BTreeMap::from_iter(kept);
         let mut vacant = vacant.into_iter().map(|(_, mark)| mark);
         for &name in live {

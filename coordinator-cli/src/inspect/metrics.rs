@@ -21,29 +21,29 @@ type Labels<'a> = Vec<(&'a str, &'a str)>;
 type ScheduleGauge = (&'static str, &'static str, fn(&ScheduleSummary) -> Option<f64>);
 
 const SCHEDULE_GAUGES: [ScheduleGauge; 8] = [
-    ("schedule_paused", "1 if the schedule is paused.", |it| {
-        Some(it.is(ScheduleStatus::Paused).into())
+    ("schedule_paused", "1 if the schedule is paused.", |schedule| {
+        Some(schedule.is(ScheduleStatus::Paused).into())
     }),
-    ("schedule_overdue", "1 if a due run has not started in time.", |it| {
-        Some(it.is(ScheduleStatus::Overdue).into())
+    ("schedule_overdue", "1 if a due run has not started in time.", |schedule| {
+        Some(schedule.is(ScheduleStatus::Overdue).into())
     }),
-    ("schedule_running", "1 while a run is in progress.", |it| {
-        Some(it.running_since.is_some().into())
+    ("schedule_running", "1 while a run is in progress.", |schedule| {
+        Some(schedule.running_since.is_some().into())
     }),
-    ("schedule_running_since_seconds", "Unix time when the current run started.", |it| {
-        it.running_since.map(unix_time)
+    ("schedule_running_since_seconds", "Unix time when the current run started.", |schedule| {
+        schedule.running_since.map(unix_time)
     }),
-    ("schedule_next_due_seconds", "Unix time when the next run is due.", |it| {
-        it.next.map(unix_time)
+    ("schedule_next_due_seconds", "Unix time when the next run is due.", |schedule| {
+        schedule.next.map(unix_time)
     }),
-    ("schedule_last_success_seconds", "Unix time of the last successful run.", |it| {
-        it.last_success.map(unix_time)
+    ("schedule_last_success_seconds", "Unix time of the last successful run.", |schedule| {
+        schedule.last_success.map(unix_time)
     }),
-    ("schedule_last_skipped_seconds", "Unix time when the last skipped run was due.", |it| {
-        it.last_skipped().map(unix_time)
+    ("schedule_last_skipped_seconds", "Unix time when the last skipped run was due.", |schedule| {
+        schedule.last_skipped().map(unix_time)
     }),
-    ("schedule_last_duration_seconds", "Duration of the last finished run.", |it| {
-        it.last_finished.as_ref()?.duration
+    ("schedule_last_duration_seconds", "Duration of the last finished run.", |schedule| {
+        schedule.last_finished.as_ref()?.duration
     }),
 ];
 
@@ -58,28 +58,36 @@ impl Display for Metrics<'_> {
             // Omit stale values, which would make the fleet look healthy.
             return Ok(());
         }
+
         self.quarantine(f)?;
         self.gauge(f, "members", "Live members.", [(vec![], members.len())])?;
+
         let (semaphores, locks): (Vec<_>, Vec<_>) =
-            locks::by_lock(locks).partition(|it| it[0].kind == locks::Kind::Permit);
-        let permits =
-            semaphores.iter().map(|it| (vec![("semaphore", &*it[0].lease.name)], it.len()));
+            locks::by_lock(locks).partition(|holders| holders[0].kind == locks::Kind::Permit);
+        let permits = semaphores
+            .iter()
+            .map(|holders| (vec![("semaphore", &*holders[0].lease.name)], holders.len()));
         self.gauge(f, "permits", "Held permits.", permits)?;
         self.gauge(f, "locks", "Held locks.", [(vec![], locks.len())])?;
-        let terms = leaders.iter().map(|it| {
-            let labels = vec![("election", &*it.name), ("member", &*it.member)];
-            (labels, it.since.as_second())
+
+        let terms = leaders.iter().map(|leader| {
+            let labels = vec![("election", &*leader.name), ("member", &*leader.member)];
+            (labels, leader.since.as_second())
         });
         self.gauge(f, "leader_since_seconds", "Unix time when the current term began.", terms)?;
-        let shards = keyspaces.iter().flat_map(|it| {
+
+        let shards = keyspaces.iter().flat_map(|keyspace| {
             State::ALL.map(|state| {
-                let labels = vec![("keyspace", &*it.name), ("state", state.word())];
-                (labels, it.count(state))
+                let labels = vec![("keyspace", &*keyspace.name), ("state", state.word())];
+                (labels, keyspace.count(state))
             })
         });
         self.gauge(f, "shards", "Shards or items by state.", shards)?;
-        let owned = members.iter().map(|it| (vec![("member", &*it.name)], it.shards + it.items));
+        let owned = members
+            .iter()
+            .map(|member| (vec![("member", &*member.name)], member.shards + member.items));
         self.gauge(f, "member_shards", "Shards and items owned by the member.", owned)?;
+
         self.failures(f)?;
         let report = &self.0.controls;
         if report.controls_error.is_none() {
@@ -101,37 +109,43 @@ impl Metrics<'_> {
             f,
             "quarantine_remaining_seconds",
             "Maximum time until the store's quarantine ends, or 0.",
-            [(vec![], quarantine.map_or(0, |it| it.seconds_left))],
+            [(vec![], quarantine.map_or(0, |quarantine| quarantine.seconds_left))],
         )?;
         self.gauge(
             f,
             "quarantine_cause",
             "1 for the cause of the store's current quarantine.",
-            quarantine.map(|it| (vec![("cause", it.cause)], 1)),
+            quarantine.map(|quarantine| (vec![("cause", quarantine.cause)], 1)),
         )
     }
 
     fn failures(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let all = &self.0.failures;
-        let counts = self
-            .0
-            .keyspaces
-            .iter()
-            .map(|it| (vec![("keyspace", &*it.name)], failures::count(all, &it.name)));
+        let counts = self.0.keyspaces.iter().map(|keyspace| {
+            (vec![("keyspace", &*keyspace.name)], failures::count(all, &keyspace.name))
+        });
         let help = "Shards or items whose work is failing on its owner.";
         self.gauge(f, "shards_failing", help, counts)?;
-        let crontabs = all.iter().filter(|it| it.kind == Kind::Crontab).count();
+
+        let crontabs = all.iter().filter(|failure| failure.kind == Kind::Crontab).count();
         let help = "Rejected reloads and blocked rollouts of members' crontabs.";
         self.gauge(f, "crontab_problems", help, [(vec![], crontabs)])?;
-        let invalid = all.iter().filter(|it| it.kind == Kind::Invalid);
-        let rows: usize = invalid.map(|it| it.count).sum();
+
+        let rows: usize = all
+            .iter()
+            .filter(|failure| failure.kind == Kind::Invalid)
+            .map(|failure| failure.count)
+            .sum();
         let help = "Rows of schedule sets that are invalid, and so don't run.";
         self.gauge(f, "invalid_schedule_rows", help, [(vec![], rows)])?;
-        let named = all.iter().flat_map(|failure| {
-            let work = failure.work.iter();
-            work.map(move |(name, count)| (failure, name.to_string(), count))
-        });
-        let named: Vec<_> = named.take(MAX_FAILURE_SERIES).collect();
+
+        let named: Vec<_> = all
+            .iter()
+            .flat_map(|failure| {
+                failure.work.iter().map(move |(name, count)| (failure, name.to_string(), count))
+            })
+            .take(MAX_FAILURE_SERIES)
+            .collect();
         let samples = named.iter().map(|(failure, work, count)| {
             let state = match failure.kind {
                 Kind::Moved => "moved",
@@ -158,20 +172,24 @@ impl Metrics<'_> {
         let Some(schedules) = current else {
             return Ok(());
         };
+
         // A retired job would otherwise keep its last failure's alert firing.
         let (retired, schedules): (Vec<_>, Vec<_>) =
-            (schedules.iter()).partition(|it| it.is(ScheduleStatus::Retired));
-        let retired = retired.iter().map(|it| (vec![("schedule", &*it.name)], 1));
+            schedules.iter().partition(|schedule| schedule.is(ScheduleStatus::Retired));
+        let retired = retired.iter().map(|schedule| (vec![("schedule", &*schedule.name)], 1));
         let help = "1 for a job that has left its crontab or schedule set.";
         self.gauge(f, "schedule_retired", help, retired)?;
+
         for (name, help, value) in SCHEDULE_GAUGES {
-            let samples =
-                schedules.iter().filter_map(|it| Some((vec![("schedule", &*it.name)], value(it)?)));
+            let samples = schedules.iter().filter_map(|schedule| {
+                Some((vec![("schedule", &*schedule.name)], value(schedule)?))
+            });
             self.gauge(f, name, help, samples)?;
         }
-        let outcomes = schedules.iter().filter_map(|it| {
-            let outcome = it.last_outcome?.0.as_str();
-            Some((vec![("schedule", &*it.name), ("outcome", outcome)], 1))
+
+        let outcomes = schedules.iter().filter_map(|schedule| {
+            let outcome = schedule.last_outcome?.0.as_str();
+            Some((vec![("schedule", &*schedule.name), ("outcome", outcome)], 1))
         });
         self.gauge(
             f,

@@ -71,7 +71,7 @@ impl Overview {
     /// An error doesn't fail the whole view, because a role that can read the group may lack the
     /// privilege to read the status.
     fn set_store_status(&mut self, status: Result<Option<StoreStatus>>) {
-        self.quarantine_error = status.as_ref().err().map(|it| with_causes(it.as_ref()));
+        self.quarantine_error = status.as_ref().err().map(|error| with_causes(error.as_ref()));
         let status = status.ok().flatten();
         self.is_quarantine_known = status.is_some();
         self.quarantine = status.as_ref().and_then(Quarantine::of);
@@ -79,11 +79,15 @@ impl Overview {
 
     /// Removes the leases of spread schedules, which only last for one run.
     fn hide_run_leases(&mut self) {
-        let spread = self.schedules.iter().flatten().filter(|it| it.spread);
-        let spread: BTreeSet<_> = spread.map(|it| it.name.as_str()).collect();
+        let spread: BTreeSet<_> = self
+            .schedules
+            .iter()
+            .flatten()
+            .filter(|schedule| schedule.spread)
+            .map(|schedule| schedule.name.as_str())
+            .collect();
         self.leaders.retain(|lease| {
-            let schedule = lease.name.strip_prefix(ELECTION_PREFIX);
-            schedule.is_none_or(|name| !spread.contains(name))
+            lease.name.strip_prefix(ELECTION_PREFIX).is_none_or(|name| !spread.contains(name))
         });
     }
 }
@@ -104,7 +108,7 @@ pub(super) async fn start(
     });
     tokio::select! {
         never = &mut updates => match never {},
-        _ = receiver.wait_for(|it| it.schedules.is_some()) => {}
+        _ = receiver.wait_for(|overview| overview.schedules.is_some()) => {}
         () = sleep(SCHEDULES_STARTUP_WAIT) => {}
     }
     Ok((receiver, updates))
@@ -131,9 +135,9 @@ async fn poll_fleet(
         let began = Instant::now();
         match refresh_fleet(operator, state, &mut marks).await {
             Ok(()) => took = began.elapsed(),
-            Err(error) => state.send_modify(|it| {
-                it.error = Some(with_causes(error.as_ref()));
-                it.login_refused = LoginRefused::find(error.as_ref()).is_some();
+            Err(error) => state.send_modify(|overview| {
+                overview.error = Some(with_causes(error.as_ref()));
+                overview.login_refused = LoginRefused::find(error.as_ref()).is_some();
             }),
         }
     }
@@ -159,23 +163,24 @@ async fn refresh_fleet(
     });
     let ((fleet, controls, failures), leaders, locks, mut changes, status) =
         parts.await.ok().context("timed out reading from the store")??;
+
     for change in &mut changes {
         change.item_set =
             !change.shards.is_empty() && history::is_item_set(&fleet.keyspaces, &change.name);
     }
-    state.send_modify(|it| {
-        it.error = None;
-        it.login_refused = false;
-        it.set_store_status(status);
-        it.marks = marks.assign(&fleet.members.iter().map(|member| &*member.name).collect());
-        it.members = fleet.members;
-        it.leaders = leaders;
-        it.locks = locks;
-        it.keyspaces = fleet.keyspaces;
-        it.failures = failures;
-        it.controls = controls;
-        it.changes = changes;
-        it.hide_run_leases();
+    state.send_modify(|overview| {
+        overview.error = None;
+        overview.login_refused = false;
+        overview.set_store_status(status);
+        overview.marks = marks.assign(&fleet.members.iter().map(|member| &*member.name).collect());
+        overview.members = fleet.members;
+        overview.leaders = leaders;
+        overview.locks = locks;
+        overview.keyspaces = fleet.keyspaces;
+        overview.failures = failures;
+        overview.controls = controls;
+        overview.changes = changes;
+        overview.hide_run_leases();
     });
     Ok(())
 }
@@ -191,14 +196,16 @@ async fn poll_schedules(operator: &Operator, state: &watch::Sender<Overview>) ->
         match read_schedules(operator).await {
             Ok(schedules) => {
                 interval = schedules_interval(schedules.len(), began.elapsed());
-                state.send_modify(|it| {
-                    it.schedules = Some(schedules);
-                    it.schedules_error = None;
-                    it.hide_run_leases();
+                state.send_modify(|overview| {
+                    overview.schedules = Some(schedules);
+                    overview.schedules_error = None;
+                    overview.hide_run_leases();
                 });
             }
             Err(error) => {
-                state.send_modify(|it| it.schedules_error = Some(with_causes(error.as_ref())));
+                state.send_modify(|overview| {
+                    overview.schedules_error = Some(with_causes(error.as_ref()));
+                });
             }
         }
         sleep(interval.max(began.elapsed())).await;
@@ -206,8 +213,11 @@ async fn poll_schedules(operator: &Operator, state: &watch::Sender<Overview>) ->
 }
 
 async fn read_schedules(operator: &Operator) -> Result<Vec<ScheduleSummary>> {
-    let reports = timeout(SCHEDULES_TIMEOUT, operator.schedules()).await.ok();
-    Ok(summarize(reports.context("timed out reading schedules from the store")??))
+    let reports = timeout(SCHEDULES_TIMEOUT, operator.schedules())
+        .await
+        .ok()
+        .context("timed out reading schedules from the store")??;
+    Ok(summarize(reports))
 }
 
 fn schedules_interval(count: usize, took: Duration) -> Duration {

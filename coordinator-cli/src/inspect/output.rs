@@ -45,6 +45,7 @@ impl Output {
         if self.json {
             return print_json(value);
         }
+
         let rows: Vec<_> = rows.collect();
         let is_shown = |&column: &usize| {
             !self.optional.contains(&header[column])
@@ -59,11 +60,12 @@ impl Output {
             note(if_empty);
             return Ok(());
         }
+
         let widest = |column: usize| table.iter().map(|row| width(&row[column])).max();
         let widths: Vec<_> = (0..N).filter_map(widest).collect();
         for (number, row) in table.iter().enumerate() {
-            let cells = columns.iter().map(|&at| (&row[at], widths[at]));
-            let line: String = cells.map(|(cell, width)| fit(cell, width + 2)).collect();
+            let line: String =
+                columns.iter().map(|&column| fit(&row[column], widths[column] + 2)).collect();
             if number == 0 && has_colors() {
                 writeln!(stdout(), "{}", line.trim_end().bold())?;
             } else {
@@ -101,7 +103,7 @@ pub(super) fn warn(text: &str) {
 
 /// Returns a table cell that is either `text` or empty.
 pub(super) fn label(is_shown: bool, text: &str) -> String {
-    if is_shown { text } else { "" }.to_owned()
+    if is_shown { text.to_owned() } else { String::new() }
 }
 
 pub(super) fn has_colors() -> bool {
@@ -111,12 +113,15 @@ pub(super) fn has_colors() -> bool {
 /// Escapes control characters and shortens generated member IDs to eight hex digits.
 pub(super) fn readable(text: &str) -> String {
     let is_random = |id: &str| id.parse::<Instance>().is_ok();
-    let parts =
-        text.split("member-").enumerate().map(|(at, part)| match part.split_at_checked(36) {
-            Some((id, rest)) if at > 0 && is_random(id) => [&id[..8], rest].concat(),
+    let parts: Vec<_> = text
+        .split("member-")
+        .enumerate()
+        .map(|(index, part)| match part.split_at_checked(36) {
+            Some((id, rest)) if index > 0 && is_random(id) => [&id[..8], rest].concat(),
             _ => part.to_owned(),
-        });
-    escaped(&parts.collect::<Vec<_>>().join("member-"))
+        })
+        .collect();
+    escaped(&parts.join("member-"))
 }
 
 pub(super) fn width(text: &str) -> usize {
@@ -205,16 +210,17 @@ pub(super) fn abridged(names: impl IntoIterator<Item = impl AsRef<str>>, columns
 
 /// Formats metadata as `a=1 b=2`.
 pub(super) fn pairs(metadata: &BTreeMap<String, String>) -> String {
-    let pairs = metadata.iter().map(|(key, value)| format!("{key}={value}"));
-    pairs.collect::<Vec<_>>().join(" ")
+    metadata.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
 }
 
 /// Formats ascending numbers as `0-3,7`.
 pub(super) fn ranges(shards: &[u16]) -> String {
-    let runs = shards.chunk_by(|a, b| a.checked_add(1) == Some(*b));
-    let runs = runs.map(|run| match run {
-        [first, .., last] => format!("{first}-{last}"),
-        _ => run[0].to_string(),
-    });
-    runs.collect::<Vec<_>>().join(",")
+    shards
+        .chunk_by(|a, b| a.checked_add(1) == Some(*b))
+        .map(|run| match run {
+            [first, .., last] => format!("{first}-{last}"),
+            _ => run[0].to_string(),
+        })
+        .collect::<Vec<_>>()
+        .join(",")
 }

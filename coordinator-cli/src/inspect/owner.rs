@@ -37,8 +37,7 @@ impl OwnerOf {
                 !item_set,
                 "--key only applies to shards; use `coordinator owner {keyspace}/ITEM`"
             );
-            let owner = operator.owner_of_key(&*keyspace, key).await?;
-            let owner = owner.with_context(|| {
+            let owner = operator.owner_of_key(&*keyspace, key).await?.with_context(|| {
                 format!("key `{}` has no live owner in `{keyspace}`", excerpt(key))
             })?;
             (keyspace, owner)
@@ -46,8 +45,10 @@ impl OwnerOf {
             let name: WorkName = self.work.parse().map_err(|error: &str| anyhow!(error))?;
             let located = name.locate(operator).await?;
             located.current()?;
-            let owner = operator.owner_of(&*located.keyspace.name, located.work.clone()).await?;
-            let owner = owner.with_context(|| format!("{} has no live owner", located.id()))?;
+            let owner = operator
+                .owner_of(&*located.keyspace.name, located.work.clone())
+                .await?
+                .with_context(|| format!("{} has no live owner", located.id()))?;
             (located.keyspace.name, owner)
         };
         let id = owner.work.as_ref().map(|work| WorkId::new(&keyspace, work));
@@ -113,6 +114,7 @@ impl Format {
             }
             return print_data(value.as_bytes());
         }
+
         let found = Found {
             work,
             member: id.as_str(),

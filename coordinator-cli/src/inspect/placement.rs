@@ -141,7 +141,8 @@ impl Cordon {
     async fn run(self, operator: &Operator) -> Result<()> {
         let fleet = controllable_fleet(operator).await?;
         let id = member_id(operator, &fleet, &self.member, self.force)?;
-        let (done, unchanged) = (format!("cordoned {id}"), format!("{id} is already cordoned"));
+        let done = format!("cordoned {id}");
+        let unchanged = format!("{id} is already cordoned");
         self.apply.run(operator, Change::Cordon(id.clone()), &done, &unchanged).await?;
         for obstacle in cordon_obstacles(&fleet, id.as_str()) {
             note(&obstacle);
@@ -160,7 +161,7 @@ async fn wait_until_empty(operator: &Operator, id: &MemberId, limit: Duration) -
     let began = Instant::now();
     loop {
         let members = Fleet::read(operator).await?.members;
-        let member = members.iter().find(|it| it.name == id.as_str());
+        let member = members.iter().find(|member| member.name == id.as_str());
         let Some(work) = member.and_then(Member::workload) else {
             return Ok(());
         };
@@ -175,12 +176,16 @@ async fn wait_until_empty(operator: &Operator, id: &MemberId, limit: Duration) -
 async fn uncordon(operator: &Operator, name: &str, apply: Apply) -> Result<()> {
     // A cordon can outlive its member.
     let mut known = operator.placement().controls().await?.cordons;
-    known.extend(fleet::snapshot(operator).await?.live().map(|it| it.id.clone()));
-    let exact = known.iter().find(|id| id.as_str() == name);
-    let id = exact.or_else(|| known.iter().find(|id| readable(id.as_str()) == name)).ok_or_else(
-        || fleet::unknown(operator, "member", name, known.iter().map(MemberId::as_str)),
-    )?;
-    let (done, unchanged) = (format!("uncordoned {id}"), format!("{id} is not cordoned"));
+    known.extend(fleet::snapshot(operator).await?.live().map(|member| member.id.clone()));
+    let id = known
+        .iter()
+        .find(|id| id.as_str() == name)
+        .or_else(|| known.iter().find(|id| readable(id.as_str()) == name))
+        .ok_or_else(|| {
+            fleet::unknown(operator, "member", name, known.iter().map(MemberId::as_str))
+        })?;
+    let done = format!("uncordoned {id}");
+    let unchanged = format!("{id} is not cordoned");
     apply.run(operator, Change::Uncordon(id.clone()), &done, &unchanged).await
 }
 
@@ -202,8 +207,10 @@ pub(crate) struct Pin {
 }
 
 fn label(text: &str) -> Result<PinTarget, &'static str> {
-    let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
-    let (key, value) = pair.ok_or("expected KEY=VALUE, such as zone=eu-west-1a")?;
+    let (key, value) = text
+        .split_once('=')
+        .filter(|(key, _)| !key.is_empty())
+        .ok_or("expected KEY=VALUE, such as zone=eu-west-1a")?;
     Ok(PinTarget::Label { key: key.into(), value: value.into() })
 }
 
@@ -215,12 +222,14 @@ impl Pin {
         }
         let fleet = controllable_fleet(operator).await?;
         let target = self.target(operator, &fleet)?;
-        let (id, to) = (located.id(), target_name(&target));
+
+        let id = located.id();
+        let to = target_name(&target);
         let obstacle = pin_obstacle(&fleet, &located.keyspace.name, &target);
         let change =
             Change::Pin { keyspace: located.keyspace.name.into(), work: located.work, target };
-        let (done, unchanged) =
-            (format!("pinned {id} to {to}"), format!("{id} is already pinned to {to}"));
+        let done = format!("pinned {id} to {to}");
+        let unchanged = format!("{id} is already pinned to {to}");
         self.apply.run(operator, change, &done, &unchanged).await?;
         if let Some(obstacle) = obstacle {
             note(&format!("the pin can't move {id} while {obstacle}"));
@@ -232,14 +241,16 @@ impl Pin {
         let Some(label) = &self.label else {
             let name = self.member.as_deref().unwrap_or_default();
             ensure!(
-                self.force || !name.contains('=') || fleet.members.iter().any(|it| it.name == name),
+                self.force
+                    || !name.contains('=')
+                    || fleet.members.iter().any(|member| member.name == name),
                 "there is no live member `{}`; to pin to a label, use --label",
                 excerpt(name)
             );
             return member_id(operator, fleet, name, self.force).map(PinTarget::Member);
         };
         ensure!(
-            self.force || fleet.snapshot.live().any(|it| label.matches(it)),
+            self.force || fleet.snapshot.live().any(|member| label.matches(member)),
             "no live member has the label `{}`; see `coordinator members`, or pass --force",
             excerpt(&target_name(label))
         );
@@ -263,7 +274,8 @@ async fn unpin(operator: &Operator, name: &WorkName, apply: Apply) -> Result<()>
         (located.keyspace.name.into(), located.work)
     };
     let id = WorkId::new(keyspace.as_str(), &work);
-    let (done, unchanged) = (format!("unpinned {id}"), format!("{id} is not pinned"));
+    let done = format!("unpinned {id}");
+    let unchanged = format!("{id} is not pinned");
     apply.run(operator, Change::Unpin { keyspace, work }, &done, &unchanged).await
 }
 
@@ -291,7 +303,8 @@ async fn unfreeze(operator: &Operator, keyspace: Option<&str>, apply: Apply) -> 
     if !controls.is_frozen(&name.into()) {
         fleet::keyspace(operator, name).await?;
     }
-    let (done, unchanged) = (format!("unfroze `{name}`"), format!("`{name}` is not frozen"));
+    let done = format!("unfroze `{name}`");
+    let unchanged = format!("`{name}` is not frozen");
     apply.run(operator, Change::Unfreeze(Some(name.into())), &done, &unchanged).await
 }
 
@@ -300,12 +313,12 @@ async fn list(operator: &Operator, output: Output) -> Result<()> {
     if let Some(error) = report.controls_error {
         bail!(error);
     }
-    let rows = report.controls.iter().map(|it| {
+    let rows = report.controls.iter().map(|control| {
         [
-            it.kind.word().to_owned(),
-            it.subject().to_owned(),
-            it.target.clone().unwrap_or_default(),
-            it.unmet.as_deref().unwrap_or("in effect").to_owned(),
+            control.kind.word().to_owned(),
+            control.subject().to_owned(),
+            control.target.clone().unwrap_or_default(),
+            control.unmet.as_deref().unwrap_or("in effect").to_owned(),
         ]
     });
     let header = ["CONTROL", "NAME", "TARGET", "STATUS"];

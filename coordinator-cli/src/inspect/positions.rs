@@ -75,14 +75,15 @@ impl Reset {
             Some(item) => item.locate(operator).await.ok(),
             None => None,
         };
-        let (name, previous) =
-            if let Some(Located { keyspace, work }) = existing.filter(|it| it.keyspace.item_set) {
-                let previous = self.reset(operator, &keyspace, Some(&work)).await?;
-                (keyspace.name, previous)
-            } else {
-                let previous = seed::seed(operator, &name, selected, self.to.as_ref()).await?;
-                (name.to_string(), previous)
-            };
+        let (name, previous) = if let Some(Located { keyspace, work }) =
+            existing.filter(|located| located.keyspace.item_set)
+        {
+            let previous = self.reset(operator, &keyspace, Some(&work)).await?;
+            (keyspace.name, previous)
+        } else {
+            let previous = seed::seed(operator, &name, selected, self.to.as_ref()).await?;
+            (name.to_string(), previous)
+        };
         let noun = if self.new.new_item { "item" } else { "shard" };
         let done = format!("seeded {} of `{name}`", counted(previous.len(), noun));
         report(self.output, &done, &name, &previous)
@@ -133,13 +134,14 @@ impl Reset {
         keyspace: &Keyspace,
         shard: ShardId,
     ) -> Result<Positions> {
-        let (name, work) = (keyspace.name.as_str(), Work::Shard(shard));
+        let name = keyspace.name.as_str();
+        let work = Work::Shard(shard);
         let old = operator.placement().checkpoint(name, work.clone()).await?;
         // Include the epoch, to also fence off a former owner that was paused before it could claim
         // the shard.
         let epoch = fleet::keyspace(operator, name).await?.epoch;
-        let fence =
-            FencingToken::new(old.as_ref().map_or(epoch, |it| it.fence.get().max(epoch)) + 1);
+        let highest = old.as_ref().map_or(epoch, |stored| stored.fence.get().max(epoch));
+        let fence = FencingToken::new(highest + 1);
         // Check for an owner after computing the fence, so a later owner is never fenced off. That
         // owner either claims the shard first, causing the reset to fail, or loads the new position.
         ensure_unowned(operator, name, Some(&work)).await?;
@@ -147,7 +149,7 @@ impl Reset {
         let store = part(operator.backend().checkpoints.as_ref())?;
         let is_replaced = store.replace(operator.group(), &name.into(), shard, &new).await?;
         ensure!(is_replaced, "cannot reset {} because it is in use", WorkId::new(name, &work));
-        Ok([(work, old.and_then(|it| it.position))].into())
+        Ok([(work, old.and_then(|stored| stored.position))].into())
     }
 }
 
@@ -159,8 +161,10 @@ async fn overwrite(
     change: impl Future<Output = Result<Positions, PlacementError>>,
 ) -> Result<Positions> {
     let before = match work {
-        Some(work) => (placement.checkpoint(keyspace, work.clone()).await)
-            .map(|stored| stored.map(|it| (work.clone(), it)).into_iter().collect()),
+        Some(work) => placement
+            .checkpoint(keyspace, work.clone())
+            .await
+            .map(|stored| stored.map(|stored| (work.clone(), stored)).into_iter().collect()),
         None => placement.checkpoints(keyspace).await,
     };
     let before = match before {
@@ -168,6 +172,7 @@ async fn overwrite(
         // An unfinished resize makes the positions unreadable, but must be repeatable.
         before => before.unwrap_or_default(),
     };
+
     let result = change.await;
     if !matches!(result, Ok(_) | Err(PlacementError::InUse { .. })) {
         for (work, stored) in before {
@@ -184,9 +189,11 @@ async fn ensure_unowned(operator: &Operator, name: &str, work: Option<&Work>) ->
     let log_wait = Once::new();
     loop {
         let shards = fleet::keyspace(operator, name).await?.shards;
-        let selected = shards.iter().filter(|it| work.is_none_or(|work| *work == it.work()));
-        let owned = selected.filter_map(|it| Some((it, it.owner.as_ref()?)));
-        let Some((shard, owner)) = owned.min_by_key(|(it, _)| it.unconfirmed) else {
+        let owned = shards
+            .iter()
+            .filter(|shard| work.is_none_or(|work| *work == shard.work()))
+            .filter_map(|shard| Some((shard, shard.owner.as_ref()?)));
+        let Some((shard, owner)) = owned.min_by_key(|(shard, _)| shard.unconfirmed) else {
             return Ok(());
         };
         ensure!(
@@ -220,15 +227,18 @@ impl Delete {
             let (work, Work::Item(item)) = (located.id(), &located.work) else {
                 bail!("{} is a shard; use `coordinator checkpoint reset` instead", located.id());
             };
-            let placement = operator.placement();
-            let previous = placement.delete_checkpoint(&*located.keyspace.name, item);
-            match previous.await?.map(|it| it.to_string()) {
-                previous if self.output.json => print_json(&Entry { work, previous }),
-                Some(old) => {
-                    print(&format!("deleted the checkpoint of {work}; previous position: {old}"))
-                }
-                None => print(&format!("{work} has no saved position")),
-            }?;
+            let previous = operator
+                .placement()
+                .delete_checkpoint(&*located.keyspace.name, item)
+                .await?
+                .map(|position| position.to_string());
+            if self.output.json {
+                print_json(&Entry { work, previous })?;
+            } else if let Some(old) = previous {
+                print(&format!("deleted the checkpoint of {work}; previous position: {old}"))?;
+            } else {
+                print(&format!("{work} has no saved position"))?;
+            }
         }
         Ok(())
     }
@@ -264,7 +274,9 @@ struct Start {
 impl Resize {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let Keyspace { name, shards, .. } = fleet::keyspace(operator, &self.keyspace).await?;
-        if let Some(owner) = shards.into_iter().find_map(|it| it.owner.filter(|_| it.unconfirmed)) {
+        if let Some(owner) =
+            shards.into_iter().find_map(|shard| shard.owner.filter(|_| shard.unconfirmed))
+        {
             note_wait(&owner);
         }
         let start = match self.start.from {
@@ -289,11 +301,13 @@ struct Entry {
 }
 
 fn entries(keyspace: &str, previous: &Positions) -> Vec<Entry> {
-    let entries = previous.iter().map(|(work, position)| Entry {
-        work: WorkId::new(keyspace, work),
-        previous: position.as_ref().map(ToString::to_string),
-    });
-    entries.collect()
+    previous
+        .iter()
+        .map(|(work, position)| Entry {
+            work: WorkId::new(keyspace, work),
+            previous: position.as_ref().map(ToString::to_string),
+        })
+        .collect()
 }
 
 fn report(output: Output, done: &str, keyspace: &str, previous: &Positions) -> Result<()> {
@@ -301,6 +315,7 @@ fn report(output: Output, done: &str, keyspace: &str, previous: &Positions) -> R
     if !output.json {
         print(done)?;
     }
-    let rows = entries.iter().filter_map(|it| Some([it.work.to_string(), it.previous.clone()?]));
+    let rows =
+        entries.iter().filter_map(|entry| Some([entry.work.to_string(), entry.previous.clone()?]));
     output.table(&entries, ["WORK", "PREVIOUS POSITION"], rows, "there were no previous positions")
 }

@@ -33,8 +33,10 @@ struct Wait {
 
 /// Like [`crate::values::duration`], but accepts any number of hours.
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    let duration = text.parse::<jiff::SignedDuration>().or_else(|_| format!("{text}s").parse());
-    duration.and_then(Duration::try_from).or_else(|_| crate::values::duration(text))
+    text.parse::<jiff::SignedDuration>()
+        .or_else(|_| format!("{text}s").parse())
+        .and_then(Duration::try_from)
+        .or_else(|_| crate::values::duration(text))
 }
 
 impl Wait {
@@ -84,7 +86,8 @@ impl<'a> Term<'a> {
         request: impl AsyncFn() -> Result<()>,
     ) -> Result<Option<Holder>> {
         let now = || holder(self.operator, &self.key);
-        let has_ended = async || Ok(now().await?.is_none_or(|it| it.token != self.holder.token));
+        let has_ended =
+            async || Ok(now().await?.is_none_or(|current| current.token != self.holder.token));
         ensure!(
             wait.ask(request, has_ended).await?,
             "{} is still the leader after {:?} (--timeout); it may be finishing its work, \
@@ -92,6 +95,7 @@ impl<'a> Term<'a> {
             self.holder.owner,
             wait.timeout
         );
+
         let ended = Instant::now();
         loop {
             let next = now().await?;
@@ -108,8 +112,8 @@ fn require_bus(operator: &Operator, alternative: &str) -> Result<()> {
     if sends_through_store(operator) {
         return Ok(());
     }
-    let bus = fleet::bus(operator);
-    bus.map(drop).map_err(|error| anyhow!("{error}; {alternative}"))
+    fleet::bus(operator).map_err(|error| anyhow!("{error}; {alternative}"))?;
+    Ok(())
 }
 
 async fn holder(operator: &Operator, key: &Key) -> Result<Option<Holder>> {
@@ -163,11 +167,13 @@ pub(crate) struct Transfer {
 impl Transfer {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let term = Term::find(operator, &self.election).await?;
-        let (from, to) = (&term.holder.owner, member(operator, &self.member).await?.id);
+        let from = &term.holder.owner;
+        let to = member(operator, &self.member).await?.id;
         if *from == to {
             return print(&format!("{to} is already the leader"));
         }
         require_bus(operator, STOP_THE_LEADER)?;
+
         let asked = Cell::new(false);
         let request = async || {
             let sent = operator.ask_to_hand_over(term.key.clone(), to.clone()).await;
@@ -180,8 +186,9 @@ impl Transfer {
                 (sent, _) => Ok(sent?),
             }
         };
+
         let next = term.end(&self.wait, request).await?;
-        let next = next.as_ref().map(|it| it.owner.as_str());
+        let next = next.as_ref().map(|holder| holder.owner.as_str());
         ensure!(
             next == Some(to.as_str()),
             "{from} stepped down, but {} took over; is {to} a candidate in `{}`?",
@@ -207,9 +214,10 @@ impl Drain {
             operator,
             "use `coordinator cordon` to move the member's shards, or stop it with SIGTERM",
         )?;
+
         let record = async || {
             let records = fleet::snapshot(operator).await?.members;
-            let last = records.into_iter().rfind(|it| it.instance == instance);
+            let last = records.into_iter().rfind(|member| member.instance == instance);
             last.context("the member's record is no longer in the store")
         };
         let is_gone = async || Ok(!matches!(record().await?.state, MemberState::Live { .. }));
@@ -220,6 +228,7 @@ impl Drain {
              it was built without `drain_on_request()`",
             self.wait.timeout
         );
+
         let record = record().await?;
         match record.state {
             MemberState::Ended { reason: EndReason::Left, .. }

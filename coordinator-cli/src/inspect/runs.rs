@@ -70,7 +70,7 @@ pub(super) async fn report(operator: &Operator, name: &str) -> Result<ScheduleRe
     match operator.schedule(name).report().await {
         Err(ScheduleError::NotFound { .. }) => {
             let all = operator.schedules().await.unwrap_or_default();
-            let names = all.iter().map(|it| &it.state.name);
+            let names = all.iter().map(|report| &report.state.name);
             Err(unknown(operator, "schedule", name, names))
         }
         report => Ok(report?),
@@ -89,8 +89,7 @@ pub(super) fn request_failed(action: &str, name: &str, error: ScheduleError) -> 
 
 /// Returns the recent runs, preceded by the last failure if that is older.
 pub(super) fn with_last_failure(report: &ScheduleReport) -> impl Iterator<Item = &RunEntry> {
-    let older = (report.last_failure.iter()).filter(|it| !report.runs.contains(it));
-    older.chain(&report.runs)
+    report.last_failure.iter().filter(|run| !report.runs.contains(run)).chain(&report.runs)
 }
 
 pub(super) fn latest_attempt(report: &ScheduleReport) -> Option<&RunEntry> {

@@ -140,18 +140,26 @@ impl Command {
 
 async fn cancel(operator: &Operator, name: &str) -> Result<()> {
     runs::report(operator, name).await?;
-    let result = operator.schedule(name).cancel().await;
-    let Some(due) = result.map_err(|error| runs::request_failed("cancel", name, error))? else {
+    let due = operator
+        .schedule(name)
+        .cancel()
+        .await
+        .map_err(|error| runs::request_failed("cancel", name, error))?;
+    let Some(due) = due else {
         return print(&format!("`{name}` is not running"));
     };
+
     let deadline = Instant::now() + CANCEL_TIMEOUT;
     loop {
         let report = runs::report(operator, name).await?;
-        if runs::in_progress(&report).is_none_or(|it| it.due != due) {
-            let run = report.runs.iter().rfind(|it| it.due == due);
-            let outcome =
-                run.map(|it| format!(" ({})", runs::describe(it.outcome, it.detail.as_deref())));
-            let (due, outcome) = (date_time(due), outcome.unwrap_or_default());
+        if runs::in_progress(&report).is_none_or(|run| run.due != due) {
+            let outcome = report
+                .runs
+                .iter()
+                .rfind(|run| run.due == due)
+                .map(|run| format!(" ({})", runs::describe(run.outcome, run.detail.as_deref())))
+                .unwrap_or_default();
+            let due = date_time(due);
             return print(&format!("the run of `{name}` due at {due} has ended{outcome}"));
         }
         ensure!(
@@ -167,8 +175,11 @@ async fn pause(operator: &Operator, name: &str) -> Result<()> {
     if runs::report(operator, name).await?.paused {
         return print(&format!("`{name}` is already paused"));
     }
-    let result = operator.schedule(name).pause().await;
-    result.map_err(|error| runs::request_failed("pause", name, error))?;
+    operator
+        .schedule(name)
+        .pause()
+        .await
+        .map_err(|error| runs::request_failed("pause", name, error))?;
     print(&paused(&runs::report(operator, name).await?))
 }
 
@@ -176,35 +187,48 @@ async fn resume(operator: &Operator, name: &str) -> Result<()> {
     if !runs::report(operator, name).await?.paused {
         return print(&format!("`{name}` is not paused"));
     }
-    let result = operator.schedule(name).resume().await;
-    result.map_err(|error| runs::request_failed("resume", name, error))?;
+    operator
+        .schedule(name)
+        .resume()
+        .await
+        .map_err(|error| runs::request_failed("resume", name, error))?;
     let next = next_run(operator, name).await?;
     print(&format!("resumed `{name}`; {next}"))
 }
 
 async fn reset(operator: &Operator, name: &str) -> Result<()> {
     runs::report(operator, name).await?;
-    let result = operator.schedule(name).reset().await;
-    result.map_err(|error| runs::request_failed("reset", name, error))?;
+    operator
+        .schedule(name)
+        .reset()
+        .await
+        .map_err(|error| runs::request_failed("reset", name, error))?;
     let next = next_run(operator, name).await?;
     print(&format!("reset `{name}`; {next}"))
 }
 
 async fn remove(operator: &Operator, Removal { mut names, retired }: Removal) -> Result<()> {
     if retired {
-        let reports = operator.schedules().await?.into_iter();
+        let reports = operator.schedules().await?;
         names.extend(
-            reports.filter(|it| it.status == ScheduleStatus::Retired).map(|it| it.state.name),
+            reports
+                .into_iter()
+                .filter(|report| report.status == ScheduleStatus::Retired)
+                .map(|report| report.state.name),
         );
     }
     if names.is_empty() {
         note(&none(operator, "retired schedules"));
     }
+
     // A closed stdout ends the command successfully, so it must not cut the list short.
     let mut printed = Ok(());
     for name in &names {
-        let result = operator.schedule(name).remove().await;
-        result.map_err(|error| runs::request_failed("remove", name, error))?;
+        operator
+            .schedule(name)
+            .remove()
+            .await
+            .map_err(|error| runs::request_failed("remove", name, error))?;
         // The members of a spread schedule can't be detected between runs.
         printed = printed
             .and(print(&format!("removed `{name}`; it will reappear if a member still runs it")));

@@ -51,7 +51,7 @@ pub(super) struct FinishedRun {
 /// Summarizes the schedules, listing problems first.
 pub(super) fn summarize(reports: Vec<ScheduleReport>) -> Vec<ScheduleSummary> {
     let mut all: Vec<_> = reports.into_iter().map(ScheduleSummary::new).collect();
-    all.sort_by_cached_key(|it| (it.rank(), it.name.clone()));
+    all.sort_by_cached_key(|summary| (summary.rank(), summary.name.clone()));
     all
 }
 

@@ -60,9 +60,15 @@ struct LastRun<'a> {
 
 impl Arguments {
     pub(super) fn usage_error(&self) -> Option<String> {
-        let mut words = self.name.iter().chain(&self.unexpected);
-        let command = words.find(|word| schedule::Command::has_subcommand(word));
-        (!self.unexpected.is_empty()).then(|| match command {
+        if self.unexpected.is_empty() {
+            return None;
+        }
+        let command = self
+            .name
+            .iter()
+            .chain(&self.unexpected)
+            .find(|word| schedule::Command::has_subcommand(word));
+        Some(match command {
             Some(command) => {
                 format!("`schedules` only lists schedules; use `coordinator schedule {command}`")
             }
@@ -176,7 +182,7 @@ impl<'a> Schedule<'a> {
 impl<'a> LastRun<'a> {
     fn new(report: &'a ScheduleReport) -> Option<Self> {
         let run = report.state.last.as_ref()?;
-        let outcome = match runs::latest_attempt(report).map(|it| it.outcome) {
+        let outcome = match runs::latest_attempt(report).map(|attempt| attempt.outcome) {
             Some(RunOutcome::Running) => "running",
             Some(RunOutcome::Interrupted) => "interrupted",
             _ if run.error.is_some() => "failed",

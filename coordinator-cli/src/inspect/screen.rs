@@ -56,12 +56,13 @@ impl Screen<'_> {
         let mut lines = self.header(keyspaces.len().saturating_sub(room));
         sections.extend(keyspaces.iter().take(room).map(Section::Shards));
         sections.push(Section::Changes);
+
         let gap = usize::from(rows >= 8 * sections.len());
         let mut left = rows.saturating_sub(lines.len() + sections.len() * (1 + gap));
-        for (at, section) in sections.iter().enumerate() {
+        for (index, section) in sections.iter().enumerate() {
             // A section may use more than its share of the rows. Any rows it doesn't use go to
             // later sections.
-            let later = sections.len() - at - 1;
+            let later = sections.len() - index - 1;
             let share = (left * 2 / (2 + later)).min(left.saturating_sub(later));
             let (title, body) = self.section(*section, share.max(1));
             left = left.saturating_sub(body.len());
@@ -149,12 +150,13 @@ impl Screen<'_> {
 
     fn members(&self, rows: usize) -> Lines {
         let members = &self.overview.members;
-        let names = members.iter().map(|it| width(&readable(&it.name)));
-        let name_width = names.max().unwrap_or(0).min(30);
+        let name_width =
+            members.iter().map(|member| width(&readable(&member.name))).max().unwrap_or(0).min(30);
         let load = |member: &Member| member.shards + member.items;
         let most = members.iter().map(load).max().unwrap_or(0);
         let digits = most.to_string().len();
         let is_roomy = members.len() <= rows * (self.columns / (name_width + digits + 28));
+
         let items = members.iter().map(|member| {
             let name = format!(" {}", fit(&readable(&member.name), name_width));
             let mut item =
@@ -208,7 +210,7 @@ impl Screen<'_> {
     fn keyspace_title(&self, keyspace: &Keyspace, legend: &str) -> Line<'static> {
         let count = counted(keyspace.shards.len(), keyspace.noun());
         let mut title = Line::from(format!("{}: {count}", readable(&keyspace.name)).bold());
-        if let pinned @ 1.. = keyspace.shards.iter().filter(|it| it.pin.is_some()).count() {
+        if let pinned @ 1.. = keyspace.shards.iter().filter(|shard| shard.pin.is_some()).count() {
             title.push_span(format!(", {pinned} pinned").dim());
         }
         title.push_span(legend.to_owned().dim());
@@ -239,9 +241,10 @@ impl Screen<'_> {
         let per_cell = count.div_ceil(per_row(1) * rows).next_power_of_two();
         let legend = format!(", {per_cell} per cell, + just moved");
         let title = self.keyspace_title(keyspace, if per_cell > 1 { &legend } else { "" });
+
         let lines = keyspace.shards.chunks(per_row(cell_width) * per_cell).map(|row| {
             let worst = row.chunks(per_cell).filter_map(|cell| {
-                cell.iter().max_by_key(|it| (it.state, it.error.is_some(), it.token))
+                cell.iter().max_by_key(|shard| (shard.state, shard.error.is_some(), shard.token))
             });
             let mut line = Line::from(format!("{:5} ", row[0].number).dim());
             for shard in worst {
@@ -281,25 +284,32 @@ impl Screen<'_> {
     }
 
     fn changes(&self, rows: usize) -> Lines {
-        let changes = self.overview.changes.iter().take(rows);
-        let cells: Vec<_> = changes.map(|it| (it, describe(it))).collect();
+        let cells: Vec<_> = self
+            .overview
+            .changes
+            .iter()
+            .take(rows)
+            .map(|change| (change, describe(change)))
+            .collect();
         if cells.is_empty() {
             return vec![format!(" {HISTORY_HINT}").dim().into()];
         }
-        let widths = [0, 1].map(|at| {
-            let widest = cells.iter().map(|(_, texts)| width(&texts[at])).max();
-            widest.unwrap_or(0).min(self.columns * (3 + 2 * at) / 12)
+        let widths = [0, 1].map(|column| {
+            let widest = cells.iter().map(|(_, texts)| width(&texts[column])).max().unwrap_or(0);
+            widest.min(self.columns * (3 + 2 * column) / 12)
         });
-        let lines = cells.iter().map(|(change, [subject, holders])| {
-            let time = format!(" {} ", time_of_day(change.at));
-            let rest = self.columns.saturating_sub(width(&time) + widths[0] + widths[1] + 4);
-            Line::from(vec![
-                time.dim(),
-                format!("{}  {}  ", fit(subject, widths[0]), fit(holders, widths[1])).into(),
-                fit(&readable(&change.cause), rest).dim(),
-            ])
-        });
-        lines.collect()
+        cells
+            .iter()
+            .map(|(change, [subject, holders])| {
+                let time = format!(" {} ", time_of_day(change.at));
+                let rest = self.columns.saturating_sub(width(&time) + widths[0] + widths[1] + 4);
+                Line::from(vec![
+                    time.dim(),
+                    format!("{}  {}  ", fit(subject, widths[0]), fit(holders, widths[1])).into(),
+                    fit(&readable(&change.cause), rest).dim(),
+                ])
+            })
+            .collect()
     }
 
     fn mark(&self, member: &str, width: usize) -> Span<'static> {

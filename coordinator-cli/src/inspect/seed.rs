@@ -48,8 +48,10 @@ impl NewWork {
             return Ok((keyspace.into(), (0..count).map(Work::from).collect()));
         }
         let (keyspace, number) = name.rsplit_once('/').unwrap_or_default();
-        let shard = number.parse::<u16>().ok().filter(|it| *it < count);
-        let shard = shard
+        let shard = number
+            .parse::<u16>()
+            .ok()
+            .filter(|shard| *shard < count)
             .with_context(|| format!("expected KEYSPACE/NUMBER with a number below {count}"))?;
         Ok((keyspace.into(), vec![shard.into()]))
     }
@@ -65,17 +67,21 @@ pub(super) async fn seed(
 ) -> Result<BTreeMap<Work, Option<Position>>> {
     let reserved = ["coordinator:", CHECKPOINT_PREFIX, SCHEDULE_PREFIX];
     ensure!(
-        !reserved.iter().any(|it| keyspace.as_str().starts_with(it)),
+        !reserved.iter().any(|prefix| keyspace.as_str().starts_with(prefix)),
         "the name `{keyspace}` is reserved"
     );
+
     let location = |work: &Work| match work {
         Work::Shard(shard) => (keyspace.clone(), *shard),
         Work::Item(item) => item_checkpoint(keyspace, item),
     };
     let (name, _) = location(selected.first().context("nothing to seed")?);
-    let (backend, group) = (operator.backend(), operator.group());
+    let backend = operator.backend();
+    let group = operator.group();
     let store = part(backend.checkpoints.as_ref())?;
-    let (mut stored, mut previous) = (store.list(group, &name).await?, BTreeMap::new());
+    let mut stored = store.list(group, &name).await?;
+    let mut previous = BTreeMap::new();
+
     // Look for an assignment after reading the fences. A later owner then either claims a
     // checkpoint first, which makes the write fail, or loads the new position.
     let assignment = part(backend.assignments.as_ref())?.load(group, keyspace).await?;

@@ -39,6 +39,7 @@ impl Arguments {
             format!("cannot listen on {} (use --listen to change the address)", self.listen)
         })?;
         let (state, updates) = monitor::start(operator).await?;
+
         let file = |kind, text: &'static str| get(move || async move { reply(kind, text.into()) });
         let mut routes = Router::new()
             .route("/", file("text/html", include_str!("page/page.html")))
@@ -60,6 +61,7 @@ impl Arguments {
                 "anyone who can reach this address can read the group's names, metadata, errors and stored job output",
             );
         }
+
         print(&format!(
             "serving group `{}` at http://{}/",
             operator.group(),
@@ -92,7 +94,7 @@ async fn runs(State(state): Latest, Path(file): Path<String>) -> Result<Response
     let state = state.borrow();
     let schedules = state.schedules.as_ref().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
     let name = file.strip_suffix(".json");
-    let schedule = schedules.iter().find(|it| Some(&*it.name) == name);
+    let schedule = schedules.iter().find(|schedule| Some(&*schedule.name) == name);
     json(&*schedule.ok_or(StatusCode::NOT_FOUND)?.runs)
 }
 

@@ -117,11 +117,11 @@ pub(crate) struct Import {
 impl Command {
     pub(crate) async fn run(self, target: &Target) -> Result<ExitCode> {
         match self {
-            Self::Move(command) => Box::pin(command.run(target)).await,
-            Self::Export { file } => Box::pin(export(target, file.as_deref())).await,
-            Self::Import(command) => Box::pin(command.run(target)).await,
-            Self::Unmark { force } => Box::pin(unmark(target, force)).await,
-        }?;
+            Self::Move(command) => Box::pin(command.run(target)).await?,
+            Self::Export { file } => Box::pin(export(target, file.as_deref())).await?,
+            Self::Import(command) => Box::pin(command.run(target)).await?,
+            Self::Unmark { force } => Box::pin(unmark(target, force)).await?,
+        }
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -135,12 +135,15 @@ impl Move {
         );
         let writes = if self.dry_run { Writes::Never } else { Writes::Allowed };
         let source = connect(store, Access::Administer, writes).await?;
-        let target = connect(&store.with_url(&self.url), Access::Own, Writes::Allowed).await;
-        let target = target.map_err(blame_target_url)?;
+        let target = connect(&store.with_url(&self.url), Access::Own, Writes::Allowed)
+            .await
+            .map_err(blame_target_url)?;
         warn_about_messages(store, &source).await;
         warn_about_max_ttl(&source, &target);
         warn_about_durability(&target);
-        let (group, url) = (source.group(), without_passwords(&self.url));
+
+        let group = source.group();
+        let url = without_passwords(&self.url);
         let (state, bar) = with_progress(source.state().force(self.force).replace(self.replace));
         if self.dry_run {
             let plan = state.plan_move(&target).await;
@@ -163,14 +166,16 @@ impl Move {
 
 impl Import {
     async fn run(self, store: &Target) -> Result<()> {
-        let file = files::read(&self.file);
-        let mut file = file.with_context(|| format!("cannot import `{}`", self.file.display()))?;
-        let (group, exported) = (&store.group, &file.summary().group);
+        let mut file = files::read(&self.file)
+            .with_context(|| format!("cannot import `{}`", self.file.display()))?;
+        let group = &store.group;
+        let exported = &file.summary().group;
         ensure!(
             self.rename || group == exported,
             "the file is from group `{exported}`; pass `--group {exported}`, or --rename to import \
              it as `{group}`"
         );
+
         let operator = connect(store, Access::Own, Writes::Allowed).await?;
         warn_about_durability(&operator);
         let (state, bar) = with_progress(operator.state().force(self.force).replace(self.replace));
@@ -183,6 +188,7 @@ impl Import {
             "imported",
             &format!("imported the file into group `{group}`"),
         )?;
+
         let Outcome::Copied(summary) = outcome else {
             note("to restore the file again, pass --replace");
             return Ok(());
@@ -203,6 +209,7 @@ async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
     let mut destination = Destination::open(path)?;
     let operator = connect(store, Access::Administer, Writes::Never).await?;
     warn_about_messages(store, &operator).await;
+
     let (state, bar) = with_progress(operator.state());
     // A progress bar would garble the records.
     let state = if destination.is_terminal() { state.on_progress(drop) } else { state };
@@ -213,12 +220,13 @@ async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
         protect_backup(&operator, &summary, previous).await?;
     }
     destination.finish().context("cannot save the export")?;
+
     warn_if_marked(&operator).await;
     warn_about_omissions(&summary);
     let group = operator.group();
     match contents(&summary) {
         Some(contents) if summary.is_backup => {
-            note(&format!("exported a backup of running group `{group}`: {contents}"))
+            note(&format!("exported a backup of running group `{group}`: {contents}"));
         }
         Some(contents) => note(&format!("exported group `{group}`: {contents}")),
         None => warn(&format!("warning: {}", none(&operator, "keyspaces or schedules"))),
@@ -228,8 +236,9 @@ async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
 
 /// A mistyped group, an old URL or a store that has lost its data must not destroy the last backup.
 async fn protect_backup(operator: &Operator, summary: &Summary, previous: &Path) -> Result<()> {
-    let location = operator.state().moved_to().await;
-    if let Some(location) = location.map_err(|error| explain("export the group", error))? {
+    let location =
+        operator.state().moved_to().await.map_err(|error| explain("export the group", error))?;
+    if let Some(location) = location {
         bail!(
             "group `{}` has moved to `{location}`, so the earlier export in `{}` was kept; use that \
              store's URL, or choose another file to export the outdated data",
@@ -238,7 +247,7 @@ async fn protect_backup(operator: &Operator, summary: &Summary, previous: &Path)
         );
     }
     if contents(summary).is_none() {
-        let was_empty = files::read(previous).is_ok_and(|it| contents(it.summary()).is_none());
+        let was_empty = files::read(previous).is_ok_and(|file| contents(file.summary()).is_none());
         ensure!(
             was_empty,
             "{}, so the earlier export in `{}` was kept; to export an empty group, choose another \
@@ -252,8 +261,13 @@ async fn protect_backup(operator: &Operator, summary: &Summary, previous: &Path)
 
 async fn unmark(store: &Target, force: bool) -> Result<()> {
     let operator = connect(store, Access::Administer, Writes::Allowed).await?;
-    let (group, state) = (operator.group(), operator.state().force(force));
-    let was_marked = state.unmark().await.map_err(|error| explain("remove the mark", error))?;
+    let group = operator.group();
+    let was_marked = operator
+        .state()
+        .force(force)
+        .unmark()
+        .await
+        .map_err(|error| explain("remove the mark", error))?;
     print(&if was_marked {
         format!("removed the mark; processes can work in group `{group}` on this store again")
     } else {
@@ -270,19 +284,17 @@ pub(super) async fn warn_if_marked(operator: &Operator) {
 
 /// Returns why processes refuse to work in the group, if it has a mark that can be read.
 pub(crate) async fn find_mark(store: &Target) -> Option<String> {
-    let operator = connect(store, Access::Administer, Writes::Never).await;
-    mark(&operator.ok()?).await
+    let operator = connect(store, Access::Administer, Writes::Never).await.ok()?;
+    mark(&operator).await
 }
 
 async fn mark(operator: &Operator) -> Option<String> {
-    let read = tokio::time::timeout(MARK_TIMEOUT, operator.state().mark()).await;
-    read.ok()?.ok()?
+    tokio::time::timeout(MARK_TIMEOUT, operator.state().mark()).await.ok()?.ok()?
 }
 
 async fn connect(store: &Target, access: Access, writes: Writes) -> Result<Operator> {
-    let builder = Node::builder(store.group.as_str()).member("operator");
     let backend = store.connect_as(access, writes).await?;
-    Ok(builder.backend(backend).operator().await?)
+    Ok(Node::builder(store.group.as_str()).member("operator").backend(backend).operator().await?)
 }
 
 fn blame_target_url(mut error: anyhow::Error) -> anyhow::Error {
@@ -293,7 +305,8 @@ fn blame_target_url(mut error: anyhow::Error) -> anyhow::Error {
 }
 
 fn warn_about_max_ttl(source: &Operator, target: &Operator) {
-    let limit = |it: &Operator| it.backend().locks.as_ref().map(|locks| locks.ttl_limit());
+    let limit =
+        |operator: &Operator| operator.backend().locks.as_ref().map(|locks| locks.ttl_limit());
     if let (Some(old), Some(new)) = (limit(source), limit(target))
         && new < old
     {
@@ -384,8 +397,9 @@ fn contents(summary: &Summary) -> Option<String> {
         (summary.schedules, "schedule"),
         (summary.controls, "operator control"),
     ];
-    let present = counts.into_iter().filter(|(count, _)| *count > 0);
-    let parts: Vec<_> = present
+    let parts: Vec<_> = counts
+        .into_iter()
+        .filter(|(count, _)| *count > 0)
         .map(|(count, noun)| counted(count.try_into().unwrap_or(usize::MAX), noun))
         .collect();
     (!parts.is_empty()).then(|| parts.join(", "))

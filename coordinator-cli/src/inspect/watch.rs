@@ -44,7 +44,7 @@ impl Arguments {
     fn latest(&self, state: &mut watch::Receiver<Overview>) -> Overview {
         let mut overview = state.borrow_and_update().clone();
         if let Some(name) = &self.keyspace {
-            overview.keyspaces.retain(|it| it.name == *name);
+            overview.keyspaces.retain(|keyspace| keyspace.name == *name);
         }
         overview
     }

@@ -69,7 +69,7 @@ impl WorkName {
     pub(super) async fn locate(&self, operator: &Operator) -> Result<Located> {
         let all = fleet::keyspaces(operator, None).await?;
         let Some((head, tail)) = self.0.rsplit_once('/') else {
-            let mut numbered = all.iter().filter(|it| !it.item_set);
+            let mut numbered = all.iter().filter(|keyspace| !keyspace.item_set);
             return match (numbered.next(), numbered.next(), all.first()) {
                 (Some(only), None, _) => Located::new(only, &self.0),
                 (Some(first), ..) => bail!(
@@ -83,18 +83,19 @@ impl WorkName {
                 (None, _, None) => bail!(none(operator, "keyspaces")),
             };
         };
+
         let readings = all.iter().filter_map(|keyspace| {
             let rest = self.0.strip_prefix(&keyspace.name)?.strip_prefix('/')?;
             Some((Located::new(keyspace, rest), keyspace.name.len()))
         });
         // Prefer work that exists, and then the longest keyspace name.
         let best = readings.max_by_key(|(located, length)| {
-            (located.as_ref().is_ok_and(|it| it.current().is_ok()), *length)
+            (located.as_ref().is_ok_and(|located| located.current().is_ok()), *length)
         });
         let error = match best {
             Some((Ok(located), _)) => return Ok(located),
             Some((Err(error), _)) => error,
-            None => unknown(operator, "keyspace", head, all.iter().map(|it| &it.name)),
+            None => unknown(operator, "keyspace", head, all.iter().map(|keyspace| &keyspace.name)),
         };
         // An argument that is neither a shard number nor an item is a usage error.
         Err(match tail.parse::<u16>() {
@@ -139,7 +140,8 @@ impl Located {
     /// Returns the work's current state. Fails for an item that isn't in its set.
     pub(super) fn current(&self) -> Result<&Shard> {
         self.keyspace.find(&self.work).with_context(|| {
-            let (id, set) = (self.id(), &self.keyspace.name);
+            let id = self.id();
+            let set = &self.keyspace.name;
             format!("there is no item `{id}`; see `coordinator items {set}`")
         })
     }

@@ -9,12 +9,16 @@ const FIRST_FORMAT: u16 = 2;
 
 /// Returns the names of the live members that are known to run an earlier release.
 pub(super) fn older_members(snapshot: &Snapshot) -> Vec<String> {
-    let older = snapshot.live().filter(|it| is_older(&it.profile));
-    older.map(|it| it.id.to_string()).collect()
+    snapshot
+        .live()
+        .filter(|member| is_older(&member.profile))
+        .map(|member| member.id.to_string())
+        .collect()
 }
 
 fn is_older(profile: &Profile) -> bool {
-    profile.format < FIRST_FORMAT || command_version(profile).is_some_and(|it| it < FIRST_VERSION)
+    profile.format < FIRST_FORMAT
+        || command_version(profile).is_some_and(|version| version < FIRST_VERSION)
 }
 
 /// Parses the version that `exec` and `cron` publish. In any other member, the `version` metadata
@@ -24,6 +28,6 @@ fn command_version(profile: &Profile) -> Option<[u64; 3]> {
     if !matches!(command, "exec" | "cron") {
         return None;
     }
-    let mut numbers = version.split(['.', '-', '+']).map(|it| it.parse().ok());
+    let mut numbers = version.split(['.', '-', '+']).map(|part| part.parse().ok());
     Some([numbers.next()??, numbers.next()??, numbers.next()??])
 }

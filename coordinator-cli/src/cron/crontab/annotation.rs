@@ -7,6 +7,7 @@ use coordinator_core::check_name;
 use coordinator_node::Calendar;
 
 use super::line::unquote;
+use crate::cron::options::keys::{self, Value};
 use crate::exec::ScheduleOptions;
 use crate::values;
 
@@ -32,21 +33,27 @@ impl Annotation {
             Err(error) => return vec![error],
         };
         let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
-        let pairs = text.split(|it: char| it.is_whitespace() || it == ',');
-        let pairs = pairs.filter(|pair| !pair.is_empty());
-        let results = pairs.take_while(|pair| !pair.starts_with('#')).map(|pair| {
+        let pairs = text
+            .split(|c: char| c.is_whitespace() || c == ',')
+            .filter(|pair| !pair.is_empty())
+            .take_while(|pair| !pair.starts_with('#'));
+
+        let mut errors = Vec::new();
+        for pair in pairs {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            self.set(key, unquote(value).unwrap_or(value))
-                .with_context(|| format!("invalid setting `{key}`"))
-        });
-        results.filter_map(Result::err).collect()
+            if let Err(error) = self.set(key, unquote(value).unwrap_or(value)) {
+                errors.push(error.context(format!("invalid setting `{key}`")));
+            }
+        }
+        errors
     }
 
     /// Applies a description, which is the only value that can contain spaces, and returns the rest.
     fn take_description(&mut self, text: &str) -> Result<String> {
-        let found = text.match_indices(DESCRIPTION).find_map(|(at, _)| {
-            let (before, after) = (&text[..at], &text[at + DESCRIPTION.len()..]);
-            let is_key = !before.contains('#') && (at == 0 || before.ends_with([' ', '\t', ',']));
+        let found = text.match_indices(DESCRIPTION).find_map(|(start, _)| {
+            let (before, after) = (&text[..start], &text[start + DESCRIPTION.len()..]);
+            let is_key =
+                !before.contains('#') && (start == 0 || before.ends_with([' ', '\t', ',']));
             let value = after.trim_start().strip_prefix('=')?.trim_start();
             is_key.then_some((before, value))
         });
@@ -54,7 +61,8 @@ impl Annotation {
             return Ok(text.into());
         };
         let (description, after) = match value.chars().next() {
-            Some(quote @ ('"' | '\'')) => (value[1..].split_once(quote))
+            Some(quote @ ('"' | '\'')) => value[1..]
+                .split_once(quote)
                 .context("invalid setting `description`: the closing quote is missing")?,
             _ => value.split_once(char::is_whitespace).unwrap_or((value, "")),
         };
@@ -64,29 +72,23 @@ impl Annotation {
 
     fn set(&mut self, key: &str, value: &str) -> Result<()> {
         let settings = &mut self.settings;
-        match &*key.trim_start_matches("--").replace('_', "-") {
-            "name" => self.name = Some(name(value)?),
-            "timeout" => settings.timeout = optional_duration(value)?,
-            "jitter" => settings.jitter = optional_duration(value)?,
-            "skip-after" => settings.skip_after = optional_duration(value)?,
-            "retry-delay" => settings.retry_delay = Some(duration(value)?),
-            "retries" => {
-                settings.retries = value.parse().ok().context("expected a whole number")?;
+        match keys::find(&key.trim_start_matches("--").replace('_', "-")) {
+            Some(Value::Flag(field)) => *field(settings) = flag(value)?,
+            Some(Value::Number(field)) => {
+                *field(settings) = value.parse::<u32>().ok().context("expected a whole number")?;
             }
-            "keep-runs" => {
+            Some(Value::Duration(field)) => *field(settings) = Some(duration(value)?),
+            Some(Value::DurationOrNone(field)) => *field(settings) = optional_duration(value)?,
+            Some(Value::Name) => self.name = Some(name(value)?),
+            Some(Value::KeepRuns) => {
                 let count = value.parse().ok().filter(|count| (1..=250).contains(count));
                 settings.keep_runs = Some(count.context("expected a number from 1 to 250")?);
             }
-            "retry-interrupted" => settings.retry_interrupted = flag(value)?,
-            "retry-unknown" => settings.retry_unknown = flag(value)?,
-            "keep-output" => settings.keep_output = flag(value)?,
-            "tag-output" => settings.tag_output = flag(value)?,
-            "leave-daemons" => settings.leave_daemons = flag(value)?,
-            "time-zone" => settings.time_zone = time_zone(value)?,
-            _ => bail!(
-                "expected KEY=VALUE, where KEY is name, description, timeout, retries, retry-delay, \
-                 retry-interrupted, retry-unknown, jitter, skip-after, keep-runs, keep-output, \
-                 tag-output, leave-daemons or time-zone; put a description in quotes"
+            Some(Value::TimeZone) => settings.time_zone = time_zone(value)?,
+            // `take_description` has already removed a valid description.
+            Some(Value::Description) | None => bail!(
+                "expected KEY=VALUE, where KEY is {}; put a description in quotes",
+                keys::list_all("or")
             ),
         }
         Ok(())
@@ -102,7 +104,7 @@ fn name(text: &str) -> Result<String> {
     check_name("job", text)?;
     ensure!(
         text.starts_with(char::is_alphanumeric)
-            && text.chars().all(|it| it.is_alphanumeric() || "-_./:+".contains(it)),
+            && text.chars().all(|c| c.is_alphanumeric() || "-_./:+".contains(c)),
         "a name must start with a letter or digit, and may also contain - _ . / : +"
     );
     Ok(text.into())
@@ -117,5 +119,5 @@ fn duration(text: &str) -> Result<Duration> {
 }
 
 fn optional_duration(text: &str) -> Result<Option<Duration>> {
-    (text != "none").then(|| duration(text)).transpose()
+    if text == "none" { Ok(None) } else { duration(text).map(Some) }
 }

@@ -124,11 +124,11 @@ fn annotation(comment: &str) -> Option<&str> {
 
 /// Detects a misspelled marker, a missing colon or an extra `#`, followed by a setting.
 pub(super) fn resembles_annotation(comment: &str) -> bool {
-    let comment = comment.trim_start_matches(|it: char| !it.is_alphabetic());
-    let end = comment.find(|it: char| !it.is_alphabetic() && it != '-');
+    let comment = comment.trim_start_matches(|c: char| !c.is_alphabetic());
+    let end = comment.find(|c: char| !c.is_alphabetic() && c != '-');
     let (marker, rest) = comment.split_at(end.unwrap_or(comment.len()));
     strsim::osa_distance(&marker.to_lowercase(), "coordinator") <= 2
-        && ["=", "retry-", "-output", "-daemons"].iter().any(|it| rest.contains(it))
+        && ["=", "retry-", "-output", "-daemons"].iter().any(|hint| rest.contains(hint))
 }
 
 /// Returns a job's cron expression. A seventh field is always `*`, meaning every year.
@@ -164,12 +164,11 @@ fn count_fields(words: &[&str]) -> Result<usize> {
 }
 
 fn starts_with_time(text: &str) -> bool {
-    text.starts_with(|it: char| it.is_ascii_digit() || "*@?~".contains(it))
+    text.starts_with(|c: char| c.is_ascii_digit() || "*@?~".contains(c))
 }
 
 fn is_duration(word: &str) -> bool {
-    let number = word.strip_suffix(['d', 'h', 'm', 's']);
-    number.is_some_and(|number| number.parse::<u32>().is_ok())
+    word.strip_suffix(['d', 'h', 'm', 's']).is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
 fn is_year(word: &str) -> bool {

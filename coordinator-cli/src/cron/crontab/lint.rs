@@ -12,7 +12,7 @@ pub(super) const SIX_FIELDS: &str = "the first of six time fields is read as sec
 
 pub(super) fn variable(name: &str, value: &str) -> Option<String> {
     let has_reference = value.starts_with("~/")
-        || ["$PATH", "$HOME", "${", "$("].iter().any(|it| value.contains(it));
+        || ["$PATH", "$HOME", "${", "$("].iter().any(|reference| value.contains(reference));
     Some(match name {
         _ if value.is_empty() => return None,
         "MAILTO" => "MAILTO has no effect; use --on-failure to be told of failed runs".into(),
@@ -37,7 +37,8 @@ pub(super) fn days(fields: &[&str]) -> Option<String> {
     };
     let is_restricted = |field| !matches!(field, "*" | "?" | "*/1");
     // `*/100,1-7` and the like ask for this rule on purpose.
-    let starred = [day, weekday].into_iter().find(|it| it.starts_with('*') && !it.contains(','))?;
+    let starred =
+        [day, weekday].into_iter().find(|field| field.starts_with('*') && !field.contains(','))?;
     (fields.len() >= 5 && is_restricted(day) && is_restricted(weekday)).then(|| {
         format!(
             "the job only runs when both its day and its weekday match, because `{starred}` starts \
@@ -66,7 +67,7 @@ pub(super) fn command(job: &Job) -> Option<String> {
     } else if !job.can_execute(&job.shell()) {
         Some("SHELL is missing or not executable on this machine".into())
     } else if job.shell().ends_with("/sh")
-        && (job.command.words().iter()).any(|it| it.starts_with("&>"))
+        && job.command.words().iter().any(|word| word.starts_with("&>"))
     {
         Some("in sh, `&>` can start the job in the background and hide its exit code; write `>FILE 2>&1`".into())
     } else if job.is_program_missing() {
@@ -76,7 +77,7 @@ pub(super) fn command(job: &Job) -> Option<String> {
         Some(format!("`{program}` is missing or not executable on this machine{hint}"))
     } else if !job.settings.leave_daemons && ignores_a_status(&job.command.script) {
         Some("the run still succeeds if this background command fails; run it last, or `wait` for it by its ID".into())
-    } else if (job.command.script.split('#').skip(1)).any(resembles_annotation) {
+    } else if job.command.script.split('#').skip(1).any(resembles_annotation) {
         Some(
             "settings after a command are ignored; move them to their own line above the job"
                 .into(),

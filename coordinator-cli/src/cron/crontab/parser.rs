@@ -116,9 +116,9 @@ impl Parser<'_> {
             }
             Line::Job { fields, command } => {
                 let disabled_name = self.adopt_disabled(&time_of(&fields), command);
-                let doubts = self.doubts.drain(..);
-                let warnings = doubts.map(|(line, text)| (line, Severity::Warning, text.into()));
-                self.diagnostics.extend(warnings);
+                for (line, doubt) in self.doubts.drain(..) {
+                    self.diagnostics.insert((line, Severity::Warning, doubt.into()));
+                }
                 let job = self.job(&fields, command, disabled_name)?;
                 self.lint(&job)?;
                 self.add(job)?;
@@ -131,12 +131,14 @@ impl Parser<'_> {
     /// must not inherit its name, which is returned instead.
     fn adopt_disabled(&mut self, time: &str, command: &str) -> Option<String> {
         let (mut annotation, old_time, old_command) = self.disabled.take()?;
-        let is_same_job = (self.command(&old_command).ok().zip(self.command(command).ok()))
-            .is_some_and(|(old, new)| {
+        let is_same_job = match (self.command(&old_command), self.command(command)) {
+            (Ok(old), Ok(new)) => {
                 let label = old.wrapped_label();
                 old.words() == new.words()
                     || label.is_some() && label == new.wrapped_label() && old_time == time
-            });
+            }
+            _ => false,
+        };
         match (is_same_job, self.annotation.is_some()) {
             (false, true) => None,
             (true, false) => {
@@ -157,7 +159,7 @@ impl Parser<'_> {
             self.warn(warning);
         }
         if name == "CRON_TZ" {
-            self.zone = (!value.is_empty()).then(|| time_zone(value)).transpose()?;
+            self.zone = if value.is_empty() { None } else { Some(time_zone(value)?) };
         }
         self.variables.set(name, value);
         Ok(())

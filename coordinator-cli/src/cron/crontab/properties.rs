@@ -20,7 +20,7 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
     for (line, _, message) in &diagnostics {
         assert!(lines.contains(line) && !message.contains('\n'), "{message}");
     }
-    if jobs.is_empty() || diagnostics.iter().any(|it| it.1 == Severity::Error) {
+    if jobs.is_empty() || diagnostics.iter().any(|diagnostic| diagnostic.1 == Severity::Error) {
         return None;
     }
     // A file that passes `--check` must not fail when its schedules start.

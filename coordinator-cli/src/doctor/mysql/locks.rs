@@ -230,8 +230,7 @@ fn how_to_see_holders(probe: &Probe, sessions: &Sessions) -> String {
 }
 
 fn name(sessions: &Sessions, id: u64) -> String {
-    let session = sessions.by_id.get(&id);
-    session.map_or_else(|| format!("connection {id}"), ToString::to_string)
+    sessions.by_id.get(&id).map_or_else(|| format!("connection {id}"), ToString::to_string)
 }
 
 fn describe(sessions: &[&Session]) -> String {

@@ -82,6 +82,7 @@ async fn lasting_locks(probe: &Probe, config: &PostgresConfig) -> Result<Vec<Loc
     let is_ours =
         |lock: &Lock| definitions.contains(&format!("table \"{schema}\".{} (", lock.table));
     let key = |lock: &Lock| (lock.transaction.clone(), lock.is_row);
+
     let began = Instant::now();
     let mut now = began;
     let mut first_seen = BTreeMap::new();
@@ -119,6 +120,7 @@ fn report_tables(report: &mut Report, sessions: &Sessions, locks: &[Lock]) {
     if !roots.is_empty() {
         found = format!("{found}, blocked by {}", describe(&roots));
     }
+
     let mut fix = match roots.first() {
         Some(root) => format!(
             "cancel the waiting statement with `select pg_cancel_backend({})`, or {}",
@@ -173,13 +175,11 @@ fn privilege_hint(sessions: &[&Session]) -> Option<&'static str> {
 impl Sessions {
     async fn read(probe: &Probe) -> Result<Self> {
         let sessions: Vec<Session> = rows(probe, include_str!("lock_sessions.sql")).await?;
-        let by_pid = sessions.into_iter().map(|session| (session.pid, session));
-        Ok(Self(by_pid.collect()))
+        Ok(Self(sessions.into_iter().map(|session| (session.pid, session)).collect()))
     }
 
     fn name(&self, pid: i32) -> String {
-        let session = self.0.get(&pid);
-        session.map_or_else(|| format!("pid {pid}"), Session::to_string)
+        self.0.get(&pid).map_or_else(|| format!("pid {pid}"), Session::to_string)
     }
 
     /// Returns the sessions at the head of the queue that `pid` is waiting in.

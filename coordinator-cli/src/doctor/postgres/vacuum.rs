@@ -58,8 +58,10 @@ pub(super) async fn examine(report: &mut Report, probe: &Probe, autovacuum: bool
         report.ok("xmin", "not held back");
     }
     for same_kind in stuck.chunk_by(|a, b| a.remedy == b.remedy) {
-        let describe = |it: &Holder| format!("{} ({} transactions old)", it.name, it.age);
-        let names: Vec<_> = same_kind.iter().map(describe).collect();
+        let names: Vec<_> = same_kind
+            .iter()
+            .map(|holder| format!("{} ({} transactions old)", holder.name, holder.age))
+            .collect();
         report
             .warning("xmin", format!("held back by {}", list(&names)))
             .means("Vacuum can't remove dead rows, so renewals get slower. An open write transaction also delays durable messages.")
@@ -76,7 +78,7 @@ async fn stuck_holders(probe: &Probe) -> Result<Vec<Holder>> {
     }
     tokio::time::sleep(SAMPLE_INTERVAL).await;
     let mut holders = sample().await?;
-    holders.retain(|holder| earlier.iter().any(|it| holder.is_stuck_since(it)));
+    holders.retain(|holder| earlier.iter().any(|old| holder.is_stuck_since(old)));
     Ok(holders)
 }
 

@@ -52,14 +52,19 @@ impl Alarm {
         const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
         let timer = self.set(deadline);
-        let files = [input].into_iter().chain(signals).chain(timer);
-        let mut files: Vec<_> = files.map(|it| PollFd::new(it, PollFlags::POLLIN)).collect();
+        let mut files: Vec<_> = [input]
+            .into_iter()
+            .chain(signals)
+            .chain(timer)
+            .map(|file| PollFd::new(file, PollFlags::POLLIN))
+            .collect();
         loop {
             let left = deadline.saturating_sub(now()?);
-            let wait = timer.map_or(left.min(CLOCK_CHECK_INTERVAL), |_| left);
+            let wait = if timer.is_some() { left } else { left.min(CLOCK_CHECK_INTERVAL) };
             // Round up, because `poll` would return immediately during the last millisecond.
-            let wait = PollTimeout::try_from(wait.as_micros().div_ceil(1_000));
-            match poll(&mut files, wait.unwrap_or(PollTimeout::MAX)) {
+            let timeout =
+                PollTimeout::try_from(wait.as_micros().div_ceil(1_000)).unwrap_or(PollTimeout::MAX);
+            match poll(&mut files, timeout) {
                 Err(Errno::EINTR) => continue,
                 result => result?,
             };
@@ -81,9 +86,10 @@ impl Alarm {
 
         use nix::sys::timerfd::{Expiration, TimerSetTimeFlags};
 
-        let (timer, expiration) = (self.timer.as_ref()?, Expiration::OneShot(deadline.into()));
-        let set = timer.set(expiration, TimerSetTimeFlags::TFD_TIMER_ABSTIME);
-        set.is_ok().then(|| timer.as_fd())
+        let timer = self.timer.as_ref()?;
+        let expiration = Expiration::OneShot(deadline.into());
+        timer.set(expiration, TimerSetTimeFlags::TFD_TIMER_ABSTIME).ok()?;
+        Some(timer.as_fd())
     }
 
     #[cfg(not(target_os = "linux"))]

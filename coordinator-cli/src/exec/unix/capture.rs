@@ -35,19 +35,21 @@ pub(crate) struct Capture {
 impl Capture {
     /// Returns `None` if the program can inherit our output.
     pub(crate) fn new(schedule: &str, options: &ScheduleOptions) -> Option<Arc<Self>> {
-        (options.tag_output || options.keep_output).then(|| {
-            Arc::new(Self {
-                tag: options.tag_output.then(|| format!("[{schedule}] ")),
-                tail: options.keep_output.then(Mutex::default),
-                relays: watch::Sender::new(()),
-            })
-        })
+        if !options.tag_output && !options.keep_output {
+            return None;
+        }
+        Some(Arc::new(Self {
+            tag: options.tag_output.then(|| format!("[{schedule}] ")),
+            tail: options.keep_output.then(Mutex::default),
+            relays: watch::Sender::new(()),
+        }))
     }
 
     pub(super) fn attach(self: &Arc<Self>, command: &mut Command) -> io::Result<()> {
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
-        let identity = |file: &File| file.metadata().map(|it| (it.dev(), it.ino()));
+        let identity =
+            |file: &File| file.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
         let is_shared = identity(&stdout)? == identity(&stderr)?;
         let pipe = self.pipe_to(stdout)?;
         // Only a single pipe preserves the order of the two streams.
@@ -65,7 +67,8 @@ impl Capture {
 
     fn pipe_to(self: &Arc<Self>, target: File) -> io::Result<PipeWriter> {
         let (reader, writer) = io::pipe()?;
-        let (capture, running) = (self.clone(), self.relays.subscribe());
+        let capture = self.clone();
+        let running = self.relays.subscribe();
         std::thread::Builder::new().spawn(move || {
             capture.relay(reader, target);
             drop(running);
@@ -75,7 +78,8 @@ impl Capture {
 
     /// Write errors are ignored, because a job shouldn't fail along with the log collector.
     fn relay(&self, mut source: PipeReader, mut target: File) {
-        let (mut buffer, mut line) = ([0; 8_192], Vec::new());
+        let mut buffer = [0; 8_192];
+        let mut line = Vec::new();
         loop {
             let bytes = match source.read(&mut buffer) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
@@ -105,7 +109,9 @@ impl Capture {
     }
 
     fn write_line(&self, line: &mut Vec<u8>, target: &mut File) {
-        if let (Some(tag), false) = (&self.tag, line.is_empty()) {
+        if let Some(tag) = &self.tag
+            && !line.is_empty()
+        {
             let text = line.strip_suffix(b"\n").unwrap_or(line);
             target.write_all(&[tag.as_bytes(), text, b"\n"].concat()).ok();
             line.clear();
@@ -121,20 +127,22 @@ impl Capture {
 /// Converts a tail to plain text without colors, other control characters or URLs' passwords.
 fn printable(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    let (mut result, mut text) = (String::new(), &*text);
+    let mut result = String::new();
+    let mut text = &*text;
     if bytes.len() > MAX_TAIL_BYTES {
         // The first word may be the end of a URL, in which a password wouldn't be recognized.
-        let start = text.find('\n').filter(|at| *at < MAX_TAIL_BYTES / 2);
+        let start = text.find('\n').filter(|index| *index < MAX_TAIL_BYTES / 2);
         let word = text.split(char::is_whitespace).next().unwrap_or_default();
         text = &text[start.or_else(|| word.rfind('@')).unwrap_or(0)..];
         result.push('…');
     }
+
     let text = text.replace("\r\n", "\n");
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
             '\u{1b}' if characters.next_if_eq(&'[').is_some() => {
-                characters.find(|it| !matches!(it, ' '..='?'));
+                characters.find(|c| !matches!(c, ' '..='?'));
             }
             '\r' | '\n' => result.push('\n'),
             other if other.is_control() && other != '\t' => result.push('\u{fffd}'),

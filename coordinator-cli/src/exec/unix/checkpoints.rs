@@ -200,7 +200,7 @@ async fn serve(listener: UnixListener, guards: Guards) {
 }
 
 fn respond(guards: &Guards, request: Request) -> impl Future<Output = Response> + use<> {
-    let access = guards.get(&request.work).map(|it| it.access(request.save));
+    let access = guards.get(&request.work).map(|guard| guard.access(request.save));
     let was_fenced = guards.was_fenced.clone();
     async move {
         let Some(access) = access else {
@@ -226,7 +226,6 @@ async fn send(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<(
 
 async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
     let mut line = String::new();
-    let mut reader = BufReader::new(stream.take(MAX_MESSAGE_BYTES));
-    reader.read_line(&mut line).await?;
+    BufReader::new(stream.take(MAX_MESSAGE_BYTES)).read_line(&mut line).await?;
     Ok(serde_json::from_str(&line)?)
 }

@@ -64,7 +64,9 @@ pub(super) async fn any_reaped() {
 
 /// Returns the endless, growing delays between checks for a process that is about to exit.
 pub(super) fn poll_intervals() -> impl Iterator<Item = Duration> {
-    std::iter::successors(Some(MIN_POLL_INTERVAL), |it| Some((*it * 2).min(MAX_POLL_INTERVAL)))
+    std::iter::successors(Some(MIN_POLL_INTERVAL), |interval| {
+        Some((*interval * 2).min(MAX_POLL_INTERVAL))
+    })
 }
 
 /// Spawns a process with all signals blocked.
@@ -78,7 +80,7 @@ fn spawn_blocked(command: &mut Command) -> io::Result<std::process::Child> {
 /// Drops the children that this module spawned from a list.
 pub(super) fn only_adopted(mut children: Vec<Pid>) -> Vec<Pid> {
     let owners = owners();
-    children.retain(|it| !owners.contains_key(it));
+    children.retain(|child| !owners.contains_key(child));
     children
 }
 
@@ -108,9 +110,9 @@ impl Child {
         let mut owners = owners();
         let pid = Pid::from_raw(spawn_blocked(command)?.id().cast_signed());
         let (sender, statuses) = unbounded_channel();
-        let (changed, weak_sender) = (Arc::new(Notify::new()), sender.downgrade());
-        let owner = Owner { statuses: sender, changed: changed.clone() };
-        owners.insert(pid, owner);
+        let changed = Arc::new(Notify::new());
+        let weak_sender = sender.downgrade();
+        owners.insert(pid, Owner { statuses: sender, changed: changed.clone() });
         Ok(Self { pid, statuses, sender: weak_sender, changed, is_finished: false })
     }
 

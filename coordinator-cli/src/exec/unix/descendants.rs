@@ -43,7 +43,7 @@ pub(super) fn with_descendants(mut processes: Vec<Pid>) -> Vec<Pid> {
         let threads = fs::read_dir(format!("/proc/{process}/task"));
         for thread in threads.into_iter().flatten().flatten() {
             let children = children_of_thread(&thread.path()).unwrap_or_default();
-            processes.extend(children.into_iter().filter(|it| seen.insert(*it)));
+            processes.extend(children.into_iter().filter(|child| seen.insert(*child)));
         }
         next += 1;
     }
@@ -60,20 +60,22 @@ pub(super) fn is_work(process: Pid) -> bool {
 ///
 /// The helpers of a nested `exec` are left to finish, so that they release its leases (W9).
 pub(super) fn kill_all(processes: &[Pid]) -> Vec<Pid> {
-    let is_refused = |process: &Pid| {
-        let signal = match name_of(*process).as_deref() {
+    let mut refused = Vec::new();
+    for &process in processes {
+        let signal = match name_of(process).as_deref() {
             Some(WATCHDOG | RELEASER) => Signal::SIGCONT,
             _ => Signal::SIGKILL,
         };
-        kill(*process, signal) == Err(Errno::EPERM) && !is_zombie(*process)
-    };
-    processes.iter().copied().filter(is_refused).collect()
+        if kill(process, signal) == Err(Errno::EPERM) && !is_zombie(process) {
+            refused.push(process);
+        }
+    }
+    refused
 }
 
 fn children_of_thread(directory: &Path) -> io::Result<Vec<Pid>> {
     // The kernel walks the list from its start for every read, so avoid small reads.
     let mut list = String::with_capacity(4096);
     File::open(directory.join("children"))?.read_to_string(&mut list)?;
-    let numbers = list.split_whitespace().flat_map(str::parse);
-    Ok(numbers.map(Pid::from_raw).collect())
+    Ok(list.split_whitespace().flat_map(str::parse).map(Pid::from_raw).collect())
 }

@@ -27,14 +27,15 @@ pub(super) async fn lock_holders(
 ) -> Option<String> {
     let locks = backend.locks.as_ref()?;
     let lookup = async |key: Key| {
-        let holder = locks.holder(&key).await.ok()?.filter(|it| it.instance != instance(node))?;
+        let holder =
+            locks.holder(&key).await.ok()?.filter(|holder| holder.instance != instance(node))?;
         let name = describe_holder(request, &LockLease::parse(&key, &holder.owner)?)?;
         Some(if holder.unconfirmed { name + UNCONFIRMED } else { name })
     };
     let lookups =
         stream::iter(request.keys(node)).map(lookup).buffer_unordered(MAX_CONCURRENT_LOOKUPS);
-    let holders: Vec<_> = timeout(LOOKUP_TIMEOUT, lookups.collect()).await.ok()?;
-    let holders: BTreeSet<String> = holders.into_iter().flatten().collect();
+    let found: Vec<_> = timeout(LOOKUP_TIMEOUT, lookups.collect()).await.ok()?;
+    let holders: BTreeSet<String> = found.into_iter().flatten().collect();
     let listed: Vec<_> = holders.iter().take(MAX_LISTED_HOLDERS).cloned().collect();
     match holders.len() - listed.len() {
         0 if listed.is_empty() => None,

@@ -41,7 +41,8 @@ impl Folder {
             "cannot create the Unix socket that supervises programs (under systemd, add AF_UNIX to \
              RestrictAddressFamilies)",
         )?;
-        Self::create(&Variables::new(), None).map(drop)
+        Self::create(&Variables::new(), None)?;
+        Ok(())
     }
 
     /// Creates the directory in the first usable location. Containers with a read-only root
@@ -53,7 +54,7 @@ impl Folder {
             .filter_map(env::var_os)
             .chain(["/tmp", "/dev/shm", "/var/tmp"].map(Into::into));
         create(&env::temp_dir())
-            .or_else(|error| fallbacks.find_map(|it| create(it.as_ref()).ok()).ok_or(error))
+            .or_else(|error| fallbacks.find_map(|parent| create(parent.as_ref()).ok()).ok_or(error))
             .context("cannot create a temporary directory (check TMPDIR)")
     }
 
@@ -66,11 +67,12 @@ impl Folder {
             .prefix("lease-")
             .permissions(Permissions::from_mode(MODE))
             .tempdir_in(parent)?;
-        let serve = |guards| Server::start(&directory.path().join(SOCKET), guards);
         let folder = Self {
             lock: lock(directory.path())?,
             variables: variables.clone(),
-            checkpoints: guards.map(serve).transpose()?,
+            checkpoints: guards
+                .map(|guards| Server::start(&directory.path().join(SOCKET), guards))
+                .transpose()?,
             watchdog: Some(UnixListener::bind(directory.path().join(WATCHDOG_SOCKET))?),
             directory,
         };

@@ -1,9 +1,8 @@
 //! Tracks a program's leases and the environment variables that describe them.
 
-use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coordinator_node::__private::shard_signals;
@@ -34,15 +33,20 @@ pub(super) enum Subject {
 pub(super) struct Grant {
     lease: LeaseView,
     subject: Subject,
-    /// Dropping the guard releases the shard.
-    guard: Arc<dyn Any + Send + Sync>,
+    /// `None` if the caller keeps the guard.
+    guard: Option<ShardGuard>,
+}
+
+/// Dropping this releases the shard.
+enum ShardGuard {
+    /// [`Guards`] has a weak reference to this shard, to serve its checkpoint.
+    Fixed(Arc<OwnedShard>),
+    Dense {
+        _part: DenseShard,
+    },
 }
 
 impl Grant {
-    fn new(lease: LeaseView, subject: Subject, guard: impl Any + Send + Sync) -> Self {
-        Self { lease, subject, guard: Arc::new(guard) }
-    }
-
     fn is_draining(&self) -> bool {
         self.lease.draining().now_or_never().is_some()
     }
@@ -50,13 +54,21 @@ impl Grant {
 
 impl From<OwnedShard> for Grant {
     fn from(shard: OwnedShard) -> Self {
-        Self::new(shard.view(), Subject::Shard(shard.id().get(), shard.count()), shard)
+        Self {
+            lease: shard.view(),
+            subject: Subject::Shard(shard.id().get(), shard.count()),
+            guard: Some(ShardGuard::Fixed(Arc::new(shard))),
+        }
     }
 }
 
 impl From<DenseShard> for Grant {
     fn from(part: DenseShard) -> Self {
-        Self::new(part.view(), Subject::Part(part.index(), part.count()), part)
+        Self {
+            lease: part.view(),
+            subject: Subject::Part(part.index(), part.count()),
+            guard: Some(ShardGuard::Dense { _part: part }),
+        }
     }
 }
 
@@ -67,19 +79,49 @@ struct Revocation {
     grants: Vec<Grant>,
 }
 
-/// All grants that the program may be using. Each change increments the revision.
+/// Remembers when the grants were last scanned, so that a poll can skip the scan (S13).
 ///
-/// The supervisor polls this many times per second, so the grants are only scanned after the
-/// library has signaled a drain or a loss (S13).
+/// The supervisor polls many times per second, and a member can own thousands of shards. The library
+/// counts every drain and loss that it signals in a keyspace, so a scan can't find anything new
+/// while that count stays the same. Other leases have no count, and are scanned on every poll.
+#[derive(Default)]
+struct LastScan {
+    /// The signal count at the start of the scan. This is a mutex because a `&Holding` must be `Send`.
+    signals: Mutex<Option<u64>>,
+}
+
+impl LastScan {
+    /// Returns whether nothing has been signaled since the scan.
+    fn is_current(&self, signals: Option<u64>) -> bool {
+        signals.is_some() && signals == *self.lock()
+    }
+
+    /// Records a scan. Read `signals` before scanning, so that a signal during the scan causes
+    /// another one.
+    fn record(&self, signals: Option<u64>) {
+        *self.lock() = signals;
+    }
+
+    /// Makes the next poll scan again.
+    fn invalidate(&self) {
+        *self.lock() = None;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<u64>> {
+        self.signals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// All grants that the program may be using. Each change increments the revision.
 pub(super) struct Holding {
     /// The grants that haven't been revoked, sorted by subject.
     grants: Vec<Grant>,
     /// Unacknowledged revocations, oldest first.
     revocations: VecDeque<Revocation>,
-    /// The signal count at the last scan for revocations.
-    refreshed_at: Option<u64>,
-    /// The signal count at the last scan that found no lost grant.
-    intact_at: Mutex<Option<u64>>,
+    /// The last scan that moved draining grants to `revocations`.
+    drain_scan: LastScan,
+    /// The last scan for lost grants, if it found none.
+    loss_scan: LastScan,
     arrivals: UnboundedReceiver<Grant>,
     revision: u64,
     /// The highest token so far. One token covers all shards because shard tokens are assignment
@@ -92,7 +134,7 @@ impl Holding {
     /// Tracks a single lease. The caller keeps its guard.
     pub(super) fn of(lease: LeaseView, subject: Subject) -> Self {
         let mut holding = Self::fed_by(mpsc::unbounded_channel().1);
-        holding.add(Grant::new(lease, subject, ()));
+        holding.add(Grant { lease, subject, guard: None });
         holding
     }
 
@@ -108,8 +150,8 @@ impl Holding {
         Self {
             grants: Vec::new(),
             revocations: VecDeque::new(),
-            refreshed_at: None,
-            intact_at: Mutex::new(None),
+            drain_scan: LastScan::default(),
+            loss_scan: LastScan::default(),
             arrivals,
             revision: 0,
             token: FencingToken::new(0),
@@ -143,13 +185,13 @@ impl Holding {
             self.add(grant);
             changed = true;
         }
-        // Read the count first, so that a signal during the scan causes another scan.
+
         let signals = self.signals();
-        if signals.is_none() || signals != self.refreshed_at {
-            self.refreshed_at = signals;
+        if !self.drain_scan.is_current(signals) {
+            self.drain_scan.record(signals);
             self.grants.sort_by_key(|grant| grant.subject);
-            let revoked = self.grants.extract_if(.., |grant| grant.is_draining());
-            let grants: Vec<Grant> = revoked.collect();
+            let grants: Vec<Grant> =
+                self.grants.extract_if(.., |grant| grant.is_draining()).collect();
             if !grants.is_empty() {
                 self.revocations.push_back(Revocation {
                     revision: self.revision + 1,
@@ -159,33 +201,40 @@ impl Holding {
                 changed = true;
             }
         }
-        self.revision += u64::from(changed);
+
+        if changed {
+            self.revision += 1;
+        }
         changed
     }
 
     /// Releases the grants that were revoked at or before `revision`.
     pub(super) fn ack(&mut self, revision: u64) {
         if revision <= self.revision {
-            self.revocations.retain(|it| it.revision > revision);
+            self.revocations.retain(|revocation| revocation.revision > revision);
         }
     }
 
     /// Returns the time of the oldest unacknowledged revocation.
     pub(super) fn awaits_ack_since(&self) -> Option<Instant> {
-        self.revocations.front().map(|it| it.time)
+        self.revocations.front().map(|revocation| revocation.time)
     }
 
     /// Returns the shortest remaining trust window, or `None` if there are no grants.
     pub(super) fn trust_left(&self) -> Option<Duration> {
         let signals = self.signals();
-        let mut intact_at = self.intact_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut left = self.all().map(|grant| grant.lease.trust_left());
-        if signals.is_some() && signals == *intact_at {
+        if self.loss_scan.is_current(signals) {
             // No shard has been lost, so they all have the same trust window.
-            return left.next();
+            return Some(self.first_lease()?.trust_left());
         }
-        let shortest = left.min()?;
-        *intact_at = signals.filter(|_| !shortest.is_zero());
+
+        let shortest = self.all().map(|grant| grant.lease.trust_left()).min()?;
+        if shortest.is_zero() {
+            // The first grant may not be the lost one, so it can't stand for the others.
+            self.loss_scan.invalidate();
+        } else {
+            self.loss_scan.record(signals);
+        }
         Some(shortest)
     }
 
@@ -200,13 +249,16 @@ impl Holding {
 
     /// Restarts the stall timer of every grant.
     pub(super) fn report_progress(&self) {
-        self.all().for_each(|grant| grant.lease.progress());
+        for grant in self.all() {
+            grant.lease.progress();
+        }
     }
 
     /// Returns the subject of a grant that was lost for this reason, if any.
     pub(super) fn lost_to(&self, cause: LostCause) -> Option<Subject> {
-        let is_lost = |grant: &&Grant| grant.lease.token().is_err_and(|lost| lost.cause == cause);
-        Some(self.all().find(is_lost)?.subject)
+        self.all()
+            .find(|grant| grant.lease.token().is_err_and(|lost| lost.cause == cause))
+            .map(|grant| grant.subject)
     }
 
     /// Returns the guards whose checkpoints the program may use, or `None` if the mode has none.
@@ -216,22 +268,21 @@ impl Holding {
 
     pub(super) fn variables(&self) -> Variables {
         let mut variables = Variables::new();
-        let mut set = |name, value: &dyn ToString| drop(variables.insert(name, value.to_string()));
-        set("COORDINATOR_TOKEN", &self.token);
-        set("COORDINATOR_REVISION", &self.revision);
+        variables.insert("COORDINATOR_TOKEN", self.token.to_string());
+        variables.insert("COORDINATOR_REVISION", self.revision.to_string());
         match self.last_subject() {
             None | Some(Subject::Whole) => {}
             Some(Subject::Due(due, attempt)) => {
-                set("COORDINATOR_DUE", &due);
-                set("COORDINATOR_ATTEMPT", &attempt);
+                variables.insert("COORDINATOR_DUE", due.to_string());
+                variables.insert("COORDINATOR_ATTEMPT", attempt.to_string());
             }
             Some(Subject::Shard(_, count)) => {
-                set("COORDINATOR_SHARDS", &self.numbers().join(","));
-                set("COORDINATOR_COUNT", &count);
+                variables.insert("COORDINATOR_SHARDS", self.numbers().join(","));
+                variables.insert("COORDINATOR_COUNT", count.to_string());
             }
             Some(Subject::Part(_, count)) => {
-                set("COORDINATOR_INDEX", &self.numbers().concat());
-                set("COORDINATOR_COUNT", &count);
+                variables.insert("COORDINATOR_INDEX", self.numbers().concat());
+                variables.insert("COORDINATOR_COUNT", count.to_string());
             }
         }
         variables
@@ -262,20 +313,22 @@ impl Holding {
     }
 
     fn add(&mut self, grant: Grant) {
-        if let Ok(shard) = grant.guard.clone().downcast::<OwnedShard>() {
+        if let Some(ShardGuard::Fixed(shard)) = &grant.guard {
             let work = Work::Shard(shard.id().get());
-            self.guards.get_or_insert_default().insert(work, &shard);
+            self.guards.get_or_insert_default().insert(work, shard);
         }
-        self.token = self.token.max(grant.lease.token().unwrap_or(self.token));
+        if let Ok(token) = grant.lease.token() {
+            self.token = self.token.max(token);
+        }
         self.grants.push(grant);
         // The grant may have been signaled before it arrived.
-        self.refreshed_at = None;
-        self.intact_at = Mutex::new(None);
+        self.drain_scan.invalidate();
+        self.loss_scan.invalidate();
     }
 
     /// Returns every grant that the program may be using.
     fn all(&self) -> impl Iterator<Item = &Grant> {
-        let revoked = self.revocations.iter().flat_map(|it| &it.grants);
+        let revoked = self.revocations.iter().flat_map(|revocation| &revocation.grants);
         self.grants.iter().chain(revoked)
     }
 

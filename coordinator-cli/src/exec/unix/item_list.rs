@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use coordinator_core::__private::check_item;
 
 use crate::encoding::decode;
@@ -22,8 +22,11 @@ impl ItemList {
             !bytes.is_empty(),
             "the file is empty; if there are no items, add a blank line or a # comment"
         );
-        let mut list = Self::parse(&decode(bytes)?, |line| line.starts_with('#'));
-        list.first_error.take().map_or(Ok(list), Err)
+        let list = Self::parse(&decode(bytes)?, |line| line.starts_with('#'));
+        match list.first_error {
+            Some(error) => Err(error),
+            None => Ok(list),
+        }
     }
 
     /// Parses a command's output. It has no comments, and invalid lines are skipped so that one bad
@@ -44,9 +47,13 @@ impl ItemList {
                 continue;
             }
             match check(line) {
-                Ok(()) => drop(list.names.insert(line.into())),
-                Err(_) if list.first_error.is_some() => {}
-                error => list.first_error = error.context(format!("line {}", index + 1)).err(),
+                Ok(()) => {
+                    list.names.insert(line.into());
+                }
+                Err(error) if list.first_error.is_none() => {
+                    list.first_error = Some(error.context(format!("line {}", index + 1)));
+                }
+                Err(_) => {}
             }
         }
         list

@@ -32,8 +32,11 @@ pub(super) enum Source {
 
 impl Source {
     pub(super) fn of(options: &Options) -> Option<Self> {
-        let file = options.items_file.clone().map(Self::File);
-        file.or_else(|| options.items_command.clone().map(Self::Command))
+        options
+            .items_file
+            .clone()
+            .map(Self::File)
+            .or_else(|| options.items_command.clone().map(Self::Command))
     }
 
     /// Reads the current list. Dropping this future kills the command.
@@ -67,7 +70,8 @@ fn read_file(path: &Path) -> Result<Vec<u8>> {
         fs::metadata(path)?.is_file(),
         "not a regular file; to generate the list, use --items-command"
     );
-    let (mut file, mut bytes) = (File::open(path)?.take(READ_LIMIT), Vec::new());
+    let mut file = File::open(path)?.take(READ_LIMIT);
+    let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
     ensure!(file.limit() > 0, "the file is larger than {MAX_MIB} MiB");
     Ok(bytes)
@@ -87,7 +91,8 @@ async fn run_command(script: &str, releaser: &Releaser) -> Result<Vec<u8>> {
     };
     let result = tokio::try_join!(read, wait_for_success(&mut child));
     child.finish().await;
-    Ok(result?.0)
+    let (output, ()) = result?;
+    Ok(output)
 }
 
 pub(super) async fn wait_for_success(child: &mut Child) -> Result<()> {

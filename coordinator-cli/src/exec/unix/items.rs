@@ -54,6 +54,7 @@ pub(super) async fn run(
         names = lister.clone().list() => names?.len(),
     };
     info!("{} is waiting for items in `{name}` ({count} listed)", node.id());
+
     supervisor.track_lease("planner", name);
     // The channel can't grow beyond the number of items.
     let (sender, arrivals) = mpsc::unbounded_channel();
@@ -63,11 +64,13 @@ pub(super) async fn run(
     }
     let items = node.items(config(options, name), source);
     let serve = async {
-        let served = items.run(move |item| {
-            sender.send(item).ok();
-            ready(Ok(()))
-        });
-        anyhow::Ok(served.await?)
+        items
+            .run(move |item| {
+                sender.send(item).ok();
+                ready(Ok(()))
+            })
+            .await?;
+        anyhow::Ok(())
     };
     tokio::try_join!(run_programs(supervisor, options, arrivals), serve)?;
     Ok(None)
@@ -150,12 +153,14 @@ async fn run_item(
     invocation: Invocation,
     item: Arc<OwnedItem>,
 ) -> anyhow::Result<()> {
-    let (member, name) = (supervisor.node.id(), item.name());
+    let member = supervisor.node.id();
+    let name = item.name();
     info!("{member} owns item `{name}`");
     let mut backoff = Backoff::new(MIN_RESTART_DELAY, MAX_RESTART_DELAY);
     let mut delay = Duration::ZERO;
     while item.until_drain(sleep(delay)).await.is_some() && !supervisor.is_shutting_down() {
-        let (started, mut holding) = (Instant::now(), Holding::of_item(&item));
+        let started = Instant::now();
+        let mut holding = Holding::of_item(&item);
         let end = supervise(&supervisor, &invocation, &mut holding, None, item.draining()).await;
         if started.elapsed() >= RECOVERED_AFTER {
             backoff.reset();

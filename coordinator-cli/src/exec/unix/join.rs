@@ -49,14 +49,19 @@ pub(super) async fn join(
     role: &Role,
 ) -> anyhow::Result<(Node, Backend)> {
     let mut backend = target.connect(Access::Own).await?;
-    let max_ttl = backend.locks.as_ref().map_or(MAX_TTL, |it| it.ttl_limit());
+    let max_ttl = backend.locks.as_ref().map_or(MAX_TTL, |locks| locks.ttl_limit());
     check_ttl(options.ttl, max_ttl)?;
     if *role == Role::Lock {
         // Locks are often taken in a loop, and each join leaves a record for an hour. Drop the
         // bus too, or the node would send heartbeats over the bus instead.
-        (backend.members, backend.bus) = (None, None);
+        backend.members = None;
+        backend.bus = None;
     }
-    let member = options.member.clone().map_or_else(default_name, Ok)?;
+    let member = match &options.member {
+        Some(name) => name.clone(),
+        None => default_name()?,
+    };
+
     let attempt = || {
         let mut builder = Node::builder(target.group.as_str())
             .backend(backend.clone())
@@ -103,9 +108,10 @@ fn check_ttl(ttl: Duration, max_ttl: Duration) -> anyhow::Result<()> {
 /// Returns `HOST-PID`. Containers can share both the host name and the PID, so their names also get
 /// a random part.
 fn default_name() -> nix::Result<String> {
-    let (host, pid) = (nix::unistd::gethostname()?, process::id());
+    let host = nix::unistd::gethostname()?;
+    let pid = process::id();
     let namespace = fs::metadata("/proc/self/ns/pid");
-    if pid == 1 || namespace.is_ok_and(|it| it.ino() != HOST_PID_NAMESPACE) {
+    if pid == 1 || namespace.is_ok_and(|metadata| metadata.ino() != HOST_PID_NAMESPACE) {
         let random = RandomState::new().hash_one(pid) & 0xFF_FFFF;
         return Ok(format!("{}-{random:06x}-{pid}", host.display()));
     }

@@ -89,13 +89,13 @@ pub(super) fn failure(folder: &Path) -> Option<String> {
 }
 
 pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
-    let supervisor = arguments.next().context("missing launcher arguments")?;
-    let supervisor = supervisor.to_string_lossy().parse()?;
+    let supervisor =
+        arguments.next().context("missing launcher arguments")?.to_string_lossy().parse()?;
     let launch = Launch {
         argv: arguments.collect(),
         env: Vec::new(),
-        mark: env::var(MARK_VARIABLE).ok().and_then(|it| Mark::parse(&it)),
-        file_limit: env::var(FILE_LIMIT_VARIABLE).ok().and_then(|it| it.parse().ok()),
+        mark: env::var(MARK_VARIABLE).ok().and_then(|text| Mark::parse(&text)),
+        file_limit: env::var(FILE_LIMIT_VARIABLE).ok().and_then(|text| text.parse().ok()),
         supervisor,
     };
     let Err(error) = launch.execute(Pid::from_raw(supervisor));
@@ -164,6 +164,7 @@ impl Launch {
             raise(Signal::SIGSTOP)?;
         }
         ensure!(Pid::parent() == parent, "the supervisor exited before the program started");
+
         // `exec` resets a handled signal to its default action.
         for signal in NEVER_IGNORED {
             signal_hook::flag::register(signal as i32, std::sync::Arc::default())?;
@@ -174,6 +175,7 @@ impl Launch {
         if let Some(mark) = self.mark {
             mark.apply();
         }
+
         let mut command = Command::new(program);
         command
             .envs(self.env.iter().cloned())
@@ -211,8 +213,7 @@ fn interpreter(program: &OsStr) -> Option<String> {
     let script = File::open(candidates(program)?.first()?).ok()?;
     let mut line = String::new();
     BufReader::new(script.take(256)).read_line(&mut line).ok()?;
-    let mut words = line.strip_prefix("#!")?.split([' ', '\t', '\n']);
-    words.find(|word| !word.is_empty()).map(Into::into)
+    line.strip_prefix("#!")?.split([' ', '\t', '\n']).find(|word| !word.is_empty()).map(Into::into)
 }
 
 /// Checks that the program exists, so a typo fails now instead of during a failover or scheduled

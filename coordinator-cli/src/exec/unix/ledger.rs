@@ -52,7 +52,7 @@ impl Ledger {
     }
 
     pub(super) fn add_group(&mut self, group: Pid, mark: Option<Mark>) -> io::Result<Slot> {
-        let mark = mark.map(|it| it.to_string()).unwrap_or_default();
+        let mark = mark.map(|mark| mark.to_string()).unwrap_or_default();
         self.add_line(&format!("{group} {mark}"))
     }
 

@@ -63,6 +63,7 @@ impl LockMode<'_> {
             }
             Err(error) => return Err(error.into()),
         };
+
         let lost = || {
             let reason = anyhow!("lost {}, possibly before the program finished", self.request);
             Err(reason.context(Failure::Lost))
@@ -109,7 +110,8 @@ impl LockMode<'_> {
     /// Explains why even `--try` is waiting (Y8).
     async fn log_unconfirmed_holder(&self) -> Infallible {
         sleep(SLOW_ATTEMPT).await;
-        if let Some(holders) = self.holders().await.filter(|it| it.contains(UNCONFIRMED)) {
+        if let Some(holders) = self.holders().await.filter(|holders| holders.contains(UNCONFIRMED))
+        {
             let waiting = self.request.waiting(Some(&holders));
             info!("{waiting}; the lease looks stale, and will be renewed or expire within one TTL");
         }
@@ -126,7 +128,8 @@ impl LockMode<'_> {
             (Instant::now() + allowed).max(began + self.wait_for_store)
         };
         let mut deadline = recovery_deadline();
-        let (log_quarantine, log_failure) = (Once::new(), Once::new());
+        let log_quarantine = Once::new();
+        let log_failure = Once::new();
         loop {
             match self.request.try_acquire(&self.supervisor.node).await {
                 Err(error) if self.waits_out(&error) => {

@@ -47,8 +47,7 @@ impl<'a> LockRequest<'a> {
         }
         Ok(if let (Some(name), Some(permits)) = (&options.semaphore, options.limit) {
             check_name("semaphore", name).context("invalid --semaphore")?;
-            let allows_others = options.allow_other_limits;
-            Some(Self::Permit(name, Limit { permits, allows_others }))
+            Some(Self::Permit(name, Limit { permits, allows_others: options.allow_other_limits }))
         } else if let Some(name) = &options.read_lock {
             check_name("lock", name).context("invalid --read-lock")?;
             Some(Self::Read(name))
@@ -171,9 +170,11 @@ impl Held<'_> {
         Ok(match self {
             Self::One(guard) => (TOKENS_VARIABLE, guard.token()?.to_string()),
             Self::Several(guard, names) => {
-                let token = |name: &String| guard.token_of(name).map(|it| it.to_string());
-                let tokens: Result<Vec<_>, _> = names.iter().map(token).collect();
-                (TOKENS_VARIABLE, tokens?.join(","))
+                let tokens = names
+                    .iter()
+                    .map(|name| guard.token_of(name).map(|token| token.to_string()))
+                    .collect::<Result<Vec<_>, _>>()?;
+                (TOKENS_VARIABLE, tokens.join(","))
             }
             Self::Permit(permit) => ("COORDINATOR_SLOT", permit.slot().to_string()),
         })

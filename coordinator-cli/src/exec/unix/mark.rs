@@ -57,8 +57,8 @@ impl Mark {
             }
         }
         let limits = fs::read_to_string(format!("/proc/{process}/limits")).ok()?;
-        let mut values = limits.split_once("Max file locks")?.1.split_whitespace();
-        values.next()?.parse().ok()
+        let (_, values) = limits.split_once("Max file locks")?;
+        values.split_whitespace().next()?.parse().ok()
     }
 }
 
@@ -74,14 +74,19 @@ pub(super) fn find_marked(marks: &BTreeSet<Mark>, groups: &[Pid]) -> Vec<Pid> {
     if marks.is_empty() || !has_own_proc() {
         return Vec::new();
     }
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let marked = all.map(Pid::from_raw).filter(|it| {
-        Mark::of(*it).is_some_and(|mark| marks.contains(&mark))
-            || getpgid(Some(*it)).is_ok_and(|group| groups.contains(&group))
-    });
-    let mut found = with_descendants(marked.collect());
+    let marked = fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .map(Pid::from_raw)
+        .filter(|&process| {
+            Mark::of(process).is_some_and(|mark| marks.contains(&mark))
+                || getpgid(Some(process)).is_ok_and(|group| groups.contains(&group))
+        })
+        .collect();
+    let mut found = with_descendants(marked);
     // Orphans stay zombies until init reaps them, which never happens in some containers.
-    found.retain(|it| !is_zombie(*it) && is_work(*it));
+    found.retain(|&process| !is_zombie(process) && is_work(process));
     found
 }

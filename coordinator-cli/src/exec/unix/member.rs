@@ -33,6 +33,7 @@ pub(crate) async fn run_member(
     if role == Role::Cron {
         launcher::raise_file_limit();
     }
+
     let (code, received) = {
         let shared = Shared::start();
         if let Some(address) = options.listen {
@@ -51,12 +52,18 @@ pub(crate) async fn run_member(
                 if role != Role::Lock {
                     service::report_ready();
                 }
-                let (options, shared) = (options.clone(), shared.clone());
-                let supervisor = Supervisor { node, backend, options, shared, on_failure: None };
+                let supervisor = Supervisor {
+                    node,
+                    backend,
+                    options: options.clone(),
+                    shared: shared.clone(),
+                    on_failure: None,
+                };
                 run_until_stopped(&supervisor, Box::pin(work(&supervisor)), next_stop).await?
             }
         }
     };
+
     #[cfg(feature = "mysql")]
     crate::target::close_mysql().await;
     if let Some(signal) = super::terminal::deliver_missed_signal() {
@@ -151,7 +158,9 @@ async fn next_stop(
                 shared.probes.retire();
                 shared.retirement.notify_one();
             }
-            _ if can_forward => drop(shared.forwarded.send(received)),
+            _ if can_forward => {
+                shared.forwarded.send(received).ok();
+            }
             // Images such as nginx use this as their stop signal.
             Signal::SIGQUIT if !received.was_ignored => return signal,
             Signal::SIGWINCH => {}

@@ -61,7 +61,7 @@ impl<'a> Mode<'a> {
                 .map_err(|error| anyhow!("invalid --items: {error}"))?;
             Ok(Self::Items(name, source))
         } else if let Some(name) = options.shards.as_ref().or(options.dense.as_ref()) {
-            let flag = options.count.map_or("--dense", |_| "--shards");
+            let flag = if options.count.is_some() { "--shards" } else { "--dense" };
             check_name("keyspace", name).with_context(|| format!("invalid {flag}"))?;
             Ok(Self::Shards(name))
         } else if let (Some(expression), Some(name)) = (&options.every, &options.name) {
@@ -82,24 +82,21 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
     let role = if let Mode::Lock(_) = mode {
         Role::Lock
     } else {
+        let leases = match mode {
+            Mode::Items(..) | Mode::Shards(_) => EarlyStop::Membership,
+            Mode::Elect(_) | Mode::Lock(_) | Mode::Every { .. } => EarlyStop::Leases,
+        };
         // Omit the arguments, which may contain secrets.
-        Role::Program(
-            options.program[0].to_string_lossy().into(),
-            options.profile.clone(),
-            match mode {
-                Mode::Items(..) | Mode::Shards(_) => EarlyStop::Membership,
-                Mode::Elect(_) | Mode::Lock(_) | Mode::Every { .. } => EarlyStop::Leases,
-            },
-        )
+        Role::Program(options.program[0].to_string_lossy().into(), options.profile.clone(), leases)
     };
     let work = async |supervisor: &Supervisor| match mode {
         Mode::Elect(name) => elect(supervisor, options, name).await,
         Mode::Lock(request) => {
-            let wait = options.wait.or(options.try_once.then_some(Duration::ZERO));
+            let default_wait = if options.try_once { Duration::ZERO } else { Duration::MAX };
             let lock = LockMode {
                 supervisor,
                 request,
-                wait: wait.unwrap_or(Duration::MAX),
+                wait: options.wait.unwrap_or(default_wait),
                 wait_for_store: target.wait_left(),
             };
             lock.run(invocation(options)).await
@@ -115,7 +112,7 @@ fn invocation(options: &Options) -> Invocation {
     Invocation {
         argv: options.program.clone(),
         schedule: options.name.clone(),
-        capture: (options.name.as_ref()).and_then(|name| Capture::new(name, &options.schedule)),
+        capture: options.name.as_ref().and_then(|name| Capture::new(name, &options.schedule)),
         ..Invocation::default()
     }
 }
@@ -157,16 +154,18 @@ async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outco
     config.stall_limit = options.stall_limit;
     // The channel can't grow beyond the number of shards.
     let (sender, arrivals) = mpsc::unbounded_channel();
-    let forward = move |grant: Grant| drop(sender.send(grant));
+    let forward = move |grant: Grant| {
+        sender.send(grant).ok();
+    };
     let serve = async {
         if let Some(count) = options.count {
-            forward_shards(node, config.shards(count), move |it| forward(it.into())).await?;
+            forward_shards(node, config.shards(count), move |shard| forward(shard.into())).await?;
         } else {
             let work = move |part: DenseShard| {
                 forward(part.into());
                 ready(Ok(()))
             };
-            node.run_dense(config, work).await?;
+            node.sharding(config).run_dense(work).await?;
         }
         anyhow::Ok(())
     };
@@ -179,7 +178,8 @@ async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outco
     {
         bail!(conflict);
     }
-    Ok(outcome?.0)
+    let (code, ()) = outcome?;
+    Ok(code)
 }
 
 /// Runs the program whenever this member has an assignment.

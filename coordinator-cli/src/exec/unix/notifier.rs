@@ -36,27 +36,29 @@ impl Notifier {
 
     pub(super) fn notify(&self, script: &str, schedule: &str, run: &RunEntry, will_retry: bool) {
         if self.pending.receiver_count() >= MAX_PENDING {
-            return warn!(
-                schedule,
-                "skipping --on-failure, because {MAX_PENDING} calls are pending"
-            );
+            warn!(schedule, "skipping --on-failure, because {MAX_PENDING} calls are pending");
+            return;
         }
-        let member = run.member.as_ref().map(ToString::to_string);
+
+        let member = run.member.as_ref().map(ToString::to_string).unwrap_or_default();
         let mut command = launcher::command(&["/bin/sh", "-c", script].map(Into::into));
         command.stdin(Stdio::null()).envs([
             ("COORDINATOR_SCHEDULE", schedule.to_owned()),
             ("COORDINATOR_DUE", run.through.unwrap_or(run.due).to_string()),
             ("COORDINATOR_ATTEMPT", run.attempt.to_string()),
-            ("COORDINATOR_MEMBER", member.unwrap_or_default()),
+            ("COORDINATOR_MEMBER", member),
             ("COORDINATOR_OUTCOME", run.outcome.to_string()),
             ("COORDINATOR_DETAIL", run.detail.clone().unwrap_or_default()),
             ("COORDINATOR_OUTPUT", run.output.clone().unwrap_or_default()),
             ("COORDINATOR_WILL_RETRY", will_retry.to_string()),
         ]);
-        let (turns, pending) = (self.turns.clone(), self.pending.subscribe());
+
+        let turns = self.turns.clone();
+        let pending = self.pending.subscribe();
         let schedule = schedule.to_owned();
         tokio::spawn(async move {
-            let (_pending, turn) = (pending, turns.acquire().await.ok());
+            let _pending = pending;
+            let turn = turns.acquire().await.ok();
             if let Err(error) = run_command(&mut command, turn).await {
                 warn!(schedule, "the --on-failure command failed: {error:#}");
             }

@@ -36,9 +36,8 @@ impl Drop for Active<'_> {
 impl Probes {
     /// Serves in the background for the rest of the process's life.
     pub(super) fn listen(self: &Arc<Self>, address: SocketAddr) -> Result<()> {
-        let listener = http::bind(address);
-        let listener =
-            listener.with_context(|| format!("cannot listen on {address} (--listen)"))?;
+        let listener = http::bind(address)
+            .with_context(|| format!("cannot listen on {address} (--listen)"))?;
         info!("serving probes at http://{}/", listener.local_addr()?);
         let routes = Router::new()
             .route("/healthz", get("ok\n"))
@@ -78,7 +77,7 @@ fn reply(is_ok: bool, [yes, no]: [&'static str; 2]) -> Reply {
 }
 
 async fn ready(State(probes): State<Arc<Probes>>) -> Reply {
-    let is_ready = probes.health().is_some_and(|it| it.is_ready());
+    let is_ready = probes.health().is_some_and(|health| health.is_ready());
     reply(is_ready, ["ready\n", "not ready\n"])
 }
 
@@ -91,9 +90,13 @@ async fn metrics(State(probes): State<Arc<Probes>>) -> String {
     let read = |value: fn(&Health) -> usize| health.as_ref().map_or(0, value);
     let mut text = String::new();
     for (name, help, value) in [
-        ("ready", "1 while this member is ready.", read(|it| it.is_ready().into())),
-        ("draining", "1 while this member is shutting down.", read(|it| it.draining.into())),
-        ("failures", "Recent failed runs and store errors.", read(|it| it.failures.len())),
+        ("ready", "1 while this member is ready.", read(|health| health.is_ready().into())),
+        (
+            "draining",
+            "1 while this member is shutting down.",
+            read(|health| health.draining.into()),
+        ),
+        ("failures", "Recent failed runs and store errors.", read(|health| health.failures.len())),
         ("programs", "Programs that are running.", probes.active.load(Ordering::Relaxed)),
     ] {
         let name = format!("coordinator_member_{name}");

@@ -22,7 +22,8 @@ pub(super) fn zombie_groups() -> Option<BTreeSet<Pid>> {
     if hides_processes || !has_own_proc() {
         return None;
     }
-    let (mut dead, mut alive) = (BTreeSet::new(), BTreeSet::new());
+    let mut dead = BTreeSet::new();
+    let mut alive = BTreeSet::new();
     for entry in fs::read_dir("/proc").ok()? {
         let entry = entry.ok()?;
         if !entry.file_name().as_encoded_bytes()[0].is_ascii_digit() {
@@ -80,11 +81,13 @@ pub(super) fn is_idle(process: Pid) -> bool {
         return true;
     }
     let is_asleep = |thread: io::Result<fs::DirEntry>| {
-        let stat = thread.and_then(|thread| Stat::read(&thread.path()));
-        stat.is_ok_and(|stat| matches!(stat.state, 'S' | 'Z'))
+        thread
+            .and_then(|thread| Stat::read(&thread.path()))
+            .is_ok_and(|stat| matches!(stat.state, 'S' | 'Z'))
     };
     has_own_proc()
-        && fs::read_dir(format!("/proc/{process}/task")).is_ok_and(|mut all| all.all(is_asleep))
+        && fs::read_dir(format!("/proc/{process}/task"))
+            .is_ok_and(|mut threads| threads.all(is_asleep))
 }
 
 /// Returns `false` if `/proc` is missing or belongs to another PID namespace.
@@ -121,7 +124,8 @@ impl Stat {
 
     fn parse(text: &str) -> Option<Self> {
         // The process name can contain spaces and parentheses.
-        let fields: Vec<_> = text.rsplit_once(") ")?.1.split(' ').collect();
+        let (_, after_name) = text.rsplit_once(") ")?;
+        let fields: Vec<_> = after_name.split(' ').collect();
         Some(Self {
             state: fields.first()?.parse().ok()?,
             group: Pid::from_raw(fields.get(2)?.parse().ok()?),

@@ -70,7 +70,8 @@ pub(crate) struct Invocation {
 
 impl Invocation {
     pub(super) fn warn(&self, text: &str) {
-        let (schedule, item) = (self.schedule.as_deref(), self.item.as_deref());
+        let schedule = self.schedule.as_deref();
+        let item = self.item.as_deref();
         warn!(schedule, item, "{text}");
     }
 
@@ -152,24 +153,29 @@ impl<'a> Program<'a> {
         holding: &Holding,
         deadline: impl FnOnce() -> anyhow::Result<Duration>,
     ) -> anyhow::Result<Self> {
-        let (variables, mark) = (holding.variables(), Mark::random());
+        let variables = holding.variables();
+        let mark = Mark::random();
         let mut folder = Folder::create(&variables, holding.guards())?;
         let env = invocation.environment(supervisor.node.id().as_str(), variables, &folder);
         let launch = Launch::new(invocation.argv.clone(), env, mark);
+
         let mut command = Watchdog::command(folder.path());
         command.stdin(invocation.stdin.open(folder.path())?);
         if let Some(directory) = &invocation.directory {
             command.current_dir(directory);
         }
         if let Some(capture) = &invocation.capture {
-            (capture.attach(&mut command)).context("cannot capture the program's output")?;
+            capture.attach(&mut command).context("cannot capture the program's output")?;
         }
-        let watchdog = Box::pin(Watchdog::start(command, &mut folder, launch, deadline)).await;
-        let watchdog = watchdog.with_context(|| match &invocation.directory {
-            Some(directory) => format!("cannot start the program in {}", directory.display()),
-            None => "cannot start the program".into(),
-        })?;
-        let (releaser, group) = (&supervisor.shared.releaser, watchdog.program());
+        let watchdog = Box::pin(Watchdog::start(command, &mut folder, launch, deadline))
+            .await
+            .with_context(|| match &invocation.directory {
+                Some(directory) => format!("cannot start the program in {}", directory.display()),
+                None => "cannot start the program".into(),
+            })?;
+
+        let releaser = &supervisor.shared.releaser;
+        let group = watchdog.program();
         Ok(Self {
             invocation,
             supervisor,
@@ -217,7 +223,7 @@ impl<'a> Program<'a> {
     pub(super) fn was_interrupted(&self) -> bool {
         self.was_signaled
             || self.fatal_signal().is_some()
-            || self.code().is_some_and(|it| INTERRUPTED_CODES.contains(&it))
+            || self.code().is_some_and(|code| INTERRUPTED_CODES.contains(&code))
     }
 
     /// Returns the signal that the user typed, if it killed the program.
@@ -349,7 +355,7 @@ impl<'a> Program<'a> {
 
     fn name_daemons(&self) {
         let mut daemons = self.tree.members(Exempt::Agents);
-        daemons.retain(|it| !is_zombie(*it));
+        daemons.retain(|&daemon| !is_zombie(daemon));
         if daemons.is_empty() {
             return;
         }
@@ -395,9 +401,12 @@ impl Drop for Program<'_> {
             self.watchdog.check();
             let sweep = self.kill(Scope::All);
             if sweep.is_complete {
-                return self.watchdog.stop();
-            } else if Instant::now() >= deadline {
-                return self.abandon_at_shutdown(&sweep);
+                self.watchdog.stop();
+                return;
+            }
+            if Instant::now() >= deadline {
+                self.abandon_at_shutdown(&sweep);
+                return;
             }
             std::thread::sleep(MIN_POLL_INTERVAL);
         }

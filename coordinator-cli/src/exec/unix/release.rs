@@ -32,8 +32,9 @@ pub(super) async fn everything(
         outcome = leave(&**members, group, instance).await;
     }
     if let Some(locks) = &backend.locks {
-        let releases = stream::iter(keys).map(|key| release(&**locks, key, instance, ttl));
-        let mut releases = releases.buffer_unordered(MAX_CONCURRENT_REQUESTS);
+        let mut releases = stream::iter(keys)
+            .map(|key| release(&**locks, key, instance, ttl))
+            .buffer_unordered(MAX_CONCURRENT_REQUESTS);
         while let Some(result) = releases.next().await {
             outcome = outcome.and(result);
         }
@@ -48,8 +49,13 @@ async fn leave(
 ) -> anyhow::Result<()> {
     let snapshot = members.snapshot(group).await?;
     if let Some(member) = snapshot.live().find(|member| member.instance == instance) {
-        let (id, ttl) = (member.id.clone(), member.ttl);
-        let mut beat = Heartbeat::new(group.clone(), id, member.incarnation, LAST_BEAT, ttl);
+        let mut beat = Heartbeat::new(
+            group.clone(),
+            member.id.clone(),
+            member.incarnation,
+            LAST_BEAT,
+            member.ttl,
+        );
         beat.profile = Some(killed::mark(member.profile.clone()));
         beat.report = member.report.clone();
         // Leave even after an error, because the heartbeat may have extended the membership.

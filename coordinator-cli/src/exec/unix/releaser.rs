@@ -57,7 +57,8 @@ struct Running {
 impl Releaser {
     pub(super) fn start() -> Self {
         let spawn = || {
-            let ((reader, pipe), ledger) = (io::pipe()?, Ledger::create()?);
+            let (reader, pipe) = io::pipe()?;
+            let ledger = Ledger::create()?;
             let mut command = launcher::helper(RELEASER);
             command.stdin(reader).stdout(ledger.share()?);
             Ok(Running { process: Child::spawn(&mut command)?, pipe, ledger })
@@ -132,7 +133,8 @@ pub(super) struct TrackedGroup {
 impl Drop for TrackedGroup {
     fn drop(&mut self) {
         let Some(slot) = self.slot.take() else { return };
-        let (releaser, group) = (self.releaser.clone(), self.group);
+        let releaser = self.releaser.clone();
+        let group = self.group;
         let remove = move || releaser.update(|running| running.ledger.remove_group(slot));
         if !group_exists(group) {
             remove();
@@ -153,6 +155,7 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
     SigSet::all().thread_block()?;
     #[cfg(target_os = "linux")]
     nix::sys::prctl::set_name(&std::ffi::CString::new(RELEASER)?)?;
+
     // Only EOF proves that the supervisor can't start another program. A suspended supervisor keeps
     // the pipe open (W9).
     let message = io::read_to_string(io::stdin())?;
@@ -162,14 +165,16 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
     let identity: Identity = serde_json::from_str(&message)?;
     let ledger = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     let mut entries = Entries::read(&ledger)?;
+
     let runtime = Builder::new_current_thread().enable_all().build()?;
     // After one TTL, there is nothing left to release.
     let result = runtime.block_on(async {
         let deadline = Instant::now() + identity.ttl;
         let stopped = timeout_at(deadline, kill_and_wait(&mut entries)).await;
         ensure!(stopped.is_ok(), "cannot stop {}", describe_all(&survivors(&entries)));
-        let released = timeout_at(deadline, Box::pin(clean_up(&identity, &entries.keys))).await;
-        released.context("timed out waiting for the store to respond")?
+        timeout_at(deadline, Box::pin(clean_up(&identity, &entries.keys)))
+            .await
+            .context("timed out waiting for the store to respond")?
     });
     // Don't wait for a blocking call, such as a DNS lookup.
     runtime.shutdown_background();
@@ -182,7 +187,9 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
 async fn clean_up(identity: &Identity, keys: &[Key]) -> anyhow::Result<()> {
     let target = Target::new(&identity.url, &identity.group);
     let mut backend = target.connect(Access::Release).await?;
-    backend.members.take_if(|_| !identity.has_joined);
+    if !identity.has_joined {
+        backend.members = None;
+    }
     let group = Group::from(identity.group.as_str());
     let instance = Instance::from_bytes(identity.instance);
     release::everything(&backend, &group, instance, keys, identity.ttl).await
@@ -203,7 +210,8 @@ async fn kill_and_wait(entries: &mut Entries) {
     let mut interval = MIN_POLL_INTERVAL;
     loop {
         kill_all(&found);
-        watchdogs.retain(|&it| killpg(it, Signal::SIGCONT).is_ok() && is_running(it));
+        watchdogs
+            .retain(|&watchdog| killpg(watchdog, Signal::SIGCONT).is_ok() && is_running(watchdog));
         if found.is_empty() && groups.is_empty() && watchdogs.is_empty() {
             return;
         }
@@ -216,7 +224,7 @@ async fn kill_and_wait(entries: &mut Entries) {
             groups.retain(|group| !zombies.contains(group));
         }
         if !found.is_empty() {
-            found.retain(|&it| is_running(it));
+            found.retain(|&process| is_running(process));
             found.extend(find_marked(marks, groups));
             found.sort_unstable();
             found.dedup();
@@ -226,8 +234,10 @@ async fn kill_and_wait(entries: &mut Entries) {
 
 fn survivors(entries: &Entries) -> Vec<Pid> {
     let mut roots = find_marked(&entries.marks, &entries.groups);
-    roots.extend(entries.watchdogs.iter().filter(|_| has_own_proc()));
+    if has_own_proc() {
+        roots.extend(&entries.watchdogs);
+    }
     let mut found = with_descendants(roots);
-    found.retain(|it| !entries.watchdogs.contains(it) && is_work(*it));
+    found.retain(|process| !entries.watchdogs.contains(process) && is_work(*process));
     found
 }

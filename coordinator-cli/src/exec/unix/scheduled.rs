@@ -58,7 +58,9 @@ fn with_survivor_alert(
     invocation: &Invocation,
     run: &ScheduledRun,
 ) -> Invocation {
-    let (supervisor, due, attempt) = (supervisor.clone(), run.due, run.attempt);
+    let supervisor = supervisor.clone();
+    let due = run.due;
+    let attempt = run.attempt;
     let schedule = invocation.schedule.clone().unwrap_or_default();
     let alert = move |message: &str| {
         let detail = format!("{message}; later runs wait until this one ends");

@@ -47,7 +47,7 @@ impl BroadcastDetector {
         // Container runtimes only signal PID 1.
         let is_useful = cfg!(target_os = "linux") && process::id() != 1;
         Self {
-            cat: is_useful.then(spawn).flatten(),
+            cat: if is_useful { spawn() } else { None },
             first_sigterm: Once::new(),
             is_expected: watch::Sender::new(false),
         }
@@ -59,7 +59,7 @@ impl BroadcastDetector {
         // A wrapper that is the unit's main process only forwards the signal, so its state says
         // nothing about systemd's progress.
         let main = env::var("SYSTEMD_EXEC_PID").ok();
-        let is_forwarded = sender.is_some_and(|it| main == Some(it.to_string()));
+        let is_forwarded = sender.is_some_and(|sender| main == Some(sender.to_string()));
         let has_finished = move || !is_forwarded && sender.is_some_and(is_idle);
         self.first_sigterm.call_once(|| {
             // Our wakeup may have preempted the sender.
@@ -90,14 +90,17 @@ impl BroadcastDetector {
 
     /// Waits until no broadcast is expected. Cancel safe.
     pub(super) async fn finished(&self) {
-        let mut is_expected = self.is_expected.subscribe();
-        is_expected.wait_for(|it| !it).await.ok();
+        let mut receiver = self.is_expected.subscribe();
+        receiver.wait_for(|is_expected| !is_expected).await.ok();
     }
 
     /// Returns whether every process, including `releaser`, has been sent SIGTERM.
     pub(super) fn has_reached(&self, releaser: Pid) -> bool {
-        let mut processes = self.cat.iter().map(|(cat, _)| cat.pid()).chain([releaser]);
-        processes.all(|process| is_pending(process, Signal::SIGTERM))
+        self.cat
+            .iter()
+            .map(|(cat, _)| cat.pid())
+            .chain([releaser])
+            .all(|process| is_pending(process, Signal::SIGTERM))
     }
 }
 

@@ -45,11 +45,13 @@ impl Signals {
         let sigterm = [Signal::SIGTERM as i32];
         let mut origins =
             SignalDelivery::with_pipe(reader, writer, WithOrigin::default(), sigterm)?;
-        let handlers = HANDLED.into_iter().map(|signal| {
-            let received = Received { signal, was_ignored: is_ignored(signal) };
-            Ok((received, unix::signal(SignalKind::from_raw(signal as i32))?))
-        });
-        let handlers = handlers.collect::<io::Result<_>>()?;
+        let handlers = HANDLED
+            .into_iter()
+            .map(|signal| {
+                let received = Received { signal, was_ignored: is_ignored(signal) };
+                Ok((received, unix::signal(SignalKind::from_raw(signal as i32))?))
+            })
+            .collect::<io::Result<_>>()?;
         // Repeat a SIGTERM that arrived between the two registrations, or it would be lost.
         if origins.pending().next().is_some() {
             nix::sys::signal::raise(Signal::SIGTERM)?;

@@ -116,22 +116,26 @@ async fn run_once(
     if !is_renewed(holding, ttl).await {
         return Ok(End::Lost);
     }
+
     // Time spent waiting to start doesn't count toward the stall limit.
     holding.report_progress();
-    holding.guards().map(Guards::take_fenced);
-    let program = Program::start(invocation, supervisor, holding, || deadline(holding, ttl));
-    let program = program.await.map_err(Aborted::NotStarted)?;
+    if let Some(guards) = holding.guards() {
+        guards.take_fenced();
+    }
+    let program = Program::start(invocation, supervisor, holding, || deadline(holding, ttl))
+        .await
+        .map_err(Aborted::NotStarted)?;
     let shared = &supervisor.shared;
     let mut run = Run {
         supervisor,
         invocation,
-        releaser: (shared.releaser.pid()).filter(|it| !shared.broadcast.has_reached(*it)),
+        releaser: shared.releaser.pid().filter(|&pid| !shared.broadcast.has_reached(pid)),
         exited_at: None,
         has_named_background: false,
         holding,
         program,
         launch_permit,
-        active: Some(supervisor.shared.probes.activate()),
+        active: Some(shared.probes.activate()),
         change_signal,
         stop_reason: None,
         kill_at: None,
@@ -139,6 +143,7 @@ async fn run_once(
     };
     run.log_share();
     let end = run.watch(changed).await;
+
     run.active = None;
     if let Some(signal) = run.program.keystroke() {
         record_missed_signal(signal);
@@ -151,8 +156,7 @@ async fn run_once(
     if let (Ok(End::Exited(_)), Scope::All) = (&end, scope) {
         run.warn_of_orphans();
     }
-    let finished = Box::pin(run.program.finish(scope, run.holding)).await;
-    finished.map_err(Aborted::NotStarted)?;
+    Box::pin(run.program.finish(scope, run.holding)).await.map_err(Aborted::NotStarted)?;
     end.map_err(Aborted::Killed)
 }
 
@@ -222,7 +226,9 @@ impl Run<'_> {
         let mut shutdown = pin!(self.supervisor.node.draining().fuse());
         loop {
             let code = self.program.check()?;
-            self.launch_permit.take_if(|_| self.program.is_launched());
+            if self.program.is_launched() {
+                drop(self.launch_permit.take());
+            }
             if code.is_some() && self.stop_reason.is_none() {
                 // A script may exit as soon as a checkpoint reset makes its save fail.
                 if self.holding.guards().is_some_and(Guards::take_fenced) {
@@ -242,7 +248,9 @@ impl Run<'_> {
                 return Ok(self.end(code));
             }
             self.step()?;
-            self.active.take_if(|_| self.stop_reason.is_some());
+            if self.stop_reason.is_some() {
+                drop(self.active.take());
+            }
             tokio::select! {
                 () = self.program.changed() => {}
                 () = sleep(interval) => {}
@@ -312,8 +320,7 @@ impl Run<'_> {
             timeout(interval, self.supervisor.node.draining()).await.ok();
         }
         if !self.has_received_sigterm() {
-            let broadcast = &self.supervisor.shared.broadcast;
-            timeout(interval, broadcast.finished()).await.ok();
+            timeout(interval, self.supervisor.shared.broadcast.finished()).await.ok();
         }
         if self.has_received_sigterm() || (has_children && self.must_stop_for_shutdown()) {
             self.terminate(Reason::Drain);
@@ -361,10 +368,14 @@ impl Run<'_> {
             && let Some(revision) = self.program.acked()
         {
             self.holding.ack(revision);
-            self.holding.guards().map(Guards::take_fenced);
+            if let Some(guards) = self.holding.guards() {
+                guards.take_fenced();
+            }
         }
-        let oldest = self.holding.awaits_ack_since();
-        self.kill_at = oldest.map(|revoked| revoked + self.supervisor.options.drain_timeout);
+        self.kill_at = self
+            .holding
+            .awaits_ack_since()
+            .map(|revoked| revoked + self.supervisor.options.drain_timeout);
         Ok(())
     }
 
@@ -374,12 +385,13 @@ impl Run<'_> {
     }
 
     fn has_received_sigterm(&self) -> bool {
-        let broadcast = &self.supervisor.shared.broadcast;
-        self.releaser.is_some_and(|it| broadcast.has_reached(it))
+        self.releaser.is_some_and(|pid| self.supervisor.shared.broadcast.has_reached(pid))
     }
 
     fn terminate(&mut self, reason: Reason) {
-        if let (Some(_), Some(leftovers)) = (self.exited_at, &self.invocation.leftovers) {
+        if self.exited_at.is_some()
+            && let Some(leftovers) = &self.invocation.leftovers
+        {
             leftovers.get_or_init(|| self.describe_background());
         }
         if self.has_received_sigterm() {
@@ -401,7 +413,11 @@ impl Run<'_> {
     fn kill(&mut self) {
         self.program.kill(Scope::All);
         let options = &self.supervisor.options;
-        let action = self.stop_reason.map_or("write the revision to $COORDINATOR_ACK", |_| "exit");
+        let action = if self.stop_reason.is_some() {
+            "exit"
+        } else {
+            "write the revision to $COORDINATOR_ACK"
+        };
         let (limit, flag) = match self.stop_reason.and(options.kill_after) {
             Some(limit) => (limit, "--kill-after"),
             None => (options.drain_timeout, "--drain-timeout"),
@@ -431,9 +447,10 @@ impl Run<'_> {
                 Subject::Shard(number, _) => format!("shard {number}"),
                 Subject::Whole | Subject::Due(..) | Subject::Part(..) => "its item".into(),
             };
-            return self.warn(&format!(
+            self.warn(&format!(
                 "killed the program because it saved no checkpoint for {work} within --stall-limit"
             ));
+            return;
         }
         let is_lost_to = |cause| self.holding.lost_to(cause).is_some();
         let reason = if is_lost_to(LostCause::StoreReset) {

@@ -76,7 +76,8 @@ impl Supervisor {
         let Some(script) = options.on_failure.clone() else {
             return schedule;
         };
-        let (notifier, name) = (self.shared.notifier.clone(), name.to_owned());
+        let notifier = self.shared.notifier.clone();
+        let name = name.to_owned();
         on_failure(schedule, move |run, will_retry| {
             notifier.notify(&script, &name, run, will_retry);
         })

@@ -64,7 +64,7 @@ impl Terminal {
     /// program had the terminal. Like a shell with job control, we can't tell who sent it.
     pub(super) fn keystroke(&self, fatal: i32) -> Option<Signal> {
         self.lent.as_ref()?;
-        KEYBOARD_SIGNALS.into_iter().find(|it| *it as i32 == fatal)
+        KEYBOARD_SIGNALS.into_iter().find(|&signal| signal as i32 == fatal)
     }
 }
 

@@ -98,7 +98,7 @@ impl Tree {
     pub(super) fn signal(&self, signals: &[Signal]) {
         let members = self.members(Exempt::Nothing);
         // The group comes last, so that a nested `exec` sees that its program has the signal too.
-        for &process in members.iter().filter(|it| !self.is_in_group(**it)) {
+        for &process in members.iter().filter(|&&process| !self.is_in_group(process)) {
             for &signal in signals {
                 kill(process, signal).ok();
             }
@@ -135,20 +135,21 @@ impl Tree {
 
     fn select(&self, mut members: Vec<Pid>, scope: Scope) -> Vec<Pid> {
         // A daemon may never reap its children.
-        members.retain(|it| !is_zombie(*it));
+        members.retain(|&process| !is_zombie(process));
         match scope {
             Scope::Group => {
                 let (inside, outside): (Vec<_>, _) =
-                    members.iter().partition(|it| self.is_in_group(**it));
+                    members.iter().partition(|&&process| self.is_in_group(process));
                 // A nested `exec` in the group takes its program with it.
-                let children = inside.iter().flat_map(|it| children_of(*it).unwrap_or_default());
-                let nested =
-                    children.filter(|it| name_of(*it).is_some_and(|name| name == WATCHDOG));
-                let earlier = outside.into_iter().filter(|it| self.targets.contains(it));
+                let nested = inside
+                    .iter()
+                    .flat_map(|&process| children_of(process).unwrap_or_default())
+                    .filter(|&child| name_of(child).is_some_and(|name| name == WATCHDOG));
+                let earlier = outside.into_iter().filter(|process| self.targets.contains(process));
                 members = nested.chain(earlier).chain(inside.clone()).collect();
             }
             Scope::Session => {
-                members.retain(|it| !is_daemon(*it) || self.targets.contains(it));
+                members.retain(|process| !is_daemon(*process) || self.targets.contains(process));
                 members = with_descendants(members);
             }
             Scope::All => {}
@@ -158,7 +159,7 @@ impl Tree {
 
     /// Skips a group that all known members have left, because its ID can be reused.
     fn signal_group(&self, members: &[Pid], signal: Signal) {
-        if members.is_empty() || members.iter().any(|it| self.is_in_group(*it)) {
+        if members.is_empty() || members.iter().any(|&process| self.is_in_group(process)) {
             killpg(self.group, signal).ok();
         }
     }
@@ -177,7 +178,7 @@ impl Tree {
         children::reap();
         let mut roots =
             if self.watchdog_exit.has_exited() { self.orphans(started)? } else { listed? };
-        roots.retain(|it| is_work(*it) && !exempt.includes(*it));
+        roots.retain(|&root| is_work(root) && !exempt.includes(root));
         Ok(roots)
     }
 
@@ -185,9 +186,9 @@ impl Tree {
     /// process that has lost its mark counts as this run's unless it is older than the run.
     fn orphans(&self, started: u64) -> io::Result<Vec<Pid>> {
         let mut orphans = children::only_adopted(children_of(Pid::this())?);
-        orphans.retain(|it| match Mark::of(*it) {
+        orphans.retain(|&orphan| match Mark::of(orphan) {
             Some(mark) => mark == self.mark,
-            None => start_time(*it).is_some_and(|time| time >= started),
+            None => start_time(orphan).is_some_and(|time| time >= started),
         });
         Ok(orphans)
     }

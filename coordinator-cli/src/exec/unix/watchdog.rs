@@ -60,7 +60,8 @@ impl Watchdog {
         drop(command);
         let handshake = async {
             let mut socket = folder.accept_watchdog().await?;
-            let (mut message, deadline) = (encode_launch(&launch)?, deadline()?);
+            let mut message = encode_launch(&launch)?;
+            let deadline = deadline()?;
             message.extend(encode_deadline(deadline));
             socket.write_all(&message).await?;
             let mut response = [0; 4];

@@ -63,6 +63,7 @@ impl Apply {
             moves => Some(moves?),
         };
         let changed = !self.dry_run && placement.apply(change).await.map_err(explain)?;
+
         if self.output.json {
             print_json(&Outcome {
                 dry_run: self.dry_run,
@@ -94,20 +95,21 @@ impl Apply {
 
 fn each(moves: &Moves) -> impl Iterator<Item = (&str, &Work, [Option<&str>; 2])> {
     moves.iter().flat_map(|(keyspace, moves)| {
-        moves.iter().map(move |it| {
-            let members = [&it.from, &it.to].map(|id| id.as_ref().map(MemberId::as_str));
-            (keyspace.as_str(), &it.work, members)
+        moves.iter().map(move |planned| {
+            let members = [&planned.from, &planned.to].map(|id| id.as_ref().map(MemberId::as_str));
+            (keyspace.as_str(), &planned.work, members)
         })
     })
 }
 
 fn expected(moves: &Moves) -> Vec<ExpectedMove<'_>> {
-    let moves = each(moves).map(|(keyspace, work, [from, to])| ExpectedMove {
-        work: WorkId::new(keyspace, work),
-        from,
-        to,
-    });
-    moves.collect()
+    each(moves)
+        .map(|(keyspace, work, [from, to])| ExpectedMove {
+            work: WorkId::new(keyspace, work),
+            from,
+            to,
+        })
+        .collect()
 }
 
 /// Returns one row for each pair of members in each keyspace.

@@ -31,8 +31,11 @@ impl Arguments {
             shown.iter().map(row),
             &format!("`{}` has not run yet", self.name),
         )?;
+
         let last = shown.iter().rev().find_map(|run| Some((run, run.output.as_ref()?)));
-        if let Some((run, output)) = last.filter(|_| !self.output.json) {
+        if !self.output.json
+            && let Some((run, output)) = last
+        {
             print("")?;
             print(&format!("Last output of the run due at {}:", date_time(run.due)))?;
             for line in output.lines() {
@@ -50,7 +53,7 @@ fn row(run: &RunEntry) -> [String; 6] {
         attempt => attempt.to_string(),
     };
     let range = run.through.filter(|last| *last != run.due).map(|last| {
-        let count = run.count.map_or("all".to_owned(), |it| it.to_string());
+        let count = run.count.map_or("all".to_owned(), |count| count.to_string());
         format!(" ({count} due times through {})", date_time(last))
     });
     [

@@ -46,8 +46,11 @@ fn start(text: &str) -> Result<Start, &'static str> {
 
 impl Arguments {
     pub(crate) fn usage_error(&self) -> Option<String> {
+        if self.unexpected.is_empty() {
+            return None;
+        }
         let message = "put the expression in quotes, as in `coordinator schedule next '0 3 * * *'`";
-        (!self.unexpected.is_empty()).then(|| message.to_owned())
+        Some(message.to_owned())
     }
 
     pub(crate) fn run(&self) -> Result<()> {
@@ -58,8 +61,9 @@ impl Arguments {
             Some(Start::Local(time)) => zone.to_timestamp(time)?,
             None => Timestamp::now(),
         };
-        let times = successors(calendar.next_after(from), |due| calendar.next_after(*due));
-        let times: Vec<_> = times.take(self.limit.into()).collect();
+        let times: Vec<_> = successors(calendar.next_after(from), |due| calendar.next_after(*due))
+            .take(self.limit.into())
+            .collect();
         if self.output.json {
             return print_json(&times);
         }

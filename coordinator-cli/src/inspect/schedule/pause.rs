@@ -18,8 +18,7 @@ pub(super) enum Change {
 
 impl Change {
     pub(super) async fn apply_to_all(self, operator: &Operator) -> Result<()> {
-        let reports = operator.schedules().await;
-        let mut reports = reports.context("cannot list the schedules")?;
+        let mut reports = operator.schedules().await.context("cannot list the schedules")?;
         reports.retain(|report| match self {
             // A set only keeps a removed row because it may come back at any time.
             Self::Pause => report.in_set || report.status != ScheduleStatus::Retired,
@@ -33,12 +32,16 @@ impl Change {
                 Self::Resume => note(&none(operator, "paused schedules")),
             }
         }
+
         // Make every change before printing, because a closed stdout ends the command.
-        let requests = stream::iter(&reports).map(|report| self.apply(operator, report));
-        let lines = requests.buffered(CONCURRENT_REQUESTS).try_collect().await;
-        let lines: Vec<_> = lines.inspect_err(|_| {
-            warn("only some schedules may have changed; run this command again");
-        })?;
+        let lines: Vec<_> = stream::iter(&reports)
+            .map(|report| self.apply(operator, report))
+            .buffered(CONCURRENT_REQUESTS)
+            .try_collect()
+            .await
+            .inspect_err(|_| {
+                warn("only some schedules may have changed; run this command again");
+            })?;
         let printed = lines.iter().flatten().try_for_each(|line| print(line));
         let refused = lines.iter().filter(|line| line.is_none()).count();
         ensure!(refused == 0, "could not {} {}", self.verb(), counted(refused, "schedule"));

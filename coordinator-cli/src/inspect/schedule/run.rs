@@ -33,18 +33,16 @@ impl Arguments {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let name = self.name.as_str();
         runs::report(operator, name).await?;
-        let due = operator.schedule(name).run_now().await;
-        let request = Request {
-            operator,
-            name,
-            due: due.map_err(|error| runs::request_failed("run", name, error))?,
-            sent_at: Instant::now(),
-        };
+        let due = operator
+            .schedule(name)
+            .run_now()
+            .await
+            .map_err(|error| runs::request_failed("run", name, error))?;
+        let request = Request { operator, name, due, sent_at: Instant::now() };
         if !self.wait {
             return print(&request.describe(&request.progress().await?));
         }
-        let finished = timeout(self.timeout.unwrap_or(Duration::MAX), request.wait());
-        finished.await.map_err(|_| {
+        timeout(self.timeout.unwrap_or(Duration::MAX), request.wait()).await.map_err(|_| {
             anyhow!(
                 "timed out waiting for `{name}`; the run was not canceled, so check `coordinator \
                  schedule history` for its outcome"
@@ -187,10 +185,12 @@ fn result(run: &RunEntry) -> String {
         RunOutcome::Skipped => "was skipped",
         _ => "has an unknown outcome",
     };
-    let duration = run.duration().map(|it| format!(" after {}", elapsed(it)));
+    let duration =
+        run.duration().map(|duration| format!(" after {}", elapsed(duration))).unwrap_or_default();
     // A timeout's detail only repeats the outcome and duration.
-    let detail = run.detail.as_ref().filter(|_| run.outcome != RunOutcome::TimedOut);
-    let detail = detail.map(|it| format!(": {it}"));
-    let [duration, detail] = [duration, detail].map(Option::unwrap_or_default);
+    let detail = match &run.detail {
+        Some(detail) if run.outcome != RunOutcome::TimedOut => format!(": {detail}"),
+        _ => String::new(),
+    };
     format!("{verb}{}{duration}{detail}", location(run))
 }

@@ -10,16 +10,21 @@ use crate::inspect::output::{counted, fit, readable};
 impl Screen<'_> {
     pub(super) fn controls(&self, rows: usize) -> (Line<'static>, Lines) {
         let report = &self.overview.controls;
-        let used = Kind::ALL.into_iter().filter(|kind| report.count(*kind) > 0);
-        let counts: Vec<_> = used.map(|kind| counted(report.count(kind), kind.word())).collect();
+        let counts: Vec<_> = Kind::ALL
+            .into_iter()
+            .filter(|kind| report.count(*kind) > 0)
+            .map(|kind| counted(report.count(kind), kind.word()))
+            .collect();
         let title = if counts.is_empty() { "controls".to_owned() } else { counts.join(", ") };
+
         let mut lines = Lines::new();
         if let Some(warning) = report.warning() {
             let text = fit(&format!(" {}", readable(&warning)), self.columns);
             lines.push(Line::styled(text, self.warning_style()));
         }
+
         let mut controls: Vec<_> = report.controls.iter().collect();
-        controls.sort_by_key(|it| it.unmet.is_none());
+        controls.sort_by_key(|control| control.unmet.is_none());
         let items = controls.into_iter().map(|control| {
             let mut item = Line::from(format!("{} ", control.kind.word()).dim());
             item.push_span(short(control.subject()).bold());

@@ -27,8 +27,8 @@ impl Screen<'_> {
             line.push_span(format!(" {}", readable(&failure.subject())).bold());
             let verb = if failure.kind == Kind::Moved { "from" } else { "on" };
             line.push_span(format!(" {verb} {}: ", short(&failure.member)));
-            let (error, room) =
-                (readable(&failure.error), self.columns.saturating_sub(line.width()));
+            let error = readable(&failure.error);
+            let room = self.columns.saturating_sub(line.width());
             // A long error gets a line of its own, if there is one to spare.
             if width(&error) > room && all.len() * 2 <= rows {
                 lines.push(line);

@@ -14,13 +14,14 @@ impl Screen<'_> {
     pub(super) fn items(&self, set: &Keyspace, rows: usize) -> (Line<'static>, Lines) {
         let title = self.keyspace_title(set, "");
         if set.shards.len() <= rows * self.columns {
-            let all: Lines = set.shards.iter().map(|it| self.item(it)).collect();
+            let all: Lines = set.shards.iter().map(|slot| self.item(slot)).collect();
             if all.len() <= self.grid_layout(&all).1 * rows {
                 return (title, self.grid(all, rows));
             }
         }
+
         let mut counts = BTreeMap::<_, usize>::new();
-        for owner in set.shards.iter().filter_map(|it| it.owner.as_ref()) {
+        for owner in set.shards.iter().filter_map(|slot| slot.owner.as_ref()) {
             *counts.entry(owner).or_default() += 1;
         }
         let counts = counts.into_iter().map(|(owner, count)| {
@@ -31,11 +32,13 @@ impl Screen<'_> {
             let mut notable: Vec<_> = set
                 .shards
                 .iter()
-                .filter(|it| it.state != State::Owned || it.pin.is_some() || it.error.is_some())
+                .filter(|slot| {
+                    slot.state != State::Owned || slot.pin.is_some() || slot.error.is_some()
+                })
                 .collect();
-            notable.sort_by_key(|it| Reverse((it.state, it.error.is_some())));
-            let notable = notable.into_iter().map(|it| self.item(it));
-            lines.extend(self.grid(notable.collect(), rows - lines.len()));
+            notable.sort_by_key(|slot| Reverse((slot.state, slot.error.is_some())));
+            let notable = notable.into_iter().map(|slot| self.item(slot)).collect();
+            lines.extend(self.grid(notable, rows - lines.len()));
         }
         (title, lines)
     }

@@ -15,9 +15,13 @@ const HOLDER_COLUMNS: usize = 16;
 impl Screen<'_> {
     pub(super) fn leases(&self, rows: usize) -> (Line<'static>, Lines) {
         // Schedules show their own leaders.
-        let leaders = self.overview.leaders.iter();
-        let leaders = leaders.filter(|it| !it.name.starts_with(ELECTION_PREFIX));
-        let mut items: Lines = leaders.map(|it| self.exclusive(it, " leads ")).collect();
+        let mut items: Lines = self
+            .overview
+            .leaders
+            .iter()
+            .filter(|leader| !leader.name.starts_with(ELECTION_PREFIX))
+            .map(|leader| self.exclusive(leader, " leads "))
+            .collect();
         let (semaphores, locks): (Vec<_>, Vec<_>) =
             by_lock(&self.overview.locks).partition(|holders| holders[0].kind == Kind::Permit);
         let mut counts = vec![counted(items.len(), "leader"), counted(locks.len(), "lock")];
@@ -29,7 +33,8 @@ impl Screen<'_> {
     }
 
     fn lock(&self, holders: &[Lock]) -> Line<'static> {
-        let (first, count) = (&holders[0], holders.len());
+        let first = &holders[0];
+        let count = holders.len();
         let usage = match first.kind {
             Kind::Lock => return self.exclusive(&first.lease, " holds "),
             Kind::Write => return self.exclusive(&first.lease, " writes "),
@@ -38,14 +43,14 @@ impl Screen<'_> {
                 format!("{count} of {}", counted(first.limit.map_or(count, usize::from), "permit"))
             }
         };
-        let members = holders.iter().map(|it| &it.lease.member);
+        let members = holders.iter().map(|holder| &holder.lease.member);
         let mut line = Line::from(vec![
             " ".into(),
             short(&first.lease.name).bold(),
             format!(": {usage} ").into(),
             abridged(members, HOLDER_COLUMNS).dim(),
         ]);
-        if holders.iter().any(|it| it.lease.unconfirmed) {
+        if holders.iter().any(|holder| holder.lease.unconfirmed) {
             line.extend(self.unconfirmed(UNCONFIRMED));
         }
         line

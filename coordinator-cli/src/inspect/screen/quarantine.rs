@@ -15,7 +15,8 @@ impl Screen<'_> {
         let Some(quarantine) = &self.overview.quarantine else {
             return Vec::new();
         };
-        let (left, reason) = (quarantine.seconds_left, &quarantine.reason);
+        let left = quarantine.seconds_left;
+        let reason = &quarantine.reason;
         [
             format!(" QUARANTINE for up to {left}s, because {reason}"),
             " No new leases or shards until then. Current holders continue.".to_owned(),

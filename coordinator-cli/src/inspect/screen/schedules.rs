@@ -25,15 +25,23 @@ impl Screen<'_> {
         let Some(all) = &self.overview.schedules else {
             return ("loading schedules".bold().into(), lines);
         };
+
         let shown = &all[..all.len().min(rows - lines.len())];
         let column = |text: fn(&ScheduleSummary) -> String, limit: usize| {
-            let widest = shown.iter().map(|it| width(&readable(&text(it)))).max();
-            let columns = widest.unwrap_or(0).min(limit);
-            move |it: &ScheduleSummary| format!(" {} ", fit(&readable(&text(it)), columns))
+            let columns = shown
+                .iter()
+                .map(|schedule| width(&readable(&text(schedule))))
+                .max()
+                .unwrap_or(0)
+                .min(limit);
+            move |schedule: &ScheduleSummary| {
+                format!(" {} ", fit(&readable(&text(schedule)), columns))
+            }
         };
-        let name = column(|it| it.name.clone(), self.columns / 4);
-        let cron = column(|it| format!("{} ({})", it.cron, it.time_zone), 30);
-        let member = column(|it| member_of(it).to_owned(), 16);
+        let name = column(|schedule| schedule.name.clone(), self.columns / 4);
+        let cron = column(|schedule| format!("{} ({})", schedule.cron, schedule.time_zone), 30);
+        let member = column(|schedule| member_of(schedule).to_owned(), 16);
+
         for schedule in shown {
             let (symbol, style) = self.status(schedule.status.0);
             let status = format!(" {symbol} {:7} ", schedule.status.0.as_str());
@@ -43,7 +51,7 @@ impl Screen<'_> {
                 line.push_span(cron(schedule).dim());
             }
             line.push_span(" ".repeat(RECENT_RUNS - schedule.recent.len()));
-            line.extend(schedule.recent.iter().map(|it| self.outcome(it.0)));
+            line.extend(schedule.recent.iter().map(|outcome| self.outcome(outcome.0)));
             line.push_span(format!(" {:13} ", next(schedule)).dim());
             line.push_span(self.mark(member_of(schedule), 1));
             if self.columns >= MEMBER_MIN_COLUMNS {
@@ -63,7 +71,7 @@ impl Screen<'_> {
             title.push_span(format!(", {shown} shown").dim());
         }
         for status in [Failing, Overdue, Paused, Running] {
-            if let count @ 1.. = all.iter().filter(|it| it.is(status)).count() {
+            if let count @ 1.. = all.iter().filter(|schedule| schedule.is(status)).count() {
                 let text = format!(" {count} {} ", status.as_str());
                 title.extend([" ".into(), Span::styled(text, self.status(status).1)]);
             }
@@ -98,9 +106,13 @@ impl Screen<'_> {
 
 /// Returns the member of the run that [`activity`] describes, or else the leader.
 fn member_of(schedule: &ScheduleSummary) -> &str {
-    let last = schedule.last_finished.as_ref().filter(|_| schedule.running_since.is_none());
-    let member = last.and_then(|run| run.member.as_deref());
-    member.or(schedule.leader.as_deref()).unwrap_or("")
+    schedule
+        .last_finished
+        .as_ref()
+        .filter(|_| schedule.running_since.is_none())
+        .and_then(|run| run.member.as_deref())
+        .or(schedule.leader.as_deref())
+        .unwrap_or("")
 }
 
 fn next(schedule: &ScheduleSummary) -> String {
@@ -122,7 +134,7 @@ fn activity(schedule: &ScheduleSummary) -> String {
         return format!("running for {}", age(since));
     }
     let last = schedule.last_finished.as_ref();
-    let outcome = schedule.last_outcome.map(|it| it.0);
+    let outcome = schedule.last_outcome.map(|outcome| outcome.0);
     let result = match (outcome, last.and_then(|run| run.duration)) {
         (Some(RunOutcome::Succeeded), Some(seconds)) => {
             format!("took {}", elapsed(Duration::from_secs_f64(seconds)))

@@ -29,7 +29,7 @@ pub(super) enum Destination {
 
 impl Destination {
     pub(super) fn open(path: Option<&Path>) -> Result<Self> {
-        match path.filter(|it| *it != Path::new("-")) {
+        match path.filter(|path| *path != Path::new("-")) {
             Some(path) => {
                 Self::at(path).with_context(|| format!("cannot write `{}`", path.display()))
             }
@@ -56,13 +56,13 @@ impl Destination {
     }
 
     pub(super) fn is_terminal(&self) -> bool {
-        matches!(self, Self::Stdout(it) if it.is_terminal())
+        matches!(self, Self::Stdout(output) if output.is_terminal())
     }
 
     /// Returns the earlier export that [`Self::finish`] would replace.
     pub(super) fn previous(&self) -> Option<&Path> {
         match self {
-            Self::Draft(_, path) if path.metadata().is_ok_and(|it| it.len() > 0) => {
+            Self::Draft(_, path) if path.metadata().is_ok_and(|metadata| metadata.len() > 0) => {
                 Some(path.as_path())
             }
             Self::Draft(..) | Self::Stdout(_) | Self::Special(_) => None,

@@ -34,19 +34,20 @@ async fn topics(store: &Target, source: &Operator) -> Result<Vec<String>> {
     if matches!(StoreKind::of(&url)?, StoreKind::Postgres) {
         return postgres_topics(&url, source.group()).await;
     }
-    let topics = source.state().stored_topics().await?;
-    topics.context("the bus can't list its topics")
+    source.state().stored_topics().await?.context("the bus can't list its topics")
 }
 
 /// A read-only or pooled Postgres connection has no bus to ask.
 async fn postgres_topics(url: &str, group: &Group) -> Result<Vec<String>> {
     let config = postgres::__private::accept_standby(PostgresConfig::from_url(url)?);
-    let (probe, prefix) = (Probe::connect(config).await?, scoped(group, "topic", ""));
+    let probe = Probe::connect(config).await?;
+    let prefix = scoped(group, "topic", "");
     let mut topics = Vec::new();
     for row in probe.query(POSTGRES_TOPICS).await? {
         let row: Value = serde_json::from_str(&row)?;
-        let name = row["name"].as_str().and_then(|it| it.strip_prefix(&prefix));
-        topics.extend(name.map(str::to_owned));
+        if let Some(name) = row["name"].as_str().and_then(|name| name.strip_prefix(&prefix)) {
+            topics.push(name.to_owned());
+        }
     }
     Ok(topics)
 }

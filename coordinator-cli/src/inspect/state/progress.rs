@@ -20,7 +20,8 @@ struct Shown {
 
 pub(super) fn with_progress(state: GroupState) -> (GroupState, Bar) {
     let bar = Bar(Arc::default());
-    let (shown, is_terminal) = (bar.0.clone(), stderr().is_terminal());
+    let shown = bar.0.clone();
+    let is_terminal = stderr().is_terminal();
     let state = state.on_progress(move |progress| {
         let mut shown = shown.lock().unwrap_or_else(PoisonError::into_inner);
         if is_terminal {

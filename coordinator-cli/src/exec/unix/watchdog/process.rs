@@ -60,7 +60,8 @@ fn watch_sibling(group: Pid) {
     let wait = || {
         // Read unbuffered, because `poll` would not see buffered data.
         let pipe = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let (alarm, mut deadline) = (Alarm::new(), Duration::ZERO);
+        let alarm = Alarm::new();
+        let mut deadline = Duration::ZERO;
         while alarm.wait(pipe.as_fd(), None, deadline)? == Wakeup::Input {
             deadline = read_deadline(&pipe)?;
         }
@@ -84,7 +85,8 @@ struct Parent {
 impl Parent {
     fn start(folder: &Path) -> io::Result<Self> {
         let mut socket = UnixStream::connect(folder.join(WATCHDOG_SOCKET))?;
-        let (launch, deadline) = (read_launch(&socket)?, read_deadline(&socket)?);
+        let launch = read_launch(&socket)?;
+        let deadline = read_deadline(&socket)?;
         // A suspended supervisor must never block us.
         socket.set_nonblocking(true)?;
         let (reader, writer) = UnixStream::pair()?;
@@ -125,7 +127,8 @@ impl Parent {
         // The launcher may have stopped before there was a handler for SIGCHLD.
         self.handle_signals()?;
         loop {
-            let (socket, signals) = (self.socket.as_fd(), self.signals.get_read().as_fd());
+            let socket = self.socket.as_fd();
+            let signals = self.signals.get_read().as_fd();
             match self.alarm.wait(socket, Some(signals), self.deadline)? {
                 Wakeup::Input => self.deadline = read_deadline(&self.socket)?,
                 Wakeup::Signal => self.handle_signals()?,
@@ -136,13 +139,13 @@ impl Parent {
 
     /// Relays the program's signals, reaps children, and reports to the supervisor.
     fn handle_signals(&mut self) -> io::Result<()> {
-        let is_program = |it| {
-            it == self.program
-                || getpgid(Some(it)) == Ok(self.program)
-                || with_descendants(vec![Pid::this()]).contains(&it)
+        let is_program = |process| {
+            process == self.program
+                || getpgid(Some(process)) == Ok(self.program)
+                || with_descendants(vec![Pid::this()]).contains(&process)
         };
         for origin in self.signals.pending() {
-            if let Some(&signal) = RELAYED.iter().find(|it| **it as i32 == origin.signal)
+            if let Some(&signal) = RELAYED.iter().find(|&&signal| signal as i32 == origin.signal)
                 && let Some(sender) = origin.process
                 && is_program(Pid::from_raw(sender.pid))
                 && Pid::parent() == self.supervisor
@@ -150,6 +153,7 @@ impl Parent {
                 kill(self.supervisor, signal).ok();
             }
         }
+
         let mut reports = Vec::new();
         let mut reap = || {
             while let Some((pid, status)) = rustix::process::wait(POLL)? {
@@ -194,11 +198,13 @@ impl Parent {
     fn remaining(&self) -> io::Result<Vec<Pid>> {
         if untracked_reason().is_some() {
             let mut found = find_marked(&self.mark.into_iter().collect(), &[]);
-            found.extend((!self.has_exited).then_some(self.program));
+            if !self.has_exited {
+                found.push(self.program);
+            }
             return Ok(found);
         }
         let mut roots = children_of(Pid::this())?;
-        roots.retain(|it| is_work(*it));
+        roots.retain(|&root| is_work(root));
         Ok(with_descendants(roots))
     }
 }
