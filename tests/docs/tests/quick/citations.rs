@@ -126,7 +126,7 @@ fn uncovered(
             (false, None) => violations.push(format!("{id}: no {source} cites it")),
             (false, Some(_)) | (true, None) => {}
             (true, Some((_, reason))) => {
-                violations.push(format!("{id} is cited now: remove its exception (\"{reason}\")"))
+                violations.push(format!("{id} is cited now: remove its exception (\"{reason}\")"));
             }
         }
     }

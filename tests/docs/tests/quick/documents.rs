@@ -8,6 +8,7 @@ mod messages;
 mod metrics;
 mod programs;
 mod samples;
+mod schedule_options;
 mod shard_hash;
 
 use std::collections::BTreeMap;

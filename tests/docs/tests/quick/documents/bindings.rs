@@ -54,7 +54,7 @@ fn defined_names(language: &str) -> TestResult<Vec<String>> {
     Ok(names)
 }
 
-/// Makes `time_zone`, `timeZone` and `TimeZone` equal.
-fn normalize(name: &str) -> String {
-    name.replace('_', "").to_lowercase()
+/// Makes `time_zone`, `time-zone`, `timeZone` and `TimeZone` equal.
+pub(super) fn normalize(name: &str) -> String {
+    name.replace(['_', '-'], "").to_lowercase()
 }
