@@ -161,7 +161,7 @@ impl Application {
             let stale = Checkpoint::new(GROUP.into(), KEYSPACE.into(), id, token, text);
             match store.save(&stale.number(1_000)).await {
                 Ok(Save::Saved) => {
-                    ledger.check_fence(id, before, Progress { token, position, sent })
+                    ledger.check_fence(id, before, Progress { token, position, sent });
                 }
                 Ok(Save::Fenced { .. }) => ledger.count("checkpoint: stale save fenced", 1),
                 Ok(Save::Superseded) | Err(_) => {}

@@ -236,7 +236,7 @@ impl Node {
         };
         match *action {
             Action::Acquire { request, floor, deadline } => {
-                self.send(request, StoreRequest::Acquire { floor }, deadline)
+                self.send(request, StoreRequest::Acquire { floor }, deadline);
             }
             Action::Renew { request, token, deadline } => {
                 // A renewal is repeated just before it times out (T7), which would be the same time

@@ -184,7 +184,7 @@ async fn receive(context: &mut ProcessContext, mut subscription: Subscription<St
                 None => context.report_error(format_args!("received `{}`", message.payload)),
             },
             Incoming::Gap(gap) => {
-                context.observer.observe(Observation::Misses(context.process, gap.origin))
+                context.observer.observe(Observation::Misses(context.process, gap.origin));
             }
             Incoming::Malformed(malformed) => context.report_error(format_args!("{malformed:?}")),
         }
